@@ -18,4 +18,6 @@ with tempfile.TemporaryDirectory() as directory:
     npm.install_library(project)
     npm.copy_files(BENCH, project, "client_javascript.mjs")
     with Cluster(1) as cluster:
-        subprocess.run(["node", project / "client_javascript.mjs"], env=client_environment(cluster), check=True)
+        subprocess.run(
+            ["node", project / "client_javascript.mjs"], env=client_environment(cluster), check=True
+        )

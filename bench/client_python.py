@@ -39,7 +39,9 @@ def measure(address, rounds, count):
 
     async def bare_put(key, value):
         headers = {"Idempotency-Key": "bare", "Trilith-Sequence": str(next(sequence))}
-        async with session.put(f"http://{address}/v1/kv/{key}", data=value, headers=headers) as response:
+        async with session.put(
+            f"http://{address}/v1/kv/{key}", data=value, headers=headers
+        ) as response:
             await response.read()
             response.raise_for_status()
 
@@ -48,11 +50,17 @@ def measure(address, rounds, count):
             await put(key, VALUE)
 
     keys = [f"bench/{i}" for i in range(count)]
-    session, async_db, db = run(open_session()), trilith.aio.connect(address), trilith.connect(address)
-    kinds = {"aiohttp": lambda: run(repeat(bare_put)),
-             "trilith.aio": lambda: run(repeat(async_db.put)),
-             "blocking aiohttp": lambda: [run(bare_put(key, VALUE)) for key in keys],
-             "trilith": lambda: [db.put(key, VALUE) for key in keys]}
+    session, async_db, db = (
+        run(open_session()),
+        trilith.aio.connect(address),
+        trilith.connect(address),
+    )
+    kinds = {
+        "aiohttp": lambda: run(repeat(bare_put)),
+        "trilith.aio": lambda: run(repeat(async_db.put)),
+        "blocking aiohttp": lambda: [run(bare_put(key, VALUE)) for key in keys],
+        "trilith": lambda: [db.put(key, VALUE) for key in keys],
+    }
     times = {name: [] for name in kinds}
     for _, (name, put_all) in itertools.product(range(rounds), kinds.items()):
         began = time.process_time()
@@ -65,16 +73,24 @@ def measure(address, rounds, count):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--puts", type=int, default=400, help="puts of each kind in a round")
     args = parser.parse_args()
     with Cluster(1) as cluster:
         times = measure(cluster.view, args.rounds, args.puts)
-    for ours, bare in (("trilith.aio", "aiohttp"), ("trilith", "blocking aiohttp"), ("trilith", "aiohttp")):
+    for ours, bare in (
+        ("trilith.aio", "aiohttp"),
+        ("trilith", "blocking aiohttp"),
+        ("trilith", "aiohttp"),
+    ):
         ratio = statistics.median(a / b for a, b in zip(times[ours], times[bare]))
-        print(f"{ours}: {statistics.median(times[ours]):.0f} us, {bare}: {statistics.median(times[bare]):.0f} us, "
-              f"median ratio {ratio:.2f}")
+        print(
+            f"{ours}: {statistics.median(times[ours]):.0f} us, {bare}: {statistics.median(times[bare]):.0f} us, "
+            f"median ratio {ratio:.2f}"
+        )
 
 
 if __name__ == "__main__":

@@ -51,10 +51,14 @@ from lib.needs import require  # noqa: E402
 os.environ["PATH"] += os.pathsep + os.path.join(ROOT, "build-tools", "bin")
 
 LOADS, DISTANT_LOADS = "put64,get64,put1", "follower-get1,get64,follower-get64"
-LOAD_PATTERN = r"(?P<follower>follower-)?(?P<mode>put|get)(?P<connections>[1-9]\d*)(@(?P<rate>[1-9]\d*))?"
+LOAD_PATTERN = (
+    r"(?P<follower>follower-)?(?P<mode>put|get)(?P<connections>[1-9]\d*)(@(?P<rate>[1-9]\d*))?"
+)
 SLICE_S = 0.025
-INSTALL = {"etcd": "scripts/install-packages --all, or conda-forge's package etcd",
-           "redis-server": "apt-get install redis-server"}
+INSTALL = {
+    "etcd": "scripts/install-packages --all, or conda-forge's package etcd",
+    "redis-server": "apt-get install redis-server",
+}
 
 
 def installed(name, path):
@@ -73,8 +77,10 @@ class Machines:
         if round_trip_ms:
             require("namespaces", "tun")
             enter()
-            self.network = DistantNetwork(3, round_trip_ms)       # The network ends with this process.
-            self.hosts, self.wrappers = self.network.hosts, [self.network.inside(i) for i in range(3)]
+            self.network = DistantNetwork(3, round_trip_ms)  # The network ends with this process.
+            self.hosts, self.wrappers = self.network.hosts, [
+                self.network.inside(i) for i in range(3)
+            ]
 
 
 LOOPBACK = Machines(0)
@@ -83,11 +89,15 @@ LOOPBACK = Machines(0)
 class PlacedCluster(Cluster):
     def __init__(self, machines, count, options, secured):
         self.machines = machines
-        env = machines.election_timeout_ms and {"TRILITH_ELECTION_TIMEOUT": f"{machines.election_timeout_ms}ms"}
+        env = machines.election_timeout_ms and {
+            "TRILITH_ELECTION_TIMEOUT": f"{machines.election_timeout_ms}ms"
+        }
         super().__init__(count, options, env, start=False, secured=secured)
 
     def make_nodes(self, count):
-        nodes = [Node(self, port, host) for port, host in zip(free_ports(count), self.machines.hosts)]
+        nodes = [
+            Node(self, port, host) for port, host in zip(free_ports(count), self.machines.hosts)
+        ]
         for node, wrapper in zip(nodes, self.machines.wrappers):
             node.wrapper = wrapper
         return nodes
@@ -96,7 +106,7 @@ class PlacedCluster(Cluster):
 class Trilith:
     family = "kv"
 
-    options = ()          # additional options for trilith-bench
+    options = ()  # additional options for trilith-bench
 
     def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
         self.cluster = PlacedCluster(machines, count, options, secured)
@@ -115,7 +125,9 @@ class Trilith:
             token_file = os.path.join(self.cluster.dir, "bench.token")
             with open(token_file, "w") as file:
                 body = json.dumps({"name": "bench", "write": ["bench/"]})
-                file.write(self.cluster.leader().request("POST", "/v1/tokens", body).json()["token"])
+                file.write(
+                    self.cluster.leader().request("POST", "/v1/tokens", body).json()["token"]
+                )
             self.options += ("--token-file", token_file, "--ca", self.cluster.keys.ca_file)
 
     def leader(self):
@@ -161,7 +173,9 @@ class Other:
         self.processes = []
 
     def run(self, command):
-        self.processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        self.processes.append(
+            subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        )
 
     def pids(self):
         return [p.pid for p in self.processes]
@@ -181,9 +195,17 @@ class Etcd(Other):
     family = "etcd"
 
     def __init__(self, path, options, machines=LOOPBACK):
-        self.machines, self.program, self.server_options = machines, installed("etcd", path), options
+        self.machines, self.program, self.server_options = (
+            machines,
+            installed("etcd", path),
+            options,
+        )
         if machines.election_timeout_ms:
-            self.server_options = ["--election-timeout", str(machines.election_timeout_ms), *options]
+            self.server_options = [
+                "--election-timeout",
+                str(machines.election_timeout_ms),
+                *options,
+            ]
         super().__init__()
 
     def start(self):
@@ -192,10 +214,29 @@ class Etcd(Other):
         members = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
         for i in range(3):
             client, peer = f"http://{self.addresses[i]}", f"http://{peers[i]}"
-            self.run([*self.machines.wrappers[i], self.program, "--name", f"n{i}", "--data-dir", f"{self.dir}/n{i}",
-                      "--listen-client-urls", client, "--advertise-client-urls", client,
-                      "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-                      "--initial-cluster", members, "--log-level", "error", *self.server_options])
+            self.run(
+                [
+                    *self.machines.wrappers[i],
+                    self.program,
+                    "--name",
+                    f"n{i}",
+                    "--data-dir",
+                    f"{self.dir}/n{i}",
+                    "--listen-client-urls",
+                    client,
+                    "--advertise-client-urls",
+                    client,
+                    "--listen-peer-urls",
+                    peer,
+                    "--initial-advertise-peer-urls",
+                    peer,
+                    "--initial-cluster",
+                    members,
+                    "--log-level",
+                    "error",
+                    *self.server_options,
+                ]
+            )
         wait_for(self.leader, 30, "etcd's leader")
 
     @property
@@ -206,7 +247,11 @@ class Etcd(Other):
         for address in self.addresses:
             try:
                 request = urllib.request.Request(f"http://{address}/v3/maintenance/status", b"{}")
-                status = json.load(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=2))
+                status = json.load(
+                    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+                        request, timeout=2
+                    )
+                )
                 if status["leader"] == status["header"]["member_id"]:
                     return address
             except (OSError, KeyError):
@@ -223,8 +268,24 @@ class Redis(Other):
 
     def start(self):
         self.port = free_ports(1)[0]
-        self.run([self.program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir, "--save", "",
-                  "--appendonly", "yes", "--appendfsync", "always", *self.server_options])
+        self.run(
+            [
+                self.program,
+                "--port",
+                str(self.port),
+                "--bind",
+                "127.0.0.1",
+                "--dir",
+                self.dir,
+                "--save",
+                "",
+                "--appendonly",
+                "yes",
+                "--appendfsync",
+                "always",
+                *self.server_options,
+            ]
+        )
         wait_for(self.responds, 10, "Redis")
 
     def responds(self):
@@ -239,8 +300,16 @@ class Redis(Other):
         return f"127.0.0.1:{self.port}"
 
 
-KINDS = {"trilith": Trilith, "keyed": Keyed, "keyless": Keyless, "single": functools.partial(Trilith, count=1),
-         "secured": functools.partial(Trilith, secured=True), "grpc": Grpc, "etcd": Etcd, "redis": Redis}
+KINDS = {
+    "trilith": Trilith,
+    "keyed": Keyed,
+    "keyless": Keyless,
+    "single": functools.partial(Trilith, count=1),
+    "secured": functools.partial(Trilith, secured=True),
+    "grpc": Grpc,
+    "etcd": Etcd,
+    "redis": Redis,
+}
 
 
 def make_side(machines, text):
@@ -248,7 +317,9 @@ def make_side(machines, text):
     what, *options = text.split(",")
     kind, _, path = what.partition("@")
     if kind not in KINDS:
-        raise SystemExit(f"compare.py: {text}: a side is {', '.join(KINDS)}, with @PATH and ,OPTION after it")
+        raise SystemExit(
+            f"compare.py: {text}: a side is {', '.join(KINDS)}, with @PATH and ,OPTION after it"
+        )
     return KINDS[kind](path, options, machines)
 
 
@@ -273,14 +344,27 @@ def target_options(side, at_follower):
     leader = side.leader()
     if not at_follower:
         return "--targets", leader
-    return "--no-routing", "--targets", next((address for address in side.addresses if address != leader), leader)
+    return (
+        "--no-routing",
+        "--targets",
+        next((address for address in side.addresses if address != leader), leader),
+    )
 
 
 def ask(sides, *arguments, at_follower=False):
     """Runs trilith-bench against each database, in alternating time slices if there are several. Returns each
     database's results and its CPU time per response, including deferred work."""
-    commands = [[program("trilith-bench"), *target_options(s, at_follower), "--family", s.family, *s.options, *arguments]
-                for s in sides]
+    commands = [
+        [
+            program("trilith-bench"),
+            *target_options(s, at_follower),
+            "--family",
+            s.family,
+            *s.options,
+            *arguments,
+        ]
+        for s in sides
+    ]
     before = [cpu_us(side.pids()) for side in sides]
     generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]
     if len(sides) > 1:
@@ -300,16 +384,30 @@ def ask(sides, *arguments, at_follower=False):
 
 def print_load(load, results, round_trip_ms):
     """Prints the table for one load. `results` maps the name of each database to its results in all rounds."""
-    print(f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | CPU us | ratio | of each round |\n{'|---' * 9}|")
+    print(
+        f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | CPU us | ratio | of each round |\n{'|---' * 9}|"
+    )
     first = None
     for name, rounds in results.items():
-        rate, cpu, *times = (statistics.median(r[f] for r in rounds) for f in ("ops_per_s", "cpu_us", "p50_us", "p99_us", "p999_us"))
-        latencies = (f"{us:.0f}" + (f" ({us / 1000 / round_trip_ms:.2f} round trips)" if round_trip_ms else "") for us in times)
+        rate, cpu, *times = (
+            statistics.median(r[f] for r in rounds)
+            for f in ("ops_per_s", "cpu_us", "p50_us", "p99_us", "p999_us")
+        )
+        latencies = (
+            f"{us:.0f}"
+            + (f" ({us / 1000 / round_trip_ms:.2f} round trips)" if round_trip_ms else "")
+            for us in times
+        )
         first = first or rounds
         # Ratios are computed within each round, because the machine's speed may change between rounds.
-        rates, cpus = (statistics.median(r[f] / base[f] for r, base in zip(rounds, first)) for f in ("ops_per_s", "cpu_us"))
+        rates, cpus = (
+            statistics.median(r[f] / base[f] for r, base in zip(rounds, first))
+            for f in ("ops_per_s", "cpu_us")
+        )
         each = " ".join(f"{r['ops_per_s']:.0f}/{r['cpu_us']:.1f}" for r in rounds)
-        print(f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} | {cpu:.1f} | {cpus:.2f} | {each} |")
+        print(
+            f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} | {cpu:.1f} | {cpus:.2f} | {each} |"
+        )
 
 
 def end(*_):
@@ -317,39 +415,75 @@ def end(*_):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("sides", nargs="*", metavar="SIDE")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=5, help="of each load in each round, after one of warming up")
+    parser.add_argument(
+        "--seconds", type=int, default=5, help="of each load in each round, after one of warming up"
+    )
     parser.add_argument("--keys", type=int, help="100000, or 1000 with --round-trip")
-    parser.add_argument("--loads", metavar="LOAD,...", help=f"{LOADS}, or {DISTANT_LOADS} with --round-trip")
-    parser.add_argument("--round-trip", type=int, default=0, metavar="MS",
-                        help="delay the packets between the nodes, but not those of the clients; needs namespaces and /dev/net/tun")
-    parser.add_argument("--fills", type=int, default=1, help="how often each key is written first: more than once for a log "
-                                                             "that has reached its --log-retain")
-    parser.add_argument("--sliced", action="store_true",
-                        help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose speed "
-                             "varies is the same for all; p99 then includes the waits for the next slice")
+    parser.add_argument(
+        "--loads", metavar="LOAD,...", help=f"{LOADS}, or {DISTANT_LOADS} with --round-trip"
+    )
+    parser.add_argument(
+        "--round-trip",
+        type=int,
+        default=0,
+        metavar="MS",
+        help="delay the packets between the nodes, but not those of the clients; needs namespaces and /dev/net/tun",
+    )
+    parser.add_argument(
+        "--fills",
+        type=int,
+        default=1,
+        help="how often each key is written first: more than once for a log "
+        "that has reached its --log-retain",
+    )
+    parser.add_argument(
+        "--sliced",
+        action="store_true",
+        help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose speed "
+        "varies is the same for all; p99 then includes the waits for the next slice",
+    )
     args = parser.parse_args()
-    loads = [re.fullmatch(LOAD_PATTERN, text) for text in (args.loads or (DISTANT_LOADS if args.round_trip else LOADS)).split(",")]
+    loads = [
+        re.fullmatch(LOAD_PATTERN, text)
+        for text in (args.loads or (DISTANT_LOADS if args.round_trip else LOADS)).split(",")
+    ]
     if None in loads:
-        parser.error("--loads: a load is [follower-]put or [follower-]get, a number of connections, and optionally @RATE")
-    if any(int(load["connections"]) > 1000 or int(load["rate"] or 0) > 10_000_000 for load in loads):
+        parser.error(
+            "--loads: a load is [follower-]put or [follower-]get, a number of connections, and optionally @RATE"
+        )
+    if any(
+        int(load["connections"]) > 1000 or int(load["rate"] or 0) > 10_000_000 for load in loads
+    ):
         parser.error("--loads: a load has at most 1000 connections, and a rate of at most 10000000")
     if not 0 <= args.round_trip <= 150:
         parser.error("--round-trip must be between 0 and 150")
     if args.sliced and (args.round_trip or any(load["rate"] for load in loads)):
-        parser.error("--sliced pauses the clients, so it cannot be combined with --round-trip or a fixed rate")
+        parser.error(
+            "--sliced pauses the clients, so it cannot be combined with --round-trip or a fixed rate"
+        )
     machines = Machines(args.round_trip)
     for number in signal.SIGINT, signal.SIGTERM:
-        signal.signal(number, end)           # A signal must also stop the servers that this script has started.
+        signal.signal(
+            number, end
+        )  # A signal must also stop the servers that this script has started.
     keys = ("--keys", str(args.keys or (1000 if args.round_trip else 100000)))
-    names = args.sides or ["trilith", "single", "grpc",
-                           *(k for k, p in (("etcd", "etcd"), ("redis", "redis-server")) if shutil.which(p))]
+    names = args.sides or [
+        "trilith",
+        "single",
+        "grpc",
+        *(k for k, p in (("etcd", "etcd"), ("redis", "redis-server")) if shutil.which(p)),
+    ]
     sides = {}
     try:
         for name in names:
-            while name in sides:      # A database may be listed twice, to show how much the results vary by chance.
+            while (
+                name in sides
+            ):  # A database may be listed twice, to show how much the results vary by chance.
                 name += "'"
             sides[name] = make_side(machines, name.rstrip("'"))
             sides[name].start()
@@ -359,10 +493,25 @@ def main():
         for number in range(args.rounds):
             for load in loads:
                 order = list(sides) if number % 2 == 0 else list(reversed(sides))
-                options = (*keys, "--mode", load["mode"], "--connections", load["connections"], "--seconds", str(args.seconds),
-                           "--seed", str(number + 1), *(("--rate", load["rate"]) if load["rate"] else ()))
+                options = (
+                    *keys,
+                    "--mode",
+                    load["mode"],
+                    "--connections",
+                    load["connections"],
+                    "--seconds",
+                    str(args.seconds),
+                    "--seed",
+                    str(number + 1),
+                    *(("--rate", load["rate"]) if load["rate"] else ()),
+                )
                 for asked in [order] if args.sliced else [[name] for name in order]:
-                    for name, result in zip(asked, ask([sides[name] for name in asked], *options, at_follower=load["follower"])):
+                    for name, result in zip(
+                        asked,
+                        ask(
+                            [sides[name] for name in asked], *options, at_follower=load["follower"]
+                        ),
+                    ):
                         results[load[0]][name].append(result)
             print(f"round {number + 1} of {args.rounds}", file=sys.stderr, flush=True)
         for load, measured in results.items():

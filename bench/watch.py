@@ -87,7 +87,9 @@ def measure_delay(side, watchers, writes):
                 if writer.sock.fileno() in ready:
                     responded = time.monotonic()
                     assert writer.getresponse().read()
-                arrived = sum(side.event in watches[fd].recv(65536) for fd in ready if fd in watches)
+                arrived = sum(
+                    side.event in watches[fd].recv(65536) for fd in ready if fd in watches
+                )
                 left, delivered = left - arrived, time.monotonic() if arrived else delivered
             after_request.append(1000 * (delivered - sent))
             after_response.append(1000 * (delivered - responded))
@@ -109,18 +111,26 @@ def measure_idle(side, count, seconds):
     watches = open_watches(side, (f"idle/{n}" for n in range(count)))
     before_us = cpu_us([pid])
     time.sleep(seconds)
-    result = (cpu_us([pid]) - before_us) / seconds / 1e4, (resident_kb(pid) - before_kb) * 1.024 / count
+    result = (cpu_us([pid]) - before_us) / seconds / 1e4, (
+        resident_kb(pid) - before_kb
+    ) * 1.024 / count
     for watch in watches:
         watch.close()
     return result
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--writes", type=int, default=1000, help="with one watcher; a tenth of that with many")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--writes", type=int, default=1000, help="with one watcher; a tenth of that with many"
+    )
     parser.add_argument("--watchers", type=int, default=1000)
     parser.add_argument("--idle", type=int, default=10000)
-    parser.add_argument("--seconds", type=float, default=30, help="for which the idle watches are measured")
+    parser.add_argument(
+        "--seconds", type=float, default=30, help="for which the idle watches are measured"
+    )
     args = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, 2 * resource.getrlimit(resource.RLIMIT_NOFILE)[1:])
     for kind in (TrilithWatches, EtcdWatches) if shutil.which("etcd") else (TrilithWatches,):
@@ -128,12 +138,21 @@ def main():
         try:
             side.start()
             core, kb = measure_idle(side, args.idle, args.seconds)
-            print(f"{name}: {args.idle} idle watches: {core:.1f} % of a core, {kb:.1f} KB each", flush=True)
+            print(
+                f"{name}: {args.idle} idle watches: {core:.1f} % of a core, {kb:.1f} KB each",
+                flush=True,
+            )
             for watchers, writes in ((1, args.writes), (args.watchers, max(args.writes // 10, 2))):
                 *delays, cpu = measure_delay(side, watchers, writes)
-                request, response = (f"p50 {statistics.median(d):.2f} ms, p99 {statistics.quantiles(d, n=100)[98]:.2f} ms" for d in delays)
-                print(f"{name}: {watchers} watching one key: after the request {request}; after the response {response}; "
-                      f"{cpu:.0f} us of CPU for each event", flush=True)
+                request, response = (
+                    f"p50 {statistics.median(d):.2f} ms, p99 {statistics.quantiles(d, n=100)[98]:.2f} ms"
+                    for d in delays
+                )
+                print(
+                    f"{name}: {watchers} watching one key: after the request {request}; after the response {response}; "
+                    f"{cpu:.0f} us of CPU for each event",
+                    flush=True,
+                )
         finally:
             side.stop()
 

@@ -22,6 +22,9 @@ with trilith.connect(timeout=60) as db:
                 has_moved = db.transact(lambda t: transfer(t, source, target, int(amount)))
                 print("moved" if has_moved else "refused", flush=True)
             case ["total"]:
-                print(sum(int(item.value) for item in db.scan(prefix="bank/", at=db.checkpoint())), flush=True)
+                print(
+                    sum(int(item.value) for item in db.scan(prefix="bank/", at=db.checkpoint())),
+                    flush=True,
+                )
             case _:
                 sys.exit(__doc__)

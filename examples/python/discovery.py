@@ -10,7 +10,9 @@ import trilith
 
 async def register(name: str, address: str) -> None:
     async with trilith.aio.connect(timeout=60) as db, db.lease(30, tag=name) as lease:
-        await db.put("services/{" + name + "}", address, lease=lease.id)    # The key expires if this process dies.
+        await db.put(
+            "services/{" + name + "}", address, lease=lease.id
+        )  # The key expires if this process dies.
         print("registered", flush=True)
         await asyncio.to_thread(sys.stdin.read)
 
@@ -18,7 +20,10 @@ async def register(name: str, address: str) -> None:
 async def follow() -> None:
     async with trilith.aio.connect(timeout=60) as db, db.mirror(prefix="services/") as mirror:
         async for services in mirror.snapshots():
-            print(json.dumps({key.decode(): address.decode() for key, address in services.items()}), flush=True)
+            print(
+                json.dumps({key.decode(): address.decode() for key, address in services.items()}),
+                flush=True,
+            )
 
 
 match sys.argv[1:]:

@@ -10,8 +10,8 @@ from trilith import txn
 
 
 def complete(db: trilith.Client, key: bytes) -> None:
-    with db.lock(b"claims/" + key, ttl=30) as claim:    # The claim of a dead worker expires.
-        if (job := db.get(key)) is None:                # Another worker was faster.
+    with db.lock(b"claims/" + key, ttl=30) as claim:  # The claim of a dead worker expires.
+        if (job := db.get(key)) is None:  # Another worker was faster.
             return
         # The work belongs here. Its result is stored only if this worker still has the claim.
         if db.txn(when=[claim.held], then=[txn.delete(key), txn.incr(b"done/" + job)]):

@@ -20,7 +20,7 @@ SHORT_RUN_INPUTS = 2000
 # The source files for which each target's coverage is reported, as patterns below src.
 PARSERS = {
     "api": "http/admin/*.c http/compat/*.c http/kv/*.c http/router/*.c http/exchange/request.c "
-           "http/protocol/http2_head.c http/syntax/parse.c",
+    "http/protocol/http2_head.c http/syntax/parse.c",
     "backup": "trilith/backup/backup_file.c store/table/table_sums.c wire/snapshot_chunk.c",
     "client": "trilith/export/*.c trilith/literal/*.c client/client_res*.c client/client_watch.c",
     "etcd": "http/etcd/message*.c",
@@ -48,13 +48,23 @@ def llvm_tool(name):
 def print_coverage(name, program):
     """Prints the share of the lines that a target has executed, for each of its parser's files and in total."""
     profile = f"{program}.profdata"
-    subprocess.run([llvm_tool("llvm-profdata"), "merge", "-o", profile, f"{program}.profraw"], check=True)
-    report = subprocess.check_output([llvm_tool("llvm-cov"), "export", "-summary-only", "-instr-profile", profile, program])
-    rows = [(file["filename"].rpartition("src/")[2], file["summary"]["lines"]) for file in json.loads(report)["data"][0]["files"]
-            if any(Path(file["filename"]).match(f"src/{pattern}") for pattern in PARSERS[name].split())]
+    subprocess.run(
+        [llvm_tool("llvm-profdata"), "merge", "-o", profile, f"{program}.profraw"], check=True
+    )
+    report = subprocess.check_output(
+        [llvm_tool("llvm-cov"), "export", "-summary-only", "-instr-profile", profile, program]
+    )
+    rows = [
+        (file["filename"].rpartition("src/")[2], file["summary"]["lines"])
+        for file in json.loads(report)["data"][0]["files"]
+        if any(Path(file["filename"]).match(f"src/{pattern}") for pattern in PARSERS[name].split())
+    ]
     total = {field: sum(lines[field] for _, lines in rows) for field in ("covered", "count")}
     for label, lines in [*rows, (f"total of {name}", total)]:
-        print(f"    {label:40} {lines['covered'] / lines['count']:6.1%} of {lines['count']:4} lines", flush=True)
+        print(
+            f"    {label:40} {lines['covered'] / lines['count']:6.1%} of {lines['count']:4} lines",
+            flush=True,
+        )
 
 
 def run(name, seconds):
@@ -68,12 +78,20 @@ def run(name, seconds):
         command += [f"-max_total_time={seconds}", found]
     else:
         command += [f"-runs={SHORT_RUN_INPUTS}", "-seed=1"]
-    environment = {"UBSAN_OPTIONS": "print_stacktrace=1", **os.environ, "LLVM_PROFILE_FILE": f"{program}.profraw"}
+    environment = {
+        "UBSAN_OPTIONS": "print_stacktrace=1",
+        **os.environ,
+        "LLVM_PROFILE_FILE": f"{program}.profraw",
+    }
     with tempfile.TemporaryDirectory() as corpus, log.open("w") as output:
         write_corpus(name, corpus)
-        code = subprocess.run([*command, "-print_funcs=0", corpus], stderr=output, env=environment).returncode
+        code = subprocess.run(
+            [*command, "-print_funcs=0", corpus], stderr=output, env=environment
+        ).returncode
     # Lines of libFuzzer's log that begin with # only report progress.
-    lines = [line for line in log.read_text(errors="replace").splitlines() if not line.startswith("#")]
+    lines = [
+        line for line in log.read_text(errors="replace").splitlines() if not line.startswith("#")
+    ]
     if code != 0:
         print(*lines[-100:], f"{name}: failed; the full output is in {log}", sep="\n", flush=True)
         return False
@@ -85,8 +103,14 @@ def run(name, seconds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=int, help="the time for each target (default: a short run without coverage)")
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(PARSERS)} (default: all)")
+    parser.add_argument(
+        "--seconds",
+        type=int,
+        help="the time for each target (default: a short run without coverage)",
+    )
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help=f"{', '.join(PARSERS)} (default: all)"
+    )
     arguments = parser.parse_args()
     for name in set(arguments.names) - set(PARSERS):
         parser.error(f"there is no target {name}; the targets are {', '.join(PARSERS)}")

@@ -20,9 +20,13 @@ UNITS = {"KiB": 2**10, "MiB": 2**20, "TiB": 2**40}
 def read_definitions():
     """Returns the expressions of each macro, under both NAME and FILE:NAME."""
     definitions = collections.defaultdict(set)
-    for path in glob.glob("src/**/*.[ch]", recursive=True) + glob.glob("include/**/*.h", recursive=True):
+    for path in glob.glob("src/**/*.[ch]", recursive=True) + glob.glob(
+        "include/**/*.h", recursive=True
+    ):
         with open(path) as file:
-            for name, expression in re.findall(r"(?m)^#define (\w+) +(.*?) *(?:/\*.*)?$", file.read()):
+            for name, expression in re.findall(
+                r"(?m)^#define (\w+) +(.*?) *(?:/\*.*)?$", file.read()
+            ):
                 for key in (name, f"{os.path.basename(path)}:{name}"):
                     definitions[key].add((os.path.basename(path), expression))
     return definitions
@@ -30,13 +34,20 @@ def read_definitions():
 
 def evaluate(definitions, name):
     """Returns the value of a macro that consists of integers, arithmetic and other such macros."""
+
     def expand(file, word):
-        return str(evaluate(definitions, f"{file}:{word}" if f"{file}:{word}" in definitions else word))
+        return str(
+            evaluate(definitions, f"{file}:{word}" if f"{file}:{word}" in definitions else word)
+        )
 
     values = set()
     for file, expression in definitions[name]:
-        expression = re.sub(r"\(uint64_t\)|UINT64_C|(?<=\d)u(ll)?\b", "", expression).replace("/", "//")
-        values.add(eval(re.sub(r"[A-Za-z]\w*", lambda word, file=file: expand(file, word[0]), expression)))
+        expression = re.sub(r"\(uint64_t\)|UINT64_C|(?<=\d)u(ll)?\b", "", expression).replace(
+            "/", "//"
+        )
+        values.add(
+            eval(re.sub(r"[A-Za-z]\w*", lambda word, file=file: expand(file, word[0]), expression))
+        )
     if len(values) != 1:
         sys.exit(f"{name} must have exactly one value in the source code, but has {sorted(values)}")
     return values.pop()

@@ -16,7 +16,15 @@ sys.path.insert(0, os.path.join(ROOT, "tests", "system"))
 
 from lib.table import read_table  # noqa: E402
 
-PAGES = ("*.md", "bench/*.md", "docs/**/*.md", "examples/*.md", "scripts/test", "tests/system/*.py", "tests/system/*.sh")
+PAGES = (
+    "*.md",
+    "bench/*.md",
+    "docs/**/*.md",
+    "examples/*.md",
+    "scripts/test",
+    "tests/system/*.py",
+    "tests/system/*.sh",
+)
 MAKEFILES = ("Makefile.am", "bench/*.mk", "src/*/*.mk", "tests/*/*.mk")
 # Targets that only other targets use, and help itself.
 INTERNAL = {"check-sim-first", "check-sim-second", "help"}
@@ -28,7 +36,11 @@ NOT_TESTS = {"first_tier.sh", "limits.py", "run.py", "symbolic.sh"}
 def files(patterns):
     """Returns the text of each source file that matches one of the patterns."""
     texts = {}
-    for path in (path for pattern in patterns for path in glob.glob(os.path.join(ROOT, pattern), recursive=True)):
+    for path in (
+        path
+        for pattern in patterns
+        for path in glob.glob(os.path.join(ROOT, pattern), recursive=True)
+    ):
         with open(path) as file:
             texts[os.path.relpath(path, ROOT)] = file.read()
     return texts
@@ -36,8 +48,13 @@ def files(patterns):
 
 def make(*arguments):
     """Returns the output of make, without the options and variables of a calling make."""
-    return subprocess.run(["make", "-s", "-C", os.environ.get("builddir", "."), *arguments], check=True, text=True,
-                          stdout=subprocess.PIPE, env={"PATH": os.environ["PATH"]}).stdout
+    return subprocess.run(
+        ["make", "-s", "-C", os.environ.get("builddir", "."), *arguments],
+        check=True,
+        text=True,
+        stdout=subprocess.PIPE,
+        env={"PATH": os.environ["PATH"]},
+    ).stdout
 
 
 def check_help(targets):
@@ -45,15 +62,24 @@ def check_help(targets):
     table, _, long = re.split(r"Names for .+:", text)
     listed = set(re.findall(r"(?m)^  ([a-z0-9-]+) ", table))
     listed |= {f"long-{name}" for name in long.split()}
-    phony = re.findall(r"(?m)^\.PHONY:(.*)", "\n".join(files(MAKEFILES).values()).replace("\\\n", " "))
+    phony = re.findall(
+        r"(?m)^\.PHONY:(.*)", "\n".join(files(MAKEFILES).values()).replace("\\\n", " ")
+    )
     own = {name for name in " ".join(phony).split() if "$" not in name}
-    yield from (f"make help lists {name}, which is not a target" for name in sorted(listed - targets))
-    yield from (f"scripts/make-help.txt lacks the target {name}" for name in sorted(own - listed - INTERNAL))
+    yield from (
+        f"make help lists {name}, which is not a target" for name in sorted(listed - targets)
+    )
+    yield from (
+        f"scripts/make-help.txt lacks the target {name}" for name in sorted(own - listed - INTERNAL)
+    )
 
 
 def check_pages(targets):
     for page, text in files(PAGES).items():
-        commands = re.findall(r"(?m)(?:[`$]|^   |=\S*|step \S+) ?make(?: -C \S+| -[a-z]\w*)* ([a-z][\w-]*)(?=[` \n])", text)
+        commands = re.findall(
+            r"(?m)(?:[`$]|^   |=\S*|step \S+) ?make(?: -C \S+| -[a-z]\w*)* ([a-z][\w-]*)(?=[` \n])",
+            text,
+        )
         names = re.findall(r"`((?:check|long)-[\w-]+)`", text)
         for name in sorted(set(commands + names) - targets):
             if not name.endswith("-NAME"):
@@ -62,7 +88,11 @@ def check_pages(targets):
 
 def check_long_tests(database):
     names = re.search(r"(?m)^LONG_TESTS = (.*)", database)[1].split()
-    table = dict(re.findall(r"(?m)^long-(\w+): OPTIONS = (.*)", files(["tests/system/local.mk"]).popitem()[1]))
+    table = dict(
+        re.findall(
+            r"(?m)^long-(\w+): OPTIONS = (.*)", files(["tests/system/local.mk"]).popitem()[1]
+        )
+    )
     tests = files(["tests/system/*.py"])
     for name in sorted(set(names) ^ set(table)):
         yield f"long-{name} must be both in LONG_TESTS and in the table of options"
@@ -76,15 +106,30 @@ def check_long_tests(database):
 def check_table():
     """Checks that the table of system tests lists every test, because an unlisted test would never run."""
     listed = {os.path.basename(test.command[0]) for test in read_table().values()}
-    programs = {os.path.basename(path) for path in files(["tests/system/*.py", "tests/system/*.sh"])} - NOT_TESTS
+    programs = {
+        os.path.basename(path) for path in files(["tests/system/*.py", "tests/system/*.sh"])
+    } - NOT_TESTS
     yield from (f"tests/system/tests.txt lacks {name}" for name in sorted(programs - listed))
-    yield from (f"tests/system/tests.txt lists {name}, which does not exist" for name in sorted(listed - programs))
+    yield from (
+        f"tests/system/tests.txt lists {name}, which does not exist"
+        for name in sorted(listed - programs)
+    )
 
 
 def main():
     database = make("--print-data-base", "help")
     targets = set(re.findall(r"(?m)^(?<!# Not a target:\n)([\w-]+):", database))
-    sys.exit("\n".join([*check_help(targets), *check_pages(targets), *check_long_tests(database), *check_table()]) or 0)
+    sys.exit(
+        "\n".join(
+            [
+                *check_help(targets),
+                *check_pages(targets),
+                *check_long_tests(database),
+                *check_table(),
+            ]
+        )
+        or 0
+    )
 
 
 if __name__ == "__main__":

@@ -22,8 +22,16 @@ TIMEOUT_S = 3600
 
 
 def run(tree, *command):
-    return subprocess.run(command, cwd=tree, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, errors="replace", timeout=TIMEOUT_S)
+    return subprocess.run(
+        command,
+        cwd=tree,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        timeout=TIMEOUT_S,
+    )
 
 
 def require(tree, *command):
@@ -33,11 +41,22 @@ def require(tree, *command):
 
 
 def apply(tree, patch, *options):
-    require(tree, "patch", "--force", "--no-backup-if-mismatch", "--strip=1", f"--input={patch}", *options)
+    require(
+        tree,
+        "patch",
+        "--force",
+        "--no-backup-if-mismatch",
+        "--strip=1",
+        f"--input={patch}",
+        *options,
+    )
 
 
 def detectors_of(patch):
-    commands = [shlex.split(line) for line in re.findall(r"^Detected-by: (.+)", patch.read_text(), re.MULTILINE)]
+    commands = [
+        shlex.split(line)
+        for line in re.findall(r"^Detected-by: (.+)", patch.read_text(), re.MULTILINE)
+    ]
     if not commands:
         sys.exit(f"planted: {patch.name} has no line Detected-by")
     return commands
@@ -51,7 +70,11 @@ def detects(tree, name, program, *arguments):
     done = run(tree, *(make if is_target else [f"./{program}"]), *arguments)
     finding = re.search(r"^(seed \d+: .*|\[FAIL\] \S+)", done.stdout, re.MULTILINE)
     is_detected = done.returncode == (2 if is_target else 1) and finding is not None
-    verdict = finding[0][:110] if is_detected else f"NOT DETECTED by {program}, which exited with {done.returncode}"
+    verdict = (
+        finding[0][:110]
+        if is_detected
+        else f"NOT DETECTED by {program}, which exited with {done.returncode}"
+    )
     print(f"planted: {name} ({time.monotonic() - began:.0f} s): {verdict}", flush=True)
     return is_detected
 
@@ -68,15 +91,23 @@ def plant(tree, patch):
 def sample_of(patches, count):
     """The Git commit seeds the choice of bugs to plant, so the choice varies between commits but can be repeated."""
     commit = run(HERE, "sh", "-c", "git rev-parse HEAD 2>/dev/null || echo 0").stdout
-    return [patches[(int(commit, 16) + i * len(patches) // count) % len(patches)] for i in range(count)]
+    return [
+        patches[(int(commit, 16) + i * len(patches) // count) % len(patches)] for i in range(count)
+    ]
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("tree", help="a copy of the sources from `make distdir`, which is changed and built in")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "tree", help="a copy of the sources from `make distdir`, which is changed and built in"
+    )
     parser.add_argument("names", nargs="*", help="the bugs to plant, without .patch (default: all)")
     parser.add_argument("--sample", type=int, metavar="COUNT", help="plant only this many bugs")
-    parser.add_argument("--with-h2o", default="system", metavar="DIR", help="the option of configure")
+    parser.add_argument(
+        "--with-h2o", default="system", metavar="DIR", help="the option of configure"
+    )
     options = parser.parse_args()
     patches = sorted(HERE.glob("*.patch"))
     for patch in patches:
@@ -90,7 +121,9 @@ def main():
         require(options.tree, "./configure", "CFLAGS=-O1", f"--with-h2o={options.with_h2o}")
     missed = [patch.stem for patch in chosen if not plant(options.tree, patch)]
     if missed:
-        sys.exit(f"planted: not detected; to repeat: make check-planted PLANTED='{' '.join(missed)}'")
+        sys.exit(
+            f"planted: not detected; to repeat: make check-planted PLANTED='{' '.join(missed)}'"
+        )
 
 
 if __name__ == "__main__":

@@ -28,8 +28,11 @@ def run(command, directory, **more):
 
 def files_in(directory, folder, ending):
     """Returns the source files of the folder and its subfolders, relative to `directory`."""
-    paths = [os.path.join(where, name)
-             for where, _, names in os.walk(os.path.join(directory, folder)) for name in names]
+    paths = [
+        os.path.join(where, name)
+        for where, _, names in os.walk(os.path.join(directory, folder))
+        for name in names
+    ]
     return sorted(os.path.relpath(path, directory) for path in paths if path.endswith(ending))
 
 
@@ -62,7 +65,7 @@ def uncounted(path):
     depth = 0
     for number, line in enumerate(open(path, encoding="utf-8"), 1):
         if "TL_ASSERT(" in line and depth == 0:
-            line = line[line.index("TL_ASSERT("):]
+            line = line[line.index("TL_ASSERT(") :]
             depth = line.count("(") - line.count(")")
             lines.add(number)
         elif depth > 0:
@@ -94,8 +97,10 @@ def print_missed(source, path, branches):
     for number in sorted(branches):
         taken = sum(count > 0 for count in branches[number])
         if taken < len(branches[number]):
-            print(f"  {path}:{number}: {taken} of {len(branches[number])}: "
-                  f"{lines[number - 1].strip()}")
+            print(
+                f"  {path}:{number}: {taken} of {len(branches[number])}: "
+                f"{lines[number - 1].strip()}"
+            )
 
 
 def percentage(taken, count):

@@ -33,7 +33,12 @@ METRIC = re.compile(r"(?<!`struct )\btrilith_[a-z0-9_]+\b(?!\(\))")
 DASHBOARD = os.path.join(ROOT, "docs", "grafana.json")
 RISES = f"0+100x{STEPS}"
 ZERO, ONE = f"0x{STEPS}", f"1x{STEPS}"
-LOST_MAJORITY = {"TrilithNodeDown", "TrilithNotReady", "TrilithWithoutLeader", "TrilithCannotLoseNode"}
+LOST_MAJORITY = {
+    "TrilithNodeDown",
+    "TrilithNotReady",
+    "TrilithWithoutLeader",
+    "TrilithCannotLoseNode",
+}
 
 # For each alert, the patterns of the time series to change, and the values that must raise the alert.
 CAUSES = {
@@ -70,7 +75,9 @@ CAUSES = {
     "TrilithAuthDisabled": {r"^trilith_auth_disabled\{": ONE},
     "TrilithReloadFails": {r"^trilith_reload_failed\{": ONE},
     # promtool's clock starts at 0, so this certificate expires in 13 days.
-    "TrilithCertificateExpires": {r"_certificate_expiry_timestamp_seconds\{": f"{13 * 86400}x{STEPS}"},
+    "TrilithCertificateExpires": {
+        r"_certificate_expiry_timestamp_seconds\{": f"{13 * 86400}x{STEPS}"
+    },
     "TrilithPeersRefused": {r"_peer_connections_refused_total\{reason=\"secret\"": RISES},
 }
 
@@ -101,7 +108,11 @@ def scrape_at_rest(cluster):
         for name, value in found.items():
             if group := re.search(r'_(?:commit|applied)_index\{group="(\d+)"', name):
                 indexes.setdefault(group[1], set()).add(value)
-        is_connected = all(value == 1 for name, value in found.items() if name.startswith(("trilith_can_lose{", "trilith_ready{")))
+        is_connected = all(
+            value == 1
+            for name, value in found.items()
+            if name.startswith(("trilith_can_lose{", "trilith_ready{"))
+        )
         return is_connected and all(len(values) == 1 for values in indexes.values())
 
     wait_for(is_at_rest, 20, "all nodes to be connected, and all entries to be applied")
@@ -112,8 +123,10 @@ def has_noticed(node):
     """Returns whether all relevant metrics of the node show the loss of the majority. They change at different
     times."""
     found = node.metrics()
-    return (found["trilith_ready"], found['trilith_shard_tablets_without_leader{shard="1"}']) == (0, 1) \
-        and found["trilith_can_lose"] < 0
+    return (found["trilith_ready"], found['trilith_shard_tablets_without_leader{shard="1"}']) == (
+        0,
+        1,
+    ) and found["trilith_can_lose"] < 0
 
 
 def measure(directory):
@@ -121,7 +134,11 @@ def measure(directory):
     and has zones and a certificate of its own, so that it has all metrics."""
     authority = Certificate(directory, "trilith-ca")
     own = Certificate(directory, "node", authority)
-    cluster = Cluster(3, ["--enable-fault-injection", "--tls-cert", own.file, "--tls-key", own.key_file], secured=True)
+    cluster = Cluster(
+        3,
+        ["--enable-fault-injection", "--tls-cert", own.file, "--tls-key", own.key_file],
+        secured=True,
+    )
     cluster.tls = trusting(authority.file)
     cluster.spread_over("a", "b", "c")
     with cluster:
@@ -129,11 +146,22 @@ def measure(directory):
         assert left.put("stone", "granite").status == 201
         archived = json.dumps({"name": "near", "time_ms": int(time.time() * 1000)})
         assert left.request("POST", "/v1/schedule/archived", archived).status == 200
-        assert left.request("POST", "/v1/schedule/record", '{"name":"near","destination":"/backups","bytes":1}').status == 200
-        wait_for(lambda: left.metrics()["trilith_backup_size_bytes"] == 1, 20, "the record of the backup")
+        assert (
+            left.request(
+                "POST", "/v1/schedule/record", '{"name":"near","destination":"/backups","bytes":1}'
+            ).status
+            == 200
+        )
+        wait_for(
+            lambda: left.metrics()["trilith_backup_size_bytes"] == 1, 20, "the record of the backup"
+        )
         for node in others:
             node.kill()
-        wait_for(lambda: left.put("stone", "slate", repeats=False).status == 503, 20, "writes to be refused")
+        wait_for(
+            lambda: left.put("stone", "slate", repeats=False).status == 503,
+            20,
+            "writes to be refused",
+        )
         wait_for(lambda: has_noticed(left), 20, "the node to notice")
         lost = scrape(cluster)
         for node in others:
@@ -149,7 +177,10 @@ def test_alerts(promtool, directory, healthy, lost):
     names = [rule["alert"] for group in yaml.safe_load(text)["groups"] for rule in group["rules"]]
     assert sorted(names) == sorted(CAUSES), f"alerts and their causes: {set(names) ^ set(CAUSES)}"
     metrics = {"up", *METRIC.findall(text)}
-    cases = [case("healthy", healthy, {}, (), metrics), case("lost majority", lost, {}, LOST_MAJORITY, metrics)]
+    cases = [
+        case("healthy", healthy, {}, (), metrics),
+        case("lost majority", lost, {}, LOST_MAJORITY, metrics),
+    ]
     cases += [case(name, healthy, causes, [name], metrics) for name, causes in CAUSES.items()]
     run(promtool, "check", "rules", RULES)
     test_rules(promtool, directory, RULES, cases)
@@ -166,18 +197,30 @@ def fences(kind):
 def expect_results(promtool, directory, healthy, queries):
     """Checks that each PromQL query has a result, by turning the query into an alert that must fire."""
     rules = os.path.join(directory, "queries.json")
-    alerts = [{"alert": f"query {i}: {query}".replace('"', "'"), "expr": f"count({query}) > 0"} for i, query in enumerate(queries)]
+    alerts = [
+        {"alert": f"query {i}: {query}".replace('"', "'"), "expr": f"count({query}) > 0"}
+        for i, query in enumerate(queries)
+    ]
     with open(rules, "w") as file:
         json.dump({"groups": [{"name": "queries", "rules": alerts}]}, file)
     metrics = {"up", *METRIC.findall("\n".join(queries))}
-    test_rules(promtool, directory, rules, [case("queries", healthy, {}, [a["alert"] for a in alerts], metrics)])
+    test_rules(
+        promtool,
+        directory,
+        rules,
+        [case("queries", healthy, {}, [a["alert"] for a in alerts], metrics)],
+    )
     return len(queries)
 
 
 def test_queries(promtool, directory, healthy):
     """Checks that each PromQL query in monitor.md has a result on a healthy cluster."""
-    return expect_results(promtool, directory, healthy,
-                          [line for line in fences("promql").splitlines() if line and not line.startswith("#")])
+    return expect_results(
+        promtool,
+        directory,
+        healthy,
+        [line for line in fences("promql").splitlines() if line and not line.startswith("#")],
+    )
 
 
 def having_labels(query, labels):
@@ -200,12 +243,24 @@ def test_dashboard(promtool, directory, healthy):
         x, y, width, height = (panel["gridPos"][name] for name in "xywh")
         cells += itertools.product(range(x, x + width), range(y, y + height))
         if panel["type"] != "row":
-            assert panel["targets"] and panel["datasource"]["uid"] == f"${{{source['name']}}}", panel["title"]
+            assert (
+                panel["targets"] and panel["datasource"]["uid"] == f"${{{source['name']}}}"
+            ), panel["title"]
             for target in panel["targets"]:
-                assert all('job="$job"' in selector for selector in re.findall(r"\btrilith_\w+({.*?})?", target["expr"])), target
-                queries.append(having_labels(target["expr"], re.findall(r"{{(\w+)}}", target["legendFormat"])))
+                assert all(
+                    'job="$job"' in selector
+                    for selector in re.findall(r"\btrilith_\w+({.*?})?", target["expr"])
+                ), target
+                queries.append(
+                    having_labels(target["expr"], re.findall(r"{{(\w+)}}", target["legendFormat"]))
+                )
     assert len(cells) == len(set(cells)), "panels overlap"
-    return expect_results(promtool, directory, healthy, [string.Template(query).substitute(values) for query in queries])
+    return expect_results(
+        promtool,
+        directory,
+        healthy,
+        [string.Template(query).substitute(values) for query in queries],
+    )
 
 
 def test_configuration(promtool, directory):
@@ -235,7 +290,11 @@ def test_names(series):
     with open(os.path.join(ROOT, "include", "trilith", "client.h")) as file:
         # Accept libtrilith's C identifiers, which look like metric names because they begin with trilith_.
         known |= set(METRIC.findall(file.read()))
-    for page in [RULES, DASHBOARD, *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True)]:
+    for page in [
+        RULES,
+        DASHBOARD,
+        *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True),
+    ]:
         with open(page) as file:
             unknown = set(METRIC.findall(file.read())) - known
         assert not unknown, f"{page}: no node has {', '.join(sorted(unknown))}"

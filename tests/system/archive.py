@@ -54,10 +54,16 @@ def run(*command, **options):
 
 def only_glibc_comes_from_outside(top):
     for name in ("trilithd", "trilith"):
-        libraries = dict(re.findall(r"(\S+) => (.*?)(?: \(0x\w+\))?$", run("ldd", f"{top}/bin/{name}"), re.MULTILINE))
+        libraries = dict(
+            re.findall(
+                r"(\S+) => (.*?)(?: \(0x\w+\))?$", run("ldd", f"{top}/bin/{name}"), re.MULTILINE
+            )
+        )
         assert "libssl.so.3" in libraries, libraries
         for soname, path in libraries.items():
-            assert os.path.realpath(path).startswith(f"{top}/lib/") != bool(GLIBC.fullmatch(soname)), (soname, path)
+            assert os.path.realpath(path).startswith(f"{top}/lib/") != bool(
+                GLIBC.fullmatch(soname)
+            ), (soname, path)
 
 
 def the_licenses_are_included(top):
@@ -67,25 +73,60 @@ def the_licenses_are_included(top):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--image", help="a Docker image, such as debian:trixie-slim")
     image = parser.parse_args().image
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        archive = run(os.path.join(ROOT, "scripts", "build-archive"), BUILD, os.path.join(directory, "out"))
+        archive = run(
+            os.path.join(ROOT, "scripts", "build-archive"), BUILD, os.path.join(directory, "out")
+        )
         if image:
-            unpack = 'mkdir /opt/t /var/tmp/t; tar -xzf - -C /opt/t --strip-components=1; cd /var/tmp/t'
+            unpack = (
+                "mkdir /opt/t /var/tmp/t; tar -xzf - -C /opt/t --strip-components=1; cd /var/tmp/t"
+            )
             with open(archive, "rb") as file:
-                value = docker("run", "--rm", "--interactive", "--network", "none", "--env", "TRILITH_ALLOW_ANY_FS=yes", image,
-                               "timeout", "120", "sh", "-ec", unpack + SESSION, "sh", "/opt/t/bin", "8080", stdin=file)
+                value = docker(
+                    "run",
+                    "--rm",
+                    "--interactive",
+                    "--network",
+                    "none",
+                    "--env",
+                    "TRILITH_ALLOW_ANY_FS=yes",
+                    image,
+                    "timeout",
+                    "120",
+                    "sh",
+                    "-ec",
+                    unpack + SESSION,
+                    "sh",
+                    "/opt/t/bin",
+                    "8080",
+                    stdin=file,
+                )
         else:
             top = os.path.join(os.path.realpath(directory), "another place")
             os.mkdir(top)
             run("tar", "-xzf", archive, "-C", top, "--strip-components=1")
             only_glibc_comes_from_outside(top)
             the_licenses_are_included(top)
-            value = run("timeout", "120", "sh", "-ec", SESSION + BACKUP, "sh", f"{top}/bin", str(free_ports(1)[0]), cwd=directory)
+            value = run(
+                "timeout",
+                "120",
+                "sh",
+                "-ec",
+                SESSION + BACKUP,
+                "sh",
+                f"{top}/bin",
+                str(free_ports(1)[0]),
+                cwd=directory,
+            )
         assert value == "granite", value
-    print(f"archive: a secured node and the command line work {f'in {image}' if image else 'with only glibc from outside'}")
+    print(
+        f"archive: a secured node and the command line work {f'in {image}' if image else 'with only glibc from outside'}"
+    )
 
 
 if __name__ == "__main__":

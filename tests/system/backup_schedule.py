@@ -22,11 +22,22 @@ from lib.cluster import Cluster, wait_for
 WARNING = "trilith-backup: warning: "
 OTHER_CLUSTER = "0123456789abcdef"
 PASS_PART = "dd bs=100K count=1 iflag=fullblock status=none"
-PAUSE = ("zstd", "-q", f"{{ {PASS_PART}; touch paused; while [ -e paused ]; do sleep 0.1; done; cat; }} | real")
-SLOW = ("dd", "*status=progress", f"{{ for _ in {{1..14}}; do {PASS_PART}; [ -e slowed ] || sleep 0.5; done; touch slowed; cat; }} | real")
+PAUSE = (
+    "zstd",
+    "-q",
+    f"{{ {PASS_PART}; touch paused; while [ -e paused ]; do sleep 0.1; done; cat; }} | real",
+)
+SLOW = (
+    "dd",
+    "*status=progress",
+    f"{{ for _ in {{1..14}}; do {PASS_PART}; [ -e slowed ] || sleep 0.5; done; touch slowed; cat; }} | real",
+)
 FAILURES = (
     ("File too large", ("dd", "of=*", "trap '' XFSZ; ulimit -f 100; real")),
-    ("the upload has failed", ("dd", "of=*", f"{PASS_PART} | real; if read -rn 1; then kill -KILL $$; fi")),
+    (
+        "the upload has failed",
+        ("dd", "of=*", f"{PASS_PART} | real; if read -rn 1; then kill -KILL $$; fi"),
+    ),
     ("the upload has failed", ("trilith", "backup*", "real; false")),
     ("the upload has failed", ("trilith", "*describe*", "real; false")),
     ("trilith: archive", ("zstd", "-q", "head -c -1 | real")),
@@ -67,6 +78,7 @@ def restored_value(site, *words, **settings):
 
 # ---- tests that share a cluster and its backups ----
 
+
 def test_mistakes(site):
     """Checks that wrong settings are reported before the cluster makes a snapshot, and no message repeats a
     credential."""
@@ -74,10 +86,22 @@ def test_mistakes(site):
     (site.dir / "wrong.token").write_text("trl_" + "0" * 64)
     (site.dir / "quoted.conf").write_text('RCLONE_CONFIG_PASS="hunter2"')
     with unchanged(site):
-        for name, *values in (("DESTINATION", "", "relative", ":s3,secret_access_key=hunter2:b", "s3://me:hunter2@host/b"),
-                              ("INTERVAL", "daily", "8761h"), ("KEEP_DAILY", "-1"),
-                              ("RECIPIENTS", "AGE-SECRET-KEY-hunter2"), ("RECIPIENT", "age1"),
-                              ("APPEND_ONLY", "maybe"), ("CONTINUOUS", "maybe"), ("SEGMENT_INTERVAL", "0s")):
+        for name, *values in (
+            (
+                "DESTINATION",
+                "",
+                "relative",
+                ":s3,secret_access_key=hunter2:b",
+                "s3://me:hunter2@host/b",
+            ),
+            ("INTERVAL", "daily", "8761h"),
+            ("KEEP_DAILY", "-1"),
+            ("RECIPIENTS", "AGE-SECRET-KEY-hunter2"),
+            ("RECIPIENT", "age1"),
+            ("APPEND_ONLY", "maybe"),
+            ("CONTINUOUS", "maybe"),
+            ("SEGMENT_INTERVAL", "0s"),
+        ):
             for value in values:
                 finish(site.start("run", **{f"BACKUP_{name}": value}), 2, f"BACKUP_{name} ")
         finish(site.start("run", "--config", "quoted.conf"), 2, "line 1")
@@ -87,15 +111,23 @@ def test_mistakes(site):
         finish(site.start("restore"), 1, "has no backup")
         finish(site.start("run", BACKUP_DESTINATION=site.dir / "missing"), 1, "does not exist")
         site.trilith("schedule", "forget", site.dir / "missing")
-        finish(site.start("run", faults=[("findmnt", "*", 'findmnt --tab-file fstab "$@"')]), 1, "is not mounted")
+        finish(
+            site.start("run", faults=[("findmnt", "*", 'findmnt --tab-file fstab "$@"')]),
+            1,
+            "is not mounted",
+        )
         finish(site.start("run", BACKUP_RECIPIENTS="age1short"), 1, "malformed recipient")
         finish(site.start("run", BACKUP_TOKEN_FILE="wrong.token"), 1, "unauthenticated")
     assert site.node.metrics()["trilith_backup_snapshots_total"] == 0
 
 
 def test_one_of_several_runs(site):
-    outputs = [finish(process) for process in [site.start("run") for _ in range(3)]] + [finish(site.start("run"))]
-    assert b"".join(outputs).count(b"Stored") == 1 and site.files() == with_manifests(Path(site.last_backup()[0])), outputs
+    outputs = [finish(process) for process in [site.start("run") for _ in range(3)]] + [
+        finish(site.start("run"))
+    ]
+    assert b"".join(outputs).count(b"Stored") == 1 and site.files() == with_manifests(
+        Path(site.last_backup()[0])
+    ), outputs
     expect_alert(site.node.metrics(), False)
 
 
@@ -105,10 +137,32 @@ def test_retention(site):
     cluster = min(site.files())[17:33]
     for name in site.files():
         (site.store / name).unlink()
-    kept = ["29990101T0000", "20200108T1230", "20200108T1200", "20200108T0900", "20200107T2300", "20200101T0000", "20191229T2359"]
-    expired = ["20200108T0800", "20200107T2200", "20200106T0000", "20191230T0000", "20191223T0000", "20191222T0000"]
-    kept, expired = ({f"{time}00Z-{cluster}.backup.zst" for time in times} for times in (kept, expired))
-    kept |= {"notes", f"{min(expired)}.saved", f"20100101T000000Z-{OTHER_CLUSTER}.backup.zst", f"20100101T000000Z-{OTHER_CLUSTER}.1.partial"}
+    kept = [
+        "29990101T0000",
+        "20200108T1230",
+        "20200108T1200",
+        "20200108T0900",
+        "20200107T2300",
+        "20200101T0000",
+        "20191229T2359",
+    ]
+    expired = [
+        "20200108T0800",
+        "20200107T2200",
+        "20200106T0000",
+        "20191230T0000",
+        "20191223T0000",
+        "20191222T0000",
+    ]
+    kept, expired = (
+        {f"{time}00Z-{cluster}.backup.zst" for time in times} for times in (kept, expired)
+    )
+    kept |= {
+        "notes",
+        f"{min(expired)}.saved",
+        f"20100101T000000Z-{OTHER_CLUSTER}.backup.zst",
+        f"20100101T000000Z-{OTHER_CLUSTER}.1.partial",
+    }
     empty = f"20200107T233000Z-{cluster}.backup.zst"
     expired.add(empty)
     for settings in ({}, site.remote):
@@ -159,7 +213,11 @@ def test_takeover(site):
     assert left.endswith(".partial")
     finish(site.start("run", "--force"), 4, "has not granted the claim")
     site.schedule("claim", (site.dir / "holder").read_text(), "--ttl", "1s")
-    wait_for(lambda: b"Stored" in finish(site.start("run", BACKUP_INTERVAL="1s", **KEEP_NOTHING)), 30, "another run to take over")
+    wait_for(
+        lambda: b"Stored" in finish(site.start("run", BACKUP_INTERVAL="1s", **KEEP_NOTHING)),
+        30,
+        "another run to take over",
+    )
     assert site.files() == with_manifests(Path(site.last_backup()[0]))
 
 
@@ -171,7 +229,10 @@ def test_slow_upload(site):
 def test_restore(site):
     for key in ("first.key", "second.key", "wrong.key"):
         subprocess.run(["age-keygen", "-o", site.dir / key], check=True, capture_output=True)
-    recipients = [subprocess.check_output(["age-keygen", "-y", site.dir / key], text=True).strip() for key in ("first.key", "second.key")]
+    recipients = [
+        subprocess.check_output(["age-keygen", "-y", site.dir / key], text=True).strip()
+        for key in ("first.key", "second.key")
+    ]
     plain = Path(site.last_backup()[0])
     assert site.node.put("stone", "granite").status == 201
     newest = site.back_up(BACKUP_RECIPIENTS=" ".join(recipients), **site.remote)
@@ -185,10 +246,14 @@ def test_restore(site):
         finish(restore("../token"), 1, "has no backup")
         # A damaged backup must be rejected before any data is restored, because a partly restored cluster refuses every
         # other backup.
-        plain.write_bytes(subprocess.check_output(["zstd"], input=finish(site.start("cat", plain.name))[:-1]))
+        plain.write_bytes(
+            subprocess.check_output(["zstd"], input=finish(site.start("cat", plain.name))[:-1])
+        )
         finish(restore(plain.name), 1, "is damaged")
         os.unlink(f"{plain}.manifest")
-        plain = plain.rename(site.store / f"2020{plain.name[4:33]}.backup.zst")     # a backup of an older version
+        plain = plain.rename(
+            site.store / f"2020{plain.name[4:33]}.backup.zst"
+        )  # a backup of an older version
         finish(restore(plain.name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)
         finish(restore(plain.name), 1, "decoding")
@@ -201,10 +266,19 @@ def test_restore(site):
 
 # ---- tests that each have a new cluster ----
 
+
 def test_life_cycle(site):
-    for i in range(20):                     # Write far more data than `trilith backup` buffers when it reads ahead.
+    for i in range(20):  # Write far more data than `trilith backup` buffers when it reads ahead.
         assert site.node.put(f"key{i}", os.urandom(400_000)).status == 201
-    for test in (test_mistakes, test_one_of_several_runs, test_retention, test_failures, test_takeover, test_slow_upload, test_restore):
+    for test in (
+        test_mistakes,
+        test_one_of_several_runs,
+        test_retention,
+        test_failures,
+        test_takeover,
+        test_slow_upload,
+        test_restore,
+    ):
         test(site)
         print("ok", test.__name__, flush=True)
 
@@ -215,15 +289,27 @@ def test_full_destination(site):
     full = [("dd", f"of={IN_STORE}", f"[ ! -e '{oldest}' ] && real")]
     with unchanged(site):
         finish(site.start("run", "--force", faults=full), 1)
-        finish(site.start("run", "--force", faults=[("dd", "of=*.manifest*", "real </dev/null; false")]), 1)
+        finish(
+            site.start(
+                "run", "--force", faults=[("dd", "of=*.manifest*", "real </dev/null; false")]
+            ),
+            1,
+        )
     assert with_manifests(site.back_up(faults=full, **KEEP_NOTHING)) == site.files()
 
 
 def test_locked_files(site):
     """Checks that files that cannot be deleted stop neither the backup nor the deletion of other files."""
     cluster = site.back_up().name[17:33]
-    names = [f"2020010{day}T000000Z-{cluster}.{suffix}" for day in "123" for suffix in ("backup.zst", "1.partial")]
-    locks = [("rm", "*20200102T*", 'rm "${@/20200102T/other}"; false'), ("rclone", "delete*", "grep -v 20200102T | real; false")]
+    names = [
+        f"2020010{day}T000000Z-{cluster}.{suffix}"
+        for day in "123"
+        for suffix in ("backup.zst", "1.partial")
+    ]
+    locks = [
+        ("rm", "*20200102T*", 'rm "${@/20200102T/other}"; false'),
+        ("rclone", "delete*", "grep -v 20200102T | real; false"),
+    ]
     for settings in ({}, site.remote):
         for name in names:
             (site.store / name).write_text("data")
@@ -233,9 +319,15 @@ def test_locked_files(site):
 
 def test_refused_operations(site):
     """Checks that a backup needs neither a listing nor a flush of the directory."""
-    site.control_clock().stop()             # Backups of the same second must not replace each other.
-    for program, pattern, settings in (("find", IN_STORE, {}), ("rclone", "lsf*", site.remote), ("sync", "*", {})):
-        back_up_value(site, program, message=WARNING, faults=[(program, pattern, "false")], **settings)
+    site.control_clock().stop()  # Backups of the same second must not replace each other.
+    for program, pattern, settings in (
+        ("find", IN_STORE, {}),
+        ("rclone", "lsf*", site.remote),
+        ("sync", "*", {}),
+    ):
+        back_up_value(
+            site, program, message=WARNING, faults=[(program, pattern, "false")], **settings
+        )
         assert restored_value(site) == program
 
 
@@ -244,10 +336,16 @@ def test_append_only(site):
     finish(site.start("run", faults=WRITE_ONCE), 1)
     (site.dir / "refused").unlink()
     site.settings |= {"BACKUP_APPEND_ONLY": "yes", **KEEP_NOTHING}
-    paths = [back_up_value(site, "complete", faults=WRITE_ONCE, **settings) for settings in ({}, site.remote)]
+    paths = [
+        back_up_value(site, "complete", faults=WRITE_ONCE, **settings)
+        for settings in ({}, site.remote)
+    ]
     assert site.node.put("stone", "incomplete").status == 200
-    for fault in (("dd", "of=*.backup.zst\\ *", "head -c 100 | real"), ("trilith", "*describe*", "real; false"),
-                  ("dd", "of=*.manifest\\ *", "real </dev/null; false")):
+    for fault in (
+        ("dd", "of=*.backup.zst\\ *", "head -c 100 | real"),
+        ("trilith", "*describe*", "real; false"),
+        ("dd", "of=*.manifest\\ *", "real </dev/null; false"),
+    ):
         before = site.files()
         finish(site.start("run", "--force", faults=[fault, *WRITE_ONCE]), 1)
         [left] = [name for name in site.files() - before if name.endswith(".zst")]
@@ -259,13 +357,21 @@ def test_append_only(site):
 
 def test_two_destinations(site):
     """Checks that each destination has its own claim, schedule and alert."""
+
     def overdue():
-        return [each["name"] for each in site.node.request("GET", "/v1/cluster").json()["backups"] if each["overdue"]]
+        return [
+            each["name"]
+            for each in site.node.request("GET", "/v1/cluster").json()["backups"]
+            if each["overdue"]
+        ]
 
     (far := site.dir / "far").mkdir()
     site.back_up()
     site.schedule("claim", "near")
-    assert [b"Stored" in finish(site.start("run", BACKUP_DESTINATION=far)) for _ in range(2)] == [True, False]
+    assert [b"Stored" in finish(site.start("run", BACKUP_DESTINATION=far)) for _ in range(2)] == [
+        True,
+        False,
+    ]
     site.schedule("release", "near")
     expect_alert(site.node.metrics(), False)
     site.back_up(BACKUP_DESTINATION=far, BACKUP_INTERVAL="1s")
@@ -282,7 +388,9 @@ def test_clocks_ahead(site):
     ahead = back_up_value(site, "older")
     clock.set(0)
     assert back_up_value(site, "newer").name < ahead.name and restored_value(site) == "newer"
-    finish(site.start("run", "--force", faults=[("trilith", "backup*", "false")], **KEEP_NOTHING), 1)
+    finish(
+        site.start("run", "--force", faults=[("trilith", "backup*", "false")], **KEEP_NOTHING), 1
+    )
     assert restored_value(site) == "newer"
 
 
@@ -293,12 +401,17 @@ def test_signatures(site):
     signing, intruder = site.create_signing_key("signing"), site.create_signing_key("intruder")
     public = {"BACKUP_PUBLIC_KEYS": "signing.pub"}
     old = back_up_value(site, "old", **signing)
-    time.sleep(1)                           # A second backup in the same second would count only with its manifest.
+    time.sleep(1)  # A second backup in the same second would count only with its manifest.
     new = back_up_value(site, "new", **signing)
     assert restored_value(site, **public) == restored_value(site, **signing) == "new"
     old_manifest, renamed = read(f"{old}.manifest"), old.with_name(f"2999{old.name[4:]}")
-    for path, manifest in ((new, read(f"{new}.manifest")), (new, old_manifest), (new, None), (renamed, old_manifest),
-                           (renamed, old_manifest.replace(old.name.encode(), renamed.name.encode()))):
+    for path, manifest in (
+        (new, read(f"{new}.manifest")),
+        (new, old_manifest),
+        (new, None),
+        (renamed, old_manifest),
+        (renamed, old_manifest.replace(old.name.encode(), renamed.name.encode())),
+    ):
         with replaced(files(path, read(old), manifest)):
             for words in ([], [path.name]):
                 assert not finish(site.start("cat", *words, **public), 1, path.name)
@@ -306,9 +419,16 @@ def test_signatures(site):
         planted = back_up_value(site, "planted", **settings)
         for words, keys in (([], public), ([], signing), ([planted.name], public)):
             assert not finish(site.start("cat", *words, **keys), 1, "sign")
-    finish(site.start("run", "--force", faults=[("trilith", "backup*", "false")], **KEEP_NOTHING, **signing), 1)
+    finish(
+        site.start(
+            "run", "--force", faults=[("trilith", "backup*", "false")], **KEEP_NOTHING, **signing
+        ),
+        1,
+    )
     assert restored_value(site, new.name, **public) == "new"
-    (site.dir / "both.pub").write_bytes(read(site.dir / "signing.pub") + read(site.dir / "intruder.pub"))
+    (site.dir / "both.pub").write_bytes(
+        read(site.dir / "signing.pub") + read(site.dir / "intruder.pub")
+    )
     back_up_value(site, "second key", **intruder)
     assert restored_value(site, BACKUP_PUBLIC_KEYS="both.pub") == "second key"
 
@@ -328,16 +448,31 @@ def test_without_manifests(site):
 
 
 def main():
-    tests = {test.__name__.removeprefix("test_"): test for test in (
-        test_life_cycle, test_full_destination, test_locked_files, test_refused_operations, test_append_only, test_two_destinations,
-        test_clocks_ahead, test_signatures, test_without_manifests)}
+    tests = {
+        test.__name__.removeprefix("test_"): test
+        for test in (
+            test_life_cycle,
+            test_full_destination,
+            test_locked_files,
+            test_refused_operations,
+            test_append_only,
+            test_two_destinations,
+            test_clocks_ahead,
+            test_signatures,
+            test_without_manifests,
+        )
+    }
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=tests, default=tests, help="run only these tests")
+    parser.add_argument(
+        "--only", nargs="+", choices=tests, default=tests, help="run only these tests"
+    )
     for name in parser.parse_args().only:
         with Cluster(1, secured=True) as cluster:
             tests[name](Site(cluster))
         print("ok", name, flush=True)
-    print("backup_schedule: only complete backups counted, no failure stopped later backups, and the newest backup was restored")
+    print(
+        "backup_schedule: only complete backups counted, no failure stopped later backups, and the newest backup was restored"
+    )
 
 
 if __name__ == "__main__":

@@ -13,8 +13,27 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
-from lib.backups import (CHUNK, LOG, TABLE, Proxy, back_up_directory, change, expect, flip, flip_items, flip_value, flush, items_of,
-                         kill_all, new_cluster, read, rows_of_file, rows_of_node, trim_log, verify)
+from lib.backups import (
+    CHUNK,
+    LOG,
+    TABLE,
+    Proxy,
+    back_up_directory,
+    change,
+    expect,
+    flip,
+    flip_items,
+    flip_value,
+    flush,
+    items_of,
+    kill_all,
+    new_cluster,
+    read,
+    rows_of_file,
+    rows_of_node,
+    trim_log,
+    verify,
+)
 from lib.cluster import Cluster, program, wait_for
 from lib.load import Caller
 
@@ -31,6 +50,7 @@ def increments(*pairs):
 
 
 # ---- backups of a running cluster ----
+
 
 class Teller(Caller):
     """This client transfers amounts between accounts, so their sum stays 0."""
@@ -57,21 +77,32 @@ class Renamer(Caller):
 def check_moment(rows):
     balances = [int(value) for key, value in rows.items() if key.startswith("account/")]
     items = {key.split("/")[1] for key in rows if key.startswith("item/")}
-    assert balances and (sum(balances), len(items)) == (0, ITEMS), f"the sum is {sum(balances)}, and the items are {items}"
+    assert balances and (sum(balances), len(items)) == (
+        0,
+        ITEMS,
+    ), f"the sum is {sum(balances)}, and the items are {items}"
 
 
 def tablets_saved_by(node):
-    return node.log_text().count("event=backup_begin") - node.log_text().count("event=backup_begin group=0 ")
+    return node.log_text().count("event=backup_begin") - node.log_text().count(
+        "event=backup_begin group=0 "
+    )
 
 
 def test_one_moment(backups_count):
     with Cluster(6, ["--shards", "2"]) as old:
-        clients = [Teller(old, i, seed=1) for i in range(4)] + [Renamer(old, i, seed=2) for i in range(ITEMS)]
+        clients = [Teller(old, i, seed=1) for i in range(4)] + [
+            Renamer(old, i, seed=2) for i in range(ITEMS)
+        ]
         path = os.path.join(old.dir, "backup")
 
         def back_up(endpoints):
             before = [client.operations for client in clients]
-            wait_for(lambda: all(client.operations > count for client, count in zip(clients, before)), 60, "all clients")
+            wait_for(
+                lambda: all(client.operations > count for client, count in zip(clients, before)),
+                60,
+                "all clients",
+            )
             expect(0, "Saved", endpoints, "backup", path)
             check_moment(values(rows_of_file(path)))
             assert not any(group["intents"] for group in verify(path)["groups"])
@@ -87,7 +118,9 @@ def test_one_moment(backups_count):
         try:
             for _ in range(backups_count):
                 back_up(old.nodes[:1])
-            assert all(map(tablets_saved_by, old.nodes)), "the tablets are not spread over the nodes"
+            assert all(
+                map(tablets_saved_by, old.nodes)
+            ), "the tablets are not spread over the nodes"
             victim = old.nodes[-1]
             saved_count = tablets_saved_by(victim)
             with Proxy(victim, CHUNK + "1", fail) as proxy:
@@ -108,12 +141,17 @@ def test_wrong_snapshot(_):
         node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
         # A proxy disturbs a backup in two ways: it tampers with the request that creates tablet 2's snapshot, or it
         # drops the request that confirms the backup's checkpoint.
-        for pattern, effects in (("/v1/snapshots", ["later", "later", "plain"]), (r"/v1/snapshots/\w+", ["later", "drop"])):
+        for pattern, effects in (
+            ("/v1/snapshots", ["later", "later", "plain"]),
+            (r"/v1/snapshots/\w+", ["later", "drop"]),
+        ):
             with Proxy(node, pattern, iter(effects).__next__) as proxy:
                 expect(0, "Saved", [proxy], "backup", path)
             # The cluster is idle, so the backup must end at the last applied log entry of each tablet.
             saved = [group["index"] for group in verify(path)["groups"][1:]]
-            assert saved == [group["applied"] for group in node.request("GET", "/v1/status").json()["groups"][1:]], saved
+            assert saved == [
+                group["applied"] for group in node.request("GET", "/v1/status").json()["groups"][1:]
+            ], saved
     # A new cluster has no pause after an earlier checkpoint, during which it would refuse the next one.
     with Cluster(1, ["--shards", "1"]) as cluster:
         check_limits(cluster.nodes[0])
@@ -121,19 +159,32 @@ def test_wrong_snapshot(_):
 
 def await_lost_quorum(nodes, groups):
     """Waits until exactly the given Raft groups have no replica that reports a quorum."""
-    def available():
-        return {g["group"] for node in nodes for g in node.request("GET", "/v1/status").json()["groups"] if g["has_quorum"]}
 
-    wait_for(lambda: available() == set(range(25)) - set(groups), 60, f"the loss of the quorum in the groups {groups}")
+    def available():
+        return {
+            g["group"]
+            for node in nodes
+            for g in node.request("GET", "/v1/status").json()["groups"]
+            if g["has_quorum"]
+        }
+
+    wait_for(
+        lambda: available() == set(range(25)) - set(groups),
+        60,
+        f"the loss of the quorum in the groups {groups}",
+    )
 
 
 def find_shards(cluster):
     """Returns the voters of the metadata Raft group, and the nodes and tablets of each shard."""
+
     def nodes_at(addresses):
         return {node for node in cluster.nodes if node.address in addresses}
 
     root = cluster.nodes[0].request("GET", "/v1/cluster").json()
-    return nodes_at(root["groups"][0]["voters"]), [(nodes_at(shard["members"]), shard["tablets"]) for shard in root["shards"]]
+    return nodes_at(root["groups"][0]["voters"]), [
+        (nodes_at(shard["members"]), shard["tablets"]) for shard in root["shards"]
+    ]
 
 
 def test_missing_shard(_):
@@ -144,12 +195,17 @@ def test_missing_shard(_):
         node = rest.pop()
 
         def write(value):
-            body = json.dumps({"then": [{"op": "put", "key": str(key), "value": value} for key in range(100)]})
+            body = json.dumps(
+                {"then": [{"op": "put", "key": str(key), "value": value} for key in range(100)]}
+            )
             assert node.request("POST", "/v1/txn", body, JSON).status == 200
             assert set(values(rows_of_node(node)).values()) == {value}
 
         write("old")
-        assert b"complete" not in expect(0, "Saved 100 keys (", [node], "backup", "--allow-missing", whole).stderr
+        assert (
+            b"complete"
+            not in expect(0, "Saved 100 keys (", [node], "backup", "--allow-missing", whole).stderr
+        )
         write("new")
         # Use a backup as a barrier: it waits until pending transactions have ended in all tablets.
         expect(0, "Saved", [node], "backup", "-")
@@ -160,14 +216,28 @@ def test_missing_shard(_):
         await_lost_quorum(set(old.nodes) - victims, missing)
         expect(5, "--allow-missing saves", [node], "--timeout", "2s", "backup", partial)
         expect(2, "exclude each other", [], "backup", "--allow-missing", "--dir", node.dir, partial)
-        expect(1, "does not replace a file", [node], "--timeout", "2s", "backup", "--allow-missing", whole)
-        expect(1, "neither complete nor of one moment", [node], "backup", "--allow-missing", partial)
+        expect(
+            1,
+            "does not replace a file",
+            [node],
+            "--timeout",
+            "2s",
+            "backup",
+            "--allow-missing",
+            whole,
+        )
+        expect(
+            1, "neither complete nor of one moment", [node], "backup", "--allow-missing", partial
+        )
         expect(0, "neither complete nor of one moment", [], "verify", partial)
         assert (verify(whole)["missing_groups"], verify(partial)["missing_groups"]) == ([], missing)
         assert node.request("GET", "/v1/cluster").json()["last_backup"] is None
         kill_all(old)
         saved = dict.fromkeys(values(rows_of_file(whole, kept)), "new")
-        for other, rows in (("--allow-missing", saved), (whole, {**values(rows_of_file(whole)), **saved})):
+        for other, rows in (
+            ("--allow-missing", saved),
+            (whole, {**values(rows_of_file(whole)), **saved}),
+        ):
             with new_cluster(1) as new:
                 expect(1, "no backup contains", new.nodes, "restore", partial)
                 expect(0, "Restored", new.nodes, "restore", other, partial)
@@ -187,7 +257,9 @@ def test_missing_group_0(_):
             victim.kill()
         rest = set(cluster.nodes) - victims
         await_lost_quorum(rest, [0])
-        saved = expect(1, "it does not contain group 0,", rest, "backup", "--allow-missing", "-").stdout
+        saved = expect(
+            1, "it does not contain group 0,", rest, "backup", "--allow-missing", "-"
+        ).stdout
         expect(0, "has 1 key.", [], "verify", "-", input=saved)
 
 
@@ -198,10 +270,17 @@ def pause_reader(count, options):
         node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
         for number in range(48):
             assert node.put(f"large/{number}", os.urandom(200000)).status == 201
-        with subprocess.Popen([program("trilith"), "-e", node.address, "backup", "-"], stdout=subprocess.PIPE) as command:
+        with subprocess.Popen(
+            [program("trilith"), "-e", node.address, "backup", "-"], stdout=subprocess.PIPE
+        ) as command:
             first = command.stdout.read(100000)
             assert node.request("POST", "/v1/snapshots", '{"group":0}', JSON).status == 201
-            wait_for(lambda: time.sleep(1) or 'group=0 reason="the client has sent no request' in node.log_text(), 90, "the expiry")
+            wait_for(
+                lambda: time.sleep(1)
+                or 'group=0 reason="the client has sent no request' in node.log_text(),
+                90,
+                "the expiry",
+            )
             assert "".join(each.log_text() for each in cluster.nodes).count("sent no request") == 1
             with open(path, "wb") as file:
                 file.write(first + command.stdout.read())
@@ -215,7 +294,12 @@ def test_slow_reader(_):
 
 def check_limits(node):
     def register(tablet, checkpoint):
-        return node.request("POST", "/v1/snapshots", json.dumps({"group": tablet, "checkpoint": f"{checkpoint:016x}"}), JSON)
+        return node.request(
+            "POST",
+            "/v1/snapshots",
+            json.dumps({"group": tablet, "checkpoint": f"{checkpoint:016x}"}),
+            JSON,
+        )
 
     ids = [register(tablet, checkpoint).json()["id"] for checkpoint in (7, 8) for tablet in (1, 2)]
     assert register(1, 7).json()["id"] == ids[0] and register(3, 9).status == 429
@@ -224,20 +308,30 @@ def check_limits(node):
     # A second request to take a backup checkpoint with the same id must fail.
     assert node.request("POST", "/v1/snapshots/" + ids[1]).status == 404
     for path in ("/v1/snapshots/" + name for name in ids[:2]):
-        assert [node.request(method, path).status for method in ("GET", "DELETE", "GET")] == [200, 200, 404]
+        assert [node.request(method, path).status for method in ("GET", "DELETE", "GET")] == [
+            200,
+            200,
+            404,
+        ]
     assert register(3, 9).status == 201
 
 
 # ---- backups of data directories that contain unfinished transactions ----
 
+
 def find_tags(node, tablets):
     """Returns, for each of the tablets, a hash tag whose keys are stored in that tablet."""
+
     def run(operation, **fields):
-        body = json.dumps({"then": [{"op": operation, "key": str(tag), **fields} for tag in range(100)]})
+        body = json.dumps(
+            {"then": [{"op": operation, "key": str(tag), **fields} for tag in range(100)]}
+        )
         assert node.request("POST", "/v1/txn", body, JSON).status == 200
 
     run("put", value="")
-    tags = ["{" + next(rows_of_node(node, f"&group={tablet}"))[0].decode() + "}" for tablet in tablets]
+    tags = [
+        "{" + next(rows_of_node(node, f"&group={tablet}"))[0].decode() + "}" for tablet in tablets
+    ]
     run("delete")
     return tags
 
@@ -245,7 +339,11 @@ def find_tags(node, tablets):
 def commands(node, tablet, name):
     """Returns the tablet's committed log entries whose operation is `name`."""
     blocks = node.request("GET", f"/v1/log?group={tablet}").json()["blocks"]
-    return [b for b in blocks if b["status"] == "decided" and (b.get("operation") or {}).get("op") == name]
+    return [
+        b
+        for b in blocks
+        if b["status"] == "decided" and (b.get("operation") or {}).get("op") == name
+    ]
 
 
 def test_open_intents(_):
@@ -257,14 +355,22 @@ def test_open_intents(_):
         before = {paid: "10", paid + "gone": "x", unpaid: "10", payee: "10", untouched: "10"}
         for key, value in before.items():
             assert node.put(quote(key), value).status == 201
-        for steps in ([*increments((paid, -3), (payee, 3)), {"op": "delete", "key": paid + "gone"}],
-                      increments((unpaid, -4), (untouched, 4))):
+        for steps in (
+            [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": paid + "gone"}],
+            increments((unpaid, -4), (untouched, 4)),
+        ):
             assert node.request("POST", "/v1/txn", json.dumps({"then": steps}), JSON).status == 200
         wait_for(lambda: commands(node, 3, "forget"), 30, "the deletion of the commit record")
         # Cut each log at the first copy of a two-phase commit entry, because transaction recovery may have logged the
         # entry again.
-        cuts = [next(b["hash"] for b in commands(node, tablet, "finish") if b["index"] > commands(node, tablet, "prepare")[-1]["index"])
-                for tablet in (1, 2)]
+        cuts = [
+            next(
+                b["hash"]
+                for b in commands(node, tablet, "finish")
+                if b["index"] > commands(node, tablet, "prepare")[-1]["index"]
+            )
+            for tablet in (1, 2)
+        ]
         cuts += [commands(node, 3, "forget")[0]["hash"], commands(node, 4, "decide")[-1]["hash"]]
         kill_all(old)
         # Delete the key/value tables, so that the backup has only the damaged Raft log to read from.
@@ -276,11 +382,21 @@ def test_open_intents(_):
         path = back_up_directory(node, 1, "is saved only up to index")
         assert [group["intents"] for group in verify(path)["groups"][1:5]] == [1, 1, 0, 0]
         after = {paid: "7", unpaid: "10", payee: "13", untouched: "10"}
-        *rows, _ = map(json.loads, expect(0, "Exported 4 keys", [], "export", "--backup", path).stdout.splitlines())
+        *rows, _ = map(
+            json.loads,
+            expect(0, "Exported 4 keys", [], "export", "--backup", path).stdout.splitlines(),
+        )
         assert {row["key"]: row["value"] for row in rows} == after
         for options, source in (([], path), (["--shards", "1"], "-")):
             with new_cluster(1, *options) as new:
-                expect(0, "across tablets: 1 completed, 1 dropped.", new.nodes, "restore", source, input=read(path))
+                expect(
+                    0,
+                    "across tablets: 1 completed, 1 dropped.",
+                    new.nodes,
+                    "restore",
+                    source,
+                    input=read(path),
+                )
                 assert values(rows_of_node(new.nodes[0])) == after
 
 
@@ -292,7 +408,9 @@ def catch_intent(node, homes, transact):
         home.pause()
     with ThreadPoolExecutor() as pool:
         request = pool.submit(transact)
-        wait_for(lambda: request.done() or len(commands(node, 1, "prepare")) > prepared, 30, "the intent")
+        wait_for(
+            lambda: request.done() or len(commands(node, 1, "prepare")) > prepared, 30, "the intent"
+        )
         flush(node, 1)
         table = read(*glob.glob(f"{node.dir}/{TABLE}"))
         for home in homes:
@@ -305,7 +423,17 @@ def salvage(node, table):
     ranges and the saved rows."""
     path = node.dir + ".salvaged"
     change(node.dir, TABLE, lambda _: table)
-    expect(1, "Saved", [], "backup", "--dir", node.dir, "--salvage", path, env={**os.environ, "TMPDIR": node.cluster.dir})
+    expect(
+        1,
+        "Saved",
+        [],
+        "backup",
+        "--dir",
+        node.dir,
+        "--salvage",
+        path,
+        env={**os.environ, "TMPDIR": node.cluster.dir},
+    )
     result = [item["text"] for item in verify(path)["skipped"]], values(rows_of_file(path, [1]))
     os.unlink(path)
     return result
@@ -316,36 +444,69 @@ def test_salvage(_):
     the end of that transaction and a later write."""
     with Cluster(4, ["--shards", "2"]) as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
-        (node, _), homes = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
+        (node, _), homes = (
+            [n for n in old.nodes if n.address in shard["members"]] for shard in shards
+        )
         tag, payee = find_tags(node, [1, shards[1]["tablets"][0]])
         paid, gone, other, late = (f"{tag}{i}" for i in range(4))
         for key, value in ((paid, "10"), (gone, "x"), (other, "early value")):
             assert node.put(quote(key), value).status == 201
-        body = json.dumps({"then": [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": gone}]})
+        body = json.dumps(
+            {"then": [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": gone}]}
+        )
 
         def transact():
-            return node.request_once("POST", "/v1/txn", body, {**JSON, "Idempotency-Key": "once"}, 60).status == 200
+            return (
+                node.request_once(
+                    "POST", "/v1/txn", body, {**JSON, "Idempotency-Key": "once"}, 60
+                ).status
+                == 200
+            )
 
         tables = []
-        wait_for(lambda: tables.append(catch_intent(node, homes, transact)) or tables[-1], 60, "a table with an intent")
+        wait_for(
+            lambda: tables.append(catch_intent(node, homes, transact)) or tables[-1],
+            60,
+            "a table with an intent",
+        )
         wait_for(transact, 30, "the transaction")
         assert node.get(quote(paid)).body == b"7" and node.put(quote(late), "1").status == 201
-        wait_for(lambda: late in (block["operation"]["key"] for block in commands(node, 1, "put")), 30, "the last write")
+        wait_for(
+            lambda: late in (block["operation"]["key"] for block in commands(node, 1, "put")),
+            30,
+            "the last write",
+        )
         kill_all(old)
         trim_log(node.dir)
         # Damage an early log entry, so that the table cannot be rebuilt from the log.
         change(node.dir, LOG, lambda data: data.replace(b"early value", b"eerly value"))
-        assert salvage(node, flip_value(other)(tables[-1])) == ([f"group 1: key '{other}'"], {paid: "7", late: "1"})
-        assert salvage(node, flip_value(paid)(tables[-1])) == ([f"group 1: key '{key}'" for key in (paid, gone)],
-                                                               {gone: "x", other: "early value", late: "1"})
-        assert salvage(node, flip_items(b"n")(tables[-1])) == (["group 1: a range of intents"],
-                                                               {paid: "10", gone: "x", other: "early value"})
+        assert salvage(node, flip_value(other)(tables[-1])) == (
+            [f"group 1: key '{other}'"],
+            {paid: "7", late: "1"},
+        )
+        assert salvage(node, flip_value(paid)(tables[-1])) == (
+            [f"group 1: key '{key}'" for key in (paid, gone)],
+            {gone: "x", other: "early value", late: "1"},
+        )
+        assert salvage(node, flip_items(b"n")(tables[-1])) == (
+            ["group 1: a range of intents"],
+            {paid: "10", gone: "x", other: "early value"},
+        )
 
 
 def main():
-    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    tests = {
+        name.removeprefix("test_"): test
+        for name, test in globals().items()
+        if name.startswith("test_")
+    }
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--backups", type=int, default=BACKUPS, help="the number of backups in the test `one_moment`")
+    parser.add_argument(
+        "--backups",
+        type=int,
+        default=BACKUPS,
+        help="the number of backups in the test `one_moment`",
+    )
     parser.add_argument("--only", choices=tests, help="run only this test")
     arguments = parser.parse_args()
     for name, test in tests.items():

@@ -19,7 +19,10 @@ class HiddenNode(Node):
     def __init__(self, cluster, port):
         super().__init__(cluster, port)
         self.address = f"127.0.0.2:{port}"
-        self.env = {"TRILITH_LISTEN": f"127.0.0.1:{port}", "TRILITH_PEER_LISTEN": f"127.0.0.2:{port + 10000}"}
+        self.env = {
+            "TRILITH_LISTEN": f"127.0.0.1:{port}",
+            "TRILITH_PEER_LISTEN": f"127.0.0.2:{port + 10000}",
+        }
 
 
 class HiddenCluster(Cluster):
@@ -48,7 +51,10 @@ def nodes_refuse_requests_for_others(cluster):
     node, other = cluster.nodes[:2]
     response = node.put("misdirected", "v", {"Trilith-Intended-Node": other.address})
     assert response.status == 421 and response.headers["Trilith-Node"] == node.address, response
-    assert response.json()["error"]["code"] == "wrong_node" and response.json()["error"]["outcome"] == "not_executed"
+    assert (
+        response.json()["error"]["code"] == "wrong_node"
+        and response.json()["error"]["outcome"] == "not_executed"
+    )
     assert node.get("misdirected", headers={"Trilith-Intended-Node": node.address}).status == 404
 
 
@@ -58,38 +64,62 @@ def each_member_is_served_once(cluster, balancer):
     for words in ["scrub"], ["defrag"]:
         results = json.loads(trilith(cluster, balancer, "-o", "json", *words))
         assert sorted(r["address"] for r in results) == addresses, results
-    assert jobs(cluster) == [(scrubs + 1, rewrites + 1) for scrubs, rewrites in before], (before, jobs(cluster))
-    assert "the chains of 3 nodes are intact" in trilith(cluster, balancer, "-o", "table", "log", "verify", "--cluster")
+    assert jobs(cluster) == [(scrubs + 1, rewrites + 1) for scrubs, rewrites in before], (
+        before,
+        jobs(cluster),
+    )
+    assert "the chains of 3 nodes are intact" in trilith(
+        cluster, balancer, "-o", "table", "log", "verify", "--cluster"
+    )
     status = trilith(cluster, balancer, "-o", "table", "status")
-    assert "cannot be reached" not in status and all(address in status for address in addresses), status
-    wait_for(lambda: run(cluster, balancer, "members", "can-stop", addresses[0]).returncode == 0, 10, "can-stop")
+    assert "cannot be reached" not in status and all(
+        address in status for address in addresses
+    ), status
+    wait_for(
+        lambda: run(cluster, balancer, "members", "can-stop", addresses[0]).returncode == 0,
+        10,
+        "can-stop",
+    )
 
 
 def own_addresses_are_preferred(cluster, balancer):
     balancer.requests.clear()
     each_member_is_served_once(cluster, balancer)
-    assert {target for *_, target in balancer.requests} == {"/v1/status", "/v1/cluster"}, balancer.requests
+    assert {target for *_, target in balancer.requests} == {
+        "/v1/status",
+        "/v1/cluster",
+    }, balancer.requests
 
 
 def log_is_shown_from_one_node(cluster, balancer):
     first = len(balancer.connections)
     trilith(cluster, balancer, "log", "show")
-    assert f"Trilith-Intended-Node: {balancer.requests[-1][0].address}".encode() in balancer.connections[first].sent
+    assert (
+        f"Trilith-Intended-Node: {balancer.requests[-1][0].address}".encode()
+        in balancer.connections[first].sent
+    )
 
 
 def missing_member_is_reported(cluster, balancer):
     missing = cluster.nodes[2]
     balancer.nodes = cluster.nodes[:2]
     before = jobs(cluster)
-    assert f"{missing.address}: not checked" in trilith(cluster, balancer, "-o", "table", "scrub", code=1)
-    assert f"{missing.address}: failed" in trilith(cluster, balancer, "-o", "table", "defrag", code=1)
-    assert f"{missing.address} does not respond" in trilith(cluster, balancer, "-o", "table", "log", "verify", "--cluster", code=5)
+    assert f"{missing.address}: not checked" in trilith(
+        cluster, balancer, "-o", "table", "scrub", code=1
+    )
+    assert f"{missing.address}: failed" in trilith(
+        cluster, balancer, "-o", "table", "defrag", code=1
+    )
+    assert f"{missing.address} does not respond" in trilith(
+        cluster, balancer, "-o", "table", "log", "verify", "--cluster", code=5
+    )
     assert jobs(cluster) == [(s + 1, r + 1) for s, r in before[:2]] + before[2:]
     balancer.nodes = cluster.nodes
 
 
 def member_that_leaves_the_balancer_is_reported(cluster):
     """Checks that `trilith scrub` reports a member that the load balancer drops after the command has discovered it."""
+
     class Dropping(Balancer):
         def _begin_request(self, connection, head):
             if head.startswith(b"POST"):
@@ -99,7 +129,9 @@ def member_that_leaves_the_balancer_is_reported(cluster):
     before = jobs(cluster)
     with Dropping(cluster.nodes, per_request=True) as balancer:
         output = trilith(cluster, balancer, "-o", "table", "scrub", "--timeout", "1s", code=1)
-    assert f"{cluster.nodes[2].address}: not checked" in output and output.count("no damage") == 2, output
+    assert (
+        f"{cluster.nodes[2].address}: not checked" in output and output.count("no damage") == 2
+    ), output
     assert jobs(cluster) == [(s + 1, r) for s, r in before[:2]] + before[2:]
 
 
@@ -111,8 +143,16 @@ def data_is_copied(source, target):
     """Tests import, backup, restore and export through load balancers that send each request to another node."""
     rows = [json.dumps({"key": f"k{i}", "value": str(i) * 4000}) for i in range(200)]
     path = os.path.join(source.dir, "backup")
-    with Balancer(source.nodes, per_request=True) as old, Balancer(target.nodes, per_request=True) as new:
-        trilith(source, old, "import", "-", input="\n".join([*rows, json.dumps({"keys": len(rows)}), ""]))
+    with Balancer(source.nodes, per_request=True) as old, Balancer(
+        target.nodes, per_request=True
+    ) as new:
+        trilith(
+            source,
+            old,
+            "import",
+            "-",
+            input="\n".join([*rows, json.dumps({"keys": len(rows)}), ""]),
+        )
         expected = exported(source, old)
         assert len(expected) > len(rows)
         trilith(source, old, "backup", path)
@@ -137,11 +177,17 @@ def is_awaiting_restore(node):
 
 
 def main():
-    with Cluster(3, ["--enable-fault-injection"]) as cluster, Balancer(cluster.nodes, per_request=True) as balancer:
+    with Cluster(3, ["--enable-fault-injection"]) as cluster, Balancer(
+        cluster.nodes, per_request=True
+    ) as balancer:
         nodes_refuse_requests_for_others(cluster)
         own_addresses_are_preferred(cluster, balancer)
         balancer.put, balancer.get = cluster.nodes[0].put, cluster.nodes[0].get
-        for test in command_line.test_get, command_line.test_scan_prefix, command_line.test_delete_all:
+        for test in (
+            command_line.test_get,
+            command_line.test_scan_prefix,
+            command_line.test_delete_all,
+        ):
             test(balancer)
         command_line.test_formats(balancer, cluster.leader().address)
     with HiddenCluster(3, secured=True) as cluster, Balancer(cluster.nodes) as balancer:
@@ -150,13 +196,21 @@ def main():
         trilith(cluster, balancer, "secret", "wait", cluster.keys.secret_file, "--timeout", "30s")
     with HiddenCluster(3) as cluster:
         with Balancer(cluster.nodes, per_request=True) as balancer:
-            for test in each_member_is_served_once, log_is_shown_from_one_node, missing_member_is_reported:
+            for test in (
+                each_member_is_served_once,
+                log_is_shown_from_one_node,
+                missing_member_is_reported,
+            ):
                 test(cluster, balancer)
         member_that_leaves_the_balancer_is_reported(cluster)
         with HiddenCluster(4, [*SHARDS, "--await-restore"], start=False) as target:
             for node in target.nodes:
                 node.start()
-            wait_for(lambda: all(is_awaiting_restore(node) for node in target.nodes), 60, "the new cluster")
+            wait_for(
+                lambda: all(is_awaiting_restore(node) for node in target.nodes),
+                60,
+                "the new cluster",
+            )
             data_is_copied(cluster, target)
     print("balancer_cli: ok")
 

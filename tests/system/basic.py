@@ -19,7 +19,6 @@ from lib.limits import at_most
 from lib.shim import Shim
 
 
-
 def trilith(cluster, *args, text=None):
     r = run_trilith(cluster.nodes, *args, input=text)
     return r.returncode, r.stdout, r.stderr
@@ -84,24 +83,43 @@ def transactions(cluster):
     def txn(node, body, **headers):
         return node.request("POST", "/v1/txn", body=json.dumps(body), headers=headers)
 
-    lock = {"if": [{"key": "lock", "exists": False}],
-            "then": [{"op": "put", "key": "lock", "value": "a"}, {"op": "incr", "key": "fence"}],
-            "else": [{"op": "get", "key": "lock"}]}
+    lock = {
+        "if": [{"key": "lock", "exists": False}],
+        "then": [{"op": "put", "key": "lock", "value": "a"}, {"op": "incr", "key": "fence"}],
+        "else": [{"op": "get", "key": "lock"}],
+    }
     r = txn(a, lock)
     assert r.status == 200 and r.json()["succeeded"] is True, r
     put, incr = r.json()["results"]
     assert put["revision"] == incr["revision"] == r.json()["revision"] and incr["value"] == 1, r
     r = txn(b, lock)
     assert r.status == 200 and r.json()["succeeded"] is False, r
-    assert r.json()["results"] == [{"op": "get", "key": "lock", "exists": True, "value": "a",
-                                    "encoding": "utf-8", "revision": put["revision"], "version": 1}]
+    assert r.json()["results"] == [
+        {
+            "op": "get",
+            "key": "lock",
+            "exists": True,
+            "value": "a",
+            "encoding": "utf-8",
+            "revision": put["revision"],
+            "version": 1,
+        }
+    ]
     for key in ("lock", "fence"):
         assert c.get(key).revision == put["revision"]
 
-    swap = {"if": [{"key": "lock", "revision": put["revision"]}, {"key": "fence", "version": 1},
-                   {"key": "lock", "value": "YQ==", "encoding": "base64"}],
-            "then": [{"op": "delete", "key": "lock"}, {"op": "append", "key": "trail", "value": "x"},
-                     {"op": "put", "key": "j", "value": "[1]", "content_type": "application/json"}]}
+    swap = {
+        "if": [
+            {"key": "lock", "revision": put["revision"]},
+            {"key": "fence", "version": 1},
+            {"key": "lock", "value": "YQ==", "encoding": "base64"},
+        ],
+        "then": [
+            {"op": "delete", "key": "lock"},
+            {"op": "append", "key": "trail", "value": "x"},
+            {"op": "put", "key": "j", "value": "[1]", "content_type": "application/json"},
+        ],
+    }
     first = txn(c, swap, **{"Idempotency-Key": "swap"})
     again = txn(a, swap, **{"Idempotency-Key": "swap"})
     assert first.status == again.status == 200 and first.body == again.body, (first, again)
@@ -116,14 +134,19 @@ def transactions(cluster):
 
     ops = [{"op": "put", "key": f"many/{i:03}", "value": "v"} for i in range(128)]
     assert txn(a, {"then": ops}).status == 200
-    for body, status in (("{", 400), ("[]", 400), ('{"then":1}', 400), ('{"then":[{}]}', 400),
-                         ('{"then":[{"op":"put","key":"a","value":1}]}', 400),
-                         ('{"then":[{"op":"get","key":"a"},{"op":"fly","key":"a"}]}', 400),
-                         ('{"if":[{"key":"a","revision":"1"}]}', 400),
-                         (json.dumps({"then": ops + [{"op": "get", "key": "k"}]}), 400),
-                         (json.dumps({"then": ops[:1] * 2}), 400),
-                         ('{"then":[{"op":"put","key":"a","value":"@","encoding":"base64"}]}', 400),
-                         (json.dumps({"then": [{"op": "put", "key": "a", "value": "x" * (1 << 20)}]}), 413)):
+    for body, status in (
+        ("{", 400),
+        ("[]", 400),
+        ('{"then":1}', 400),
+        ('{"then":[{}]}', 400),
+        ('{"then":[{"op":"put","key":"a","value":1}]}', 400),
+        ('{"then":[{"op":"get","key":"a"},{"op":"fly","key":"a"}]}', 400),
+        ('{"if":[{"key":"a","revision":"1"}]}', 400),
+        (json.dumps({"then": ops + [{"op": "get", "key": "k"}]}), 400),
+        (json.dumps({"then": ops[:1] * 2}), 400),
+        ('{"then":[{"op":"put","key":"a","value":"@","encoding":"base64"}]}', 400),
+        (json.dumps({"then": [{"op": "put", "key": "a", "value": "x" * (1 << 20)}]}), 413),
+    ):
         r = b.request("POST", "/v1/txn", body=body)
         assert r.status == status and r.json()["error"]["outcome"] == "not_executed", (body[:80], r)
     assert a.request("GET", "/v1/txn").status == 405
@@ -143,7 +166,11 @@ def scans(cluster):
             return page
         rest = rows - page["count"]
         more = scan(node, re.sub("&limit=.*", "", query) + f"&limit={rest}", rest, page["next"])
-        return {"items": page["items"] + more["items"], "next": more["next"], "count": page["count"] + more["count"]}
+        return {
+            "items": page["items"] + more["items"],
+            "next": more["next"],
+            "count": page["count"] + more["count"],
+        }
 
     page = scan(a, "prefix=many/")
     assert [i["key"] for i in page["items"]] == keys[:100] and page["count"] == 100, page
@@ -154,12 +181,15 @@ def scans(cluster):
     page = scan(c, "prefix=many/&reverse=1&limit=3", 3)
     assert [i["key"] for i in page["items"]] == keys[:-4:-1] and page["next"] == keys[-3], page
     page = scan(a, "start=many/010&end=many/012&keys_only=1")
-    assert [(i["key"], "value" in i) for i in page["items"]] == [("many/010", False), ("many/011", False)]
+    assert [(i["key"], "value" in i) for i in page["items"]] == [
+        ("many/010", False),
+        ("many/011", False),
+    ]
     assert scan(b, "prefix=many/&count_only=1") == {"items": [], "next": None, "count": 128}
     everything = scan(b, "count_only=1")["count"]
     assert everything == sum(len(p["items"]) for p in pages(a, "keys_only=1"))
     assert a.request("PUT", "/v1/kv/uneven/%FF%20%2B", body=b"\xfe").status == 201
-    item, = scan(c, "prefix=uneven/")["items"]
+    (item,) = scan(c, "prefix=uneven/")["items"]
     assert item["key"] == "dW5ldmVuL/8gKw==" and item["key_encoding"] == "base64", item
     assert item["value"] == "/g==" and item["encoding"] == "base64", item
     assert scan(a, "prefix=uneven/%FF+%2B")["count"] == 1
@@ -174,7 +204,9 @@ def scans(cluster):
 def pages(node, query):
     after = ""
     while after is not None:
-        page = node.request("GET", f"/v1/kv?{query}&limit=7{after and '&after=' + quote(after)}").json()
+        page = node.request(
+            "GET", f"/v1/kv?{query}&limit=7{after and '&after=' + quote(after)}"
+        ).json()
         yield page
         after = page["next"]
 
@@ -196,18 +228,28 @@ def list_family(cluster):
     assert b.request("GET", "/keys/animals").body == b"[]"
     assert post('{"type":"APPEND","value":"emu"}')[0] == 204
     assert b.request("GET", "/keys/animals").body == b'["emu"]'
-    for body, headers in (('{"type":"PUT","value":[]}', {"Content-Type": "text/plain"}), ("{", js),
-                          ("[1]", js)):
+    for body, headers in (
+        ('{"type":"PUT","value":[]}', {"Content-Type": "text/plain"}),
+        ("{", js),
+        ("[1]", js),
+    ):
         assert post(body, headers) == (400, "The request is not valid")
     assert post('{"value":[]}') == (400, "The request type is not correct")
     assert post('{"type":"DROP","value":[]}') == (400, "The request type is not correct")
-    for body in ('{"type":"PUT"}', '{"type":"PUT","value":"x"}', '{"type":"PUT","value":[1]}',
-                 '{"type":"APPEND","value":["x"]}'):
+    for body in (
+        '{"type":"PUT"}',
+        '{"type":"PUT","value":"x"}',
+        '{"type":"PUT","value":[1]}',
+        '{"type":"APPEND","value":["x"]}',
+    ):
         assert post(body) == (400, "The request value is not valid"), body
     assert a.put("plain", "text").status == 201
     r = b.request("GET", "/keys/plain")
     assert (r.status, r.body) == (400, b"")
-    assert a.request("POST", "/keys/a%2Fb", body='{"type":"PUT","value":["s"]}', headers=js).status == 204
+    assert (
+        a.request("POST", "/keys/a%2Fb", body='{"type":"PUT","value":["s"]}', headers=js).status
+        == 204
+    )
     assert b.request("GET", "/keys/a/b").json() == ["s"]
 
 
@@ -220,7 +262,9 @@ def admin_status(cluster):
     before = {name: fields(name) for name in ("log_len", "last_applied", "commit_idx")}
     assert leader.get("counter").status == 200
     assert leader.put("counted", "1").status == 201
-    wait_for(lambda: fields("last_applied") == [v + 1 for v in before["last_applied"]], 20, "one more")
+    wait_for(
+        lambda: fields("last_applied") == [v + 1 for v in before["last_applied"]], 20, "one more"
+    )
     for name, values in before.items():
         assert fields(name) == [v + 1 for v in values], (name, values, fields(name))
     assert sorted(fields("state")) == [0, 0, 2] and len(set(fields("leader"))) == 1
@@ -228,8 +272,12 @@ def admin_status(cluster):
 
     def is_followed():
         status = leader.status()
-        return all(status[f"match_idx_server_{n.address}"] == status["log_len"]
-                   == status[f"next_node_idx_server_{n.address}"] - 1 for n in cluster.followers())
+        return all(
+            status[f"match_idx_server_{n.address}"]
+            == status["log_len"]
+            == status[f"next_node_idx_server_{n.address}"] - 1
+            for n in cluster.followers()
+        )
 
     wait_for(is_followed, 20, "the leader to know that all have its log")
     assert all(n.status()["partner_nodes_count"] == 2 for n in cluster.nodes)
@@ -238,24 +286,25 @@ def admin_status(cluster):
 def bad_input(cluster):
     a = cluster.nodes[0]
     for method, path, body, headers, expected in (
-            ("PUT", "/v1/kv/", "x", {}, 400),
-            ("PUT", "/v1/kv/a%2", "x", {}, 400),
-            ("PUT", "/v1/kv/a%zz", "x", {}, 400),
-            ("PUT", "/v1/kv/" + "k" * 4097, "x", {}, 414),
-            ("PUT", "/v1/kv/j", "{", {"Content-Type": "application/json"}, 400),
-            ("PUT", "/v1/kv/c", "x", {"If-Match": "abc"}, 400),
-            ("PUT", "/v1/kv/c", "x", {"If-None-Match": '"1"'}, 400),
-            ("PUT", "/v1/kv/c", "x", {"Idempotency-Key": "k" * 65}, 400),
-            ("GET", "/v1/kv/c?consistency=strong", None, {}, 400),
-            ("GET", "/v1/kv/c?unknown=1", None, {}, 400),
-            ("POST", "/v1/kv/c", "x", {}, 400),
-            ("POST", "/v1/kv/c?op=square", "x", {}, 400),
-            ("POST", "/v1/kv/c?op=incr&by=many", "", {}, 400),
-            ("POST", "/v1/kv/c?op=incr&by=9223372036854775808", "", {}, 400),
-            ("PATCH", "/v1/kv/c", "x", {}, 405),
-            ("POST", "/v1/status", "", {}, 405),
-            ("GET", "/v1/nothing", None, {}, 404),
-            ("GET", "/nothing", None, {}, 404)):
+        ("PUT", "/v1/kv/", "x", {}, 400),
+        ("PUT", "/v1/kv/a%2", "x", {}, 400),
+        ("PUT", "/v1/kv/a%zz", "x", {}, 400),
+        ("PUT", "/v1/kv/" + "k" * 4097, "x", {}, 414),
+        ("PUT", "/v1/kv/j", "{", {"Content-Type": "application/json"}, 400),
+        ("PUT", "/v1/kv/c", "x", {"If-Match": "abc"}, 400),
+        ("PUT", "/v1/kv/c", "x", {"If-None-Match": '"1"'}, 400),
+        ("PUT", "/v1/kv/c", "x", {"Idempotency-Key": "k" * 65}, 400),
+        ("GET", "/v1/kv/c?consistency=strong", None, {}, 400),
+        ("GET", "/v1/kv/c?unknown=1", None, {}, 400),
+        ("POST", "/v1/kv/c", "x", {}, 400),
+        ("POST", "/v1/kv/c?op=square", "x", {}, 400),
+        ("POST", "/v1/kv/c?op=incr&by=many", "", {}, 400),
+        ("POST", "/v1/kv/c?op=incr&by=9223372036854775808", "", {}, 400),
+        ("PATCH", "/v1/kv/c", "x", {}, 405),
+        ("POST", "/v1/status", "", {}, 405),
+        ("GET", "/v1/nothing", None, {}, 404),
+        ("GET", "/nothing", None, {}, 404),
+    ):
         r = a.request(method, path, body=body, headers=headers)
         assert r.status == expected, (method, path, r)
         if path.startswith("/v1"):
@@ -290,16 +339,25 @@ def raw(port, data, wait=1.0):
 def garbage(cluster):
     node = cluster.nodes[0]
     before = node.metrics()
-    for data in (b"GET / HTTP/1.0\r\n\r\n", bytes(range(256)) * 40, struct.pack("<IIQ", 0x314c5254, 0xffffffff, 0) + b"\0" * 64,
-                 b"\0" * 4096):
+    for data in (
+        b"GET / HTTP/1.0\r\n\r\n",
+        bytes(range(256)) * 40,
+        struct.pack("<IIQ", 0x314C5254, 0xFFFFFFFF, 0) + b"\0" * 64,
+        b"\0" * 4096,
+    ):
         raw(node.port + 10000, data)
-    for data in (b"\0\1\2\3\r\n\r\n", b"PUT /v1/kv/x HTTP/1.1\r\nContent-Length: -1\r\n\r\n",
-                 b"PUT /v1/kv/x HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
-                 b"GET /" + b"a" * 100000 + b" HTTP/1.1\r\n\r\n"):
+    for data in (
+        b"\0\1\2\3\r\n\r\n",
+        b"PUT /v1/kv/x HTTP/1.1\r\nContent-Length: -1\r\n\r\n",
+        b"PUT /v1/kv/x HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
+        b"GET /" + b"a" * 100000 + b" HTTP/1.1\r\n\r\n",
+    ):
         raw(node.port, data)
     after = node.metrics()
-    for name, count in (('trilith_peer_connections_refused_total{reason="garbage"}', 4),
-                        ("trilith_http_bad_requests_total", 3)):
+    for name, count in (
+        ('trilith_peer_connections_refused_total{reason="garbage"}', 4),
+        ("trilith_http_bad_requests_total", 3),
+    ):
         assert after[name] - before[name] == count, (name, before[name], after[name])
     assert node.put("after-garbage", "x").status in (200, 201)
 
@@ -308,8 +366,19 @@ def http2_needs_prior_knowledge(cluster):
     node = cluster.nodes[0]
 
     def curl(option):
-        return subprocess.run(["curl", "-s", "-m", "10", option, "-w", " %{http_version} %{http_code}",
-                               f"http://{node.address}/livez"], stdout=subprocess.PIPE)
+        return subprocess.run(
+            [
+                "curl",
+                "-s",
+                "-m",
+                "10",
+                option,
+                "-w",
+                " %{http_version} %{http_code}",
+                f"http://{node.address}/livez",
+            ],
+            stdout=subprocess.PIPE,
+        )
 
     r = curl("--http2")
     assert (r.returncode, r.stdout) == (0, b"ok\n 1.1 200"), r
@@ -319,8 +388,10 @@ def http2_needs_prior_knowledge(cluster):
 
 
 def pipelined(cluster):
-    request = b"".join(b"PUT /v1/kv/pipe%d HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n%d" % (i, i)
-                       for i in range(5))
+    request = b"".join(
+        b"PUT /v1/kv/pipe%d HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n%d" % (i, i)
+        for i in range(5)
+    )
     request += b"GET /v1/kv/pipe4 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
     with socket.create_connection(("127.0.0.1", cluster.nodes[1].port), timeout=5) as s:
         s.sendall(request)
@@ -344,9 +415,14 @@ def command_line(cluster):
     assert trilith(cluster, "append", "cli/k", "w") == (0, b"2\n", b"")
     assert trilith(cluster, "-o", "table", "get", "cli/k") == (0, b"vw\n", b"")
     assert trilith(cluster, "delete", "cli/k")[0] == 0
-    assert trilith(cluster, "scan", "many/", "--limit", "2") == (0, b"many/000\tv\nmany/001\tv\n", b"")
-    assert trilith(cluster, "scan", "--start", "many/126", "--end", "many0", "--keys-only",
-                   "--reverse") == (0, b"many/127\nmany/126\n", b"")
+    assert trilith(cluster, "scan", "many/", "--limit", "2") == (
+        0,
+        b"many/000\tv\nmany/001\tv\n",
+        b"",
+    )
+    assert trilith(
+        cluster, "scan", "--start", "many/126", "--end", "many0", "--keys-only", "--reverse"
+    ) == (0, b"many/127\nmany/126\n", b"")
     assert trilith(cluster, "scan", "many/", "--count") == (0, b"128\n", b"")
     r = trilith(cluster, "scan", "uneven/")
     assert r == (0, b"uneven/\xff +\t\xfe\n", b""), r
@@ -370,18 +446,33 @@ def command_line(cluster):
     assert trilith(cluster, "get", "cli/k")[0] == 3
     assert trilith(cluster, "put", "cli/n", "x", "--if-absent")[0] == 4
     assert trilith(cluster, "put", "cli/n", "x", "--if-match", "1")[0] == 4
-    for args in ((), ("fly",), ("get",), ("get", ""), ("get", "a", "b"), ("--by", "x", "incr", "k"),
-                 ("-o", "xml", "get", "k"), ("--no-such-option",), ("--timeout", "4294968", "get", "k"),
-                 ("--if-match", "1", "--if-absent", "put", "k", "v"),
-                 ("--idempotency-key", "", "put", "k", "v"), ("--limit", "0", "scan"),
-                 ("--limit", "1", "--count", "scan"), ("--consistency", "nonsense", "get", "k"),
-                 ("txn", "{}", "--if-match", "1"), ("put", "cli/dry", "x", "--dry-run"),
-                 ("log", "show", "--cluster"), ("members", "--dry-run")):
+    for args in (
+        (),
+        ("fly",),
+        ("get",),
+        ("get", ""),
+        ("get", "a", "b"),
+        ("--by", "x", "incr", "k"),
+        ("-o", "xml", "get", "k"),
+        ("--no-such-option",),
+        ("--timeout", "4294968", "get", "k"),
+        ("--if-match", "1", "--if-absent", "put", "k", "v"),
+        ("--idempotency-key", "", "put", "k", "v"),
+        ("--limit", "0", "scan"),
+        ("--limit", "1", "--count", "scan"),
+        ("--consistency", "nonsense", "get", "k"),
+        ("txn", "{}", "--if-match", "1"),
+        ("put", "cli/dry", "x", "--dry-run"),
+        ("log", "show", "--cluster"),
+        ("members", "--dry-run"),
+    ):
         assert trilith(cluster, *args)[0] == 2, args
     assert trilith(cluster, "get", "cli/dry")[0] == 3
     assert trilith(cluster, "inspect", __file__)[0] == 3
-    r = subprocess.run([program("trilith"), "-e", "127.0.0.1:1", "--timeout", "1", "get", "k"],
-                       stderr=subprocess.PIPE)
+    r = subprocess.run(
+        [program("trilith"), "-e", "127.0.0.1:1", "--timeout", "1", "get", "k"],
+        stderr=subprocess.PIPE,
+    )
     assert r.returncode == 5, r
     assert trilith(cluster, "put", "cli/k", "v")[0] == 0
     assert trilith(cluster, "ls", "cli/k") == (0, b"cli/k\tv\n", b"")
@@ -407,16 +498,26 @@ def status_says_what_leaders_know(_):
     """Checks that `trilith status` prefers the leader's information about a voter to that of the contacted node, and
     lists members that have no Raft group."""
     for output in ("table", "json"):
+
         def respond(node, _, path, __):
             if path == "/v1/status":
                 if node is nodes[2]:
                     return {"stage": "bootstrap", "waits_for": "waiting for its seat", "groups": []}
                 return {"stage": "running", "groups": [{"group": 0, "role": "follower"}]}
-            groups = [{"group": 0, "leader": nodes[0].address, "can_lose": 1},
-                      {"group": 1, "leader": nodes[1].address, "can_lose": 0 if node is nodes[1] else 1}]
-            groups = [{**g, "has_quorum": True, "peers": []} if g["leader"] == node.address else g for g in groups]
-            return {"served_by": node.address, "members": [{"address": n.address} for n in nodes],
-                    "groups": groups, "can_lose": 1}
+            groups = [
+                {"group": 0, "leader": nodes[0].address, "can_lose": 1},
+                {"group": 1, "leader": nodes[1].address, "can_lose": 0 if node is nodes[1] else 1},
+            ]
+            groups = [
+                {**g, "has_quorum": True, "peers": []} if g["leader"] == node.address else g
+                for g in groups
+            ]
+            return {
+                "served_by": node.address,
+                "members": [{"address": n.address} for n in nodes],
+                "groups": groups,
+                "can_lose": 1,
+            }
 
         nodes = []
         nodes += [Fake(respond) for _ in range(3)]
@@ -424,53 +525,88 @@ def status_says_what_leaders_know(_):
         assert code == 0, (code, out, err)
         if output == "json":
             cluster = json.loads(out)
-            assert (cluster["can_lose"], cluster["groups"][0]["can_lose"], cluster["groups"][1]["can_lose"]) == (0, 1, 0)
+            assert (
+                cluster["can_lose"],
+                cluster["groups"][0]["can_lose"],
+                cluster["groups"][1]["can_lose"],
+            ) == (0, 1, 0)
             continue
         rows = [line.split()[:3] for line in out.splitlines()[1:4]]
-        assert rows == [[nodes[0].address, "0", "follower"], [nodes[1].address, "0", "follower"],
-                        [nodes[2].address, "bootstrap"]], out
-        assert f"{nodes[2].address}: waiting for its seat.\n" in out and out.endswith("Cannot lose another node.\n"), out
+        assert rows == [
+            [nodes[0].address, "0", "follower"],
+            [nodes[1].address, "0", "follower"],
+            [nodes[2].address, "bootstrap"],
+        ], out
+        assert f"{nodes[2].address}: waiting for its seat.\n" in out and out.endswith(
+            "Cannot lose another node.\n"
+        ), out
 
 
 def status_tells_a_node_that_is_down_from_one_out_of_reach(_):
     """Checks that `trilith status` distinguishes a node that is down from a running node that the client cannot
     reach."""
     members = [{"address": "127.0.0.1:1", "live": True}, {"address": "127.0.0.1:2", "live": False}]
-    code, out, err = ask_fakes([Fake(lambda *_: {"members": members, "groups": [], "can_lose": 0})], "status")
-    assert [line.split() for line in out.splitlines()[1:3]] == \
-        [["127.0.0.1:1", "unreachable"], ["127.0.0.1:2", "down"]], (code, out, err)
+    code, out, err = ask_fakes(
+        [Fake(lambda *_: {"members": members, "groups": [], "can_lose": 0})], "status"
+    )
+    assert [line.split() for line in out.splitlines()[1:3]] == [
+        ["127.0.0.1:1", "unreachable"],
+        ["127.0.0.1:2", "down"],
+    ], (code, out, err)
     assert "127.0.0.1:1 runs, but cannot be reached from here.\n" in out, out
 
 
 def status_before_there_is_a_cluster(_):
     with Cluster(3, start=False) as other:
         node = other.nodes[0].start()
-        wait_for(lambda: run_trilith([node], "--timeout", "1", "status").stdout, 20, "a bootstrapping node")
+        wait_for(
+            lambda: run_trilith([node], "--timeout", "1", "status").stdout,
+            20,
+            "a bootstrapping node",
+        )
         r = run_trilith([node], "-o", "table", "status", text=True)
         lines = r.stdout.splitlines()
-        assert lines[1].split() == [node.address, "bootstrap"] and "waiting for" in lines[2], r.stdout
+        assert (
+            lines[1].split() == [node.address, "bootstrap"] and "waiting for" in lines[2]
+        ), r.stdout
         assert lines[-1] == "There is no cluster yet." and r.returncode == 5, r
 
 
 def what_was_not_executed_is_said_at_once(_):
     """Checks that the command line reports a no_quorum error without retrying, because the node has already waited for
     a quorum."""
+
     def refuse(*_):
         time.sleep(0.5)
-        return 503, {"error": {"code": "no_quorum", "message": "no voter responds", "outcome": "not_executed"}}
+        return 503, {
+            "error": {
+                "code": "no_quorum",
+                "message": "no voter responds",
+                "outcome": "not_executed",
+            }
+        }
 
     node = Fake(refuse)
     code, _, err = ask_fakes([node], "incr", "stones")
-    assert (code, len(node.asked)) == (5, 1) and "no voter responds" in err and "not executed" in err, (code, err, node.asked)
+    assert (
+        (code, len(node.asked)) == (5, 1) and "no voter responds" in err and "not executed" in err
+    ), (code, err, node.asked)
 
 
 def lost_response_moves_leadership_once(_):
     """Checks that a retried leadership transfer names the same target as the first attempt, so that leadership moves
     only once."""
+
     def respond(node, _, path, body):
         asked = json.loads(body)
         if "dry_run" in path:
-            return {"changed": True, "from": "a:1", "leader": "b:1", "refused": None, "reason": None}
+            return {
+                "changed": True,
+                "from": "a:1",
+                "leader": "b:1",
+                "refused": None,
+                "reason": None,
+            }
         node.posts.append(asked)
         leads = asked.get("address", "c:1" if len(node.posts) > 1 else "b:1")
         if len(node.posts) == 1:
@@ -484,40 +620,80 @@ def lost_response_moves_leadership_once(_):
     assert node.posts == [{"group": 1, "address": "b:1"}] * 2, node.posts
 
     def refuse(*_):
-        return {"changed": False, "leader": None, "refused": "no_successor", "reason": "no other voter"}
+        return {
+            "changed": False,
+            "leader": None,
+            "refused": "no_successor",
+            "reason": "no other voter",
+        }
+
     node = Fake(refuse)
     code, out, err = ask_fakes([node], "leader", "transfer", "--group", "1")
-    assert code == 1 and "no other voter (no_successor)" in err and len(node.asked) == 1, (code, out, err)
+    assert code == 1 and "no other voter (no_successor)" in err and len(node.asked) == 1, (
+        code,
+        out,
+        err,
+    )
 
 
 def a_scan_has_one_head_over_all_its_pages(_):
     """Checks that `trilith scan` prints the table heading once, even if the rows arrive in many short pages."""
+
     def respond(_node, _method, path, _body):
         number = int(path.partition("after=k")[2][:3] or 0)
-        row = {"key": f"k{number + 1:03}", "value": "v" * (number % 9 + 1), "revision": number, "version": 1}
+        row = {
+            "key": f"k{number + 1:03}",
+            "value": "v" * (number % 9 + 1),
+            "revision": number,
+            "version": 1,
+        }
         return {"items": [row], "count": 1, **({"next": row["key"]} if number < 299 else {})}
 
     code, out, err = ask_fakes([Fake(respond)], "-o", "table", "scan", "k")
     lines = out.splitlines()
     assert (code, err, len(lines), out.count("KEY")) == (0, "", 301, 1), (code, out, err)
-    assert lines[0].split() == ["KEY", "REVISION", "VERSION", "VALUE"] and lines[300].split()[0] == "k300", out
+    assert (
+        lines[0].split() == ["KEY", "REVISION", "VERSION", "VALUE"]
+        and lines[300].split()[0] == "k300"
+    ), out
     assert {line.index("v") for line in lines[1:]} == {lines[0].index("VALUE")}, out
 
 
 def second_process(cluster):
     node = cluster.nodes[0]
-    r = subprocess.run([program("trilithd"), "--address", node.address, "--view", cluster.view,
-                        "--data-dir", node.dir, "--start-timeout", "0s"], stderr=subprocess.PIPE, timeout=10)
+    r = subprocess.run(
+        [
+            program("trilithd"),
+            "--address",
+            node.address,
+            "--view",
+            cluster.view,
+            "--data-dir",
+            node.dir,
+            "--start-timeout",
+            "0s",
+        ],
+        stderr=subprocess.PIPE,
+        timeout=10,
+    )
     assert r.returncode == 1, r
     assert b"in use" in r.stderr, r.stderr
     foreign = os.path.join(cluster.dir, "foreign")
     os.mkdir(foreign)
     open(os.path.join(foreign, "thesis.doc"), "w").close()
-    r = subprocess.run([program("trilithd"), "--address", f"127.0.0.1:{free_ports(1)[0]}", "--data-dir", foreign],
-                       stderr=subprocess.PIPE, timeout=10)
+    r = subprocess.run(
+        [program("trilithd"), "--address", f"127.0.0.1:{free_ports(1)[0]}", "--data-dir", foreign],
+        stderr=subprocess.PIPE,
+        timeout=10,
+    )
     assert r.returncode == 3, r
-    for args in (["--no-such-option"], ["--address", "nonsense"], [], ["--address", "h:1", "--log-retain", "x"],
-                 ["--address", "127.0.0.1:9", "--view", "127.0.0.1:10"]):
+    for args in (
+        ["--no-such-option"],
+        ["--address", "nonsense"],
+        [],
+        ["--address", "h:1", "--log-retain", "x"],
+        ["--address", "127.0.0.1:9", "--view", "127.0.0.1:10"],
+    ):
         r = subprocess.run([program("trilithd"), *args], stderr=subprocess.PIPE, timeout=10)
         assert r.returncode == 2 and r.stderr, (args, r)
 
@@ -537,7 +713,9 @@ def a_start_waits_for_its_port_and_directory(cluster):
     def sleeps():
         """Returns how often the waiting trilithd has slept, as a measure of its attempts to start."""
         with open(f"/proc/{processes[0].pid}/status") as status:
-            return int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status.read(), re.MULTILINE)[1])
+            return int(
+                re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status.read(), re.MULTILINE)[1]
+            )
 
     def says(number, event):
         with open(logs[number], "rb") as log:
@@ -582,13 +760,16 @@ def a_start_that_fails_names_what_helps(cluster):
     open(file, "w").close()
 
     def fails(code, word, path, *wrapper, timeout="0s"):
-        r = subprocess.run([*wrapper, program("trilithd"), *where, path, "--start-timeout", timeout],
-                           stderr=subprocess.PIPE, timeout=20)
+        r = subprocess.run(
+            [*wrapper, program("trilithd"), *where, path, "--start-timeout", timeout],
+            stderr=subprocess.PIPE,
+            timeout=20,
+        )
         assert r.returncode == code and word in r.stderr, (code, word, r)
         if code == 4:
             os.remove(os.path.join(path, "storage-failures"))
         if os.path.isdir(path):
-            os.rmdir(path)                # rmdir fails if the node has left any file in the directory.
+            os.rmdir(path)  # rmdir fails if the node has left any file in the directory.
 
     for taken in (port, port + 10000):
         with socket.create_server(("127.0.0.1", taken)):
@@ -604,7 +785,12 @@ def a_start_that_fails_names_what_helps(cluster):
         fails(1, b"ulimit -n", directory, "prlimit", f"--nofile={files}")
     os.mkdir(directory, 0o500)
     # Permissions do not apply to root with its usual capabilities, so root starts the node as another user.
-    fails(1, b'see="--data-dir"', directory, *(["setpriv", "--reuid=65534", "--clear-groups"] * os.access(directory, os.W_OK)))
+    fails(
+        1,
+        b'see="--data-dir"',
+        directory,
+        *(["setpriv", "--reuid=65534", "--clear-groups"] * os.access(directory, os.W_OK)),
+    )
 
 
 def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
@@ -612,9 +798,22 @@ def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
     directory = os.path.join(cluster.dir, "overtaken")
     port = free_ports(1)[0]
     shim = Shim(os.path.join(cluster.dir, "overtaken.shim"))
-    shim.set("hold", 1)  # Block the node at the first flush of its log, which precedes binding the port.
-    with subprocess.Popen([program("trilithd"), "--address", f"127.0.0.1:{port}", "--start-timeout", "0s", "--data-dir", directory],
-                          stderr=subprocess.DEVNULL, env={**os.environ, **shim.env}) as process:
+    shim.set(
+        "hold", 1
+    )  # Block the node at the first flush of its log, which precedes binding the port.
+    with subprocess.Popen(
+        [
+            program("trilithd"),
+            "--address",
+            f"127.0.0.1:{port}",
+            "--start-timeout",
+            "0s",
+            "--data-dir",
+            directory,
+        ],
+        stderr=subprocess.DEVNULL,
+        env={**os.environ, **shim.env},
+    ) as process:
         try:
             wait_for(lambda: os.path.exists(directory), 30, "the data directory")
             with socket.create_server(("127.0.0.1", port)):
@@ -622,7 +821,7 @@ def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
                 assert process.wait(30) == 1
         finally:
             process.kill()
-    os.rmdir(directory)                   # rmdir fails if the node has left any file in the directory.
+    os.rmdir(directory)  # rmdir fails if the node has left any file in the directory.
 
 
 @contextlib.contextmanager
@@ -630,12 +829,17 @@ def one_more_node(cluster, name, **options):
     """Starts a single-node cluster with the given Popen options. Yields the process, and a function that runs trilith
     against the node."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    process = subprocess.Popen([program("trilithd"), "--address", address, "--data-dir", os.path.join(cluster.dir, name)],
-                               **options)
+    process = subprocess.Popen(
+        [program("trilithd"), "--address", address, "--data-dir", os.path.join(cluster.dir, name)],
+        **options,
+    )
 
     def ask(*args, **how):
-        return subprocess.run([program("trilith"), "-e", address, *args], stderr=subprocess.PIPE,
-                              **{"stdout": subprocess.PIPE, **how})
+        return subprocess.run(
+            [program("trilith"), "-e", address, *args],
+            stderr=subprocess.PIPE,
+            **{"stdout": subprocess.PIPE, **how},
+        )
 
     try:
         wait_for(lambda: ask("put", "stone", "granite").returncode == 0, 30, f"the node {name}")
@@ -647,6 +851,7 @@ def one_more_node(cluster, name, **options):
 
 def closed_streams(cluster):
     """Checks that a program started without stdin, stdout and stderr does not use descriptors 0 to 2 for its files."""
+
     def close_all():
         for fd in range(3):
             os.close(fd)
@@ -654,18 +859,25 @@ def closed_streams(cluster):
     with one_more_node(cluster, "no-streams", preexec_fn=close_all) as (process, ask):
         assert [os.readlink(f"/proc/{process.pid}/fd/{fd}") for fd in range(3)] == ["/dev/null"] * 3
         assert ask("get", "stone").stdout == b"granite"
-        assert ask("get", "stone", stdout=None, preexec_fn=close_all).returncode == 1, "what could not be printed is an error"
+        assert (
+            ask("get", "stone", stdout=None, preexec_fn=close_all).returncode == 1
+        ), "what could not be printed is an error"
         host, port = process.args[2].split(":")
         # Delay the node's shutdown with an open connection, so that a repeated SIGTERM arrives during the shutdown.
         with socket.create_connection((host, port)):
-            for number in (signal.SIGTERM, signal.SIGTERM):  # A second SIGTERM must not disturb the shutdown.
+            for number in (
+                signal.SIGTERM,
+                signal.SIGTERM,
+            ):  # A second SIGTERM must not disturb the shutdown.
                 process.send_signal(number)
             assert process.wait(10) == 0
 
 
 def a_hangup_that_is_ignored_stays_so(cluster):
     """Checks that a node that is started with SIGHUP ignored, as by nohup(1), keeps ignoring the signal."""
-    with one_more_node(cluster, "nohup", preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_IGN)) as (process, _):
+    with one_more_node(
+        cluster, "nohup", preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    ) as (process, _):
         with open(f"/proc/{process.pid}/status") as status:
             ignored = int(re.search(r"^SigIgn:\s*(\w+)", status.read(), re.MULTILINE)[1], 16)
         assert ignored & 1 << signal.SIGHUP - 1, hex(ignored)
@@ -693,26 +905,44 @@ def foreign_cluster(cluster):
     the clusters."""
     with Cluster(2) as other:
         # Keep the node with the smaller store id running, because that node initiates the connection to its peer.
-        stays, goes = sorted(other.nodes,
-                             key=lambda n: n.request("GET", "/v1/status").json()["store_id"])
+        stays, goes = sorted(
+            other.nodes, key=lambda n: n.request("GET", "/v1/status").json()["store_id"]
+        )
         assert stays.put("theirs", "x").status == 201
         # A linearizable read waits until the node has applied all earlier writes.
         assert stays.get("theirs").body == b"x"
         goes.kill()
         goes.dir += "-another"
-        goes.start(view=goes.address)  # Start a new cluster at the address of the old cluster's member.
-        wait_for(lambda: "event=other_cluster" in goes.log_text(), 30, "the new cluster to be called", goes)
+        goes.start(
+            view=goes.address
+        )  # Start a new cluster at the address of the old cluster's member.
+        wait_for(
+            lambda: "event=other_cluster" in goes.log_text(),
+            30,
+            "the new cluster to be called",
+            goes,
+        )
         name = 'trilith_peer_connections_refused_total{reason="foreign_cluster"}'
         wait_for(lambda: goes.metrics()[name] > 0, 20, "the refusal to be counted")
-        wait_for(lambda: goes.get("theirs?consistency=local", repeats=False).status != 503, 10, "the new replica to catch up", goes)
-        assert goes.get("theirs?consistency=local").status == 404 and goes.put("mine", "x", repeats=False).status == 503
+        wait_for(
+            lambda: goes.get("theirs?consistency=local", repeats=False).status != 503,
+            10,
+            "the new replica to catch up",
+            goes,
+        )
+        assert (
+            goes.get("theirs?consistency=local").status == 404
+            and goes.put("mine", "x", repeats=False).status == 503
+        )
         assert stays.request("GET", "/v1/kv/theirs?consistency=local").body == b"x"
         assert stays.status()["has_quorum"] is False
     with Cluster(1) as other:
         stranger = other.nodes[0]
         identity = cluster.nodes[0]
         assert stranger.put("theirs", "x").status == 201
-        assert "event=bootstrap" not in stranger.log_text()  # A single-node cluster does not wait for other nodes.
+        assert (
+            "event=bootstrap" not in stranger.log_text()
+        )  # A single-node cluster does not wait for other nodes.
         # A node with data ignores --view, so naming a member of another cluster does not make the node join that
         # cluster.
         stranger.kill()
@@ -736,7 +966,11 @@ def restarts(cluster):
     leader = cluster.leader()
     term = cluster.data_group(leader)["term"]
     follower.kill()
-    wait_for(lambda: leader.status()[f"partner_node_status_server_{follower.address}"] == 0, 20, "the loss to show")
+    wait_for(
+        lambda: leader.status()[f"partner_node_status_server_{follower.address}"] == 0,
+        20,
+        "the loss to show",
+    )
     assert leader.put("missed", "1").status == 201
     follower.start()
     cluster.wait_ready()
@@ -764,8 +998,13 @@ def without_quorum(cluster):
     r = survivor.put("lonely", "x", timeout=8)
     assert r.status == 503 and r.json()["error"]["outcome"] == "not_executed", r
     for endpoints in (survivor.address, cluster.view):
-        r = subprocess.run([program("trilith"), "-e", endpoints, "put", "lonely", "x"], stderr=subprocess.PIPE)
-        assert r.returncode == 5 and b"no_quorum" in r.stderr and b"not executed" in r.stderr, (endpoints, r)
+        r = subprocess.run(
+            [program("trilith"), "-e", endpoints, "put", "lonely", "x"], stderr=subprocess.PIPE
+        )
+        assert r.returncode == 5 and b"no_quorum" in r.stderr and b"not executed" in r.stderr, (
+            endpoints,
+            r,
+        )
     assert survivor.get("counter", timeout=8).status == 503
     assert survivor.request("GET", "/v1/kv/counter?consistency=local").body == b"40"
     assert survivor.request("GET", "/livez").status == 200
@@ -786,18 +1025,36 @@ def without_quorum(cluster):
 
 def main():
     with Cluster(3) as cluster:
-        for part in (first_session, idempotency, followers_serve_linearizable_reads, transactions,
-                     scans, list_family,
-                     admin_status, bad_input, garbage, http2_needs_prior_knowledge, pipelined,
-                     command_line, status_says_what_leaders_know,
-                     status_tells_a_node_that_is_down_from_one_out_of_reach,
-                     status_before_there_is_a_cluster, what_was_not_executed_is_said_at_once,
-                     lost_response_moves_leadership_once,
-                     a_scan_has_one_head_over_all_its_pages, second_process,
-                     a_start_waits_for_its_port_and_directory,
-                     a_start_that_fails_names_what_helps, a_port_that_is_taken_during_the_start_leaves_nothing,
-                     closed_streams, a_hangup_that_is_ignored_stays_so, a_log_that_is_not_read_stops_nothing,
-                     foreign_cluster, restarts, without_quorum):
+        for part in (
+            first_session,
+            idempotency,
+            followers_serve_linearizable_reads,
+            transactions,
+            scans,
+            list_family,
+            admin_status,
+            bad_input,
+            garbage,
+            http2_needs_prior_knowledge,
+            pipelined,
+            command_line,
+            status_says_what_leaders_know,
+            status_tells_a_node_that_is_down_from_one_out_of_reach,
+            status_before_there_is_a_cluster,
+            what_was_not_executed_is_said_at_once,
+            lost_response_moves_leadership_once,
+            a_scan_has_one_head_over_all_its_pages,
+            second_process,
+            a_start_waits_for_its_port_and_directory,
+            a_start_that_fails_names_what_helps,
+            a_port_that_is_taken_during_the_start_leaves_nothing,
+            closed_streams,
+            a_hangup_that_is_ignored_stays_so,
+            a_log_that_is_not_read_stops_nothing,
+            foreign_cluster,
+            restarts,
+            without_quorum,
+        ):
             start = time.monotonic()
             part(cluster)
             print(f"ok {part.__name__} ({time.monotonic() - start:.1f} s)", flush=True)

@@ -20,14 +20,34 @@ OVERLOAD = "get1@1000000"
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--round-trip", type=int, default=0)
     round_trip = parser.parse_args().round_trip
-    output = subprocess.check_output([sys.executable, f"{ROOT}/bench/compare.py", "--round-trip", str(round_trip), "--rounds", "1",
-                                      "--seconds", "2", "--keys", "64", "--loads", ",".join([*LOADS, OVERLOAD]), "trilith"],
-                                     text=True, timeout=600)
-    *rows, (_, overload_ms) = [(int(rate), int(us) / 1000)
-                               for rate, us in re.findall(r"^\| trilith \| (\d+) \| 1.00 \| (\d+)", output, re.MULTILINE)]
+    output = subprocess.check_output(
+        [
+            sys.executable,
+            f"{ROOT}/bench/compare.py",
+            "--round-trip",
+            str(round_trip),
+            "--rounds",
+            "1",
+            "--seconds",
+            "2",
+            "--keys",
+            "64",
+            "--loads",
+            ",".join([*LOADS, OVERLOAD]),
+            "trilith",
+        ],
+        text=True,
+        timeout=600,
+    )
+    *rows, (_, overload_ms) = [
+        (int(rate), int(us) / 1000)
+        for rate, us in re.findall(r"^\| trilith \| (\d+) \| 1.00 \| (\d+)", output, re.MULTILINE)
+    ]
     assert len(rows) == len(LOADS), output
     assert overload_ms > 500, "the latency does not include the wait for a free connection"
     for load, (rate, ms) in zip(LOADS, rows):

@@ -54,8 +54,11 @@ def change(cluster, state, count):
 
 def check_state(node, position, state, present):
     rows = sorted(state.items())
-    for query, selects in (("", lambda key: True), ("prefix=a/", lambda key: key < "b"),
-                           ("start=a/30&end=b/30", lambda key: "a/30" <= key < "b/30")):
+    for query, selects in (
+        ("", lambda key: True),
+        ("prefix=a/", lambda key: key < "b"),
+        ("start=a/30&end=b/30", lambda key: "a/30" <= key < "b/30"),
+    ):
         query, expected = f"{query}&at={position}", [row for row in rows if selects(row[0])]
         assert scan(node, f"{query}&limit=7") == expected, query
         assert scan(node, f"{query}&limit=13&reverse") == expected[::-1], query
@@ -63,7 +66,9 @@ def check_state(node, position, state, present):
         assert get(node, f"/v1/kv?{query}&count_only").json()["count"] == len(expected), query
     for key in {*state, *present}:
         response = node.request("GET", f"/v1/kv/{key}?at={position}")
-        assert response.status == 404 if key not in state else response.body.decode() == state[key], (key, response)
+        assert (
+            response.status == 404 if key not in state else response.body.decode() == state[key]
+        ), (key, response)
 
 
 def check_copy(node, position, state, present):
@@ -83,10 +88,23 @@ def check_errors(node, position):
     revisions = position.split("@")[0]
     ahead = ".".join(str(int(revision) + 10**6) for revision in revisions.split("."))
     for path in ("/v1/kv/a/00?", "/v1/kv?", "/v1/kv?count_only&"):
-        for malformed in ("", "x", "1.2", f"{revisions}.1", f"{revisions}@abc", f"{revisions}&consistency=local"):
-            assert error_of(node, f"{path}at={malformed}") == (400, "bad_request"), (path, malformed)
+        for malformed in (
+            "",
+            "x",
+            "1.2",
+            f"{revisions}.1",
+            f"{revisions}@abc",
+            f"{revisions}&consistency=local",
+        ):
+            assert error_of(node, f"{path}at={malformed}") == (400, "bad_request"), (
+                path,
+                malformed,
+            )
         assert error_of(node, f"{path}at={ahead}") == (400, "position_ahead"), path
-        assert error_of(node, f"{path}at={revisions}@0123456789abcdef") == (410, "wrong_cluster"), path
+        assert error_of(node, f"{path}at={revisions}@0123456789abcdef") == (
+            410,
+            "wrong_cluster",
+        ), path
 
 
 def check_reads(cluster, take_position):
@@ -115,16 +133,23 @@ def check_large_values(cluster, take_position):
     position = take_position()
     write(cluster, "DELETE", "/v1/kv?prefix={large}")
     for node in cluster.nodes:
-        assert scan(node, f"prefix={{large}}&reverse&at={position}") == [(key, key[-1] * 400000) for key in keys[::-1]]
+        assert scan(node, f"prefix={{large}}&reverse&at={position}") == [
+            (key, key[-1] * 400000) for key in keys[::-1]
+        ]
     for _ in range(10):
         write(cluster, "PUT", "/v1/kv/{large}", "x" * MIB)
     for node in cluster.nodes:
         get(node, "/v1/kv/{large}")
-    for node, path in itertools.product(cluster.nodes, (f"/v1/kv/{keys[0]}?", "/v1/kv?reverse&", "/v1/kv?count_only&")):
+    for node, path in itertools.product(
+        cluster.nodes, (f"/v1/kv/{keys[0]}?", "/v1/kv?reverse&", "/v1/kv?count_only&")
+    ):
         assert error_of(node, f"{path}at={position}") == (410, "compacted"), path
     for node in cluster.nodes:
         assert scan(node, f"prefix=quiet/&at={position}") == [("quiet/{large}", "same")]
-        assert node.request("GET", f"/v1/kv?prefix=quiet/&count_only&at={position}").json()["count"] == 1
+        assert (
+            node.request("GET", f"/v1/kv?prefix=quiet/&count_only&at={position}").json()["count"]
+            == 1
+        )
     done = run_trilith(cluster.nodes, "export", "--prefix", "quiet/", "--at", position, "-")
     assert done.returncode == 0 and b"same" in done.stdout, done
 
@@ -142,7 +167,10 @@ def check_transfers(cluster):
 
     def transfer():
         while not is_done.is_set():
-            operations = [{"op": "incr", "key": key, "by": by} for key, by in zip(random.sample(accounts, 2), (1, -1))]
+            operations = [
+                {"op": "incr", "key": key, "by": by}
+                for key, by in zip(random.sample(accounts, 2), (1, -1))
+            ]
             write(cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
 
     thread = threading.Thread(target=transfer)

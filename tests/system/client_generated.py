@@ -29,13 +29,35 @@ main();
 def main():
     modules = npm.install("@hey-api/openapi-ts@0.87.5", "typescript@5.9.3", "@types/node@20.19.43")
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+
         def run(*words, **options):
-            return subprocess.run(["node", *words], cwd=directory, check=True, timeout=300, **options).stdout
+            return subprocess.run(
+                ["node", *words], cwd=directory, check=True, timeout=300, **options
+            ).stdout
 
         pathlib.Path(directory, "main.ts").write_text(PROGRAM)
-        run(modules / ".bin/openapi-ts", "--silent", "-i", os.path.abspath(f"{ROOT}/docs/api_description.yml"), "-o", "generated")
-        run(modules / ".bin/tsc", "--strict", "--skipLibCheck", "--target", "es2022", "--module", "commonjs",
-            "--typeRoots", modules / "@types", "--types", "node", "main.ts")
+        run(
+            modules / ".bin/openapi-ts",
+            "--silent",
+            "-i",
+            os.path.abspath(f"{ROOT}/docs/api_description.yml"),
+            "-o",
+            "generated",
+        )
+        run(
+            modules / ".bin/tsc",
+            "--strict",
+            "--skipLibCheck",
+            "--target",
+            "es2022",
+            "--module",
+            "commonjs",
+            "--typeRoots",
+            modules / "@types",
+            "--types",
+            "node",
+            "main.ts",
+        )
         with Cluster(1) as cluster:
             [node] = cluster.nodes
             printed = run("main.js", f"http://{node.address}", input=VALUE, stdout=subprocess.PIPE)

@@ -21,17 +21,42 @@ SOURCE = pathlib.Path(ROOT)
 
 def run_node(project, *words, env=None):
     """Runs a Node.js program that must succeed without warnings, and returns its output."""
-    env = env or {name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")}
-    done = subprocess.run(["node", *words], cwd=project, env=env, capture_output=True, text=True, timeout=300, check=False)
+    env = env or {
+        name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")
+    }
+    done = subprocess.run(
+        ["node", *words],
+        cwd=project,
+        env=env,
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
     assert done.returncode == 0 and not done.stderr, done.stdout + done.stderr
     return done.stdout
 
 
 def check_types(project, tools):
     """Type-checks the JavaScript examples against the TypeScript declarations of the installed package."""
-    run_node(project, tools / "typescript/bin/tsc", "--strict", "--noEmit", "--allowJs", "--checkJs", "--module", "nodenext",
-             "--lib", "es2022", "--skipDefaultLibCheck", "--typeRoots", tools / "@types", "--types", "node",
-             *project.glob("*.mjs"))
+    run_node(
+        project,
+        tools / "typescript/bin/tsc",
+        "--strict",
+        "--noEmit",
+        "--allowJs",
+        "--checkJs",
+        "--module",
+        "nodenext",
+        "--lib",
+        "es2022",
+        "--skipDefaultLibCheck",
+        "--typeRoots",
+        tools / "@types",
+        "--types",
+        "node",
+        *project.glob("*.mjs"),
+    )
 
 
 def check_units(project):
@@ -49,7 +74,11 @@ def check_api(project):
         with Cluster(1, [*options, "--tls-client-ca", ca.file], secured=True) as cluster:
             add_token(cluster.nodes[0], "app", certificate=True, write=["app/"])
             env = client_programs.client_environment(cluster)
-            env.update(TEST_TRILITH=os.path.abspath(program("trilith")), TEST_CERT=app.file, TEST_KEY=app.key_file)
+            env.update(
+                TEST_TRILITH=os.path.abspath(program("trilith")),
+                TEST_CERT=app.file,
+                TEST_KEY=app.key_file,
+            )
             lines = run_node(project, "page.mjs", env=env).splitlines()
             assert lines and lines == expected, (lines, expected)
             run_node(project, "cluster.test.js", env=env)
@@ -67,17 +96,21 @@ def main():
     def command(name):
         return ["node", project / f"{name}.mjs"]
 
-    cases = {"types": lambda: check_types(project, tools),
-             "units": lambda: check_units(project),
-             "api": lambda: check_api(project),
-             "scenarios": lambda: client_scenarios.run(command),
-             "long": lambda: client_scenarios.run_long(command),
-             "name": lambda: check_follower([*command("discovery"), "follow"]),
-             "lost": lambda: client_programs.run_with_lost_responses(command, options.seed),
-             "balancer": lambda: client_programs.run_behind_balancer(command, options.seed),
-             "faults": lambda: client_programs.run_under_faults(command, options.seed, options.rounds)}
+    cases = {
+        "types": lambda: check_types(project, tools),
+        "units": lambda: check_units(project),
+        "api": lambda: check_api(project),
+        "scenarios": lambda: client_scenarios.run(command),
+        "long": lambda: client_scenarios.run_long(command),
+        "name": lambda: check_follower([*command("discovery"), "follow"]),
+        "lost": lambda: client_programs.run_with_lost_responses(command, options.seed),
+        "balancer": lambda: client_programs.run_behind_balancer(command, options.seed),
+        "faults": lambda: client_programs.run_under_faults(command, options.seed, options.rounds),
+    }
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=cases, default=[name for name in cases if name != "long"])
+    parser.add_argument(
+        "--only", nargs="+", choices=cases, default=[name for name in cases if name != "long"]
+    )
     parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     options = parser.parse_args()

@@ -33,8 +33,14 @@ PAGES = ("README.md", "docs/python.md")
 
 
 def python(*words, **options):
-    done = subprocess.run([sys.executable, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600,
-                          **options)
+    done = subprocess.run(
+        [sys.executable, *words],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=600,
+        **options,
+    )
     assert done.returncode == 0, f"{words}:\n{done.stdout}"
     return done.stdout
 
@@ -48,7 +54,13 @@ def install(directory):
             shutil.copyfile(path, f"{directory}/source{name}/{os.path.basename(path)}")
     python("-m", "build", "--no-isolation", "--outdir", directory, f"{directory}/source")
     version = re.search(r"AC_INIT\(\[trilith\], \[(.*?)\]", read(f"{ROOT}/configure.ac"))[1]
-    pip_install = ("-m", "pip", "install", "--no-index", f"{directory}/trilith-{version}-py3-none-any.whl")
+    pip_install = (
+        "-m",
+        "pip",
+        "install",
+        "--no-index",
+        f"{directory}/trilith-{version}-py3-none-any.whl",
+    )
     # The dry run checks that the system's Python packages satisfy the library's dependencies.
     python(*pip_install, "--dry-run", "--report", os.devnull)
     python(*pip_install, "--no-deps", "--target", f"{directory}/site")
@@ -57,7 +69,11 @@ def install(directory):
 
 
 def path_of(name):
-    return f"{ROOT}/examples/python/{name}.py" if name in client_programs.EXAMPLES else f"{SOURCE}/tests/{name}.py"
+    return (
+        f"{ROOT}/examples/python/{name}.py"
+        if name in client_programs.EXAMPLES
+        else f"{SOURCE}/tests/{name}.py"
+    )
 
 
 def command(name):
@@ -72,7 +88,9 @@ def code_of(page):
 
 def run_unit_tests(name, env=None):
     """Runs a module of tests. A leaked socket or task makes Python print a warning, which fails the run."""
-    output = python("-Wdefault::ResourceWarning", "-m", "unittest", name, cwd=f"{SOURCE}/tests", env=env)
+    output = python(
+        "-Wdefault::ResourceWarning", "-m", "unittest", name, cwd=f"{SOURCE}/tests", env=env
+    )
     summary = re.fullmatch(r"\.+\n-+\n(Ran .*)\n\nOK\n", output)
     assert summary, output
     print(f"{name}: {summary[1]}", flush=True)
@@ -83,7 +101,16 @@ def check_types(directory):
     for page, path in zip(PAGES, pages):
         with open(path, "w") as file:
             file.write(code_of(page))
-    python("-m", "mypy", "--strict", "--cache-dir", os.devnull, f"{SOURCE}/trilith", f"{ROOT}/examples/python", *pages)
+    python(
+        "-m",
+        "mypy",
+        "--strict",
+        "--cache-dir",
+        os.devnull,
+        f"{SOURCE}/trilith",
+        f"{ROOT}/examples/python",
+        *pages,
+    )
 
 
 def run_with_cluster(directory, *names):
@@ -92,8 +119,13 @@ def run_with_cluster(directory, *names):
     with Cluster(1, ["--shards", "1", "--tls-client-ca", ca.file], secured=True) as cluster:
         add_token(cluster.nodes[0], "client", write=["certified/"], certificate=True)
         env = client_programs.client_environment(cluster)
-        env.update(PATH=f"{os.path.abspath(BUILD)}:{env['PATH']}", TRILITH_TEST_ENDPOINTS=cluster.view,
-                   TRILITH_TEST_CERTIFICATE=f"{client.file}:{client.key_file}", https_proxy="http://127.0.0.1:1", no_proxy="")
+        env.update(
+            PATH=f"{os.path.abspath(BUILD)}:{env['PATH']}",
+            TRILITH_TEST_ENDPOINTS=cluster.view,
+            TRILITH_TEST_CERTIFICATE=f"{client.file}:{client.key_file}",
+            https_proxy="http://127.0.0.1:1",
+            no_proxy="",
+        )
         for name in names:
             run_unit_tests(name, env)
 
@@ -103,7 +135,9 @@ def check_cluster(directory):
     for page in PAGES:
         with Cluster(1) as cluster:
             code = re.sub(r"127\.0\.0\.1:808\d", cluster.view, code_of(page))
-            printed = python("-c", code, env=client_programs.client_environment(cluster)).splitlines()
+            printed = python(
+                "-c", code, env=client_programs.client_environment(cluster)
+            ).splitlines()
             assert printed == re.findall(r"print\(.*\) +# (.*)", code), (page, printed)
 
 
@@ -120,8 +154,15 @@ def main():
         "balancer": lambda: client_programs.run_behind_balancer(command, args.seed),
         "proxy": lambda: client_programs.run_with_lost_responses(command, args.seed),
     }
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=cases, default=[name for name in cases if name not in ("long", "workers")])
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        choices=cases,
+        default=[name for name in cases if name not in ("long", "workers")],
+    )
     parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     args = parser.parse_args()

@@ -33,7 +33,7 @@ from lib.secured import MIB, read
 
 ACCOUNTS_COUNT, BALANCE = 8, 1000
 HISTORY_MIB = 16
-FAULT_S, OUTAGE_S = 12, 60              # A fault outlasts both the lock's TTL and the timeout of a request.
+FAULT_S, OUTAGE_S = 12, 60  # A fault outlasts both the lock's TTL and the timeout of a request.
 JUDGED_MINUTES_MIN = 10
 MEMORY_SLACK, MEMORY_SLACK_KIB = 1.03, 128
 HEAP_SLACKS = {"python": (600, "blocks"), "javascript": (200, "KiB")}
@@ -44,7 +44,9 @@ CLIENT_DESCRIPTORS_SLACK, NODE_DESCRIPTORS_SLACK = 4, 16
 def usage_of(process):
     """Returns the KiB of anonymous memory, and the number of file descriptors."""
     status = dict(line.split(":", 1) for line in read(f"/proc/{process.pid}/status").splitlines())
-    return sum(int(status[name].split()[0]) for name in ("RssAnon", "VmSwap")), len(os.listdir(f"/proc/{process.pid}/fd"))
+    return sum(int(status[name].split()[0]) for name in ("RssAnon", "VmSwap")), len(
+        os.listdir(f"/proc/{process.pid}/fd")
+    )
 
 
 def lines_of(service, word, since=0):
@@ -54,15 +56,20 @@ def lines_of(service, word, since=0):
 class Soak:
     def __init__(self, cluster, commands):
         self.cluster, self.survivor = cluster, cluster.nodes[-1]
-        for _ in range(2 * HISTORY_MIB * 4):            # This fills the history and the retained log.
+        for _ in range(2 * HISTORY_MIB * 4):  # This fills the history and the retained log.
             cluster.put("filler", b"x" * (MIB // 4))
         for i in range(ACCOUNTS_COUNT):
             cluster.put(f"bank/{i}", str(BALANCE))
-        self.services = {f"{language}{i}": cluster.start_client([*command, f"{language}{i}"])
-                         for language, command in commands.items() for i in (1, 2)}
+        self.services = {
+            f"{language}{i}": cluster.start_client([*command, f"{language}{i}"])
+            for language, command in commands.items()
+            for i in (1, 2)
+        }
         self.watch = cluster.start_client([program("trilith"), "watch", "end"])
         self.processes = {**self.services, "watch": self.watch, "node": self.survivor}
-        self.usages = collections.defaultdict(list)     # the result of usage_of() after each round, by name
+        self.usages = collections.defaultdict(
+            list
+        )  # the result of usage_of() after each round, by name
         self.wait_for_all("moved")
 
     def sleep(self, seconds):
@@ -76,17 +83,23 @@ class Soak:
         for name, service in self.services.items():
             if command:
                 service.send(command)
-            self.cluster.wait_for(lambda: lines_of(service, word, counts[name]), f"`{word}` from {name}")
+            self.cluster.wait_for(
+                lambda: lines_of(service, word, counts[name]), f"`{word}` from {name}"
+            )
 
     def recover(self):
         self.cluster.wait_ready()
         self.wait_for_all("moved")
-        self.wait_for_all("mirror", "mirror")           # A mirror that has failed ends its service when it is read.
+        self.wait_for_all(
+            "mirror", "mirror"
+        )  # A mirror that has failed ends its service when it is read.
 
     def run_round(self, number):
         nodes = self.cluster.nodes
-        for change, fault in ((self.cluster.rotate_token, pause(nodes[number % 3])),
-                              (self.cluster.replace_secret, kill(nodes[(number + 1) % 2]))):
+        for change, fault in (
+            (self.cluster.rotate_token, pause(nodes[number % 3])),
+            (self.cluster.replace_secret, kill(nodes[(number + 1) % 2])),
+        ):
             change()
             with fault:
                 self.sleep(FAULT_S)
@@ -98,30 +111,46 @@ class Soak:
         self.wait_for_all("held")
         for name, each in self.processes.items():
             self.usages[name].append(usage_of(each.process))
-        print(f"round {number + 1}, KiB/descriptors:", *("{} {}/{}".format(name, *usages[-1]) for name, usages in self.usages.items()),
-              flush=True)
+        print(
+            f"round {number + 1}, KiB/descriptors:",
+            *("{} {}/{}".format(name, *usages[-1]) for name, usages in self.usages.items()),
+            flush=True,
+        )
 
     def check_lock(self):
         """Checks that the fence never falls with time, which it would if two holders overlapped."""
-        claims = sorted((int(moment), int(fence), name) for name, service in self.services.items()
-                        for fence, moment in lines_of(service, "held"))
+        claims = sorted(
+            (int(moment), int(fence), name)
+            for name, service in self.services.items()
+            for fence, moment in lines_of(service, "held")
+        )
         for earlier, later in itertools.pairwise(claims):
             assert earlier[1] < later[1] or earlier[1:] == later[1:], (earlier, later)
-        print("turns with the lock:", dict(collections.Counter(name for _, name in {claim[1:] for claim in claims})))
+        print(
+            "turns with the lock:",
+            dict(collections.Counter(name for _, name in {claim[1:] for claim in claims})),
+        )
 
     def check_transfers(self):
         self.wait_for_all("stopped", "stop")
         for name, service in self.services.items():
             moved, unknown, refused = map(service.lines.count, ("moved", "unknown", "not_executed"))
             stored = int(self.survivor.get(f"transfers/{name}").body)
-            print(f"{name}: {moved} transfers acknowledged, {unknown} unknown, {refused} not executed; {stored} stored")
+            print(
+                f"{name}: {moved} transfers acknowledged, {unknown} unknown, {refused} not executed; {stored} stored"
+            )
             assert moved <= stored <= moved + unknown
-        assert sum(int(row["value"]) for row in self.survivor.rows("bank/")) == ACCOUNTS_COUNT * BALANCE
+        assert (
+            sum(int(row["value"]) for row in self.survivor.rows("bank/"))
+            == ACCOUNTS_COUNT * BALANCE
+        )
 
     def check_mirrors(self):
         def are_equal():
             self.wait_for_all("mirror", "mirror")
-            return all(lines_of(service, "mirror")[-1] == balances for service in self.services.values())
+            return all(
+                lines_of(service, "mirror")[-1] == balances for service in self.services.values()
+            )
 
         balances = [row["value"] for row in self.survivor.rows("bank/")]
         self.cluster.wait_for(are_equal, "the mirrors to equal the store")
@@ -130,12 +159,15 @@ class Soak:
 
     def grown_heaps(self):
         """Yields the services whose smallest live heap is larger in the last quarter of the run than in the second. A small
-        leak does not show in the memory of a process, because it first fills the free memory of the allocator."""
+        leak does not show in the memory of a process, because it first fills the free memory of the allocator.
+        """
         for name, service in self.services.items():
             if name[:-1] in HEAP_SLACKS:
                 slack, unit = HEAP_SLACKS[name[:-1]]
                 sizes = [int(size) for [size] in lines_of(service, "heap")]
-                least = [min(sizes[len(sizes) * i // 4:len(sizes) * (i + 1) // 4]) for i in range(4)]
+                least = [
+                    min(sizes[len(sizes) * i // 4 : len(sizes) * (i + 1) // 4]) for i in range(4)
+                ]
                 print(f"{name}: live heap in each quarter: {least} {unit}")
                 if least[3] > least[1] + slack:
                     yield f"the heap of {name}"
@@ -144,9 +176,11 @@ class Soak:
         """Checks the heaps, and compares the median usage of the last three rounds with the maximum up to the middle of the run."""
         grown = list(self.grown_heaps())
         for name, usages in self.usages.items():
-            kib_before, count_before = map(max, zip(*usages[:len(usages) // 2 + 1]))
+            kib_before, count_before = map(max, zip(*usages[: len(usages) // 2 + 1]))
             kib, count = map(statistics.median_high, zip(*usages[-3:]))
-            print(f"{name}: from {kib_before} to {kib} KiB, from {count_before} to {count} descriptors")
+            print(
+                f"{name}: from {kib_before} to {kib} KiB, from {count_before} to {count} descriptors"
+            )
             slack = NODE_DESCRIPTORS_SLACK if name == "node" else CLIENT_DESCRIPTORS_SLACK
             if kib > kib_before * MEMORY_SLACK + MEMORY_SLACK_KIB or count > count_before + slack:
                 grown.append(name)
@@ -154,22 +188,45 @@ class Soak:
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=20, help="the time after which no further round begins")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--minutes", type=float, default=20, help="the time after which no further round begins"
+    )
     parser.add_argument("--shards", action="store_true", help="use a cluster with shards")
     args = parser.parse_args()
-    options = ["--history", f"{HISTORY_MIB}MiB", "--log-retain", f"{HISTORY_MIB}MiB", *["--shards", "1"] * args.shards]
+    options = [
+        "--history",
+        f"{HISTORY_MIB}MiB",
+        "--log-retain",
+        f"{HISTORY_MIB}MiB",
+        *["--shards", "1"] * args.shards,
+    ]
     os.environ["PYTHONPATH"] = f"{ROOT}/clients/python"
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         project = pathlib.Path(directory).absolute()
         npm.install_library(project)
         npm.copy_files(npm.LIBRARY / "test", project, "service.mjs")
         # V8 would enlarge its young generation and compile code for longer than the test lasts.
-        commands = {"javascript": ["node", "--expose-gc", "--max-semi-space-size=1", "--no-opt", "--liftoff-only",
-                                   project / "service.mjs"],
-                    # By default glibc keeps the freed buffers of TLS sockets, so each new peak of connections would look like growth.
-                    "python": ["env", "MALLOC_MMAP_THRESHOLD_=131072", sys.executable, f"{ROOT}/clients/python/tests/service.py"],
-                    "c": [program("tests/system/client_service")]}
+        commands = {
+            "javascript": [
+                "node",
+                "--expose-gc",
+                "--max-semi-space-size=1",
+                "--no-opt",
+                "--liftoff-only",
+                project / "service.mjs",
+            ],
+            # By default glibc keeps the freed buffers of TLS sockets, so each new peak of connections would look like growth.
+            "python": [
+                "env",
+                "MALLOC_MMAP_THRESHOLD_=131072",
+                sys.executable,
+                f"{ROOT}/clients/python/tests/service.py",
+            ],
+            "c": [program("tests/system/client_service")],
+        }
         with NamedCluster(3, options) as cluster:
             soak = Soak(cluster, commands)
             end = time.monotonic() + 60 * args.minutes

@@ -22,9 +22,9 @@ from lib.cluster import Cluster, program, wait_for
 from lib.shim import Clock, read_clocks
 
 FACTOR = 10
-WINDOW = 60                 # how long clients repeat a request, in seconds on the nodes' accelerated clocks
+WINDOW = 60  # how long clients repeat a request, in seconds on the nodes' accelerated clocks
 HOUR, DAY = 3600, 86400
-KEYS = 40                   # the number of keys that clients append to, chosen so that no value grows large
+KEYS = 40  # the number of keys that clients append to, chosen so that no value grows large
 
 
 def now():
@@ -38,8 +38,10 @@ def nap(seconds):
 
 def set_up(cluster, shim):
     base = read_clocks()
-    clocks = [Clock(os.path.join(cluster.dir, f"clock{i}"), shim, FACTOR, base)
-              for i in range(len(cluster.nodes))]
+    clocks = [
+        Clock(os.path.join(cluster.dir, f"clock{i}"), shim, FACTOR, base)
+        for i in range(len(cluster.nodes))
+    ]
     for node, clock in zip(cluster.nodes, clocks):
         node.env = clock.env
     return clocks
@@ -50,8 +52,10 @@ class Client(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.number, self.end = cluster, number, end
         self.random = random.Random(seed * 100 + number)
-        self.done = []             # the appends sent so far, as (key, appended string, headers, first response or None)
-        self.token = 0             # the largest causal token received so far
+        self.done = (
+            []
+        )  # the appends sent so far, as (key, appended string, headers, first response or None)
+        self.token = 0  # the largest causal token received so far
         self.replayed = self.executed = self.reads = 0
         self.wrong = []
 
@@ -70,7 +74,9 @@ class Client(threading.Thread):
 
     def write(self, index):
         key, token, name, first = self.done[index]
-        response = self.ask("POST", f"/v1/kv/list/{key}?op=append", token, {"Idempotency-Key": name})
+        response = self.ask(
+            "POST", f"/v1/kv/list/{key}?op=append", token, {"Idempotency-Key": name}
+        )
         if response is None or response.status in (429, 503, 504):
             return
         if response.status not in (200, 201):
@@ -89,14 +95,22 @@ class Client(threading.Thread):
         while now() < self.end:
             dice = self.random.random()
             if dice < 0.2:
-                response = self.ask("GET", f"/v1/kv/list/{self.random.randrange(KEYS)}?consistency=causal")
+                response = self.ask(
+                    "GET", f"/v1/kv/list/{self.random.randrange(KEYS)}?consistency=causal"
+                )
                 self.reads += response is not None and response.status in (200, 404)
             elif dice < 0.6 and self.done:
                 self.write(self.random.randrange(len(self.done)))
             else:
                 count = len(self.done)
-                self.done.append((self.random.randrange(KEYS), f"<{self.number}.{count}>",
-                                  f"{self.number}-{count}", None))
+                self.done.append(
+                    (
+                        self.random.randrange(KEYS),
+                        f"<{self.number}.{count}>",
+                        f"{self.number}-{count}",
+                        None,
+                    )
+                )
                 self.write(count)
 
     def check(self, texts):
@@ -118,8 +132,13 @@ def shake(dice, cluster, clocks, size):
     elif kind < 0.9:
         body = json.dumps({"address": dice.choice(cluster.nodes).address, "group": 1})
         try:
-            dice.choice(cluster.nodes).request("POST", "/v1/cluster/leader", body=body, timeout=2,
-                                               headers={"Content-Type": "application/json"})
+            dice.choice(cluster.nodes).request(
+                "POST",
+                "/v1/cluster/leader",
+                body=body,
+                timeout=2,
+                headers={"Content-Type": "application/json"},
+            )
         except (OSError, http.client.HTTPException):
             pass
     else:
@@ -130,15 +149,22 @@ def shake(dice, cluster, clocks, size):
 
 def fresh_write(node, name):
     try:
-        return node.put("probe", "x", headers={"Idempotency-Key": name}, timeout=5).status in (200, 201)
+        return node.put("probe", "x", headers={"Idempotency-Key": name}, timeout=5).status in (
+            200,
+            201,
+        )
     except (OSError, http.client.HTTPException):
         return False
 
 
 def keyed_write_when_led(node, name):
     responses = []
-    wait_for(lambda: responses.append(node.put("probe", "x", headers={"Idempotency-Key": name}))
-             or responses[-1].status != 503, 10, "a leader")
+    wait_for(
+        lambda: responses.append(node.put("probe", "x", headers={"Idempotency-Key": name}))
+        or responses[-1].status != 503,
+        10,
+        "a leader",
+    )
     return responses[-1]
 
 
@@ -148,16 +174,30 @@ def terms_of(cluster):
 
 def write_until_done(node, key, value):
     responses = []
-    wait_for(lambda: responses.append(node.put(key, value)) or responses[-1].status in (200, 201), 10, "a write")
+    wait_for(
+        lambda: responses.append(node.put(key, value)) or responses[-1].status in (200, 201),
+        10,
+        "a write",
+    )
     return responses[-1]
 
 
 def append_once(node, n):
     """Repeats an append with the same Idempotency-Key until it succeeds, and returns the response."""
     responses = []
-    wait_for(lambda: responses.append(node.request("POST", f"/v1/kv/once{n}?op=append", body="x",
-                                                 headers={"Idempotency-Key": f"once-{n}"}))
-             or responses[-1].status in (200, 201), 10, "a write")
+    wait_for(
+        lambda: responses.append(
+            node.request(
+                "POST",
+                f"/v1/kv/once{n}?op=append",
+                body="x",
+                headers={"Idempotency-Key": f"once-{n}"},
+            )
+        )
+        or responses[-1].status in (200, 201),
+        10,
+        "a write",
+    )
     return responses[-1]
 
 
@@ -166,7 +206,7 @@ def run_seed(seed, shim):
     size = DAY if seed % 2 == 0 else HOUR
     with Cluster(3, options=["--request-timeout", "20s"], start=False) as cluster:
         clocks = set_up(cluster, shim)
-        for clock in clocks:               # Skew the nodes' clocks before the cluster is formed.
+        for clock in clocks:  # Skew the nodes' clocks before the cluster is formed.
             clock.set(dice.choice((0, size, -size, dice.uniform(-size, size))))
         for node in cluster.nodes:
             node.start()
@@ -194,18 +234,24 @@ def run_seed(seed, shim):
         cluster.wait_equal()
         wrong = [w for c in clients for w in c.wrong]
         assert not wrong, f"{len(wrong)} responses are wrong:\n" + "\n".join(wrong[:10])
-        executed, replayed, reads = (sum(getattr(c, name) for c in clients)
-                                     for name in ("executed", "replayed", "reads"))
+        executed, replayed, reads = (
+            sum(getattr(c, name) for c in clients) for name in ("executed", "replayed", "reads")
+        )
         term = cluster.data_group(cluster.leader())["term"]
         assert executed > 20 and replayed > 5, (executed, replayed)
-        print(f"clocks: seed {seed}: {faults} faults, term {term}: {executed} executed, {replayed} "
-              f"replayed, {reads} reads", flush=True)
+        print(
+            f"clocks: seed {seed}: {faults} faults, term {term}: {executed} executed, {replayed} "
+            f"replayed, {reads} reads",
+            flush=True,
+        )
 
 
 def read(node, key):
     """Reads a key and returns the response, retrying while the node has no leader."""
     responses = []
-    wait_for(lambda: responses.append(node.get(key)) or responses[-1].status in (200, 404), 60, "a read")
+    wait_for(
+        lambda: responses.append(node.get(key)) or responses[-1].status in (200, 404), 60, "a read"
+    )
     return responses[-1]
 
 
@@ -220,21 +266,29 @@ def slow_leader(shim):
         leader = cluster.nodes[0]
 
         def leads():
-            leader.request("POST", "/v1/cluster/leader", body=json.dumps({"address": leader.address}),
-                           headers={"Content-Type": "application/json"})
+            leader.request(
+                "POST",
+                "/v1/cluster/leader",
+                body=json.dumps({"address": leader.address}),
+                headers={"Content-Type": "application/json"},
+            )
             return cluster.leader() is leader
 
         wait_for(leads, 20, "the slow node to lead")
         for n in range(10):
             assert append_once(leader, n).status in (200, 201)
         clocks[0].set(0)
-        for n in range(10):   # New idempotency records make the node evict those that it considers expired.
+        for n in range(
+            10
+        ):  # New idempotency records make the node evict those that it considers expired.
             leader.put("other", "y", headers={"Idempotency-Key": f"other-{n}"})
         for n in range(10):
             again = append_once(leader, n)
             assert again.headers.get("Trilith-Replayed") == "true", again
             assert read(leader, f"once{n}").body == b"x"
-    print("clocks: a leader that was an hour slow and is set right: repeats get the stored response and are not executed")
+    print(
+        "clocks: a leader that was an hour slow and is set right: repeats get the stored response and are not executed"
+    )
 
 
 def full_table(shim):
@@ -251,8 +305,10 @@ def full_table(shim):
             clock.set(0)
         refused = []
 
-        def fill(n=iter(range(10 ** 6))):
-            response = cluster.nodes[0].put("k", "v", headers={"Idempotency-Key": f"fill-{next(n)}"})
+        def fill(n=iter(range(10**6))):
+            response = cluster.nodes[0].put(
+                "k", "v", headers={"Idempotency-Key": f"fill-{next(n)}"}
+            )
             if response.status == 429:
                 refused.append(response)
             return bool(refused)
@@ -270,10 +326,14 @@ def full_table(shim):
                 break
             # Idempotency records do not age while there is no leader, so Retry-After may be too short after an
             # election.
-            assert terms_of(cluster) != terms_before, f"refused for {seconds} s, and still {response}"
+            assert (
+                terms_of(cluster) != terms_before
+            ), f"refused for {seconds} s, and still {response}"
             refused.append(response)
         assert response.status in (200, 201), response
-    print(f"clocks: a full table under clocks that were set back: Retry-After {seconds} s, and then the request was accepted")
+    print(
+        f"clocks: a full table under clocks that were set back: Retry-After {seconds} s, and then the request was accepted"
+    )
 
 
 def slow_node(shim):
@@ -290,17 +350,34 @@ def slow_node(shim):
         leader = cluster.leader()
         for n in range(100):
             token = write_until_done(leader, "a", str(n)).headers["Trilith-Causal-Token"]
-            response = slow.request("GET", "/v1/kv/a?consistency=causal", headers={"Trilith-Causal-Token": token})
+            response = slow.request(
+                "GET", "/v1/kv/a?consistency=causal", headers={"Trilith-Causal-Token": token}
+            )
             assert response.status in (200, 503), response
-        ahead = str(int(token) + 10 ** 9)
+        ahead = str(int(token) + 10**9)
         for node in cluster.nodes:
             for method, body in (("GET", None), ("PUT", "v")):
                 got = []
-                wait_for(lambda: got.append(node.request(
-                    method, "/v1/kv/a?consistency=causal" if method == "GET" else "/v1/kv/a", body=body,
-                    headers={"Trilith-Causal-Token": ahead})) or got[-1].status != 503, 10, "a response")
-                assert got[-1].status == 400 and got[-1].json()["error"]["code"] == "causal_token_ahead", got[-1]
-    print("clocks: a node that is 60 s slow takes all tokens of the cluster, and no node one that is 1,000 s ahead")
+                wait_for(
+                    lambda: got.append(
+                        node.request(
+                            method,
+                            "/v1/kv/a?consistency=causal" if method == "GET" else "/v1/kv/a",
+                            body=body,
+                            headers={"Trilith-Causal-Token": ahead},
+                        )
+                    )
+                    or got[-1].status != 503,
+                    10,
+                    "a response",
+                )
+                assert (
+                    got[-1].status == 400
+                    and got[-1].json()["error"]["code"] == "causal_token_ahead"
+                ), got[-1]
+    print(
+        "clocks: a node that is 60 s slow takes all tokens of the cluster, and no node one that is 1,000 s ahead"
+    )
 
 
 def old_data(shim, old):
@@ -352,7 +429,10 @@ def main():
         try:
             run_seed(seed, shim)
         except BaseException:
-            print(f"clocks: seed {seed} failed; again: clocks.py --only seeds --seed {seed} --seeds 1", flush=True)
+            print(
+                f"clocks: seed {seed} failed; again: clocks.py --only seeds --seed {seed} --seeds 1",
+                flush=True,
+            )
             raise
 
 

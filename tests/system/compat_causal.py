@@ -24,7 +24,7 @@ from lib.limits import at_least, at_most
 from lib.older_apis import ATTEMPTS_MAX
 
 WRITES = 600
-KEYS = 2000                      # the number of keys that trilith-bench uses
+KEYS = 2000  # the number of keys that trilith-bench uses
 # The number of writes after which the benchmark switches between sending and omitting causal metadata.
 BLOCK = 50
 RATE_RATIO_MIN = 0.9
@@ -38,14 +38,18 @@ class Client:
     """An HTTP client that keeps a connection open to each node."""
 
     def __init__(self, cluster):
-        self.connections = [http.client.HTTPConnection(n.host, n.port, timeout=60) for n in cluster.nodes]
+        self.connections = [
+            http.client.HTTPConnection(n.host, n.port, timeout=60) for n in cluster.nodes
+        ]
 
     def request(self, node, method, path, body=None, headers=None):
         """Sends a request, and returns the status and the parsed JSON body. Retries a write that failed because the
         leader changed."""
         connection = self.connections[node % len(self.connections)]
         for _ in range(ATTEMPTS_MAX):
-            connection.request(method, path, None if body is None else json.dumps(body), headers or {})
+            connection.request(
+                method, path, None if body is None else json.dumps(body), headers or {}
+            )
             r = connection.getresponse()
             document = json.loads(r.read())
             if r.status != 503 or r.headers["Trilith-Outcome"] != "not_executed":
@@ -63,12 +67,28 @@ def error(method, text):
 
 def session(cluster, client):
     path, a, b, c = "/key-value-store/stone", 0, 1, 2
-    status, put = client.request(a, "PUT", path, {"value": {"kind": ["granite", 1]}, "causal-metadata": ""})
+    status, put = client.request(
+        a, "PUT", path, {"value": {"kind": ["granite", 1]}, "causal-metadata": ""}
+    )
     first = put["version"]
-    assert (status, put) == (201, {"message": "Added successfully", "replaced": False, "version": first,
-                                   "causal-metadata": first, "shard-id": 1}), put
-    found = {"doesExist": True, "message": "Retrieved successfully", "value": {"kind": ["granite", 1]},
-             "version": first, "causal-metadata": first, "shard-id": 1}
+    assert (status, put) == (
+        201,
+        {
+            "message": "Added successfully",
+            "replaced": False,
+            "version": first,
+            "causal-metadata": first,
+            "shard-id": 1,
+        },
+    ), put
+    found = {
+        "doesExist": True,
+        "message": "Retrieved successfully",
+        "value": {"kind": ["granite", 1]},
+        "version": first,
+        "causal-metadata": first,
+        "shard-id": 1,
+    }
     assert client.request(b, "GET", path) == (200, found)
     status, put = client.request(c, "PUT", path, {"value": None, "causal-metadata": first})
     second = put["version"]
@@ -77,16 +97,30 @@ def session(cluster, client):
     later = str(int(second) + 1)
     found.update({"value": None, "version": second, "causal-metadata": later})
     assert client.request(a, "GET", path, {"causal-metadata": later}) == (200, found)
-    again = [client.request(node, "PUT", path, {"value": 2}, {"Idempotency-Key": "again"}) for node in (a, b)]
+    again = [
+        client.request(node, "PUT", path, {"value": 2}, {"Idempotency-Key": "again"})
+        for node in (a, b)
+    ]
     assert again[0] == again[1] and again[0][0] == 200, again
     status, deleted = client.request(b, "DELETE", path, {"causal-metadata": second})
     third = deleted["version"]
-    assert (status, deleted) == (200, {"doesExist": True, "message": "Deleted successfully", "version": third,
-                                       "causal-metadata": third, "shard-id": 1}), deleted
+    assert (status, deleted) == (
+        200,
+        {
+            "doesExist": True,
+            "message": "Deleted successfully",
+            "version": third,
+            "causal-metadata": third,
+            "shard-id": 1,
+        },
+    ), deleted
     assert int(third) > int(second)
     absent = {"doesExist": False, **error("GET", "Key does not exist")}
     assert client.request(c, "GET", path) == (404, absent)
-    assert client.request(c, "POST", path, {"value": 1}) == (405, error("POST", "This method is unsupported."))
+    assert client.request(c, "POST", path, {"value": 1}) == (
+        405,
+        error("POST", "This method is unsupported."),
+    )
     assert client.request(c, "PUT", path, {}) == (400, error("PUT", "Value is missing"))
 
     # A value of exactly 1 MiB is accepted, and a longer value is refused. The JSON quotes count toward the size.
@@ -98,9 +132,14 @@ def session(cluster, client):
     addresses = [n.address for n in cluster.nodes]
     assert client.request(a, "GET", shard + "shard-ids")[1]["shard-ids"] == [1]
     assert client.request(b, "GET", shard + "node-shard-id")[1]["shard-id"] == 1
-    assert client.request(c, "GET", shard + "shard-id-members/1")[1]["shard-id-members"] == addresses
+    assert (
+        client.request(c, "GET", shard + "shard-id-members/1")[1]["shard-id-members"] == addresses
+    )
     for node in (a, b, c):
-        assert client.request(node, "GET", shard + "shard-id-key-count/1")[1]["shard-id-key-count"] == 1
+        assert (
+            client.request(node, "GET", shard + "shard-id-key-count/1")[1]["shard-id-key-count"]
+            == 1
+        )
     assert client.request(a, "GET", shard + "shard-id-members/2")[0] == 404
     assert client.request(b, "PUT", shard + "reshard", {"shard-count": 1})[0] == 200
     assert client.request(b, "PUT", shard + "reshard", {"shard-count": 2})[0] == 400
@@ -138,8 +177,13 @@ def write_chain(client, name, first, metadata):
         status, put = client.request(i, "PUT", path, body)
         times.append(time.monotonic() - began)
         assert status == 201 and put["causal-metadata"] == put["version"], (path, status, put)
-        status, got = client.request(i + 1, "GET", path, {"causal-metadata": put["causal-metadata"]})
-        assert status == 200 and got["value"] == f"value{i}" and got["version"] == put["version"], (path, got)
+        status, got = client.request(
+            i + 1, "GET", path, {"causal-metadata": put["causal-metadata"]}
+        )
+        assert status == 200 and got["value"] == f"value{i}" and got["version"] == put["version"], (
+            path,
+            got,
+        )
         if metadata is not None:
             assert int(put["version"]) > int(metadata or 0), (path, put, metadata)
             metadata = put["causal-metadata"]
@@ -153,8 +197,10 @@ def chain(client):
         with_metadata += times
         without += write_chain(client, "plain", first, None)[0]
     ratio = statistics.median(with_metadata) / statistics.median(without)
-    print(f"compat_causal: {WRITES} writes in a chain, median {statistics.median(with_metadata) * 1000:.2f} ms, slowest "
-          f"{max(with_metadata) * 1000:.1f} ms; without metadata {statistics.median(without) * 1000:.2f} ms")
+    print(
+        f"compat_causal: {WRITES} writes in a chain, median {statistics.median(with_metadata) * 1000:.2f} ms, slowest "
+        f"{max(with_metadata) * 1000:.1f} ms; without metadata {statistics.median(without) * 1000:.2f} ms"
+    )
     at_most("/key-value-store: a write with metadata / one without", ratio, CHAIN_RATIO_MAX)
 
 
@@ -164,9 +210,19 @@ def load(cluster, rounds, seconds):
 
     def bench(family, *arguments):
         """Runs trilith-bench, and returns the responses per second and the CPU time of all nodes per response."""
-        command = [program("trilith-bench"), "-t", ",".join(n.address for n in cluster.nodes), "-k", str(KEYS),
-                   "--family", family, *arguments]
-        for _ in range(10):  # The benchmark is retried, because on a busy machine a short run may get no response.
+        command = [
+            program("trilith-bench"),
+            "-t",
+            ",".join(n.address for n in cluster.nodes),
+            "-k",
+            str(KEYS),
+            "--family",
+            family,
+            *arguments,
+        ]
+        for _ in range(
+            10
+        ):  # The benchmark is retried, because on a busy machine a short run may get no response.
             before = cpu_us(pids)
             result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
             if result["ok"] > 0:
@@ -180,11 +236,20 @@ def load(cluster, rounds, seconds):
             # Benchmark the APIs forward and then backward, so that a drift in the machine's speed affects them equally.
             for family in (*families, *reversed(families)):
                 if mode == "get":
-                    bench(family, "--fill")      # Write the keys through the API whose reads are about to be measured.
+                    bench(
+                        family, "--fill"
+                    )  # Write the keys through the API whose reads are about to be measured.
                 measured[family].append(bench(family, "--mode", mode, "--seconds", str(seconds)))
-        medians = {family: [statistics.median(values) for values in zip(*each)] for family, each in measured.items()}
-        print(f"compat_causal: {mode}s a second, 64 connections, and CPU time of one: " + ", ".join(
-            f"{family} {rate:.0f}, {cpu:.0f} us" for family, (rate, cpu) in medians.items()))
+        medians = {
+            family: [statistics.median(values) for values in zip(*each)]
+            for family, each in measured.items()
+        }
+        print(
+            f"compat_causal: {mode}s a second, 64 connections, and CPU time of one: "
+            + ", ".join(
+                f"{family} {rate:.0f}, {cpu:.0f} us" for family, (rate, cpu) in medians.items()
+            )
+        )
         for family in families[1:]:
             rate, cpu = (value / of_kv for value, of_kv in zip(medians[family], medians["kv"]))
             at_least(f"/{family}: {mode}s / those of /v1/kv", rate, RATE_RATIO_MIN)
@@ -197,7 +262,9 @@ def load(cluster, rounds, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--seconds", type=int, default=1, help="of each measurement")
     args = parser.parse_args()

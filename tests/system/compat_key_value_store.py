@@ -28,17 +28,28 @@ class Client:
         self.metadata, self.written = "", {}
 
     def put(self, node, key, value):
-        status, response = node.ask("PUT", f"/key-value-store/{key}",
-                                  {"value": value, "causal-metadata": self.metadata})
-        expected = (200, "Updated successfully", True) if key in self.written else (201, "Added successfully", False)
-        assert (status, response.get("message"), response.get("replaced")) == expected, (key, status, response)
+        status, response = node.ask(
+            "PUT", f"/key-value-store/{key}", {"value": value, "causal-metadata": self.metadata}
+        )
+        expected = (
+            (200, "Updated successfully", True)
+            if key in self.written
+            else (201, "Added successfully", False)
+        )
+        assert (status, response.get("message"), response.get("replaced")) == expected, (
+            key,
+            status,
+            response,
+        )
         assert int(response["causal-metadata"]) > int(self.metadata or 0), (self.metadata, response)
         self.metadata, self.written[key] = response["causal-metadata"], value
 
     def sees_all(self, node):
         """Returns whether the node serves every key that this client has written. Fails if a value is stale."""
         for key, value in self.written.items():
-            status, response = node.ask("GET", f"/key-value-store/{key}", {"causal-metadata": self.metadata})
+            status, response = node.ask(
+                "GET", f"/key-value-store/{key}", {"causal-metadata": self.metadata}
+            )
             if status != 200:
                 return False
             assert response["value"] == value, (node.address, key, response)
@@ -59,7 +70,9 @@ def replace_disk(store, client):
     gone.start()
     began = time.monotonic()
     await_view(store, store.nodes, store.nodes)
-    at_most("a node with an empty disk: until it is in the view", time.monotonic() - began, 10, " s")
+    at_most(
+        "a node with an empty disk: until it is in the view", time.monotonic() - began, 10, " s"
+    )
     wait_for(lambda: client.sees_all(gone), 30, "all keys", gone)
     store.wait_members(store.nodes)
     at_most("a node with an empty disk: until it votes again", time.monotonic() - began, 15, " s")
@@ -75,10 +88,20 @@ def cut_off(store, client, away):
     store.network.plug(away.i)
     began = time.monotonic()
     client.put(away, "shared", f"{away.i} is back")
-    at_most("a node cut off is connected again: until it has taken a write", time.monotonic() - began, 5, " s")
+    at_most(
+        "a node cut off is connected again: until it has taken a write",
+        time.monotonic() - began,
+        5,
+        " s",
+    )
     for node in store.nodes:
         assert client.sees_all(node), node.address
-    at_most("a node cut off is connected again: until all nodes agree", time.monotonic() - began, 5, " s")
+    at_most(
+        "a node cut off is connected again: until all nodes agree",
+        time.monotonic() - began,
+        5,
+        " s",
+    )
     await_view(store, store.nodes, store.nodes)
 
 
@@ -87,7 +110,9 @@ def change_view(node, method, address):
     responses = []
 
     def has_response():
-        responses[:] = [node.ask(method, "/key-value-store-view", {"socket-address": address}, timeout=70)]
+        responses[:] = [
+            node.ask(method, "/key-value-store-view", {"socket-address": address}, timeout=70)
+        ]
         return IS_STRICT or responses[0][0] != 503
 
     wait_for(has_response, 60, f"{method} of {address}")
@@ -98,27 +123,38 @@ def add_and_delete(store, client):
     first, joiner = store.nodes[0], Member(store, 3)
     view = store.view
     store.view += f",{joiner.address}"
-    store.nodes.append(joiner)    # Register the node, so that the cluster's cleanup stops it.
+    store.nodes.append(joiner)  # Register the node, so that the cluster's cleanup stops it.
     joiner.start()
     if IS_STRICT:
-        wait_for(lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner)
+        wait_for(
+            lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner
+        )
     status, response = change_view(first, "PUT", joiner.address)
     # On a slow machine, the new node may join by itself before the request to add it arrives.
     if status == 404:
         assert response["error"] == "Socket address already exists in the view", response
         await_view(store, store.nodes, store.nodes)
     else:
-        assert (status, response) == (201, {"message": "Replica added successfully to the view"}), (status, response)
+        assert (status, response) == (201, {"message": "Replica added successfully to the view"}), (
+            status,
+            response,
+        )
         assert [n.view() for n in store.nodes] == [store.view] * 4, [n.view() for n in store.nodes]
     assert client.sees_all(joiner)
     status, response = change_view(first, "DELETE", joiner.address)
-    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (status, response)
+    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (
+        status,
+        response,
+    )
     store.drop(joiner)
     store.view = view
     assert [n.view() for n in store.nodes] == [view] * 3, [n.view() for n in store.nodes]
     assert joiner.wait() == 3
     status, response = change_view(first, "DELETE", joiner.address)
-    assert (status, response["error"]) == (404, "Socket address does not exist in the view"), (status, response)
+    assert (status, response["error"]) == (404, "Socket address does not exist in the view"), (
+        status,
+        response,
+    )
 
 
 def started(store):
@@ -137,7 +173,9 @@ def check_lists(node, dialect):
     assert response["shard-ids"] == ([1] if dialect == "array" else "1"), response
     _, response = node.ask("GET", "/key-value-store-shard/shard-id-members/1")
     members = response["shard-id-members"]
-    assert (members if dialect == "array" else members.split(",")) == node.cluster.view.split(","), response
+    assert (members if dialect == "array" else members.split(",")) == node.cluster.view.split(
+        ","
+    ), response
 
 
 def main():
@@ -151,7 +189,10 @@ def main():
             for node in store.nodes:
                 cut_off(store, client, node)
             add_and_delete(store, client)
-        print(f"compat_key_value_store: lists as {dialect}: a disk replaced, each node cut off, one added and deleted", flush=True)
+        print(
+            f"compat_key_value_store: lists as {dialect}: a disk replaced, each node cut off, one added and deleted",
+            flush=True,
+        )
     with Store(network, "ip_port") as store:
         replace_disk(store, started(store))
     print("compat_key_value_store: ip_port for SOCKET_ADDRESS: a disk replaced")

@@ -45,15 +45,29 @@ def put(node, key, value, payload):
     status, response = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=payload)
     later = response.get("causal_payload", "")
     assert later.isdigit() and int(later) >= int(payload or 0), (payload, response)
-    expected = {**SUCCESS, "partition_id": 0, "causal_payload": later, "timestamp": later[:-6],
-                "replaced": response["replaced"]}
-    assert response == expected and status == (200 if response["replaced"] else 201), (status, response)
+    expected = {
+        **SUCCESS,
+        "partition_id": 0,
+        "causal_payload": later,
+        "timestamp": later[:-6],
+        "replaced": response["replaced"],
+    }
+    assert response == expected and status == (200 if response["replaced"] else 201), (
+        status,
+        response,
+    )
     return later
 
 
 def expect_value(node, key, value, payload):
     status, response = node.ask("GET", "/kvs", key=key, causal_payload=payload)
-    expected = {**SUCCESS, "value": value, "partition_id": 0, "causal_payload": payload, "timestamp": payload[:-6]}
+    expected = {
+        **SUCCESS,
+        "value": value,
+        "partition_id": 0,
+        "causal_payload": payload,
+        "timestamp": payload[:-6],
+    }
     assert (status, response) == (200, expected), (key, payload, status, response)
 
 
@@ -69,9 +83,15 @@ def put_keys(nodes, payload=""):
 def expect_partition(nodes, members, keys_count):
     for node in nodes:
         assert node.ask("GET", "/kvs/get_partition_id") == (200, {**SUCCESS, "partition_id": 0})
-        assert node.ask("GET", "/kvs/get_all_partition_ids") == (200, {**SUCCESS, "partition_id_list": [0]})
+        assert node.ask("GET", "/kvs/get_all_partition_ids") == (
+            200,
+            {**SUCCESS, "partition_id_list": [0]},
+        )
         response = node.ask("GET", "/kvs/get_partition_members", partition_id=0)
-        assert response == (200, {**SUCCESS, "partition_members": [n.address for n in members]}), response
+        assert response == (
+            200,
+            {**SUCCESS, "partition_members": [n.address for n in members]},
+        ), response
         assert node.ask("GET", "/kvs/get_number_of_keys") == (200, {"count": keys_count})
 
 
@@ -97,9 +117,14 @@ def use_large_values(store):
         payload = put(a, "large", value, payload)
         middle = time.monotonic()
         expect_value(b, "large", value, payload)
-        print(f"compat_kvs: 1.5 MiB of {text!r}: put {(middle - began) * 1000:.0f} ms, "
-              f"get {(time.monotonic() - middle) * 1000:.0f} ms")
-        assert a.ask("PUT", "/kvs", key="large", value=value + "v") == (400, error("value too long"))
+        print(
+            f"compat_kvs: 1.5 MiB of {text!r}: put {(middle - began) * 1000:.0f} ms, "
+            f"get {(time.monotonic() - middle) * 1000:.0f} ms"
+        )
+        assert a.ask("PUT", "/kvs", key="large", value=value + "v") == (
+            400,
+            error("value too long"),
+        )
     assert b.ask("DELETE", "/kvs", key="large") == (200, SUCCESS)
 
 
@@ -132,7 +157,10 @@ def add_and_remove(store):
     put(third, "key_0", "by the third", payload)
 
     view["type"] = "remove"
-    assert founders[0].ask("PUT", "/kvs/view_update", **view) == (200, {**SUCCESS, "number_of_partitions": 1})
+    assert founders[0].ask("PUT", "/kvs/view_update", **view) == (
+        200,
+        {**SUCCESS, "number_of_partitions": 1},
+    )
     store.drop(third)
     expect_partition(founders, founders, KEYS)
     assert founders[1].ask("PUT", "/kvs/view_update", **view) == (404, error("node does not exist"))
@@ -143,12 +171,18 @@ def lose_quorum(store):
     left, lost = store.nodes
     lost.kill()
     # Wait until all leaders have stepped down, because a leader would log the next PUT and might commit it later.
-    wait_for(lambda: len(left.request("GET", "/readyz?verbose").json()["without_leader"]) == 25, 20,
-             "every group to notice that the node is alone", left)
+    wait_for(
+        lambda: len(left.request("GET", "/readyz?verbose").json()["without_leader"]) == 25,
+        20,
+        "every group to notice that the node is alone",
+        left,
+    )
     for method, fields in (("PUT", {"value": "v"}), ("GET", {}), ("DELETE", {})):
         began = time.monotonic()
         assert left.ask_once(method, "/kvs", key="key_2", **fields) == UNAVAILABLE
-        at_most(f"/kvs: {method} without a quorum, until its 503", time.monotonic() - began, 1, " s")
+        at_most(
+            f"/kvs: {method} without a quorum, until its 503", time.monotonic() - began, 1, " s"
+        )
     lost.start()
     store.wait_ready()
     assert left.ask("GET", "/kvs", key="key_2")[1]["value"] == "value 2 & more"

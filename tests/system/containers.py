@@ -45,7 +45,10 @@ def script(name, *args):
 
 def published(count, tls=None, headers=None):
     """Returns Node objects for the ports that the containers publish on the host."""
-    return [Node(types.SimpleNamespace(dir="", tls=tls, headers=headers or {}), 8080 + i) for i in range(count)]
+    return [
+        Node(types.SimpleNamespace(dir="", tls=tls, headers=headers or {}), 8080 + i)
+        for i in range(count)
+    ]
 
 
 def wait_ready(nodes):
@@ -54,11 +57,17 @@ def wait_ready(nodes):
 
 
 def wait_healthy(name):
-    wait_for(lambda: docker("inspect", "-f", "{{.State.Health.Status}}", name).strip() == "healthy", 60, "the health check")
+    wait_for(
+        lambda: docker("inspect", "-f", "{{.State.Health.Status}}", name).strip() == "healthy",
+        60,
+        "the health check",
+    )
 
 
 def assert_names_are_free():
-    taken = [n for n in docker("ps", "-a", "--format", "{{.Names}}").split() if n.startswith("node")]
+    taken = [
+        n for n in docker("ps", "-a", "--format", "{{.Names}}").split() if n.startswith("node")
+    ]
     assert not taken, f"containers of another cluster: {taken}"
 
 
@@ -105,10 +114,20 @@ def wait_status(node, what, **fields):
 
 
 def refusals():
-    for args in ([], ["node1"], ["node1", "node6"], ["node1 node2", "node2 node3"], ["node1", " "], ["node1", "*"],
-                 ["--both-ways", "node1", "node2"]):
+    for args in (
+        [],
+        ["node1"],
+        ["node1", "node6"],
+        ["node1 node2", "node2 node3"],
+        ["node1", " "],
+        ["node1", "*"],
+        ["--both-ways", "node1", "node2"],
+    ):
         r = run(os.path.join(LAB, "partition.sh"), *args)
-        assert r.returncode == 2 and r.stderr.startswith("partition.sh: ") and not r.stdout, (args, r)
+        assert r.returncode == 2 and r.stderr.startswith("partition.sh: ") and not r.stdout, (
+            args,
+            r,
+        )
     assert run(os.path.join(LAB, "reconnect.sh"), "node1").returncode == 2
 
 
@@ -126,7 +145,9 @@ def three_nodes(build):
         wait_ready([b])
         assert b.get("stone").body == b"slate"
         wait_healthy("node2")
-        assert "client_defaults" not in run("docker", "logs", "node2").stderr, "the compose file stays strict"
+        assert (
+            "client_defaults" not in run("docker", "logs", "node2").stderr
+        ), "the compose file stays strict"
         c.run("down")
         c.up()
         assert b.get("stone").body == b"slate", "the volumes stay"
@@ -134,13 +155,19 @@ def three_nodes(build):
 
 def replace_secret(keys, nodes):
     """Checks that running nodes reload the secret file when a rename replaces it."""
-    with open(os.path.join(keys, "secret")) as old, open(os.path.join(keys, "secret.new"), "w") as new:
+    with open(os.path.join(keys, "secret")) as old, open(
+        os.path.join(keys, "secret.new"), "w"
+    ) as new:
         new.write(f"{old.read()}{secrets.token_hex(32)}\n")
     os.chmod(new.name, 0o644)
     os.rename(new.name, old.name)
     for node in nodes:
-        wait_for(lambda node=node: len(node.request("GET", "/v1/status").json()["security"]["secrets"]) == 2, 20,
-                 "the second secret")
+        wait_for(
+            lambda node=node: len(node.request("GET", "/v1/status").json()["security"]["secrets"])
+            == 2,
+            20,
+            "the second secret",
+        )
 
 
 def check_secured(private):
@@ -168,11 +195,27 @@ def secured(_):
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         place = os.path.join(directory, "docker", "secure")
         os.makedirs(place)
-        compose = ["compose", "-f", shutil.copy(os.path.join(ROOT, "docker", "secure", "compose.yml"), place), "-p", PROJECT]
+        compose = [
+            "compose",
+            "-f",
+            shutil.copy(os.path.join(ROOT, "docker", "secure", "compose.yml"), place),
+            "-p",
+            PROJECT,
+        ]
         try:
-            done = subprocess.run(["bash", "-ec", commands], cwd=directory, capture_output=True, text=True, timeout=600,
-                                  env={**os.environ, "COMPOSE_PROJECT_NAME": PROJECT})
-            assert done.returncode == 0, (done.stdout, done.stderr, run("docker", *compose, "logs", "--tail", "20").stdout)
+            done = subprocess.run(
+                ["bash", "-ec", commands],
+                cwd=directory,
+                capture_output=True,
+                text=True,
+                timeout=600,
+                env={**os.environ, "COMPOSE_PROJECT_NAME": PROJECT},
+            )
+            assert done.returncode == 0, (
+                done.stdout,
+                done.stderr,
+                run("docker", *compose, "logs", "--tail", "20").stdout,
+            )
             check_secured(os.path.join(place, "private"))
         finally:
             docker(*compose, "down", "-v")
@@ -181,12 +224,16 @@ def secured(_):
 def partitions(build):
     with Containers("docker/partition/compose.yml", 5, build) as c:
         a, d, e = c.nodes[0], c.nodes[3], c.nodes[4]
-        for _ in range(2):            # Running partition.sh a second time must give the same result.
-            assert script("partition.sh", "node1 node2 node3", "node4 node5")[-1] == \
-                "node5 does not hear node1 node2 node3"
+        for _ in range(2):  # Running partition.sh a second time must give the same result.
+            assert (
+                script("partition.sh", "node1 node2 node3", "node4 node5")[-1]
+                == "node5 does not hear node1 node2 node3"
+            )
         for node in c.nodes[3:]:
             wait_status(node, "the minority to notice", has_quorum=False, leader=None)
-        wait_for(lambda: a.put("stone", "granite").status in (200, 201), 60, "the majority to go on")
+        wait_for(
+            lambda: a.put("stone", "granite").status in (200, 201), 60, "the majority to go on"
+        )
         assert d.put("stone", "slate").status == 503
         term = e.status()["raft_term"]
         docker("restart", "node4")
@@ -207,15 +254,22 @@ def partitions(build):
 def shards(build):
     """Runs the commands of docs/sharding.md."""
     with Containers("docker/shards/compose.yml", 6, build) as c:
+
         def shard_sizes():
-            return [len(shard["members"]) for shard in c.nodes[0].request("GET", "/v1/cluster").json()["shards"]]
+            return [
+                len(shard["members"])
+                for shard in c.nodes[0].request("GET", "/v1/cluster").json()["shards"]
+            ]
 
         assert c.nodes[0].put("stone", "granite").status == 201
         assert shard_sizes() == [3, 3]
         c.run("--profile", "spare", "up", "-d", "--wait")
         spare = published(7)[6]
         wait_ready([spare])
-        assert spare.request("GET", "/key-value-store-shard/node-shard-id").json()["shard-id"] == "None"
+        assert (
+            spare.request("GET", "/key-value-store-shard/node-shard-id").json()["shard-id"]
+            == "None"
+        )
         assert spare.get("stone").body == b"granite"
         docker("exec", "node1", "trilith", "reshard", "3")
         assert sorted(shard_sizes()) == [2, 2, 3]
@@ -231,8 +285,20 @@ def scripted(count, port, *variables):
     try:
         for i, address in enumerate(addresses):
             settings = [f"SOCKET_ADDRESS={address}", f"VIEW={','.join(addresses)}", *variables]
-            names.append(docker("run", "-d", "-p", f"127.0.0.1:{8080 + i}:{port}", "--net", PROJECT,
-                                "--ip", address.split(":")[0], *(f"--env={setting}" for setting in settings), "trilith").strip())
+            names.append(
+                docker(
+                    "run",
+                    "-d",
+                    "-p",
+                    f"127.0.0.1:{8080 + i}:{port}",
+                    "--net",
+                    PROJECT,
+                    "--ip",
+                    address.split(":")[0],
+                    *(f"--env={setting}" for setting in settings),
+                    "trilith",
+                ).strip()
+            )
         nodes = published(count)
         for node in nodes:
             wait_for(lambda node=node: status(node), 60, f"port {node.port} to respond")
@@ -243,7 +309,9 @@ def scripted(count, port, *variables):
 
 
 def put_value(node, value):
-    return node.request("PUT", "/key-value-store/stone", body=json.dumps({"value": value, "causal-metadata": ""}))
+    return node.request(
+        "PUT", "/key-value-store/stone", body=json.dumps({"value": value, "causal-metadata": ""})
+    )
 
 
 def scripts_with_shards(build):
@@ -252,7 +320,9 @@ def scripts_with_shards(build):
     with scripted(6, 8080, "SHARD_COUNT=2", "http_proxy=http://127.0.0.1:9") as (nodes, names):
         assert put_value(nodes[0], "granite").status == 201
         assert nodes[5].request("GET", "/key-value-store/stone").json()["value"] == "granite"
-        assert nodes[3].request("GET", "/key-value-store-shard/shard-ids").json()["shard-ids"] == "1,2"
+        assert (
+            nodes[3].request("GET", "/key-value-store-shard/shard-ids").json()["shard-ids"] == "1,2"
+        )
         assert docker("exec", names[0], "id", "-u").strip() == "999"
         wait_healthy(names[0])
 
@@ -268,11 +338,24 @@ def scripts_with_a_disconnected_node(_):
         def curl(*arguments):
             return docker("exec", names[2], "curl", "-s", *arguments)
 
-        wait_for(lambda: not json.loads(curl("http://127.0.0.1:8085/admin/status"))["has_quorum"], 30, "the node to be alone")
-        response = curl("-iXPUT", "-d", '{"value":"slate"}', "http://127.0.0.1:8085/key-value-store/stone")
-        assert response.startswith("HTTP/1.1 200") and "trilith-durability: tentative" in response.lower(), response
+        wait_for(
+            lambda: not json.loads(curl("http://127.0.0.1:8085/admin/status"))["has_quorum"],
+            30,
+            "the node to be alone",
+        )
+        response = curl(
+            "-iXPUT", "-d", '{"value":"slate"}', "http://127.0.0.1:8085/key-value-store/stone"
+        )
+        assert (
+            response.startswith("HTTP/1.1 200")
+            and "trilith-durability: tentative" in response.lower()
+        ), response
         docker("network", "connect", "--ip", f"{SUBNET}.4", PROJECT, names[2])
-        wait_for(lambda: nodes[0].get("stone").body == b'"slate"', 60, "the tentative write to be committed")
+        wait_for(
+            lambda: nodes[0].get("stone").body == b'"slate"',
+            60,
+            "the tentative write to be committed",
+        )
 
 
 def main():
@@ -281,7 +364,14 @@ def main():
     build = not parser.parse_args().no_build
     refusals()
     print("ok refusals", flush=True)
-    for part in (scripts_with_shards, scripts_with_a_disconnected_node, three_nodes, secured, shards, partitions):
+    for part in (
+        scripts_with_shards,
+        scripts_with_a_disconnected_node,
+        three_nodes,
+        secured,
+        shards,
+        partitions,
+    ):
         part(build)
         print(f"ok {part.__name__}", flush=True)
 

@@ -53,9 +53,11 @@ def main():
         load.check()
         index = cluster.wait_equal()
         operations = sum(c.operations for c in load.clients)
-        print(f"crash: {args.rounds} rounds {kinds}, {operations} operations, {load.acked} writes "
-              f"acknowledged, none lost; all nodes at index {index[0]} with equal digests; "
-              f"{load.judged()}")
+        print(
+            f"crash: {args.rounds} rounds {kinds}, {operations} operations, {load.acked} writes "
+            f"acknowledged, none lost; all nodes at index {index[0]} with equal digests; "
+            f"{load.judged()}"
+        )
 
 
 if __name__ == "__main__":

@@ -35,9 +35,17 @@ TRANSFER = {"Content-Type": "application/json"}
 TRIES = 6
 
 # The crash points at which a follower is killed while it receives a snapshot.
-BEFORE_SWITCH = ["stage-begun", "stage-chunk", "stage-chunk:3", "stage-before-sync",
-                 "stage-before-rename", "stage-before-dir-sync", "stage-done", "install-begun",
-                 "switch-before-commit"]
+BEFORE_SWITCH = [
+    "stage-begun",
+    "stage-chunk",
+    "stage-chunk:3",
+    "stage-before-sync",
+    "stage-before-rename",
+    "stage-before-dir-sync",
+    "stage-done",
+    "install-begun",
+    "switch-before-commit",
+]
 AFTER_SWITCH = ["switch-after-commit", "install-published", "delete-before", "delete-half:2"]
 # The crash points at which a restarted node is killed while it deletes an incomplete table.
 AT_START = ["delete-before", "delete-half"]
@@ -71,8 +79,11 @@ AT_REBUILDS = [
 
 def refuse_other_builds():
     """Exits unless trilithd was built with --enable-verify, because other builds ignore TL_CRASH_POINT."""
-    r = subprocess.run([program("trilithd"), "--address", "127.0.0.1:1", "--data-dir", "/proc/none"],
-                       env={**os.environ, "TL_CRASH_POINT": ":"}, stderr=subprocess.PIPE)
+    r = subprocess.run(
+        [program("trilithd"), "--address", "127.0.0.1:1", "--data-dir", "/proc/none"],
+        env={**os.environ, "TL_CRASH_POINT": ":"},
+        stderr=subprocess.PIPE,
+    )
     if b"TL_CRASH_POINT" not in r.stderr:
         raise SystemExit("crash_points: trilithd is not configured with --enable-verify")
 
@@ -91,8 +102,8 @@ class Run:
 
     def __init__(self, cluster, load):
         self.cluster, self.load = cluster, load
-        self.hits = {}                    # the roles of the nodes that were killed at each crash point
-        self.armed = {}                   # the role and crash point of each node that has yet to be killed
+        self.hits = {}  # the roles of the nodes that were killed at each crash point
+        self.armed = {}  # the role and crash point of each node that has yet to be killed
 
     def arm(self, node, role, point, env=None):
         self.armed[node] = (role, point)
@@ -151,14 +162,21 @@ class Run:
         # The nodes retain no log, so on a busy machine new writes can make every snapshot obsolete before it is
         # installed.
         outdated = outdated_snapshots(self.cluster)
-        wait_for(lambda: all(node.ready() for node in nodes) or not all(node.running for node in nodes)
-                 or outdated_snapshots(self.cluster) > outdated, 120, "the nodes to be ready")
+        wait_for(
+            lambda: all(node.ready() for node in nodes)
+            or not all(node.running for node in nodes)
+            or outdated_snapshots(self.cluster) > outdated,
+            120,
+            "the nodes to be ready",
+        )
         self.load.pause()
         self.cluster.wait_ready(timeout=120)
         self.load.check()
         self.cluster.wait_equal()
         for node in nodes:
-            wait_for(lambda: len(tables_of(node)) == 2, 20, f"one table a group in {node.dir}", node)
+            wait_for(
+                lambda: len(tables_of(node)) == 2, 20, f"one table a group in {node.dir}", node
+            )
             assert not leftovers_of(node), leftovers_of(node)
         self.load.resume()
 
@@ -181,8 +199,12 @@ def number_of(table):
 
 def leftovers_of(node):
     """Returns the staging files that incomplete tables have left in the node's data directory."""
-    return [file for table in tables_of(node) for file in os.listdir(os.path.join(node.dir, table))
-            if file.startswith("stage")]
+    return [
+        file
+        for table in tables_of(node)
+        for file in os.listdir(os.path.join(node.dir, table))
+        if file.startswith("stage")
+    ]
 
 
 def log_of(node):
@@ -215,7 +237,10 @@ def compact_past(run, away):
 
 
 def outdated_snapshots(cluster):
-    return sum(node.log_text().count("the log entries after the snapshot have been deleted") for node in cluster.nodes)
+    return sum(
+        node.log_text().count("the log entries after the snapshot have been deleted")
+        for node in cluster.nodes
+    )
 
 
 def die_installing(run, point):
@@ -226,7 +251,9 @@ def die_installing(run, point):
     run.arm(away, "receiver", point)
     outdated = outdated_snapshots(run.cluster)
     wait_for(lambda: not away.running or outdated_snapshots(run.cluster) > outdated, 30, point)
-    if away.running:    # On a busy machine, new writes can make every snapshot obsolete before it is installed.
+    if (
+        away.running
+    ):  # On a busy machine, new writes can make every snapshot obsolete before it is installed.
         run.load.pause()
         wait_for(lambda: not away.running, 30, point)
         run.load.resume()
@@ -331,6 +358,7 @@ def die_changing(run, joiner, points):
 
 def remove(cluster, node):
     """Removes a member from the cluster. Retries, because the node that gets the request may be killed."""
+
     def is_removed():
         for other in cluster.nodes:
             try:
@@ -368,7 +396,9 @@ def reshard(run, count, points):
 def check_tablets(run):
     cluster = run.cluster
     run.load.pause()
-    cluster.nodes[0].patience = 20        # Reads are retried, because a tablet may briefly have no leader.
+    cluster.nodes[
+        0
+    ].patience = 20  # Reads are retried, because a tablet may briefly have no leader.
     run.load.check(cluster.nodes[0])
     wait_for(lambda: is_clean(cluster), 60, "replicas that are equal, and nothing else")
     run.load.resume()
@@ -395,11 +425,17 @@ def drain(run):
 
 def ask_to_reshard(cluster, count):
     """Requests a reshard, retrying if the contacted node is killed, and waits until the old replicas are deleted."""
+
     def is_done():
         for node in cluster.nodes:
             try:
-                response = node.request("PUT", "/key-value-store-shard/reshard", timeout=70,
-                                      body=json.dumps({"shard-count": count}), headers=TRANSFER)
+                response = node.request(
+                    "PUT",
+                    "/key-value-store-shard/reshard",
+                    timeout=70,
+                    body=json.dumps({"shard-count": count}),
+                    headers=TRANSFER,
+                )
                 if response.status == 200:
                     return True
             except (OSError, http.client.HTTPException):
@@ -407,8 +443,14 @@ def ask_to_reshard(cluster, count):
         return False
 
     wait_for(is_done, 120, f"{count} shards")
-    tables_max = len(cluster.nodes) + TABLETS * (len(cluster.nodes) if count == 1 else TABLET_REPLICAS)
-    wait_for(lambda: sum(len(tables_of(node)) for node in cluster.nodes) <= tables_max, 60, "the old replicas to be deleted")
+    tables_max = len(cluster.nodes) + TABLETS * (
+        len(cluster.nodes) if count == 1 else TABLET_REPLICAS
+    )
+    wait_for(
+        lambda: sum(len(tables_of(node)) for node in cluster.nodes) <= tables_max,
+        60,
+        "the old replicas to be deleted",
+    )
 
 
 def is_clean(cluster):
@@ -427,7 +469,14 @@ def main():
     print(f"crash_points: seed {args.seed}", flush=True)
     refuse_other_builds()
     with Cluster(3, options=["--log-retain", "0"]) as cluster:
-        fill = [program("trilith-bench"), "--targets", cluster.leader().address, "--fill", "--keys", "20000"]
+        fill = [
+            program("trilith-bench"),
+            "--targets",
+            cluster.leader().address,
+            "--fill",
+            "--keys",
+            "20000",
+        ]
         assert json.loads(subprocess.check_output(fill))["ok"] == 20000
         with Load(cluster, clients=2, seed=args.seed) as load:
             run = Run(cluster, load)
@@ -444,7 +493,9 @@ def main():
             for points in AT_CHANGES:
                 joiner = die_changing(run, joiner, points)
     hits, acked = run.hits, load.acked
-    with Cluster(4, options=["--shards", "2"]) as cluster, Load(cluster, clients=2, seed=args.seed) as load:
+    with Cluster(4, options=["--shards", "2"]) as cluster, Load(
+        cluster, clients=2, seed=args.seed
+    ) as load:
         run = Run(cluster, load)
         for count, points in AT_RESHARDS:
             reshard(run, count, points)
@@ -453,8 +504,10 @@ def main():
     deaths = sum(len(roles) for roles in hits.values())
     missed = points_of_source() - {point.split(":")[0] for point in hits}
     assert not missed, f"no node died at {sorted(missed)}"
-    print(f"crash_points: {deaths} deaths at {len(points_of_source())} points, which are all; "
-          f"{acked + load.acked} writes acknowledged, none lost; {time.monotonic() - began:.0f} s")
+    print(
+        f"crash_points: {deaths} deaths at {len(points_of_source())} points, which are all; "
+        f"{acked + load.acked} writes acknowledged, none lost; {time.monotonic() - began:.0f} s"
+    )
 
 
 if __name__ == "__main__":

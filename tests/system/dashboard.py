@@ -103,15 +103,25 @@ class Dashboard(Browser):
             self.save(f"{name}-{scheme}")
         self.resize(*PHONE)
         self.save(f"{name}-phone")
-        wait_for(lambda: self.run("return document.documentElement.scrollWidth <= innerWidth"), 5, f"{name} to fit a phone")
+        wait_for(
+            lambda: self.run("return document.documentElement.scrollWidth <= innerWidth"),
+            5,
+            f"{name} to fit a phone",
+        )
         self.resize(*DESKTOP)
-        errors = [error for error in self.console_errors()
-                  if error["source"] != "network" or not any(re.search(f, error["message"]) for f in failures)]
+        errors = [
+            error
+            for error in self.console_errors()
+            if error["source"] != "network"
+            or not any(re.search(f, error["message"]) for f in failures)
+        ]
         assert errors == [], (name, errors)
 
     def save(self, name):
         if directory := os.environ.get("TRILITH_TEST_PICTURES"):
-            time.sleep(1.2)             # The dashboard resizes its charts and columns only at its next refresh.
+            time.sleep(
+                1.2
+            )  # The dashboard resizes its charts and columns only at its next refresh.
             self.photograph(os.path.join(directory, name + ".png"))
 
     def press(self, selector):
@@ -122,13 +132,24 @@ class Dashboard(Browser):
 
 # ---- the dashboard's display of the cluster's state ----
 
+
 def check_healthy(browser, cluster):
     browser.wait_summary("good", "All nodes are up, and the cluster can lose 2 nodes.")
     assert browser.run("return location.pathname") == "/ui/"
-    assert "This node is open" in browser.text("#open") and not browser.text("#login") and not browser.text("#sign-out")
-    browser.wait_until("#nodes tr", lambda rows: len(rows) == 5 and all(
-        re.search(r"up(leader|follower), term \d.*MiB.* s ago$", row) for row in rows), "the figures of every node")
-    browser.wait_until("#nodes tr:has(.strong) th", lambda names: names == [cluster.leader().address], "the leader")
+    assert (
+        "This node is open" in browser.text("#open")
+        and not browser.text("#login")
+        and not browser.text("#sign-out")
+    )
+    browser.wait_until(
+        "#nodes tr",
+        lambda rows: len(rows) == 5
+        and all(re.search(r"up(leader|follower), term \d.*MiB.* s ago$", row) for row in rows),
+        "the figures of every node",
+    )
+    browser.wait_until(
+        "#nodes tr:has(.strong) th", lambda names: names == [cluster.leader().address], "the leader"
+    )
     assert browser.run("return [...document.links].every(link => link.origin === location.origin)")
     browser.inspect("healthy")
 
@@ -136,21 +157,47 @@ def check_healthy(browser, cluster):
 def check_load(browser, cluster):
     """Checks that the dashboard shows a consistent state under load, although the nodes report at different
     instants."""
-    command = [program("trilith-bench"), "-t", cluster.view, "-m", "mixed", "-c", "2", "-k", "500", "-s", "600"]
+    command = [
+        program("trilith-bench"),
+        "-t",
+        cluster.view,
+        "-m",
+        "mixed",
+        "-c",
+        "2",
+        "-k",
+        "500",
+        "-s",
+        "600",
+    ]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as load:
         try:
-            browser.wait_until("#charts .legend", lambda legends: re.fullmatch(r"reads [1-9].*writes [1-9].*", legends[0])
-                               and re.fullmatch(r"p50 .*s ?p99 .*s", legends[1]), "requests and latencies")
+            browser.wait_until(
+                "#charts .legend",
+                lambda legends: re.fullmatch(r"reads [1-9].*writes [1-9].*", legends[0])
+                and re.fullmatch(r"p50 .*s ?p99 .*s", legends[1]),
+                "requests and latencies",
+            )
             browser.save("load")
             browser.show("raft")
-            browser.run("document.getElementById('earlier').focus(); getSelection().selectAllChildren("
-                        "document.querySelector('#logs tbody .wide-only'))")
+            browser.run(
+                "document.getElementById('earlier').focus(); getSelection().selectAllChildren("
+                "document.querySelector('#logs tbody .wide-only'))"
+            )
             seen = None
             for _ in range(3):
-                seen = browser.wait_until("#logs td.number", lambda texts: len(texts) == 20 and texts != seen, "new indexes")
+                seen = browser.wait_until(
+                    "#logs td.number",
+                    lambda texts: len(texts) == 20 and texts != seen,
+                    "new indexes",
+                )
                 numbers = [int(text.replace(",", "")) for text in seen]
-                assert max(numbers[2::4]) <= sorted(numbers[1::4])[2], f"a commit index exceeds the majority: {numbers}"
-            focus, selection = browser.run("return [document.activeElement.id, String(getSelection())]")
+                assert (
+                    max(numbers[2::4]) <= sorted(numbers[1::4])[2]
+                ), f"a commit index exceeds the majority: {numbers}"
+            focus, selection = browser.run(
+                "return [document.activeElement.id, String(getSelection())]"
+            )
             assert focus == "earlier" and selection in cluster.view.split(","), (focus, selection)
             browser.save("load-raft")
         finally:
@@ -169,7 +216,11 @@ def check_reconciliation(browser):
         return import("./logs.js").then(({reconcile}) => reconcile(logs, 3, arguments[0]).map(l => [l.last, l.commit]));
     """
     assert browser.run(script, []) == [[900, 500], [500, 490], [400, 390]]
-    assert browser.run(script, [{"address": "c", "match": 890, "active": True}]) == [[900, 890], [500, 490], [890, 390]]
+    assert browser.run(script, [{"address": "c", "match": 890, "active": True}]) == [
+        [900, 890],
+        [500, 490],
+        [890, 390],
+    ]
 
 
 def check_killed_leader(browser, cluster):
@@ -185,14 +236,24 @@ def check_killed_leader(browser, cluster):
     browser.click("#yes")
     victim.wait()
     browser.show("overview")
-    browser.wait_summary("warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node")
-    browser.wait_until("#details", lambda texts: f"{cluster.leader().address} was elected leader" in texts[0], "the election")
+    browser.wait_summary(
+        "warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node"
+    )
+    browser.wait_until(
+        "#details",
+        lambda texts: f"{cluster.leader().address} was elected leader" in texts[0],
+        "the election",
+    )
     browser.wait("#nodes tr:has(.bad)", victim.address, "unreachable", " s ago")
     browser.inspect("leader-killed", ["fail-process"])
     browser.show("events")
     browser.type("[name=words]", "elected")
-    browser.wait_until("#event-list li", lambda items: all("elected" in item for item in items)
-                       and any(cluster.leader().address in item for item in items), "the election")
+    browser.wait_until(
+        "#event-list li",
+        lambda items: all("elected" in item for item in items)
+        and any(cluster.leader().address in item for item in items),
+        "the election",
+    )
     browser.type("[name=words]", " ")
     browser.inspect("events")
     victim.start()
@@ -207,7 +268,9 @@ def check_partition(browser, cluster):
         """Isolates the leader during a write, and returns whether the outcome is unknown. On a busy machine the leader
         may step down before the write arrives."""
         browser.press("#strand")
-        (result,) = browser.wait_until("#fault-result", lambda texts: texts and texts[0].endswith("."), "the result")
+        (result,) = browser.wait_until(
+            "#fault-result", lambda texts: texts and texts[0].endswith("."), "the result"
+        )
         if "The write was not acknowledged. The outcome is unknown" in result:
             return True
         browser.press("#end-faults")
@@ -215,7 +278,12 @@ def check_partition(browser, cluster):
         return False
 
     wait_for(strands_a_write, 40, "a write on the small side")
-    browser.wait_summary("warn", "The network is partitioned 2 | 3", own.address, "Only the larger side serves clients.")
+    browser.wait_summary(
+        "warn",
+        "The network is partitioned 2 | 3",
+        own.address,
+        "Only the larger side serves clients.",
+    )
     browser.wait("#raft-state", "have a diverged tail", "will be replaced", own.address)
     browser.wait_count("#logs .diverged", 2)
     browser.wait_count("#links .link[aria-pressed=true]", 12)
@@ -229,7 +297,9 @@ def check_partition(browser, cluster):
     browser.show("raft")
     browser.wait("#raft-state", "All logs agree")
     assert not browser.texts("#logs .diverged") and own.get("stranded").status == 404
-    browser.wait_until("#entries", lambda texts: texts and "stranded" not in texts[0], "the replacement")
+    browser.wait_until(
+        "#entries", lambda texts: texts and "stranded" not in texts[0], "the replacement"
+    )
     browser.inspect("healed")
 
     def shows_the_tail():
@@ -265,7 +335,9 @@ def check_full_disks(browser, cluster):
         # click miss.
         browser.wait(f'[value="Full disk {node.address}"][aria-pressed=true]')
     browser.show("overview")
-    browser.wait_summary("bad", "New data is refused, because the disk is full on", "Reads continue.")
+    browser.wait_summary(
+        "bad", "New data is refused, because the disk is full on", "Reads continue."
+    )
     browser.wait_count("#nodes .bad", 5)
     assert "quorum" not in browser.text("#summary")
     browser.inspect("full-disk")
@@ -293,7 +365,9 @@ def check_own_node_restarts(browser, cluster):
 def check_lost_quorum(browser, cluster):
     for node in cluster.nodes[2:]:
         node.kill()
-    browser.wait_summary("bad", "No quorum", "3 of 5 nodes are unreachable", "After a lost majority")
+    browser.wait_summary(
+        "bad", "No quorum", "3 of 5 nodes are unreachable", "After a lost majority"
+    )
     browser.show("raft")
     browser.wait("#raft-state", "No replica that reports is the leader.")
     browser.inspect("no-quorum")
@@ -309,8 +383,16 @@ def check_reshard(browser, cluster):
     browser.wait_count("#map .member", 24)
     browser.wait_count("#map .guest", 24)
     reads = '{"then":[{"op":"get","key":"a"},{"op":"get","key":"stone"}]}'
-    wait_for(lambda: cluster.nodes[0].request("POST", "/v1/txn", reads).status == 200, 20, "a transaction")
-    browser.wait_until("#cross-tablet", lambda texts: re.search(r": [1-9]\d* transactions? across tablets", texts[0]), "the count")
+    wait_for(
+        lambda: cluster.nodes[0].request("POST", "/v1/txn", reads).status == 200,
+        20,
+        "a transaction",
+    )
+    browser.wait_until(
+        "#cross-tablet",
+        lambda texts: re.search(r": [1-9]\d* transactions? across tablets", texts[0]),
+        "the count",
+    )
     browser.inspect("shards")
 
     browser.run(RECORD_SUMMARIES)
@@ -320,21 +402,30 @@ def check_reshard(browser, cluster):
         refreshes."""
         for count in ("1", "2"):
             assert run_trilith(cluster.nodes, "reshard", count).returncode == 0
-        return any(kind == "busy" and "Tablets are moving" in text and has_progress
-                   for kind, text, has_progress in browser.run("return summaries"))
+        return any(
+            kind == "busy" and "Tablets are moving" in text and has_progress
+            for kind, text, has_progress in browser.run("return summaries")
+        )
 
     wait_for(shows_a_move, 40, "a move in progress")
     browser.wait_healthy()
     browser.wait_count("#shard-list li", 2)
     # Warnings about slow or unreachable nodes are ignored, because they may be true on a busy machine.
-    alarms = [text for kind, text, _ in browser.run("return summaries")
-              if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)]
+    alarms = [
+        text
+        for kind, text, _ in browser.run("return summaries")
+        if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)
+    ]
     assert alarms == [], alarms
     browser.click('#map [href="#raft/24"]')
     browser.wait("#raft-state", "leads in term", "All logs agree")
     assert browser.value("#group") == "24"
     browser.show("overview")
-    browser.wait_until("#nodes tr", lambda rows: len(rows) == 4 and all("leads" in row for row in rows), "the roles")
+    browser.wait_until(
+        "#nodes tr",
+        lambda rows: len(rows) == 4 and all("leads" in row for row in rows),
+        "the roles",
+    )
     browser.wait("#tiles", "Keys2,000")
     browser.inspect("overview-shards")
     for node in cluster.nodes[2:]:
@@ -347,6 +438,7 @@ def check_reshard(browser, cluster):
 
 # ---- the dashboard's key browser ----
 
+
 def read_key(browser, key, result):
     browser.type("[name=key]", key + ENTER)
     browser.wait("#result", result)
@@ -356,7 +448,12 @@ def check_folders(browser, node):
     """Checks the folders and the paging of the key list, while one folder holds more keys than a single scan
     returns."""
     browser.show("keys")
-    for key in ("stones/hard/granite", "stones/chalk", "stones/lava?ttl=600", *(f"many/{i:02}" for i in range(30))):
+    for key in (
+        "stones/hard/granite",
+        "stones/chalk",
+        "stones/lava?ttl=600",
+        *(f"many/{i:02}" for i in range(30)),
+    ):
         assert node.put(key, "grey").status == 201
     browser.wait("#key-list .folder", "many/", "stones/")
     browser.type("[name=prefix]", "many/" + ENTER)
@@ -376,7 +473,9 @@ def check_folders(browser, node):
     assert node.request("POST", "/v1/kv/stones/lava?op=touch&ttl=9000").status == 200
     browser.click("#write")
     browser.wait("#result", "Replaced")
-    assert int(node.get("stones/lava").headers["Trilith-TTL"]) > 8000, "the write has changed the expiry"
+    assert (
+        int(node.get("stones/lava").headers["Trilith-TTL"]) > 8000
+    ), "the write has changed the expiry"
 
 
 def check_conflict(browser, node):
@@ -408,18 +507,25 @@ def run_copied(browser, button, **environment):
     browser.click(button)
     command = browser.wait("#command", "curl")[0]
     assert command.isprintable(), command
-    return subprocess.run(["sh", "-c", command], capture_output=True, check=True, timeout=60,
-                          env={**os.environ, "no_proxy": "*", **environment}).stdout
+    return subprocess.run(
+        ["sh", "-c", command],
+        capture_output=True,
+        check=True,
+        timeout=60,
+        env={**os.environ, "no_proxy": "*", **environment},
+    ).stdout
 
 
 def check_hostile_keys(browser, node):
     """Checks that the dashboard shows keys with markup or shell syntax as plain text, and that the commands it offers
     for them preserve every byte."""
-    hostile = [(MARKUP.encode(), MARKUP.encode(), MARKUP),
-               (b"'$(exit 1)`x`{a,b}", b"@'; exit 1; '$x\\", "'$(exit 1)`x`{a,b}"),
-               ("\u202etxt\n".encode(), b"-%s\\n\x1b[2J\r\nend\r\n", r"\xe2\x80\xaetxt\x0a"),
-               (b"k" * (4096 - len("hostile/../3/")), b"longest", "k" * 4000),
-               (b"\xff\0", b"\xff\0", r"\xff\x00")]
+    hostile = [
+        (MARKUP.encode(), MARKUP.encode(), MARKUP),
+        (b"'$(exit 1)`x`{a,b}", b"@'; exit 1; '$x\\", "'$(exit 1)`x`{a,b}"),
+        ("\u202etxt\n".encode(), b"-%s\\n\x1b[2J\r\nend\r\n", r"\xe2\x80\xaetxt\x0a"),
+        (b"k" * (4096 - len("hostile/../3/")), b"longest", "k" * 4000),
+        (b"\xff\0", b"\xff\0", r"\xff\x00"),
+    ]
     for number, (key, value, name) in enumerate(hostile):
         path = quote(b"hostile/../%d/%s" % (number, key), safe="")
         assert node.put(path, value, {"Content-Type": "text/html; a='$b'"}).status == 201
@@ -446,7 +552,8 @@ def check_hostile_keys(browser, node):
 
 class Proxy(http.server.BaseHTTPRequestHandler):
     """A reverse proxy that serves a node under the path /below. Like nginx, it compresses responses, weakens their ETag
-    and sends no length. It blocks watches, and replaces the strings in status reports with markup."""
+    and sends no length. It blocks watches, and replaces the strings in status reports with markup.
+    """
 
     def serve(self):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
@@ -454,7 +561,9 @@ class Proxy(http.server.BaseHTTPRequestHandler):
             self.send_response_only(404)
             self.end_headers()
             return
-        response = self.server.node.request(self.command, self.path.removeprefix("/below"), body, dict(self.headers))
+        response = self.server.node.request(
+            self.command, self.path.removeprefix("/below"), body, dict(self.headers)
+        )
         self.send_response_only(response.status)
         for name, value in response.headers.items():
             if name not in ("Content-Length", "Connection"):
@@ -474,7 +583,11 @@ def check_proxy(browser, node):
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         browser.visit(f"http://127.0.0.1:{proxy.server_port}/below/")
         browser.wait_healthy()
-        for view, selector in (("overview", "#nodes"), ("faults", "#logs"), ("events", "#event-list")):
+        for view, selector in (
+            ("overview", "#nodes"),
+            ("faults", "#logs"),
+            ("events", "#event-list"),
+        ):
             browser.show(view)
             browser.wait(selector, MARKUP)
         assert browser.run("return document.querySelectorAll('main img').length") == 0
@@ -490,6 +603,7 @@ def check_proxy(browser, node):
 
 
 # ---- attacks from pages of other origins ----
+
 
 class HostileSite(http.server.BaseHTTPRequestHandler):
     """An attacker's web server, which serves an empty page and the test values without protective headers."""
@@ -518,13 +632,22 @@ def check_other_origins(browser, node, scheme, code):
         for host in ("hostile.example", "127.0.0.1"):
             page = f"http://{host}:{site.server_port}/"
             browser.open(page)
-            assert browser.run(READ, page) == ["fetch", "script", "img", "iframe"], "unprotected values can be read"
+            assert browser.run(READ, page) == [
+                "fetch",
+                "script",
+                "img",
+                "iframe",
+            ], "unprotected values can be read"
             browser.open(page)
             learned = browser.run(READ, base)
             assert learned == [], (host, learned)
             wanted = denied_count(node, code) + 3
             browser.run(WRITE, base + "forged?op=append", "x")
-            wait_for(lambda: denied_count(node, code) >= wanted or node.get("forged").status != 404, 20, "the writes")
+            wait_for(
+                lambda: denied_count(node, code) >= wanted or node.get("forged").status != 404,
+                20,
+                "the writes",
+            )
             assert node.get("forged").status == 404, host
         browser.open(page + "page")
         assert browser.run("return document.title") == "ran", "an unprotected page runs"
@@ -542,12 +665,15 @@ def check_rebinding(browser, node, scheme, status):
     """Checks that the node refuses a page whose hostile host name resolves to the node, as after DNS rebinding."""
     browser.open(f"{scheme}://hostile.example:{node.port}/ui/")
     for method, path in (("GET", "/v1/kv/page"), ("GET", "/v1/kv"), ("PUT", "/v1/kv/forged")):
-        got = browser.run("return fetch(arguments[1], {method: arguments[0]}).then(r => r.status)", method, path)
+        got = browser.run(
+            "return fetch(arguments[1], {method: arguments[0]}).then(r => r.status)", method, path
+        )
         assert got == status, (method, path, got)
     assert node.get("forged").status == 404
 
 
 # ---- signing in with access tokens ----
+
 
 def add_token(node, name, **rights):
     response = node.request("POST", "/v1/tokens", json.dumps({"name": name, **rights}))
@@ -575,17 +701,23 @@ def check_login(browser, node, keys):
     enter_token(browser, "trl_" + 64 * "0")
     browser.wait("#refused", "the token is unknown")
     assert not browser.text("#health") and browser.run("return sessionStorage.length") == 0
-    assert browser.call(browser.element("#token") + "/computedlabel", method="GET").strip() == "Token"
+    assert (
+        browser.call(browser.element("#token") + "/computedlabel", method="GET").strip() == "Token"
+    )
     browser.inspect("login", ["401"])
     sign_in(browser, keys.root)
-    assert browser.run("return [location.href, history.length, document.cookie, localStorage.length]") == \
-        [f"https://{node.address}/ui/", history, "", 0]
+    assert browser.run(
+        "return [location.href, history.length, document.cookie, localStorage.length]"
+    ) == [f"https://{node.address}/ui/", history, "", 0]
     browser.call("/refresh")
     browser.wait_healthy()
     assert node.put("secret", "granite").status == 201
     browser.show("keys")
     read_key(browser, "secret", "7 bytes")
-    assert run_copied(browser, "#curl-read", TRILITH_TOKEN=keys.root, CURL_CA_BUNDLE=keys.ca_file) == b"granite"
+    assert (
+        run_copied(browser, "#curl-read", TRILITH_TOKEN=keys.root, CURL_CA_BUNDLE=keys.ca_file)
+        == b"granite"
+    )
     assert keys.root not in browser.text("#command")
 
 
@@ -594,7 +726,9 @@ def check_sign_out(browser, node):
     browser.wait("#key-list", "secret")
     browser.click("#sign-out")
     browser.wait("#login", "Sign in")
-    assert browser.run("return [sessionStorage.length, document.getElementById('key-list').textContent]") == [0, ""]
+    assert browser.run(
+        "return [sessionStorage.length, document.getElementById('key-list').textContent]"
+    ) == [0, ""]
 
 
 def check_limited_token(browser, node):
@@ -611,8 +745,14 @@ def check_limited_token(browser, node):
     browser.wait("#result", "may not write")
     browser.show("raft")
     browser.wait("#entries-note", "admin")
-    assert not browser.texts("#successors button, #faults-link") and "secret" not in browser.text("main")
-    refused = [error["message"] for error in browser.console_errors() if "401" not in error["message"].split()]
+    assert not browser.texts("#successors button, #faults-link") and "secret" not in browser.text(
+        "main"
+    )
+    refused = [
+        error["message"]
+        for error in browser.console_errors()
+        if "401" not in error["message"].split()
+    ]
     assert len(refused) == 2, f"only the first listing and the write may fail: {refused}"
     browser.inspect("limited-token")
     assert node.request("DELETE", "/v1/tokens/shop").status == 200
@@ -622,9 +762,15 @@ def check_limited_token(browser, node):
 
 # ---- the scenarios for each kind of cluster ----
 
+
 def check_new_cluster(browser, cluster):
     node = cluster.nodes[0].start()
-    wait_for(lambda: succeeds("curl", "-f", "--noproxy", "*", f"http://{node.address}/livez"), 20, "the node", node)
+    wait_for(
+        lambda: succeeds("curl", "-f", "--noproxy", "*", f"http://{node.address}/livez"),
+        20,
+        "the node",
+        node,
+    )
     browser.visit(f"http://{node.address}/ui/#raft")
     browser.wait_summary("warn", "This node has no cluster yet")
     browser.show("overview")
@@ -634,8 +780,12 @@ def check_new_cluster(browser, cluster):
     browser.wait_healthy()
     browser.show("raft")
     browser.wait("#entries", "genesis")
-    cluster.nodes[1].pause()            # A paused node stops responding but keeps its connections open.
-    browser.wait_summary("warn", f"1 of 3 nodes is unreachable: {cluster.nodes[1].address}.", "cannot lose another node")
+    cluster.nodes[1].pause()  # A paused node stops responding but keeps its connections open.
+    browser.wait_summary(
+        "warn",
+        f"1 of 3 nodes is unreachable: {cluster.nodes[1].address}.",
+        "cannot lose another node",
+    )
 
 
 def check_replaced_cluster(browser, cluster):
@@ -660,8 +810,15 @@ def check_replaced_cluster(browser, cluster):
 def check_open_cluster(browser, cluster):
     node = cluster.nodes[0]
     browser.visit(f"http://{node.address}/")
-    for check in (check_healthy, check_load, check_killed_leader, check_partition, check_link, check_full_disks,
-                  check_own_node_restarts):
+    for check in (
+        check_healthy,
+        check_load,
+        check_killed_leader,
+        check_partition,
+        check_link,
+        check_full_disks,
+        check_own_node_restarts,
+    ):
         check(browser, cluster)
     check_reconciliation(browser)
     for check in (check_folders, check_conflict, check_hostile_keys, check_proxy):
@@ -692,16 +849,35 @@ def check_large_cluster(browser, cluster):
     browser.visit(f"http://{cluster.nodes[0].address}/ui/")
     browser.wait_summary("good", "All nodes are up", "No group depends on a single zone.")
     browser.wait_summary("good", "No backup has been recorded.")
-    for age_s, kind, text in ((300000, "warn", "the last backup is 3 days old"), (0, "good", "(2 KiB, in <b>s3:)")):
+    for age_s, kind, text in (
+        (300000, "warn", "the last backup is 3 days old"),
+        (0, "good", "(2 KiB, in <b>s3:)"),
+    ):
         record = json.dumps({"destination": "<b>s3:", "bytes": 2048, "duration": age_s})
-        wait_for(lambda: cluster.nodes[0].request("POST", "/v1/schedule/record", record).status == 200, 20, "the record")
+        wait_for(
+            lambda: cluster.nodes[0].request("POST", "/v1/schedule/record", record).status == 200,
+            20,
+            "the record",
+        )
         browser.wait_summary(kind, text)
-    for action, fields, kind, text in (("claim", {"holder": "a", "archive": True}, "warn", "Nothing has been archived for <b>far."),
-                                       ("archived", {"time_ms": 1}, "warn", "The log archive for <b>far is overdue"),
-                                       ("claim", {"holder": "a"}, "warn", "No backup has been recorded for <b>far."),
-                                       ("forget", {}, "good", "All nodes are up")):
+    for action, fields, kind, text in (
+        (
+            "claim",
+            {"holder": "a", "archive": True},
+            "warn",
+            "Nothing has been archived for <b>far.",
+        ),
+        ("archived", {"time_ms": 1}, "warn", "The log archive for <b>far is overdue"),
+        ("claim", {"holder": "a"}, "warn", "No backup has been recorded for <b>far."),
+        ("forget", {}, "good", "All nodes are up"),
+    ):
         body = json.dumps({"name": "<b>far", **fields})
-        wait_for(lambda: cluster.nodes[0].request("POST", f"/v1/schedule/{action}", body).status in (200, 404), 20, action)
+        wait_for(
+            lambda: cluster.nodes[0].request("POST", f"/v1/schedule/{action}", body).status
+            in (200, 404),
+            20,
+            action,
+        )
         browser.wait_summary(kind, text)
     browser.wait_count("#zones tr", 3)
     browser.wait_count("#nodes tr", 8)
@@ -710,8 +886,12 @@ def check_large_cluster(browser, cluster):
     lost = cluster.nodes[2::3]
     for node in lost:
         node.kill()
-    browser.wait_summary("warn", "6 of 18 nodes are unreachable: all of zone c.", "cannot lose another node")
-    assert {name.split()[0] for name in browser.texts("#nodes th")[:6]} == {node.address for node in lost}
+    browser.wait_summary(
+        "warn", "6 of 18 nodes are unreachable: all of zone c.", "cannot lose another node"
+    )
+    assert {name.split()[0] for name in browser.texts("#nodes th")[:6]} == {
+        node.address for node in lost
+    }
     browser.click("#all-nodes")
     browser.wait_count("#nodes tr", 18)
     browser.show("shards")
@@ -729,7 +909,11 @@ def check_healing(browser, cluster):
     browser.visit(f"http://{asked.address}/ui/")
     browser.wait_healthy()
     victim.kill()
-    browser.wait_summary("warn", "Action needed: Repair the failed node", "limited by the membership group (group 0) and by shard 1.")
+    browser.wait_summary(
+        "warn",
+        "Action needed: Repair the failed node",
+        "limited by the membership group (group 0) and by shard 1.",
+    )
     assert run_trilith([asked], "members", "pause-replacement", "--for", "1h").returncode == 0
     spare = cluster.add(asked).start()
     browser.wait_summary("warn", f"{spare.address} has no zone.", "Next step, in 59 min: ")
@@ -744,7 +928,14 @@ CLUSTERS = {
     "replaced": (check_replaced_cluster, {"count": 1}),
     "open": (check_open_cluster, {"count": 5, "options": NODE_OPTIONS}),
     "sharded": (check_reshard, {"count": 4, "options": [*NODE_OPTIONS, "--shards", "2"]}),
-    "healing": (check_healing, {"count": 3, "options": [*NODE_OPTIONS, "--shards", "1", "--replace-after", "5s"], "start": False}),
+    "healing": (
+        check_healing,
+        {
+            "count": 3,
+            "options": [*NODE_OPTIONS, "--shards", "1", "--replace-after", "5s"],
+            "start": False,
+        },
+    ),
     "large": (check_large_cluster, {"count": 18, "options": ["--shards", "6"], "start": False}),
     "secured": (check_secured_cluster, {"count": 3, "options": NODE_OPTIONS, "secured": True}),
 }
@@ -758,7 +949,9 @@ def main():
             with Cluster(**options) as cluster:
                 check(browser, cluster)
                 browser.open("about:blank")
-    print("dashboard: failures, moves and keys are shown as they are; tokens work; other origins achieve nothing")
+    print(
+        "dashboard: failures, moves and keys are shown as they are; tokens work; other origins achieve nothing"
+    )
     if browser.axe is None and has("npm"):
         skip("in part, because npm could not get axe-core for the accessibility checks")
 

@@ -27,7 +27,7 @@ def processes_of(directory):
         try:
             if os.readlink(f"/proc/{pid}/cwd").startswith(directory + "/"):
                 found.append(int(pid))
-        except OSError:                  # The process has exited in the meantime.
+        except OSError:  # The process has exited in the meantime.
             pass
     return found
 
@@ -37,17 +37,31 @@ def is_nothing_left(directory):
 
 
 def demo(*options, **how):
-    return subprocess.Popen([program("trilith"), "demo", *options], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                            stderr=subprocess.PIPE, text=True, **how)
+    return subprocess.Popen(
+        [program("trilith"), "demo", *options],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        **how,
+    )
 
 
 def from_a_pipe(directory):
     """Checks that a demo with piped input skips the ports that another demo and another program are using."""
     with socket.create_server(("127.0.0.1", 8182)) as other:
         with demo() as process:
-            responses, messages = process.communicate("put 'stone' [1, 2]\nget 'stone'\n", timeout=120)
-        assert process.returncode == 0 and responses == "success\n[1, 2]\n", (process.returncode, responses, messages)
-        assert all(f"  http://127.0.0.1:{port}\n" in messages for port in (8281, 8282, 8283)), messages
+            responses, messages = process.communicate(
+                "put 'stone' [1, 2]\nget 'stone'\n", timeout=120
+            )
+        assert process.returncode == 0 and responses == "success\n[1, 2]\n", (
+            process.returncode,
+            responses,
+            messages,
+        )
+        assert all(
+            f"  http://127.0.0.1:{port}\n" in messages for port in (8281, 8282, 8283)
+        ), messages
         assert "Dashboard: http://127.0.0.1:8281/ui/\n" in messages, messages
         other.setblocking(False)
         try:
@@ -76,13 +90,27 @@ def ended_by_sigterm(directory):
 
 def trilith(*words):
     """Runs trilith against all nodes of the interactive demo, and checks that the command succeeds."""
-    done = subprocess.run([program("trilith"), "-e", NODES, *words], capture_output=True, text=True, timeout=120)
+    done = subprocess.run(
+        [program("trilith"), "-e", NODES, *words], capture_output=True, text=True, timeout=120
+    )
     assert done.returncode == 0, (words, done.stderr)
     return done
 
 
 def bench():
-    done = trilith("-o", "json", "bench", "--mode", "mixed", "--connections", "8", "--seconds", "1", "--keys", "300")
+    done = trilith(
+        "-o",
+        "json",
+        "bench",
+        "--mode",
+        "mixed",
+        "--connections",
+        "8",
+        "--seconds",
+        "1",
+        "--keys",
+        "300",
+    )
     result = json.loads(done.stdout)
     assert result["ok"] > 0 and result["not_found"] == 0, result
     assert "300 keys below trilith-bench/" in done.stderr, done.stderr

@@ -18,7 +18,15 @@ from lib.kubernetes import ZONE, environment_of
 
 TIMEOUT = 60
 # The package's trilith.conf omits the options that are only for the command line or for tests.
-NOT_IN_FILE = {"config", "check-config", "help", "usage", "version", "allow-any-fs", "enable-fault-injection"}
+NOT_IN_FILE = {
+    "config",
+    "check-config",
+    "help",
+    "usage",
+    "version",
+    "allow-any-fs",
+    "enable-fault-injection",
+}
 
 
 def read(name):
@@ -33,7 +41,14 @@ def write(directory, name, text):
 
 
 def run(*command, **options):
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=TIMEOUT, **options)
+    done = subprocess.run(
+        command,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=TIMEOUT,
+        **options,
+    )
     assert done.returncode == 0, (command, done.stdout)
     return done.stdout
 
@@ -52,7 +67,12 @@ def test_notifications(cluster):
             manager.bind(name.replace("@", "\0"))
             with socket.create_server((node.host, node.port + 10000)):
                 node.start(env={"NOTIFY_SOCKET": name})
-                wait_for(lambda: "event=start_delayed" in node.log_text(), 20, "the node to wait for its peer port", node)
+                wait_for(
+                    lambda: "event=start_delayed" in node.log_text(),
+                    20,
+                    "the node to wait for its peer port",
+                    node,
+                )
                 assert not has_message(manager)
             manager.settimeout(TIMEOUT)
             assert manager.recv(100) == b"READY=1"
@@ -79,30 +99,52 @@ def test_configuration(cluster):
             assert values[name] == default[1], (name, default[1])
     assert re.findall(r"^([a-z0-9-]+) =", text, re.MULTILINE) == ["data-dir", "secret-file"]
     text = re.sub(r"^#(?!join|replicas|tls-)(?=[a-z])", "", text, flags=re.MULTILINE)
-    text = text.replace("/etc/trilith/secret", cluster.keys.secret_file).replace("/var/lib/trilith", cluster.nodes[1].dir)
+    text = text.replace("/etc/trilith/secret", cluster.keys.secret_file).replace(
+        "/var/lib/trilith", cluster.nodes[1].dir
+    )
     run(program("trilithd"), "--check-config", "--config", write(cluster.dir, "trilith.conf", text))
 
 
 def test_build_dependencies():
     installed = re.findall(r"^build +(\S+)", read("scripts/install-packages"), re.MULTILINE)
     declared = re.findall(r"^ ([a-z0-9+.-]+)(?: <.*>)?,$", read("debian/control"), re.MULTILINE)
-    assert {name for name in installed if name.endswith("-dev")} == {name for name in declared if name.endswith("-dev")}
+    assert {name for name in installed if name.endswith("-dev")} == {
+        name for name in declared if name.endswith("-dev")
+    }
 
 
 def check_variables(cluster, variables):
-    paths = {"TRILITH_DATA_DIR": cluster.nodes[1].dir, "TRILITH_SECRET_FILE": cluster.keys.secret_file, "TRILITH_ALLOW_ANY_FS": "yes"}
-    assert "unknown_variable" not in run(program("trilithd"), "--check-config", env={**variables, **paths})
+    paths = {
+        "TRILITH_DATA_DIR": cluster.nodes[1].dir,
+        "TRILITH_SECRET_FILE": cluster.keys.secret_file,
+        "TRILITH_ALLOW_ANY_FS": "yes",
+    }
+    assert "unknown_variable" not in run(
+        program("trilithd"), "--check-config", env={**variables, **paths}
+    )
 
 
 def test_manifests(cluster):
-    objects = {(found["kind"], found["metadata"]["name"]): found["spec"] for found in yaml.safe_load_all(read("deploy/kubernetes.yml"))}
+    objects = {
+        (found["kind"], found["metadata"]["name"]): found["spec"]
+        for found in yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    }
     pods = objects["StatefulSet", "trilith"]
     names, pod = objects["Service", pods["serviceName"]], pods["template"]["spec"]
     [container] = pod["containers"]
-    assert pods["podManagementPolicy"] == "Parallel" and names["publishNotReadyAddresses"] and names["clusterIP"] == "None"
+    assert (
+        pods["podManagementPolicy"] == "Parallel"
+        and names["publishNotReadyAddresses"]
+        and names["clusterIP"] == "None"
+    )
     for spec in objects.values():
-        assert spec["selector"].get("matchLabels", spec["selector"]) == pods["template"]["metadata"]["labels"], spec
-    assert objects["PodDisruptionBudget", "trilith"]["maxUnavailable"] <= (pods["replicas"] - 1) // 2
+        assert (
+            spec["selector"].get("matchLabels", spec["selector"])
+            == pods["template"]["metadata"]["labels"]
+        ), spec
+    assert (
+        objects["PodDisruptionBudget", "trilith"]["maxUnavailable"] <= (pods["replicas"] - 1) // 2
+    )
     assert "USER {runAsUser}:{runAsGroup}\n".format(**pod["securityContext"]) in read("Dockerfile")
     assert not pod["enableServiceLinks"]
 
@@ -110,9 +152,14 @@ def test_manifests(cluster):
     assert environment_of(container, "trilith-0", "shop", {ZONE: "east"})["TRILITH_ZONE"] == "east"
     [spread] = pod["topologySpreadConstraints"]
     assert spread["topologyKey"] == ZONE and spread["labelSelector"] == pods["selector"]
-    assert variables["TRILITH_VIEW"].split(",") == [f"trilith-{i}.{pods['serviceName']}.shop.svc:8080" for i in range(pods["replicas"])]
+    assert variables["TRILITH_VIEW"].split(",") == [
+        f"trilith-{i}.{pods['serviceName']}.shop.svc:8080" for i in range(pods["replicas"])
+    ]
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    assert os.path.dirname(variables["TRILITH_DATA_DIR"]) == mounts[pods["volumeClaimTemplates"][0]["metadata"]["name"]]
+    assert (
+        os.path.dirname(variables["TRILITH_DATA_DIR"])
+        == mounts[pods["volumeClaimTemplates"][0]["metadata"]["name"]]
+    )
     assert os.path.dirname(variables["TRILITH_SECRET_FILE"]) == mounts["secret"]
     check_variables(cluster, variables)
 
@@ -127,12 +174,20 @@ def test_manifests(cluster):
 def test_zones(cluster):
     """Checks that each StatefulSet of the multi-zone manifest is pinned to its nodes' zone, and otherwise matches the
     basic manifest."""
+
     def common_part(spec):
         pod = spec["template"]["spec"]
         [container] = pod["containers"]
-        variables = [entry for entry in container["env"] if entry["name"] not in ("TRILITH_VIEW", "TRILITH_SHARDS")]
-        return ({**spec, "replicas": 0, "selector": 0, "template": 0, "updateStrategy": 0}, {**container, "env": variables},
-                {**pod, "containers": 0, "nodeSelector": 0, "topologySpreadConstraints": 0})
+        variables = [
+            entry
+            for entry in container["env"]
+            if entry["name"] not in ("TRILITH_VIEW", "TRILITH_SHARDS")
+        ]
+        return (
+            {**spec, "replicas": 0, "selector": 0, "template": 0, "updateStrategy": 0},
+            {**container, "env": variables},
+            {**pod, "containers": 0, "nodeSelector": 0, "topologySpreadConstraints": 0},
+        )
 
     *others, model = yaml.safe_load_all(read("deploy/kubernetes.yml"))
     *same_others, sets = yaml.safe_load_all(read("deploy/kubernetes-zones.yml"))
@@ -143,9 +198,15 @@ def test_zones(cluster):
         pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
         assert common_part(spec) == common_part(model["spec"])
         assert spec["updateStrategy"] == {"type": "OnDelete"}
-        assert spec["selector"]["matchLabels"] == labels == {**model["spec"]["selector"]["matchLabels"], **pod["nodeSelector"]}
+        assert (
+            spec["selector"]["matchLabels"]
+            == labels
+            == {**model["spec"]["selector"]["matchLabels"], **pod["nodeSelector"]}
+        )
         for i in range(spec["replicas"]):
-            variables = environment_of(pod["containers"][0], f"{found['metadata']['name']}-{i}", "shop", labels)
+            variables = environment_of(
+                pod["containers"][0], f"{found['metadata']['name']}-{i}", "shop", labels
+            )
             assert variables["TRILITH_ZONE"] == pod["nodeSelector"][ZONE]
             zones[variables["TRILITH_ADDRESS"]] = variables["TRILITH_ZONE"]
             views.add(variables["TRILITH_VIEW"])
@@ -160,27 +221,54 @@ def test_cron_job(directory):
     settings."""
     *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
     model = nodes["spec"]["template"]["spec"]
-    pod = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"]["template"]
+    pod = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"][
+        "template"
+    ]
     [container], [node] = pod["spec"]["containers"], model["containers"]
     assert not nodes["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     assert container["securityContext"] == node["securityContext"]
-    assert {**pod["spec"]["securityContext"], "fsGroupChangePolicy": "OnRootMismatch"} == model["securityContext"]
+    assert {**pod["spec"]["securityContext"], "fsGroupChangePolicy": "OnRootMismatch"} == model[
+        "securityContext"
+    ]
     variables = environment_of(container, "backup", "shop", {})
-    assert variables["TRILITH_ENDPOINTS"].removesuffix(":8080") in environment_of(node, "trilith-0", "shop", {})["TRILITH_ALIAS"].split(",")
-    run(f"{ROOT}/scripts/{container['command'][0]}", "list", "--config", write(directory, "backup.conf", ""),
-        env={**variables, "BACKUP_DESTINATION": directory,
-             "PATH": os.path.dirname(os.path.abspath(program("trilith"))) + os.pathsep + os.environ["PATH"]})
+    assert variables["TRILITH_ENDPOINTS"].removesuffix(":8080") in environment_of(
+        node, "trilith-0", "shop", {}
+    )["TRILITH_ALIAS"].split(",")
+    run(
+        f"{ROOT}/scripts/{container['command'][0]}",
+        "list",
+        "--config",
+        write(directory, "backup.conf", ""),
+        env={
+            **variables,
+            "BACKUP_DESTINATION": directory,
+            "PATH": os.path.dirname(os.path.abspath(program("trilith")))
+            + os.pathsep
+            + os.environ["PATH"],
+        },
+    )
 
 
 def test_archiver():
     """Checks that the archiver's pod is the backup pod with another command, and that only its Deployment selects it."""
-    job = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    job = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"][
+        "template"
+    ]["spec"]
     spec = yaml.safe_load(read("deploy/kubernetes-archive.yml"))["spec"]
     pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
     [spread], [container] = pod.pop("topologySpreadConstraints"), job["containers"]
-    assert spec["selector"]["matchLabels"] == spread["labelSelector"]["matchLabels"] == labels == {"app.kubernetes.io/name": "trilith-archive"}
+    assert (
+        spec["selector"]["matchLabels"]
+        == spread["labelSelector"]["matchLabels"]
+        == labels
+        == {"app.kubernetes.io/name": "trilith-archive"}
+    )
     del job["restartPolicy"]
-    container.update(name="archive", command=["trilith-backup", "archive"], env=[{"name": "BACKUP_CONTINUOUS", "value": "yes"}, *container["env"]])
+    container.update(
+        name="archive",
+        command=["trilith-backup", "archive"],
+        env=[{"name": "BACKUP_CONTINUOUS", "value": "yes"}, *container["env"]],
+    )
     assert pod == job
 
 
@@ -189,37 +277,70 @@ def rate_unit(directory, name, text):
     `systemd-analyze verify` requires it to exist."""
     unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S+", "=/bin/true", text))
     assert name not in (output := run("systemd-analyze", "verify", "--man=no", unit)), output
-    return re.search(rf"exposure level for {name}: (\S+)", run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit))[1]
+    return re.search(
+        rf"exposure level for {name}: (\S+)",
+        run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit),
+    )[1]
 
 
 def test_units(directory):
     """Checks that the systemd template unit differs from trilith.service only in its name and paths. Returns their
     security rating."""
-    unit, template = read("debian/trilith.service"), run("sed", "-f", "debian/template-unit.sed", "debian/trilith.service", cwd=ROOT)
-    assert {"StartLimitIntervalSec=0", "Restart=always", "RestartPreventExitStatus=2 3"} <= set(unit.splitlines())
-    changed = [new for old, new in zip(unit.splitlines(), template.splitlines(), strict=True) if new != old and new[0] != "#"]
-    assert changed == ["Description=Trilith database node %i", "ExecStart=/usr/bin/trilithd --config /etc/trilith/nodes/%i.conf",
-                       "StateDirectory=trilithd/%i", "RuntimeDirectory=trilithd/%i"], changed
-    [rating] = {rate_unit(directory, "trilith.service", unit), rate_unit(directory, "trilithd@1.service", template)}
+    unit, template = read("debian/trilith.service"), run(
+        "sed", "-f", "debian/template-unit.sed", "debian/trilith.service", cwd=ROOT
+    )
+    assert {"StartLimitIntervalSec=0", "Restart=always", "RestartPreventExitStatus=2 3"} <= set(
+        unit.splitlines()
+    )
+    changed = [
+        new
+        for old, new in zip(unit.splitlines(), template.splitlines(), strict=True)
+        if new != old and new[0] != "#"
+    ]
+    assert changed == [
+        "Description=Trilith database node %i",
+        "ExecStart=/usr/bin/trilithd --config /etc/trilith/nodes/%i.conf",
+        "StateDirectory=trilithd/%i",
+        "RuntimeDirectory=trilithd/%i",
+    ], changed
+    [rating] = {
+        rate_unit(directory, "trilith.service", unit),
+        rate_unit(directory, "trilithd@1.service", template),
+    }
     return rating
 
 
 def test_backup_units(directory):
     """Checks the units of backups and of the log archive, for the first destination and for a further one."""
+
     def derive(script, text):
-        return run("sed", "-f", f"{ROOT}/debian/{script}-unit.sed", write(directory, "source", text))
+        return run(
+            "sed", "-f", f"{ROOT}/debian/{script}-unit.sed", write(directory, "source", text)
+        )
 
     backup = read("debian/trilith.trilith-backup.service")
     units = backup, derive("archive", backup), read("debian/trilith.trilith-backup.timer")
     templates = [derive("destination", unit) for unit in units]
     for instance, (backup, archive, timer) in (("", units), ("@far", templates)):
-        assert rate_unit(directory, f"trilith-archive{instance}.service", archive) == rate_unit(directory, f"trilith-backup{instance}.service", backup)
-        assert {"Type=exec", "Restart=on-failure", "WantedBy=multi-user.target"} <= set(archive.splitlines()) and "Wants=" not in archive
-        output = run("systemd-analyze", "verify", "--man=no", write(directory, f"trilith-backup{instance}.timer", timer))
+        assert rate_unit(directory, f"trilith-archive{instance}.service", archive) == rate_unit(
+            directory, f"trilith-backup{instance}.service", backup
+        )
+        assert {"Type=exec", "Restart=on-failure", "WantedBy=multi-user.target"} <= set(
+            archive.splitlines()
+        ) and "Wants=" not in archive
+        output = run(
+            "systemd-analyze",
+            "verify",
+            "--man=no",
+            write(directory, f"trilith-backup{instance}.timer", timer),
+        )
         assert "trilith-backup" not in output, output
     config = "/etc/trilith/backup-%i.conf"
     for verb, template in zip(("run", "archive"), templates):
-        assert {f"ConditionPathExists={config}", f"ExecStart=/usr/bin/trilith-backup {verb} --config {config}"} <= set(template.splitlines())
+        assert {
+            f"ConditionPathExists={config}",
+            f"ExecStart=/usr/bin/trilith-backup {verb} --config {config}",
+        } <= set(template.splitlines())
     assert "Wants=trilith-archive@%i.service" in templates[0].splitlines()
 
 
@@ -234,7 +355,9 @@ def main():
         test_backup_units(cluster.dir)
         test_cron_job(cluster.dir)
         test_archiver()
-    print(f"deployment: the notifications, the configuration and the manifests are right, and the unit has an exposure of {rating}")
+    print(
+        f"deployment: the notifications, the configuration and the manifests are right, and the unit has an exposure of {rating}"
+    )
 
 
 if __name__ == "__main__":

@@ -28,7 +28,17 @@ import time
 
 from lib import disk
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.damage import NO_RESPONSE, await_equal, check_rows, put_all, read_tree, span_of, status_of, table_dirs, trilith
+from lib.damage import (
+    NO_RESPONSE,
+    await_equal,
+    check_rows,
+    put_all,
+    read_tree,
+    span_of,
+    status_of,
+    table_dirs,
+    trilith,
+)
 from lib.lmdb_pages import PAGE_BYTES
 from lib.load import Client, Load
 
@@ -36,6 +46,7 @@ META_MAGIC_AT = 16
 
 
 # ---- nodes on disks of their own ----
+
 
 @contextlib.contextmanager
 def cluster_on_disks(count, chance, *options):
@@ -51,9 +62,11 @@ def cluster_on_disks(count, chance, *options):
         cluster.wait_ready()
         put_all(cluster, rows)
         await_equal(cluster)
-        trilith(0, cluster.nodes, "defrag")         # Defragmenting flushes all rows to the table files.
+        trilith(0, cluster.nodes, "defrag")  # Defragmenting flushes all rows to the table files.
         for node in cluster.nodes:
-            wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
+            wait_for(
+                lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node
+            )
         yield cluster, rows
 
 
@@ -77,7 +90,7 @@ def read(path):
 
 
 def flip_bit(bit):
-    return lambda block, at: block[:at] + bytes([block[at] ^ 1 << bit]) + block[at + 1:]
+    return lambda block, at: block[:at] + bytes([block[at] ^ 1 << bit]) + block[at + 1 :]
 
 
 def find_row(data, key):
@@ -86,18 +99,23 @@ def find_row(data, key):
 
 # ---- test cases ----
 
+
 def hidden(count, chance):
     with cluster_on_disks(count, chance) as (cluster, rows):
         for node, key in zip(cluster.nodes, chance.sample(sorted(rows), count)):
             table, log = table_file(node), os.path.join(node.dir, "log", "data.mdb")
-            assert node.disk.overwrite(table, chance.choice(span_of(find_row(read(table), key), "value")), flip_bit(0))
+            assert node.disk.overwrite(
+                table, chance.choice(span_of(find_row(read(table), key), "value")), flip_bit(0)
+            )
             assert node.disk.overwrite(table, META_MAGIC_AT, flip_bit(0))
             # Damage every copy of the log entry, because LMDB may keep stale copies in free pages.
             data, at = read(log), 0
             while (at := data.find(rows["cold/00301"].encode(), at + 1)) > 0:
                 assert node.disk.overwrite(log, at, flip_bit(0))
         results = json.loads(trilith(1, cluster.nodes, "-o", "json", "scrub"))
-        assert [(r["pages_rewritten"] >= 3, r["found"]) for r in results] == [(True, 0)] * count, results
+        assert [(r["pages_rewritten"] >= 3, r["found"]) for r in results] == [
+            (True, 0)
+        ] * count, results
         assert trilith(0, cluster.nodes, "scrub").count("no damage") == count
         reboot(cluster.nodes)
         cluster.wait_ready()
@@ -107,7 +125,9 @@ def hidden(count, chance):
         for node in cluster.nodes:
             status = status_of(node)
             assert (status["tables_damaged"], status["logs_damaged"]) == (0, 0), status
-    print(f"disk_damage: a scrub rewrites damaged pages of tables and logs on {count} of {count} disks")
+    print(
+        f"disk_damage: a scrub rewrites damaged pages of tables and logs on {count} of {count} disks"
+    )
 
 
 def stale(args, chance):
@@ -119,9 +139,14 @@ def stale(args, chance):
         assert leader.put(key, rows[key], {"Content-Type": "text/plain"}).status == 200
         await_equal(cluster)
         for node in cluster.nodes:
-            assert node.kill(signal.SIGTERM) == 0   # A clean stop makes the node flush its table.
-        old_at, new_at = (find_row(data, key).at // PAGE_BYTES * PAGE_BYTES for data in (before, read(table_file(leader))))
-        old_leaf = (new_at // PAGE_BYTES).to_bytes(8, "little") + before[old_at + 8:old_at + PAGE_BYTES]
+            assert node.kill(signal.SIGTERM) == 0  # A clean stop makes the node flush its table.
+        old_at, new_at = (
+            find_row(data, key).at // PAGE_BYTES * PAGE_BYTES
+            for data in (before, read(table_file(leader)))
+        )
+        old_leaf = (new_at // PAGE_BYTES).to_bytes(8, "little") + before[
+            old_at + 8 : old_at + PAGE_BYTES
+        ]
         with open(table_file(leader), "r+b") as file:
             os.pwrite(file.fileno(), old_leaf, new_at)
         # The healthy nodes get a longer election timeout, which favors the election of the damaged node.
@@ -131,7 +156,9 @@ def stale(args, chance):
         def responds():
             with contextlib.suppress(*NO_RESPONSE):
                 response = leader.get(key)
-                assert response.status == 503 or response.body == rows[key].encode(), "the read returns the old value"
+                assert (
+                    response.status == 503 or response.body == rows[key].encode()
+                ), "the read returns the old value"
                 return response.status == 200
 
         wait_for(responds, 30, "a read", leader)
@@ -160,8 +187,11 @@ def age(args, chance):
 
 def damage_block(node, chance):
     """Damages a random block in the node's log or tables, and returns a description of the damage."""
-    changes = {"zeros": lambda block, at: bytes(len(block)), "garbage": lambda block, at: chance.randbytes(len(block)),
-               "a bit": flip_bit(chance.randrange(8))}
+    changes = {
+        "zeros": lambda block, at: bytes(len(block)),
+        "garbage": lambda block, at: chance.randbytes(len(block)),
+        "a bit": flip_bit(chance.randrange(8)),
+    }
     kind = chance.choice(sorted(changes))
     node.pause()  # Pause the node, so that it cannot delete a file while the test is damaging that file.
     try:
@@ -169,8 +199,10 @@ def damage_block(node, chance):
         pattern = chance.choice(("log", "log", "kv.[1-9]*", "kv.[1-9]*", "kv.0.*"))
         path = chance.choice(sorted(glob.glob(os.path.join(node.dir, pattern, "data.mdb"))))
         data = read(path)
-        pages = [at for at in range(0, len(data), PAGE_BYTES) if any(data[at:at + 16])]
-        offset = chance.choice(pages) + chance.choice((chance.randrange(PAGE_BYTES), chance.randrange(64)))
+        pages = [at for at in range(0, len(data), PAGE_BYTES) if any(data[at : at + 16])]
+        offset = chance.choice(pages) + chance.choice(
+            (chance.randrange(PAGE_BYTES), chance.randrange(64))
+        )
         node.disk.overwrite(path, offset, changes[kind])
     finally:
         node.resume()
@@ -179,10 +211,13 @@ def damage_block(node, chance):
 
 def recover(cluster, counts):
     """Restarts the nodes that exit with a storage error, until a scrub finds no damage on any node."""
+
     def is_clean():
         for node in cluster.nodes:
             if not node.running:
-                assert node.process.returncode == 4, f"{node.address} ended with {node.process.returncode}"
+                assert (
+                    node.process.returncode == 4
+                ), f"{node.address} ended with {node.process.returncode}"
                 counts["restarts after exit code 4"] += 1
                 node.start()
         if not all(node.ready() for node in cluster.nodes):
@@ -202,7 +237,9 @@ def play_round(cluster, chance, counts):
         for _ in range(chance.randint(1, 4)):
             yield damage_block(node, chance)
             counts["damaged blocks"] += 1
-    event = chance.choice(("scrubs only", "kills", "reboots", "reboots", "reboots", "disk replacements"))
+    event = chance.choice(
+        ("scrubs only", "kills", "reboots", "reboots", "reboots", "disk replacements")
+    )
     node = chance.choice(cluster.nodes)
     counts[event] += 1
     yield f"{node.address}: {event}"
@@ -243,18 +280,33 @@ def rounds(args, chance):
                 print(f"disk_damage: round {number} failed:", *steps, sep="\n  ")
                 raise
         for node in cluster.nodes:
-            for event in ("pages_rewritten", "table_repaired", "log_repaired", "log_rebuilt", "set_aside"):
+            for event in (
+                "pages_rewritten",
+                "table_repaired",
+                "log_repaired",
+                "log_rebuilt",
+                "set_aside",
+            ):
                 counts[f"event={event}"] += node.log_text().count(f"event={event} ")
-    print(f"disk_damage: {args.rounds} rounds lose none of {sum(load.acked for load in loads)} acknowledged writes: "
-          + ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
+    print(
+        f"disk_damage: {args.rounds} rounds lose none of {sum(load.acked for load in loads)} acknowledged writes: "
+        + ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
+    )
 
 
-PARTS = {"hidden": lambda args, chance: hidden(3, chance), "alone": lambda args, chance: hidden(1, chance),
-         "stale": stale, "age": age, "rounds": rounds}
+PARTS = {
+    "hidden": lambda args, chance: hidden(3, chance),
+    "alone": lambda args, chance: hidden(1, chance),
+    "stale": stale,
+    "age": age,
+    "rounds": rounds,
+}
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     parser.add_argument("--only", choices=PARTS)

@@ -32,7 +32,7 @@ from lib.namespaces import enter, run
 DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")
 RESOLVER_TIMEOUT_S = 2
-READY_S = 30                 # A starting node may have to wait for several slow DNS lookups.
+READY_S = 30  # A starting node may have to wait for several slow DNS lookups.
 
 
 def set_up(directory):
@@ -71,12 +71,12 @@ class NameServer:
     @staticmethod
     def respond(question):
         end = question.index(b"\0", 12) + 5
-        kind = struct.unpack(">H", question[end - 4:end - 2])[0]
+        kind = struct.unpack(">H", question[end - 4 : end - 2])[0]
         is_known = DOMAIN.encode().split(b".")[0] in question[12:end]
         has_address = is_known and kind == 1  # Only queries of type A (1) get an address.
         flags = 0x8580 if is_known else 0x8583
         head = question[:2] + struct.pack(">HHHHH", flags, 1, int(has_address), 0, 0)
-        record = struct.pack(">HHHIH", 0xc00c, 1, 1, 0, 4) + socket.inet_aton("127.0.0.1")
+        record = struct.pack(">HHHIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton("127.0.0.1")
         return head + question[12:end] + (record if has_address else b"")
 
 
@@ -99,7 +99,9 @@ class Writer:
         while not self.is_stopping:
             for node in self.cluster.nodes:
                 try:
-                    if node.running and node.put(f"k{self.written}", "v", timeout=3, repeats=False).status in (200, 201):
+                    if node.running and node.put(
+                        f"k{self.written}", "v", timeout=3, repeats=False
+                    ).status in (200, 201):
                         now = time.monotonic()
                         self.longest_s = max(self.longest_s, now - self.last)
                         self.last, self.written = now, self.written + 1
@@ -145,7 +147,9 @@ def rolling_restart(first):
         at_most("first name server dead: longest time without a write", writer.longest_s, 5, " s")
         cluster.wait_equal()
         command_line(cluster)
-        print(f"dns_names: rolling restart with the first name server dead: {writer.written} writes, at most {writer.longest_s:.2f} s apart")
+        print(
+            f"dns_names: rolling restart with the first name server dead: {writer.written} writes, at most {writer.longest_s:.2f} s apart"
+        )
         first.is_dead = False
 
 
@@ -184,12 +188,14 @@ def two_families():
 
 def own_name_on_loopback():
     with Cluster(1, start=False) as cluster:
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         node.address = f"stone:{node.port}"
         other = f"192.0.2.1:{node.port}"
-        for view, join, addresses in ((node.address, None, "127.0.1.1:{0}"),
-                                      (f"{node.address},{other}", None, "0.0.0.0:{0},[::]:{0}"),
-                                      (None, types.SimpleNamespace(address=other), "0.0.0.0:{0},[::]:{0}")):
+        for view, join, addresses in (
+            (node.address, None, "127.0.1.1:{0}"),
+            (f"{node.address},{other}", None, "0.0.0.0:{0},[::]:{0}"),
+            (None, types.SimpleNamespace(address=other), "0.0.0.0:{0},[::]:{0}"),
+        ):
             node.join = join
             node.start(view=view)
             line = f"http={addresses.format(node.port)} peers={addresses.format(node.port + 10000)}"
@@ -210,11 +216,13 @@ def what_comes_later():
         run("ip", "address", "add", "192.0.2.9/32", "dev", "lo")
 
     with Cluster(1, start=False) as cluster:
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         for host, add in (("late", add_name), ("192.0.2.9", add_address)):
             node.address = f"{host}:{node.port}"
             node.start(view=node.address)
-            wait_for(lambda: " event=start_delayed " in node.log_text(), 20, "the start to wait", node)
+            wait_for(
+                lambda: " event=start_delayed " in node.log_text(), 20, "the start to wait", node
+            )
             add()
             wait_for(lambda: " event=ready " in node.log_text(), 20, "the node to be ready", node)
             reasons = re.findall(" event=start_delayed .*", node.log_text())
@@ -227,10 +235,12 @@ def what_comes_later():
 
 def port_that_is_not_permitted():
     with Cluster(1, start=False) as cluster:
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         node.address, node.wrapper = "127.0.0.1:1", ["setpriv", "--bounding-set=-net_bind_service"]
         assert node.start(view=node.address).wait() == 2
-        assert "Permission denied" in node.log_text() and "see --address" in node.log_text(), node.log_text()
+        assert (
+            "Permission denied" in node.log_text() and "see --address" in node.log_text()
+        ), node.log_text()
         assert not os.path.exists(node.dir)
 
 

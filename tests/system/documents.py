@@ -31,12 +31,14 @@ from lib import transcripts
 from lib.cluster import ROOT, base_directory, wait_for
 from lib.namespaces import enter, run
 
-DATA = "/var/lib"                     # the parent of the data directories in the documentation's example commands
+DATA = "/var/lib"  # the parent of the data directories in the documentation's example commands
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
 EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
 LAST_ENTRY = re.compile(r"Group \d+: last entry at [-\d]+ [:\d]+ UTC, from [\w. ]+|\.\.\.")
 # The pattern matches a fenced block of commands, and the block with their output if one follows.
-FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```(?:json|text)\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
+FENCE = re.compile(
+    r"^```(\w*)\n(.*?)^```\n(?:(?=```(?:json|text)\n(.*?)^```))?", re.DOTALL | re.MULTILINE
+)
 SUDO = 'sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }'
 
 
@@ -61,8 +63,18 @@ class Nodes:
         for i in which:
             with open(f"{self.directory}/{i + 1}.log", "ab") as log:
                 self.processes[i] = subprocess.Popen(
-                    ["trilithd", "--address", self.addresses[i], *peers, "--data-dir",
-                     f"{self.directory}/{i + 1}", *self.options], stderr=log, stdin=subprocess.DEVNULL)
+                    [
+                        "trilithd",
+                        "--address",
+                        self.addresses[i],
+                        *peers,
+                        "--data-dir",
+                        f"{self.directory}/{i + 1}",
+                        *self.options,
+                    ],
+                    stderr=log,
+                    stdin=subprocess.DEVNULL,
+                )
         for i in which:
             wait_for(lambda i=i: self.is_ready(i), 60, f"{self.addresses[i]} to be ready")
 
@@ -79,7 +91,9 @@ class Nodes:
             connection = http.client.HTTPConnection(self.addresses[i], timeout=10)
             connection.request("GET", "/readyz")
             response = connection.getresponse()
-            return response.status == 200 or ("--await-restore" in self.options and b"restor" in response.read())
+            return response.status == 200 or (
+                "--await-restore" in self.options and b"restor" in response.read()
+            )
         except OSError:
             return False
 
@@ -120,16 +134,27 @@ class Setting:
             cluster.start([len(cluster.addresses) - 1], joins=True)
 
         def all_vote():
-            group = json.loads(subprocess.check_output(["trilith", "-e", cluster.addresses[0], "-o", "json", "members"]))["groups"][0]
+            group = json.loads(
+                subprocess.check_output(
+                    ["trilith", "-e", cluster.addresses[0], "-o", "json", "members"]
+                )
+            )["groups"][0]
             return len(group["voters"]) == len(cluster.addresses) and "outgoing" not in group
 
         wait_for(all_vote, 90, "all nodes to vote in group 0")
 
     def keys(self, count):
         """Writes `count` keys to the main test cluster, named like those of `trilith-bench --fill`."""
-        rows = "".join(f'{{"key":"bench/{i:010}","value":"{"x" * 256}"}}\n' for i in range(int(count)))
-        subprocess.run(["trilith", "-e", self.clusters[0].addresses[0], "import", "-"],
-                       input=f'{rows}{{"keys":{count}}}\n', stdout=subprocess.DEVNULL, text=True, check=True)
+        rows = "".join(
+            f'{{"key":"bench/{i:010}","value":"{"x" * 256}"}}\n' for i in range(int(count))
+        )
+        subprocess.run(
+            ["trilith", "-e", self.clusters[0].addresses[0], "import", "-"],
+            input=f'{rows}{{"keys":{count}}}\n',
+            stdout=subprocess.DEVNULL,
+            text=True,
+            check=True,
+        )
 
     def kill(self, *numbers):
         self.clusters[0].kill([int(number) - 1 for number in numbers])
@@ -180,7 +205,9 @@ class Setting:
 
     def elsewhere(self, test):
         """Skips the document's commands up to the next heading, because the named system test covers them."""
-        assert os.path.exists(os.path.join(ROOT, "tests", "system", test)), f"there is no test {test}"
+        assert os.path.exists(
+            os.path.join(ROOT, "tests", "system", test)
+        ), f"there is no test {test}"
         self.end()
         self.is_elsewhere = True
 
@@ -223,8 +250,10 @@ def read_line(setting, page, line):
 
 def can_run(setting, page, command):
     if not setting.clusters and not setting.is_elsewhere:
-        sys.exit(f"{page}: nothing says what `{command.splitlines()[0]}` needs: put <!-- test: nodes 8081 3 --> or another "
-                 "directive of tests/system/documents.py before it")
+        sys.exit(
+            f"{page}: nothing says what `{command.splitlines()[0]}` needs: put <!-- test: nodes 8081 3 --> or another "
+            "directive of tests/system/documents.py before it"
+        )
     return not setting.is_elsewhere
 
 
@@ -234,10 +263,16 @@ def normal(text):
 
 
 def check_fence(body, wanted):
-    done = subprocess.run(["bash", "-ec", 'curl() { command curl -sf "$@"; }\n' + body], stdout=subprocess.PIPE, text=True)
+    done = subprocess.run(
+        ["bash", "-ec", 'curl() { command curl -sf "$@"; }\n' + body],
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     is_valid = done.returncode == 0 and (not wanted or normal(done.stdout) == normal(wanted))
     if not is_valid:
-        print(f"{body}--- the page has\n{wanted}--- found, with exit code {done.returncode}\n{done.stdout}")
+        print(
+            f"{body}--- the page has\n{wanted}--- found, with exit code {done.returncode}\n{done.stdout}"
+        )
     return is_valid
 
 
@@ -245,7 +280,11 @@ def without_last_entries(lines):
     """Replaces the lines of a command's output that describe each Raft group's last log entry with one placeholder,
     because they vary between runs and the documentation may omit some."""
     masked = ("LAST ENTRIES" if LAST_ENTRY.fullmatch(line) else line for line in lines)
-    return [line for line, same in itertools.groupby(masked) for line in ([line] if line == "LAST ENTRIES" else same)]
+    return [
+        line
+        for line, same in itertools.groupby(masked)
+        for line in ([line] if line == "LAST ENTRIES" else same)
+    ]
 
 
 def comparison_for(command):
@@ -268,7 +307,9 @@ def check_page(page):
     # Splitting the Markdown yields groups of four: prose, a code block's language, its commands, and their output.
     pieces = FENCE.split(text)
     with Setting() as setting:
-        for between, kind, body, response in itertools.zip_longest(*(pieces[i::4] for i in range(4))):
+        for between, kind, body, response in itertools.zip_longest(
+            *(pieces[i::4] for i in range(4))
+        ):
             for part in transcripts.parse(between):
                 if isinstance(part, str):
                     read_line(setting, page, part)
@@ -281,7 +322,9 @@ def check_page(page):
         if setting.block_port:
             sys.exit(f"{page}: no unindented `sh` block follows the directive `block`")
     if not results and any(not words.startswith("elsewhere") for words in DIRECTIVE.findall(text)):
-        sys.exit(f"{page}: it has directives for tests/system/documents.py, but no command that was run")
+        sys.exit(
+            f"{page}: it has directives for tests/system/documents.py, but no command that was run"
+        )
     return results
 
 
@@ -296,14 +339,16 @@ def main():
     results = []
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         run("mount", "--bind", directory, DATA)
-        os.chdir(DATA)                  # Some documented commands write files to the current directory.
+        os.chdir(DATA)  # Some documented commands write files to the current directory.
         try:
             for page in sys.argv[1:] or pages:
                 results += check_page(page)
         finally:
             os.chdir("/")
             run("umount", DATA)
-    print(f"documents: {sum(results)} of {len(results)} commands of the pages print the output that they show")
+    print(
+        f"documents: {sum(results)} of {len(results)} commands of the pages print the output that they show"
+    )
     sys.exit(0 if all(results) else 1)
 
 

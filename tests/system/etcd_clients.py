@@ -12,8 +12,21 @@ import subprocess
 import sys
 
 from lib.cluster import Cluster, wait_for
-from lib.etcd_api import (CALLS, DENIED, INVALID, NOT_EXECUTED, PRECONDITION, UNAUTHENTICATED, UNAVAILABLE, UNIMPLEMENTED, Gateway,
-                          Grpc, expect_error, message_of, prefix)
+from lib.etcd_api import (
+    CALLS,
+    DENIED,
+    INVALID,
+    NOT_EXECUTED,
+    PRECONDITION,
+    UNAUTHENTICATED,
+    UNAVAILABLE,
+    UNIMPLEMENTED,
+    Gateway,
+    Grpc,
+    expect_error,
+    message_of,
+    prefix,
+)
 from lib.etcdctl import ENVIRONMENT, Etcdctl
 from lib.http2 import DATA, END_STREAM, frame
 from lib.secured import TIMEOUT, Certificate, add_token, ask, run, stop
@@ -21,19 +34,41 @@ from lib.secured import TIMEOUT, Certificate, add_token, ask, run, stop
 
 # ---- the commands of etcdctl ----
 
+
 def check_keys(ctl):
     for key, value in (("k/1", "c"), ("k/2", "b"), ("k/3", "a")):
         assert ctl("put", key, value) == ["OK"]
     revision = ctl.revision()
     assert ctl("put", "k/1", "d", "--prev-kv") == ["OK", "k/1", "c"]
-    assert ctl("get", "k/1") == ["k/1", "d"] and ctl("get", "k/1", f"--rev={revision}") == ["k/1", "c"]
-    assert ctl("get", "k/", "--prefix", "--sort-by=VALUE", "--order=ASCEND", "--limit=2", "--keys-only") == ["k/3", "k/2"]
+    assert ctl("get", "k/1") == ["k/1", "d"] and ctl("get", "k/1", f"--rev={revision}") == [
+        "k/1",
+        "c",
+    ]
+    assert ctl(
+        "get", "k/", "--prefix", "--sort-by=VALUE", "--order=ASCEND", "--limit=2", "--keys-only"
+    ) == ["k/3", "k/2"]
     txn = 'value("k/1") = "d"\nversion("k/2") > "0"\n\nput k/1 e\nget k/1\n\nget k/2\n\n'
     assert ctl("txn", text=txn) == ["SUCCESS", "OK", "k/1", "e"]
     assert ctl("txn", text=txn) == ["FAILURE", "k/2", "b"]
     assert ctl("del", "k/2", "k/4", "--prev-kv") == ["2", "k/2", "b", "k/3", "a"]
     with ctl.start("watch", "k/", "--prefix", "--prev-kv", f"--rev={revision + 2}") as watch:
-        assert watch.take(15) == ["PUT", "k/1", "d", "k/1", "e", "DELETE", "k/2", "b", "k/2", "", "DELETE", "k/3", "a", "k/3", ""]
+        assert watch.take(15) == [
+            "PUT",
+            "k/1",
+            "d",
+            "k/1",
+            "e",
+            "DELETE",
+            "k/2",
+            "b",
+            "k/2",
+            "",
+            "DELETE",
+            "k/3",
+            "a",
+            "k/3",
+            "",
+        ]
         ctl("put", "k/4", "f")
         assert watch.take(3) == ["PUT", "k/4", "f"]
     assert ctl("compaction", str(revision + 1)) == ["compacted", "revision", str(revision + 1)]
@@ -60,7 +95,9 @@ def check_turns(ctl, client, *words):
     with ctl.start(*words) as first:
         assert first.take()[0].startswith(words[1] + "/")
         with ctl.start(*words) as second:
-            wait_for(lambda: client.must("range", **keys)["count"] == 2, 20, "the second holder to wait")
+            wait_for(
+                lambda: client.must("range", **keys)["count"] == 2, 20, "the second holder to wait"
+            )
             rows = client.must("range", **keys, sort_target="CREATE")["kvs"]
             if words[0] == "elect":
                 with ctl.start("elect", "--listen", words[1]) as observer:
@@ -72,18 +109,30 @@ def check_turns(ctl, client, *words):
 
 def check_members(ctl, cluster):
     members = ctl.json("member", "list")["members"]
-    assert sorted(member["clientURLs"] for member in members) == sorted([f"http://{node.address}"] for node in cluster.nodes)
+    assert sorted(member["clientURLs"] for member in members) == sorted(
+        [f"http://{node.address}"] for node in cluster.nodes
+    )
     names = {member["ID"]: member["name"] for member in members}
     statuses = ctl.json("endpoint", "status", "--cluster")
-    assert len(statuses) == 3 and len({status["Status"]["header"]["cluster_id"] for status in statuses}) == 1
+    assert (
+        len(statuses) == 3
+        and len({status["Status"]["header"]["cluster_id"] for status in statuses}) == 1
+    )
     for status in statuses:
-        assert status["Endpoint"] == "http://" + names[status["Status"]["header"]["member_id"]], status
-        assert status["Status"]["leader"] in names and status["Status"]["version"] == "3.5.25", status
+        assert (
+            status["Endpoint"] == "http://" + names[status["Status"]["header"]["member_id"]]
+        ), status
+        assert (
+            status["Status"]["leader"] in names and status["Status"]["version"] == "3.5.25"
+        ), status
     assert [endpoint["health"] for endpoint in ctl.json("endpoint", "health")] == [True] * 3
     assert ctl("alarm", "list") == []
     ctl.fails("Unimplemented", "user", "list")
     assert cluster.nodes[0].request("GET", "/health").json() == {"health": "true"}
-    assert cluster.nodes[0].request("GET", "/version").json() == {"etcdserver": "3.5.25", "etcdcluster": "3.5.0"}
+    assert cluster.nodes[0].request("GET", "/version").json() == {
+        "etcdserver": "3.5.25",
+        "etcdcluster": "3.5.0",
+    }
 
 
 def check_mirror(ctl):
@@ -93,15 +142,23 @@ def check_mirror(ctl):
             wait_for(lambda: target.get("copy/4").body == b"f", 20, "the copy of an old key")
             ctl("put", "k/5", "g")
             ctl("del", "k/1")
-            wait_for(lambda: [row["key"] for row in target.rows("copy/")] == ["copy/4", "copy/5"], 20, "the copy of the changes")
+            wait_for(
+                lambda: [row["key"] for row in target.rows("copy/")] == ["copy/4", "copy/5"],
+                20,
+                "the copy of the changes",
+            )
 
 
 def check_shared_keys(ctl, node):
     with ctl.start("watch", "shared", f"--rev={ctl.revision() + 1}") as watch:
         revision = node.put("shared", b"1").revision
         assert watch.take(3) == ["PUT", "shared", "1"]
-    row, = ctl.json("get", "shared")["kvs"]
-    assert (base64.b64decode(row["value"]), row["mod_revision"], row["version"]) == (b"1", revision, 1), row
+    (row,) = ctl.json("get", "shared")["kvs"]
+    assert (base64.b64decode(row["value"]), row["mod_revision"], row["version"]) == (
+        b"1",
+        revision,
+        1,
+    ), row
     lease = ctl("lease", "grant", "1000")[1]
     revision = ctl.json("put", "shared", "2", f"--lease={lease}")["header"]["revision"]
     assert (node.get("shared").body, node.get("shared").revision) == (b"2", revision)
@@ -120,7 +177,11 @@ def commands():
         check_members(ctl, cluster)
         check_mirror(ctl)
         check_shared_keys(ctl, cluster.nodes[2])
-        expect_error(client.call("authenticate", name="a", password="b"), PRECONDITION, "authentication is not enabled")
+        expect_error(
+            client.call("authenticate", name="a", password="b"),
+            PRECONDITION,
+            "authentication is not enabled",
+        )
         assert Etcdctl(cluster.nodes, "--user=a:b")("get", "k/5") == ["k/5", "g"]
         client.close()
         stop(*cluster.nodes)
@@ -141,8 +202,13 @@ print(result.testsRun, len(result.skipped), result.wasSuccessful())
 
 def etcd3gw():
     with Cluster(3) as cluster:
-        done = subprocess.run([sys.executable, "-c", ETCD3GW, str(cluster.followers()[0].port)], capture_output=True, text=True,
-                              env=ENVIRONMENT, timeout=10 * TIMEOUT)
+        done = subprocess.run(
+            [sys.executable, "-c", ETCD3GW, str(cluster.followers()[0].port)],
+            capture_output=True,
+            text=True,
+            env=ENVIRONMENT,
+            timeout=10 * TIMEOUT,
+        )
         # etcd3gw has 27 tests in Debian 12, and 38 in Debian 13.
         summary = re.search(r"\b(\d+) 0 True\n\Z", done.stdout)
         assert summary and int(summary[1]) >= 27, done.stdout[-500:] + done.stderr[-5000:]
@@ -150,6 +216,7 @@ def etcd3gw():
 
 
 # ---- etcd clients during node failures ----
+
 
 def restart_during_writes(cluster, node, ctl):
     """Restarts a node while etcdctl writes, and returns the number of puts. All must succeed, because etcdctl retries a
@@ -188,20 +255,28 @@ def check_stopping_node(cluster):
     with Grpc(next(other for other in cluster.nodes if other.running)) as client:
         for i, response in enumerate(responses):
             assert response.get("error") in (None, NOT_EXECUTED[1]), response
-            assert ("kvs" in client.must("range", key=b"stopping/%d" % i)) == ("header" in response), (i, response)
+            assert ("kvs" in client.must("range", key=b"stopping/%d" % i)) == (
+                "header" in response
+            ), (i, response)
 
 
 def failures():
     with Cluster(3) as cluster:
         ctl = Etcdctl(cluster.nodes)
         lease = ctl("lease", "grant", "12")[1]
-        with ctl.start("lease", "keep-alive", lease) as keeper, ctl.start("watch", "w", f"--rev={ctl.revision() + 1}") as watch:
+        with ctl.start("lease", "keep-alive", lease) as keeper, ctl.start(
+            "watch", "w", f"--rev={ctl.revision() + 1}"
+        ) as watch:
+
             def check_both(value):
                 ctl("put", "w", value, f"--lease={lease}")
                 assert watch.take(3) == ["PUT", "w", value]
 
             def check_renewal():
-                assert all("keepalived with TTL(12)" in line for line in keeper.take(keeper.lines.qsize() + 1))
+                assert all(
+                    "keepalived with TTL(12)" in line
+                    for line in keeper.take(keeper.lines.qsize() + 1)
+                )
 
             keeper.take()
             check_both("first")
@@ -231,9 +306,16 @@ def long_waits():
         with Grpc(cluster.nodes[0]) as client:
             lease = client.must("grant", TTL=1000)["ID"]
             revision = client.must("put", key=b"mutex/holder", lease=lease)["header"]["revision"]
-        with ctl.start("lock", "--ttl=1000", "mutex") as waiter, ctl.start("watch", "rare", f"--rev={revision + 1}") as watch:
+        with ctl.start("lock", "--ttl=1000", "mutex") as waiter, ctl.start(
+            "watch", "rare", f"--rev={revision + 1}"
+        ) as watch:
+
             def wait_for_watches():
-                wait_for(lambda: sum(node.metrics()["trilith_watches"] for node in cluster.nodes) == 2, 60, "both watches")
+                wait_for(
+                    lambda: sum(node.metrics()["trilith_watches"] for node in cluster.nodes) == 2,
+                    60,
+                    "both watches",
+                )
 
             wait_for_watches()
             with Grpc(cluster.nodes[0]) as client:
@@ -244,16 +326,24 @@ def long_waits():
                 node.start()
                 cluster.wait_ready()
                 wait_for_watches()
-            wait_for(lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes) >= 2, 60, "both proofs")
+            wait_for(
+                lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes)
+                >= 2,
+                60,
+                "both proofs",
+            )
             ctl("put", "rare", "1")
             ctl("del", "mutex/holder")
             assert watch.take(3) == ["PUT", "rare", "1"] and waiter.take()[0].startswith("mutex/")
         ctl.fails("required revision has been compacted", "watch", "other", f"--rev={revision + 1}")
         ctl("compaction", str(ctl.revision()))
-        ctl.fails("required revision has been compacted", "watch", "absent", f"--rev={revision + 1}")
+        ctl.fails(
+            "required revision has been compacted", "watch", "absent", f"--rev={revision + 1}"
+        )
 
 
 # ---- tokens and certificates ----
+
 
 def check_strangers(node, transport, token):
     with transport(node) as stranger, transport(node, token[:-4] + "0000") as guesser:
@@ -263,37 +353,80 @@ def check_strangers(node, transport, token):
         assert len(stranger.must("members")["members"]) == 3
         assert stranger.must("authenticate", name="shop", password=token)["token"] == token
         for name, password in (("root", token), ("shop", token[:-1]), ("shop", ""), ("", "")):
-            expect_error(stranger.call("authenticate", name=name, password=password), INVALID, "authentication failed")
+            expect_error(
+                stranger.call("authenticate", name=name, password=password),
+                INVALID,
+                "authentication failed",
+            )
 
 
 def check_rights(shop, root):
     """Checks the etcd calls that are allowed and denied to a token that may write shop/ and read prices/."""
     own, price, other = {"key": b"shop/a"}, {"key": b"prices/a"}, {"key": b"secret"}
     foreign, lease = (client.must("grant", TTL=1000)["ID"] for client in (root, shop))
-    allowed = [("put", {**own, "lease": lease}), ("range", prefix(b"shop/")), ("range", prefix(b"prices/")), ("status", {}),
-               ("txn", {"compare": [price], "success": [{"request_put": own}], "failure": [{"request_range": price}]}),
-               ("txn", {"compare": [prefix(b"prices/")]}), ("txn", {"compare": [prefix(b"prices/")], "success": [{"request_put": own}]}),
-               ("delete", prefix(b"shop/")), ("keepalive", {"ID": lease}), ("timetolive", {"ID": lease, "keys": True})]
+    allowed = [
+        ("put", {**own, "lease": lease}),
+        ("range", prefix(b"shop/")),
+        ("range", prefix(b"prices/")),
+        ("status", {}),
+        (
+            "txn",
+            {
+                "compare": [price],
+                "success": [{"request_put": own}],
+                "failure": [{"request_range": price}],
+            },
+        ),
+        ("txn", {"compare": [prefix(b"prices/")]}),
+        ("txn", {"compare": [prefix(b"prices/")], "success": [{"request_put": own}]}),
+        ("delete", prefix(b"shop/")),
+        ("keepalive", {"ID": lease}),
+        ("timetolive", {"ID": lease, "keys": True}),
+    ]
     for name, request in allowed:
         shop.must(name, **request)
     root.must("put", **own, lease=foreign)
-    denied = [("put", price), ("put", {**other, "ignore_value": True}), ("range", other), ("range", prefix(b"sho")),
-              ("range", {**own, "range_end": b"\0"}), ("range", {**other, "count_only": True}), ("delete", price),
-              ("delete", {**own, "range_end": b"t"}), ("compact", {"revision": 1}), ("txn", {"compare": [other]}),
-              ("put", {**own, "lease": foreign}), ("txn", {"success": [{"request_put": {**own, "lease": foreign}}]}),
-              *((name, {"ID": foreign}) for name in ("revoke", "keepalive", "timetolive"))]
-    for op in ({"request_range": other}, {"request_put": price}, {"request_delete_range": prefix(b"prices/")},
-               {"request_txn": {"compare": [{**own, "range_end": b"t"}]}}):
-        denied += [("txn", {"success": [op]}), ("txn", {"failure": [op]}), ("txn", {"failure": [{"request_txn": {"failure": [op]}}]})]
+    denied = [
+        ("put", price),
+        ("put", {**other, "ignore_value": True}),
+        ("range", other),
+        ("range", prefix(b"sho")),
+        ("range", {**own, "range_end": b"\0"}),
+        ("range", {**other, "count_only": True}),
+        ("delete", price),
+        ("delete", {**own, "range_end": b"t"}),
+        ("compact", {"revision": 1}),
+        ("txn", {"compare": [other]}),
+        ("put", {**own, "lease": foreign}),
+        ("txn", {"success": [{"request_put": {**own, "lease": foreign}}]}),
+        *((name, {"ID": foreign}) for name in ("revoke", "keepalive", "timetolive")),
+    ]
+    for op in (
+        {"request_range": other},
+        {"request_put": price},
+        {"request_delete_range": prefix(b"prices/")},
+        {"request_txn": {"compare": [{**own, "range_end": b"t"}]}},
+    ):
+        denied += [
+            ("txn", {"success": [op]}),
+            ("txn", {"failure": [op]}),
+            ("txn", {"failure": [{"request_txn": {"failure": [op]}}]}),
+        ]
     revision = root.must("range", **own)["header"]["revision"]
     for name, request in denied:
         response = shop.call(name, **request)
-        assert response == {"code": DENIED, "error": "etcdserver: permission denied"}, (name, request, response)
+        assert response == {"code": DENIED, "error": "etcdserver: permission denied"}, (
+            name,
+            request,
+            response,
+        )
     assert root.must("range", **own)["header"]["revision"] == revision
     for keys in (other, prefix(b"sho"), {}, {**own, "range_end": b"\0"}):
         response = shop.open("watch", {"create_request": keys}).read()
         assert response["canceled"] and "permission denied" in response["cancel_reason"], response
-    own_list, whole_list = ({listed["ID"] for listed in client.must("leases")["leases"]} for client in (shop, root))
+    own_list, whole_list = (
+        {listed["ID"] for listed in client.must("leases")["leases"]} for client in (shop, root)
+    )
     assert lease in own_list and whole_list == own_list | {foreign} and foreign not in own_list
     shop.must("revoke", ID=lease)
     root.must("revoke", ID=foreign)
@@ -312,7 +445,10 @@ def check_removal(cluster, token):
         node.put("shop/new", b"1")
         keeper.send(renewal)
         empty.send({"progress_request": {}})
-        for response in (*(stream.read() for stream in (*watches, empty, keeper)), grpc.call("range", key=b"shop/new")):
+        for response in (
+            *(stream.read() for stream in (*watches, empty, keeper)),
+            grpc.call("range", key=b"shop/new"),
+        ):
             expect_error(response, UNAUTHENTICATED, "invalid auth token")
 
 
@@ -325,23 +461,46 @@ def secured():
         node = cluster.followers()[0]
         token = add_token(node, "shop", write=["shop/"], read=["prices/"])
         add_token(node, "holder", certificate=True, write=["held/"])
-        root, shop = (Etcdctl(cluster.nodes, f"--user={user}") for user in (f"root:{cluster.keys.root}", f"shop:{token}"))
-        assert root("put", "prices/a", "1") == ["OK"] and shop("get", "prices/", "--prefix") == ["prices/a", "1"]
+        root, shop = (
+            Etcdctl(cluster.nodes, f"--user={user}")
+            for user in (f"root:{cluster.keys.root}", f"shop:{token}")
+        )
+        assert root("put", "prices/a", "1") == ["OK"] and shop("get", "prices/", "--prefix") == [
+            "prices/a",
+            "1",
+        ]
         assert shop("lock", "shop/lock", "echo", "locked") == ["locked"]
         assert [endpoint["health"] for endpoint in shop.json("endpoint", "health")] == [True] * 3
-        assert all(member["clientURLs"][0].startswith("https://") for member in shop.json("member", "list")["members"])
+        assert all(
+            member["clientURLs"][0].startswith("https://")
+            for member in shop.json("member", "list")["members"]
+        )
         shop.fails("permission denied", "put", "prices/a", "2")
         shop.fails("permission denied", "watch", "secret")
         Etcdctl(cluster.nodes, f"--user=root:{token}").fails("authentication failed", "get", "a")
         Etcdctl(cluster.nodes).fails("invalid auth token", "get", "a")
-        holder, unknown = (Etcdctl(cluster.nodes, "--cert", certificate.file, "--key", certificate.key_file) for certificate in
-                           (Certificate(cluster.dir, name, authority) for name in ("holder", "shop")))
+        holder, unknown = (
+            Etcdctl(cluster.nodes, "--cert", certificate.file, "--key", certificate.key_file)
+            for certificate in (
+                Certificate(cluster.dir, name, authority) for name in ("holder", "shop")
+            )
+        )
         assert holder("put", "held/a", "1") == ["OK"]
         holder.fails("permission denied", "get", "shop/a")
         unknown.fails("invalid auth token", "get", "shop/a")
         for path in ("/version", "/health"):
             assert ask(node, {}, "GET", path).status == 200
-        assert ask(node, {"Authorization": token}, "POST", "/v3/kv/range", {"key": "c2hvcC9h"}, tls=None).json()["code"] == DENIED
+        assert (
+            ask(
+                node,
+                {"Authorization": token},
+                "POST",
+                "/v3/kv/range",
+                {"key": "c2hvcC9h"},
+                tls=None,
+            ).json()["code"]
+            == DENIED
+        )
         for transport in (Grpc, Gateway):
             check_strangers(node, transport, token)
             with transport(node, token) as client, transport(node, cluster.keys.root) as admin:
@@ -349,7 +508,12 @@ def secured():
                 ended = admin.must("grant", TTL=100)["ID"]
                 admin.must("revoke", ID=ended)
                 assert "lease already exists" in str(client.call("grant", TTL=100, ID=ended))
-        assert ask(node, {"Origin": "https://evil.example"}, "POST", "/v3/cluster/member/list", {}).status == 403
+        assert (
+            ask(
+                node, {"Origin": "https://evil.example"}, "POST", "/v3/cluster/member/list", {}
+            ).status
+            == 403
+        )
         check_removal(cluster, token)
         shop.fails("authentication failed", "get", "shop/a")
         stop(*cluster.nodes)

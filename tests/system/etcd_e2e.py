@@ -52,32 +52,62 @@ exec "$TRILITHD" --address "127.0.0.1:$port" --peer-listen "127.0.0.1:$((port + 
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("tests", nargs="*", help="the names of etcd's tests, instead of the usual ones")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "tests", nargs="*", help="the names of etcd's tests, instead of the usual ones"
+    )
     names = parser.parse_args().tests
     namespaces.enter()
     namespaces.run("ip", "link", "set", "lo", "up")
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         tests = os.path.join(directory, "e2e.test")
-        environment = {**os.environ, "GO111MODULE": "off", "GOPATH": GOPATH, "GOCACHE": os.path.abspath(f"{BUILD}/go-cache"),
-                       "TMPDIR": directory, "TRILITHD": os.path.abspath(program("trilithd"))}
-        subprocess.run(["/usr/bin/go", "test", "-c", "-vet=off", "-o", tests], cwd=SOURCE, env=environment, check=True, timeout=1800)
+        environment = {
+            **os.environ,
+            "GO111MODULE": "off",
+            "GOPATH": GOPATH,
+            "GOCACHE": os.path.abspath(f"{BUILD}/go-cache"),
+            "TMPDIR": directory,
+            "TRILITHD": os.path.abspath(program("trilithd")),
+        }
+        subprocess.run(
+            ["/usr/bin/go", "test", "-c", "-vet=off", "-o", tests],
+            cwd=SOURCE,
+            env=environment,
+            check=True,
+            timeout=1800,
+        )
         os.symlink(shutil.which("etcdctl"), os.path.join(directory, "etcdctl"))
         replace(os.path.join(directory, "etcd"), SERVER)
         os.chmod(os.path.join(directory, "etcd"), 0o755)
 
         def run(*options):
             """Runs etcd's test binary. If the binary exits early, its nodes get SIGHUP from their terminals."""
-            return subprocess.run([tests, "-bin-dir", directory, "-test.timeout=3m", *options], cwd=directory, env=environment,
-                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
+            return subprocess.run(
+                [tests, "-bin-dir", directory, "-test.timeout=3m", *options],
+                cwd=directory,
+                env=environment,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                errors="replace",
+            )
 
-        names = names or [name for name in run("-test.list=.").stdout.split() if CHOSEN.match(name) and not LEFT_OUT.search(name)]
+        names = names or [
+            name
+            for name in run("-test.list=.").stdout.split()
+            if CHOSEN.match(name) and not LEFT_OUT.search(name)
+        ]
         passed = 0
         for name in names:
             done = run("-test.v", f"-test.run=^{name}$")
             has_passed = done.returncode == 0 and f"--- PASS: {name} " in done.stdout
             passed += has_passed
-            print(f"passed: {name}" if has_passed else f"FAILED: {name}\n{done.stdout[:3000]}", flush=True)
+            print(
+                f"passed: {name}" if has_passed else f"FAILED: {name}\n{done.stdout[:3000]}",
+                flush=True,
+            )
     print(f"etcd_e2e: {passed} of {len(names)} tests passed")
     sys.exit(0 if 0 < passed == len(names) else 1)
 

@@ -10,8 +10,20 @@ etcd_locks.py [CASE...]
 import signal
 
 from lib.cluster import Cluster, wait_for
-from lib.etcd_api import (DENIED, INVALID, NOT_FOUND, UNAUTHENTICATED, UNAVAILABLE, Gateway, Grpc, error_of, expect_error,
-                          message_of, prefix, to_json)
+from lib.etcd_api import (
+    DENIED,
+    INVALID,
+    NOT_FOUND,
+    UNAUTHENTICATED,
+    UNAVAILABLE,
+    Gateway,
+    Grpc,
+    error_of,
+    expect_error,
+    message_of,
+    prefix,
+    to_json,
+)
 from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import running_etcd
 from lib.etcdctl import Etcdctl
@@ -29,11 +41,18 @@ def key_of(name, lease):
 
 
 def queue_of(client, name):
-    return [row["key"] for row in client.must("range", **prefix(name + b"/"), sort_target="CREATE").get("kvs", [])]
+    return [
+        row["key"]
+        for row in client.must("range", **prefix(name + b"/"), sort_target="CREATE").get("kvs", [])
+    ]
 
 
 def wait_for_queue(client, name, leases):
-    wait_for(lambda: queue_of(client, name) == [key_of(name, lease) for lease in leases], PATIENCE, f"the queue of {name}")
+    wait_for(
+        lambda: queue_of(client, name) == [key_of(name, lease) for lease in leases],
+        PATIENCE,
+        f"the queue of {name}",
+    )
 
 
 def start_lock(client, name, lease):
@@ -55,7 +74,7 @@ def check_lock(node, client):
     for lease in leases[1:]:
         waiters.append(client.open("lock", {"name": b"m", "lease": lease}))
         waiters[-1].half_close()
-        wait_for_queue(client, b"m", leases[:len(waiters) + 1])
+        wait_for_queue(client, b"m", leases[: len(waiters) + 1])
     waiters[1].responses.cancel()
     wait_for_queue(client, b"m", [leases[0], leases[1], leases[3]])
     assert not waiters[2].responses.done()
@@ -76,14 +95,22 @@ def check_election(node, client):
     observer.half_close()
     leader = client.must("campaign", name=b"e", lease=first, value=b"1")["leader"]
     row = observer.read()["kv"]
-    assert leader == {"name": b"e", "key": key_of(b"e", first), "rev": row["create_revision"], "lease": first}
+    assert leader == {
+        "name": b"e",
+        "key": key_of(b"e", first),
+        "rev": row["create_revision"],
+        "lease": first,
+    }
     assert row == client.must("leader", name=b"e")["kv"] and row["value"] == b"1"
     rival = client.open("campaign", {"name": b"e", "lease": second, "value": b"rival"})
     rival.half_close()
     wait_for_queue(client, b"e", [first, second])
     for value in (b"2", b"3"):
         client.must("proclaim", leader=leader, value=value)
-    assert [(row["value"], row["lease"]) for row in (observer.read()["kv"] for _ in range(2))] == [(b"2", first), (b"3", first)]
+    assert [(row["value"], row["lease"]) for row in (observer.read()["kv"] for _ in range(2))] == [
+        (b"2", first),
+        (b"3", first),
+    ]
     stale = {**leader, "rev": leader["rev"] - 1}
     assert client.call("proclaim", leader=stale) == error_of(UNKNOWN, "election: not leader")
     client.must("resign", leader=stale)
@@ -106,7 +133,9 @@ def check_with_etcdctl(node, client):
         [other] = go.take()
         waiter = client.open("lock", {"name": b"go", "lease": lease})
         waiter.half_close()
-        wait_for(lambda: queue_of(client, b"go") == [other.encode(), held], PATIENCE, "the call to wait")
+        wait_for(
+            lambda: queue_of(client, b"go") == [other.encode(), held], PATIENCE, "the call to wait"
+        )
         go.process.send_signal(signal.SIGINT)
         assert waiter.read()["key"] == held and queue_of(client, b"go") == [held]
 
@@ -132,11 +161,21 @@ def wake_one_at_a_time(node, client):
         holder = grant(client)
         client.must("lock", name=b"long", lease=holder)
         for at in range(0, 1100, 100):
-            client.must("txn", success=[{"request_put": {"key": b"long/%04d" % i, "lease": holder}} for i in range(at, at + 100)])
+            client.must(
+                "txn",
+                success=[
+                    {"request_put": {"key": b"long/%04d" % i, "lease": holder}}
+                    for i in range(at, at + 100)
+                ],
+            )
         leases, calls = [grant(client) for _ in range(30)], []
         for lease in leases:
             calls.append(start_lock(raw, b"long", lease))
-            wait_for(lambda: "kvs" in client.must("range", key=key_of(b"long", lease)), PATIENCE, "the waiter's key")
+            wait_for(
+                lambda: "kvs" in client.must("range", key=key_of(b"long", lease)),
+                PATIENCE,
+                "the waiter's key",
+            )
         wait_for_watches(node, len(leases))
         assert client.must("leader", name=b"long")["kv"]["key"] == key_of(b"long", holder)
         before = node.metrics()["trilith_watch_messages_total"], client.must("status")["raftIndex"]
@@ -159,10 +198,18 @@ def refuse_bad_calls(node, client):
             client.must("revoke", ID=ended)
         assert call.result() == error_of(UNKNOWN, "mutex: session is expired")
     expect_error(client.call("lock", name=b"m", lease=lease), NOT_FOUND)
-    client.must("grant", TTL=1000, ID=-2**63)
-    assert client.must("lock", name=b"n" * 4078, lease=-2**63)["key"] == b"n" * 4078 + b"/-8000000000000000"
-    for name, request in (("lock", {"name": b"n" * 4079}), ("observe", {"name": b"n" * 4079}), ("unlock", {}),
-                          ("unlock", {"key": b"n" * 4097}), ("resign", {"leader": {}})):
+    client.must("grant", TTL=1000, ID=-(2**63))
+    assert (
+        client.must("lock", name=b"n" * 4078, lease=-(2**63))["key"]
+        == b"n" * 4078 + b"/-8000000000000000"
+    )
+    for name, request in (
+        ("lock", {"name": b"n" * 4079}),
+        ("observe", {"name": b"n" * 4079}),
+        ("unlock", {}),
+        ("unlock", {"key": b"n" * 4097}),
+        ("resign", {"leader": {}}),
+    ):
         expect_error(client.call(name, **request), INVALID)
     large = bytes(1 << 20)
     client.must("campaign", name=b"large", value=large)
@@ -194,7 +241,9 @@ def failures():
     another node."""
     with Cluster(3) as cluster:
         first, second, third = cluster.nodes
-        with Grpcio(first) as client, Grpc(first) as staying, Grpc(second) as moving, Grpc(first) as moved:
+        with Grpcio(first) as client, Grpc(first) as staying, Grpc(second) as moving, Grpc(
+            first
+        ) as moved:
             leases = [grant(client) for _ in range(3)]
             client.must("lock", name=b"m", lease=leases[0])
             interrupted = start_lock(moving, b"m", leases[1])
@@ -219,9 +268,13 @@ def failures():
             with Grpc(first) as lost:
                 start_lock(lost, b"early", leases[0])
                 wait_for(lambda: first.metrics()["trilith_http_waiting"] > 0, PATIENCE, "the call")
-            wait_for(lambda: first.metrics()["trilith_http_waiting"] == 0, PATIENCE, "the cancellation")
+            wait_for(
+                lambda: first.metrics()["trilith_http_waiting"] == 0, PATIENCE, "the cancellation"
+            )
             second.resume()
-            assert client.must("lock", name=b"early", lease=leases[1])["key"] == key_of(b"early", leases[1])
+            assert client.must("lock", name=b"early", lease=leases[1])["key"] == key_of(
+                b"early", leases[1]
+            )
 
             # Canceling a Lock call must not delete the key that a later call with the same lease has written.
             with Grpc(first) as lost:
@@ -242,11 +295,22 @@ def secured():
             own, foreign = grant(shop), grant(root)
             leader = root.must("campaign", name=b"prices", lease=foreign)["leader"]
             held = root.must("lock", name=b"shop", lease=foreign)["key"]
-            for name, request in (("lock", {"name": b"prices", "lease": own}), ("lock", {"name": b"sho"}), ("campaign", {"name": b"x"}),
-                                  ("lock", {"name": b"shop", "lease": foreign}), ("leader", {"name": b"x"}), ("observe", {"name": b""}),
-                                  ("unlock", {"key": leader["key"]}), ("proclaim", {"leader": leader}), ("resign", {"leader": leader})):
+            for name, request in (
+                ("lock", {"name": b"prices", "lease": own}),
+                ("lock", {"name": b"sho"}),
+                ("campaign", {"name": b"x"}),
+                ("lock", {"name": b"shop", "lease": foreign}),
+                ("leader", {"name": b"x"}),
+                ("observe", {"name": b""}),
+                ("unlock", {"key": leader["key"]}),
+                ("proclaim", {"leader": leader}),
+                ("resign", {"leader": leader}),
+            ):
                 expect_error(shop.call(name, **request), DENIED)
-            streams = [shop.open("observe", {"name": b"prices"}), shop.open("lock", {"name": b"shop", "lease": own})]
+            streams = [
+                shop.open("observe", {"name": b"prices"}),
+                shop.open("lock", {"name": b"shop", "lease": own}),
+            ]
             for stream in streams:
                 stream.half_close()
             assert streams[0].read()["kv"]["key"] == leader["key"]

@@ -11,7 +11,16 @@ import signal
 import time
 
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.etcd_api import NOT_EXECUTED, STREAMS, UNAVAILABLE, Gateway, Grpc, error_of, message_of, prefix
+from lib.etcd_api import (
+    NOT_EXECUTED,
+    STREAMS,
+    UNAVAILABLE,
+    Gateway,
+    Grpc,
+    error_of,
+    message_of,
+    prefix,
+)
 from lib.etcd_server import running_etcd
 from lib.needs import has
 from lib.secured import run
@@ -28,7 +37,9 @@ def count_locally(node):
     """Returns the number of keys that a serializable Range finds, or None if the client must try another node."""
     with Gateway(node) as client:
         try:
-            response = client.call_once("range", {**prefix(b"k"), "serializable": True, "count_only": True})
+            response = client.call_once(
+                "range", {**prefix(b"k"), "serializable": True, "count_only": True}
+            )
         except ConnectionError:
             return None
     if "code" not in response:
@@ -46,7 +57,9 @@ def fill(cluster, count):
 def wait_recovered(node):
     def has_recovered():
         with contextlib.suppress(OSError):
-            return any(group["group"] == 1 for group in node.request("GET", "/v1/status").json()["groups"])
+            return any(
+                group["group"] == 1 for group in node.request("GET", "/v1/status").json()["groups"]
+            )
 
     wait_for(has_recovered, 30, "the replica", node)
 
@@ -55,7 +68,9 @@ def wait_recovered(node):
 def holding_cluster():
     """Yields a three-node cluster, and for each node a handle that can block the flushes of its log."""
     with Cluster(3, start=False) as cluster:
-        shims = {node: Shim(os.path.join(cluster.dir, f"shim{node.port}")) for node in cluster.nodes}
+        shims = {
+            node: Shim(os.path.join(cluster.dir, f"shim{node.port}")) for node in cluster.nodes
+        }
         for node in cluster.nodes:
             node.start(env=shims[node].env)
         cluster.wait_ready()
@@ -101,24 +116,40 @@ def survivor():
             any_node.kill()
         wait_recovered(node.start())
         assert count_locally(node) is None
-        for path in ("/v1/kv/k0?consistency=local", "/v1/kv?consistency=local", "/v1/kv/k0?consistency=causal"):
+        for path in (
+            "/v1/kv/k0?consistency=local",
+            "/v1/kv?consistency=local",
+            "/v1/kv/k0?consistency=causal",
+        ):
             response = node.request("GET", path, repeats=False)
-            assert response.status == 503 and b'"outcome":"not_executed"' in response.body, (path, response)
-        lines = run_trilith([node], "export", "--consistency", "local", "-", check=True).stdout.splitlines()
+            assert response.status == 503 and b'"outcome":"not_executed"' in response.body, (
+                path,
+                response,
+            )
+        lines = run_trilith(
+            [node], "export", "--consistency", "local", "-", check=True
+        ).stdout.splitlines()
         # The export must include the newest entries, even if the surviving node does not know that they are committed.
-        assert {json.loads(line).get("key") for line in lines} >= {f"k{i}" for i in range(20)}, lines
+        assert {json.loads(line).get("key") for line in lines} >= {
+            f"k{i}" for i in range(20)
+        }, lines
 
 
 def lagging():
     """Checks that a lagging node refuses writes whose responses would need rows from its own replica."""
     put = {"key": b"k0", "value": b"executed"}
-    calls = [("txn", {"success": [{"request_put": put}, {"request_range": {"key": b"k1"}}]}),
-             ("txn", {"success": [{"request_put": {**put, "prev_kv": True}}]}),
-             ("put", {**put, "prev_kv": True}), ("delete", {"key": b"k0", "prev_kv": True})]
+    calls = [
+        ("txn", {"success": [{"request_put": put}, {"request_range": {"key": b"k1"}}]}),
+        ("txn", {"success": [{"request_put": {**put, "prev_kv": True}}]}),
+        ("put", {**put, "prev_kv": True}),
+        ("delete", {"key": b"k0", "prev_kv": True}),
+    ]
 
     def expect_refusals(node):
         with Grpc(node) as client:
-            for stream in [client.start(name, message_of(name, request)) for name, request in calls]:
+            for stream in [
+                client.start(name, message_of(name, request)) for name, request in calls
+            ]:
                 response = stream.result()
                 assert response.get("error") in NOT_EXECUTED, response
 
@@ -127,7 +158,11 @@ def lagging():
         node = cluster.followers()[0]
         shims[node].set("hold", 1)
         fill(cluster, 2)
-        wait_for(lambda: int(node.get("k0?consistency=local").headers["Trilith-Age-Ms"]) > 300, 10, "the lag")
+        wait_for(
+            lambda: int(node.get("k0?consistency=local").headers["Trilith-Age-Ms"]) > 300,
+            10,
+            "the lag",
+        )
         expect_refusals(node)
         shims[node].set("hold", 0)
         with Grpc(node) as client:
@@ -170,7 +205,9 @@ def outage(is_silent=False):
             response = client.call_once("range", {"key": b"k0"})
             assert response.get("error") == "etcdserver: no leader", response
             status = client.must("status")
-            assert status["errors"] == ["etcdserver: no leader"] and not status.get("leader"), status
+            assert status["errors"] == ["etcdserver: no leader"] and not status.get(
+                "leader"
+            ), status
 
 
 def silent_outage():
@@ -233,8 +270,10 @@ def renew_many(node, before_renewals=lambda: None):
     ttls = {number: 600 + number for number in range(1100, 0, -1)}
     with Grpc(node) as client:
         for first in range(1, 1101, 100):
-            grants = [client.start("grant", message_of("grant", {"ID": number, "TTL": ttls[number]}))
-                      for number in range(first, first + 100)]
+            grants = [
+                client.start("grant", message_of("grant", {"ID": number, "TTL": ttls[number]}))
+                for number in range(first, first + 100)
+            ]
             for number, grant in enumerate(grants, first):
                 if grant.result().get("error") in NOT_EXECUTED:
                     client.must("grant", ID=number, TTL=ttls[number])
@@ -243,7 +282,10 @@ def renew_many(node, before_renewals=lambda: None):
         stream = client.open("keepalive", *({"ID": number} for number in ids))
         for number in ids:
             response = stream.read()
-            assert (response.get("ID", 0), response.get("TTL")) == (number, ttls.get(number)), (number, response)
+            assert (response.get("ID", 0), response.get("TTL")) == (number, ttls.get(number)), (
+                number,
+                response,
+            )
 
 
 def many_renewals():
@@ -266,4 +308,8 @@ def many_renewals():
 
 
 if __name__ == "__main__":
-    run("etcd_recovery", __doc__, (emptied, full_disks, lagging, survivor, outage, silent_outage, lost_leader, many_renewals))
+    run(
+        "etcd_recovery",
+        __doc__,
+        (emptied, full_disks, lagging, survivor, outage, silent_outage, lost_leader, many_renewals),
+    )

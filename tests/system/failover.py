@@ -37,8 +37,10 @@ def kill_leader(cluster, tries):
         leader.start()
         cluster.wait_ready()
     times.sort()
-    print(f"failover: kill -9 of the leader, {tries} tries: median {times[tries // 2] * 1000:.0f} ms, "
-          f"slowest {times[-1] * 1000:.0f} ms, {sum(t <= 1.5 for t in times)} within 1.5 s")
+    print(
+        f"failover: kill -9 of the leader, {tries} tries: median {times[tries // 2] * 1000:.0f} ms, "
+        f"slowest {times[-1] * 1000:.0f} ms, {sum(t <= 1.5 for t in times)} within 1.5 s"
+    )
     at_most("kill -9 of the leader: 95 % of the outages", times[(tries - 1) * 95 // 100], 1.5, " s")
 
 
@@ -52,8 +54,11 @@ def stop_leader(cluster):
     assert leader.put("stopped", "old").status in (200, 201)
     leader.pause()
     start = time.monotonic()
-    wait_for(lambda: {n.status()["leader"] for n in rest} in [{r.address} for r in rest], 10,
-             "a new leader")
+    wait_for(
+        lambda: {n.status()["leader"] for n in rest} in [{r.address} for r in rest],
+        10,
+        "a new leader",
+    )
     elapsed = time.monotonic() - start
     write_until_accepted(rest, "stopped", "new")
     time.sleep(1)
@@ -66,8 +71,10 @@ def stop_leader(cluster):
         assert response.status == 503 or response.body == b"new", response
         reads += 1
     time.sleep(1.5)
-    print(f"failover: SIGSTOP of the leader: new leader after {elapsed * 1000:.0f} ms; after SIGCONT "
-          f"{reads} reads through the old one, none stale, {changes(cluster) - term} further elections")
+    print(
+        f"failover: SIGSTOP of the leader: new leader after {elapsed * 1000:.0f} ms; after SIGCONT "
+        f"{reads} reads through the old one, none stale, {changes(cluster) - term} further elections"
+    )
     at_most("SIGSTOP of the leader: until another leads", elapsed, 2, " s")
     at_most("SIGCONT of a former leader: elections", changes(cluster) - term, 0)
 
@@ -76,16 +83,32 @@ def fill_meanwhile(cluster):
     """Checks that `trilith-bench --fill` writes every key although the leader is killed."""
     leader = cluster.leader()
     rest = [n for n in cluster.nodes if n is not leader]
-    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in rest), "--fill", "--keys", "5000"]
+    command = [
+        program("trilith-bench"),
+        "--targets",
+        ",".join(n.address for n in rest),
+        "--fill",
+        "--keys",
+        "5000",
+    ]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as fill:
-        wait_for(lambda: rest[0].request("GET", "/v1/kv?prefix=bench/&count_only=1").json().get("count", 0) > 100, 30,
-                 "the first keys")
+        wait_for(
+            lambda: rest[0]
+            .request("GET", "/v1/kv?prefix=bench/&count_only=1")
+            .json()
+            .get("count", 0)
+            > 100,
+            30,
+            "the first keys",
+        )
         leader.kill()
         result = json.loads(fill.communicate(timeout=120)[0])
     assert result["ok"] == 5000, result
     leader.start()
     cluster.wait_ready()
-    print(f"failover: a fill wrote each of 5000 keys; {result['failed']} writes had failed at first")
+    print(
+        f"failover: a fill wrote each of 5000 keys; {result['failed']} writes had failed at first"
+    )
 
 
 def main():

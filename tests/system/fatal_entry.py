@@ -20,12 +20,14 @@ from lib.transactions import increments, tablet_of
 
 POISONED = os.path.abspath(os.path.dirname(program("tests/system/poisoned/trilith")))
 JSON = {"Content-Type": "application/json"}
-PREPARE, DECIDE, FINISH = 18, 19, 20        # enum command_type
+PREPARE, DECIDE, FINISH = 18, 19, 20  # enum command_type
 ROWS = {f"key/{n}": str(n) for n in range(100)}
 
 with open(f"{ROOT}/docs/operations/backup.md") as page:
     SECTION = page.read().split("## After an entry that ends every node")[1].split("\n## ")[0]
-FIND, STOP, SAVE, RESTORE = (part for part in transcripts.parse(SECTION) if not isinstance(part, str))
+FIND, STOP, SAVE, RESTORE = (
+    part for part in transcripts.parse(SECTION) if not isinstance(part, str)
+)
 
 
 def shell(node, command, code=0, cwd=None):
@@ -35,10 +37,26 @@ def shell(node, command, code=0, cwd=None):
                  journalctl() {{ cat {node.log}; }}
                  systemctl() {{ {stop}; }}
                  {command.replace("/var/tmp", node.cluster.dir).replace("/var/lib/trilith", node.dir)}"""
-    env = {**os.environ, **node.cluster.env, "PATH": f"{POISONED}:{os.environ['PATH']}", "TRILITH_ENDPOINTS": node.address}
-    done = subprocess.run(["bash", "-c", script], env=env, cwd=cwd or node.cluster.dir, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True, timeout=300)
-    assert done.returncode == code or (code is None and done.returncode != 0), (command, done.returncode, done.stdout)
+    env = {
+        **os.environ,
+        **node.cluster.env,
+        "PATH": f"{POISONED}:{os.environ['PATH']}",
+        "TRILITH_ENDPOINTS": node.address,
+    }
+    done = subprocess.run(
+        ["bash", "-c", script],
+        env=env,
+        cwd=cwd or node.cluster.dir,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=300,
+    )
+    assert done.returncode == code or (code is None and done.returncode != 0), (
+        command,
+        done.returncode,
+        done.stdout,
+    )
     return done.stdout
 
 
@@ -71,21 +89,29 @@ def end_all(cluster, *request):
 def follow_manual(cluster, rows, *options):
     """Follows the procedure, checks that the new cluster has exactly `rows`, and returns the group and the index."""
     outputs = "".join(shell(node, FIND[0]) for node in cluster.nodes)
-    (group, index), = set(re.findall(r"event=apply_failed node=\S+ group=(\d+) index=(\d+)\n", outputs))
+    ((group, index),) = set(
+        re.findall(r"event=apply_failed node=\S+ group=(\d+) index=(\d+)\n", outputs)
+    )
     for node in cluster.nodes:
         shell(node, STOP[0])
         node.wait(120)
 
     names = [f"db{n + 1}.backup" for n in range(len(cluster.nodes))]
     for node, name in zip(cluster.nodes, names):
-        output = shell(node, SAVE[0].replace("1:5012", f"{group}:{index}").replace("db1.backup", name))
+        output = shell(
+            node, SAVE[0].replace("1:5012", f"{group}:{index}").replace("db1.backup", name)
+        )
         if "apply_failed" in node.log_text():
             assert transcripts.shape(output.splitlines()) == transcripts.shape(SAVE[1]), output
             assert f"group {group}: the log entries {index} to " in output, output
 
     with new_cluster(1, *options) as restored:
-        node, = restored.nodes
-        output = shell(node, RESTORE[0].replace("db1.backup db2.backup db3.backup", " ".join(names)), cwd=cluster.dir)
+        (node,) = restored.nodes
+        output = shell(
+            node,
+            RESTORE[0].replace("db1.backup db2.backup db3.backup", " ".join(names)),
+            cwd=cluster.dir,
+        )
         assert RESTORE[1][0].replace("2000", str(len(rows))) in output, output
         restored.wait_ready()
         assert {row["key"]: row["value"] for row in node.rows("")} == rows
@@ -100,7 +126,10 @@ def fatal_put(how, count):
 
         # The backup dies of the same entry, and names it.
         node = next(node for node in cluster.nodes if "apply_failed" in node.log_text())
-        backup, option = "TMPDIR=/var/tmp trilith backup --dir /var/lib/trilith", f"--stop-before {group}:{index}"
+        backup, option = (
+            "TMPDIR=/var/tmp trilith backup --dir /var/lib/trilith",
+            f"--stop-before {group}:{index}",
+        )
         output = shell(node, f"{backup} whole.backup", 1)
         assert f"{option} saves" in output and "--salvage" not in output, output
         assert f"{option} saves" in shell(node, f"{backup} --salvage salvaged.backup", None)
@@ -113,13 +142,24 @@ def fatal_put(how, count):
 
 def check_restart(node, group, index):
     assert node.start(["--log-format", "json"]).wait(120) != 0
-    event, = (json.loads(line) for line in node.log_text().splitlines() if '"apply_failed"' in line)
+    (event,) = (
+        json.loads(line) for line in node.log_text().splitlines() if '"apply_failed"' in line
+    )
     assert (event["group"], event["index"]) == (group, index), event
 
 
 def check_options(node, index):
     def back_up(code, text, *stops, path="-"):
-        expect(code, text, [], "backup", "--dir", node.dir, *(f"--stop-before={stop}" for stop in stops), path)
+        expect(
+            code,
+            text,
+            [],
+            "backup",
+            "--dir",
+            node.dir,
+            *(f"--stop-before={stop}" for stop in stops),
+            path,
+        )
 
     back_up(1, "omit --stop-before", "1:2")
     back_up(1, "does not replace a file", f"1:{index}", path=f"{node.cluster.dir}/db1.backup")
@@ -133,7 +173,7 @@ def check_options(node, index):
 
 def fatal_in_group_0():
     with poisoned(1) as cluster:
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         shell(node, "trilith --timeout 2s schedule claim poison:assertion", None)
         assert node.wait(120) != 0
         assert follow_manual(cluster, ROWS)[0] == 0
@@ -152,8 +192,15 @@ def fatal_step(step, count):
 
 
 def main():
-    cases = ((fatal_step, FINISH, 3), (fatal_put, "assertion", 3), (fatal_put, "signal", 1), (fatal_put, "error", 1),
-             (fatal_in_group_0,), (fatal_step, PREPARE, 1), (fatal_step, DECIDE, 1))
+    cases = (
+        (fatal_step, FINISH, 3),
+        (fatal_put, "assertion", 3),
+        (fatal_put, "signal", 1),
+        (fatal_put, "error", 1),
+        (fatal_in_group_0,),
+        (fatal_step, PREPARE, 1),
+        (fatal_step, DECIDE, 1),
+    )
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         for result in [pool.submit(*case) for case in cases]:
             result.result()

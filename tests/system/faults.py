@@ -25,7 +25,10 @@ def fault(node, *words, code=0):
 
 
 def terms(cluster, nodes):
-    return {n.address: [g["term"] for g in n.request("GET", "/v1/status").json()["groups"]] for n in nodes}
+    return {
+        n.address: [g["term"] for g in n.request("GET", "/v1/status").json()["groups"]]
+        for n in nodes
+    }
 
 
 def leads(cluster, node):
@@ -39,7 +42,10 @@ def partition(cluster):
     rest = [n for n in cluster.nodes if n is not old]
     wait_for(lambda: old.put("split", "before").status in (200, 201), 30, "a write")
     assert fault(old, "failLink", str(rest[0].port)) == f"Broke the link to {rest[0].port}\n"
-    assert fault(old, "failLink", rest[0].address) == f"The link to {rest[0].address} is already broken\n"
+    assert (
+        fault(old, "failLink", rest[0].address)
+        == f"The link to {rest[0].address} is already broken\n"
+    )
     peer_port = str(rest[1].port + 10000)
     assert fault(old, "failLink", peer_port) == f"Broke the link to {peer_port}\n"
     broken = sorted(n.address for n in rest)
@@ -51,10 +57,14 @@ def partition(cluster):
     assert response.status in (503, 504), response
     wait_for(lambda: any(leads(cluster, n) for n in rest), 30, "another leader")
     wait_for(lambda: not leads(cluster, old), 30, "the old leader to step down")
-    cluster.wait_ready(rest)                      # Wait until every Raft group has a leader in the majority.
+    cluster.wait_ready(rest)  # Wait until every Raft group has a leader in the majority.
     minority = terms(cluster, [old])
     for i in range(3):
-        wait_for(lambda: rest[i % 2].put("split", f"majority {i}").status == 200, 30, "a write of the majority")
+        wait_for(
+            lambda: rest[i % 2].put("split", f"majority {i}").status == 200,
+            30,
+            "a write of the majority",
+        )
         response = old.put("split", f"minority {i}")
         assert response.status in (503, 504), response
         assert b"majority" not in old.request("GET", "/v1/debug/kv").body
@@ -67,9 +77,15 @@ def partition(cluster):
     cluster.wait_equal()
     assert old.get("split").body == b"majority 2"
     after = terms(cluster, cluster.nodes)
-    print(f"faults: the leader without its links: terms {minority} -> {majority}, after the fix {after}; no write of the "
-          "minority was acknowledged")
-    at_most("a leader's links are fixed: elections", max(sum(t) for t in after.values()) - sum(majority[rest[0].address]), 0)
+    print(
+        f"faults: the leader without its links: terms {minority} -> {majority}, after the fix {after}; no write of the "
+        "minority was acknowledged"
+    )
+    at_most(
+        "a leader's links are fixed: elections",
+        max(sum(t) for t in after.values()) - sum(majority[rest[0].address]),
+        0,
+    )
 
 
 def refused(cluster):
@@ -121,7 +137,11 @@ def disks(cluster):
     assert cluster.nodes[0].get("slow").body == b"1"
     for node in cluster.nodes:
         fault(node, "fullDisk", "off")
-    wait_for(lambda: cluster.nodes[0].put("full", "2").status in (200, 201), 20, "a write with free space")
+    wait_for(
+        lambda: cluster.nodes[0].put("full", "2").status in (200, 201),
+        20,
+        "a write with free space",
+    )
     print("faults: slow and full disks")
 
 
@@ -160,8 +180,10 @@ def terminal(cluster):
     typed.type("print nothing", "Does not exist\r\n")
     typed.type("pause 1 2", r"No such command[^$]*slowDisk TIME")
     typed.type("", "\r\n")
-    os.write(typed.fd, b"\x04")                   # Ctrl-D ends the terminal's input.
-    wait_for(lambda: "event=terminal_closed" in node.log_text(), 20, "the end of the terminal", node)
+    os.write(typed.fd, b"\x04")  # Ctrl-D ends the terminal's input.
+    wait_for(
+        lambda: "event=terminal_closed" in node.log_text(), 20, "the end of the terminal", node
+    )
     assert node.ready()
     os.close(typed.fd)
     assert node.request("GET", "/livez").status == 200
@@ -180,7 +202,9 @@ PARTS = (partition, refused, disks, process, terminal)
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("parts", nargs="*", choices=[[], *[p.__name__ for p in PARTS]])
     args = parser.parse_args()
     with Cluster(3, options=ENABLED) as cluster:

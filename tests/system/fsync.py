@@ -23,7 +23,11 @@ def counted(cluster, shims, writes=200):
 def one_held(leader, shim):
     """Checks that a write is acknowledged while the flushes of one follower are blocked."""
     shim.set("hold", 1)
-    wait_for(lambda: leader.put("held", "x", repeats=False).status in (200, 201), 5, "a write while a follower does not flush")
+    wait_for(
+        lambda: leader.put("held", "x", repeats=False).status in (200, 201),
+        5,
+        "a write while a follower does not flush",
+    )
     shim.set("hold", 0)
 
 
@@ -63,7 +67,9 @@ def main():
         leader = cluster.leader()
         i = cluster.nodes.index(leader)
         two_held(leader, [shims[i], shims[i - 1]])
-        print("fsync: one flush held up: acknowledged; two held up: not acknowledged until released")
+        print(
+            "fsync: one flush held up: acknowledged; two held up: not acknowledged until released"
+        )
         fail_one(cluster, shims)
 
 

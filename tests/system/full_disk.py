@@ -25,9 +25,13 @@ from lib.disk import MIB, cluster_on_images
 CLIENTS = 32
 FILLER = os.urandom(MIB).hex()
 
-Case = collections.namedtuple("Case", "first_bytes deletes later_bytes overwrites options", defaults=[False, ()])
+Case = collections.namedtuple(
+    "Case", "first_bytes deletes later_bytes overwrites options", defaults=[False, ()]
+)
 CASES = {
-    "scattered": Case(3000, True, 500_000),  # The free pages are not adjacent, so the large values cannot use them.
+    "scattered": Case(
+        3000, True, 500_000
+    ),  # The free pages are not adjacent, so the large values cannot use them.
     "few_keys": Case(30_000, True, 500_000),
     "two_pages": Case(3000, True, 4200),
     "largest": Case(100_000, True, 2_000_000, options=("--max-value-size", "2MiB")),
@@ -39,7 +43,7 @@ CASES = {
 
 
 def value_of(key, size):
-    return key + FILLER[:size - len(key)]
+    return key + FILLER[: size - len(key)]
 
 
 def in_parallel(cluster, work, items):
@@ -48,6 +52,7 @@ def in_parallel(cluster, work, items):
 
     def client(number):
         with contextlib.closing(cluster.nodes[number % 3].connection(60)) as connection:
+
             def send(method, path, body=None):
                 deadline = time.monotonic() + 120
                 while True:
@@ -96,8 +101,11 @@ def delete_every_third(cluster, sizes):
 
 
 def check_values(cluster, sizes):
-    found = {row["key"]: len(row["value"]) for row in cluster.nodes[0].rows("k")
-             if row["value"] == value_of(row["key"], len(row["value"]))}
+    found = {
+        row["key"]: len(row["value"])
+        for row in cluster.nodes[0].rows("k")
+        if row["value"] == value_of(row["key"], len(row["value"]))
+    }
     # A value is longer if an overwrite with an unknown outcome was executed.
     lost = [key for key, size in sizes.items() if found.get(key, 0) < size]
     assert not lost, lost[:10]
@@ -114,12 +122,18 @@ def restart(cluster, path):
 
 def run(name, shards, args):
     case = CASES[name]
-    with cluster_on_images(args.mib * MIB, *case.options, *["--shards", "1"] * shards) as (cluster, images):
+    with cluster_on_images(args.mib * MIB, *case.options, *["--shards", "1"] * shards) as (
+        cluster,
+        images,
+    ):
         sizes = {}
 
         def report(step):
             free = [image.free() // MIB for image in images]
-            print(f"full_disk: {name}{', shards' * shards}: {step}: {len(sizes)} keys, {free} MiB free", flush=True)
+            print(
+                f"full_disk: {name}{', shards' * shards}: {step}: {len(sizes)} keys, {free} MiB free",
+                flush=True,
+            )
             return min(free)
 
         if args.old:
@@ -148,8 +162,18 @@ def run(name, shards, args):
         report("emptied")
         done = run_trilith(cluster.nodes, "defrag", text=True, timeout=600)
         assert done.returncode == 0, done
-        wait_for(lambda: all(image.free() > 128 * MIB for image in images), 10, "the space to be returned")
-        wait_for(lambda: all(n.put("again", FILLER[:500_000]).status in (200, 201) for n in cluster.nodes), 10, "writes")
+        wait_for(
+            lambda: all(image.free() > 128 * MIB for image in images),
+            10,
+            "the space to be returned",
+        )
+        wait_for(
+            lambda: all(
+                n.put("again", FILLER[:500_000]).status in (200, 201) for n in cluster.nodes
+            ),
+            10,
+            "writes",
+        )
         report("defragmented")
 
 

@@ -19,10 +19,18 @@ SHARD = "/key-value-store-shard"
 class ScriptedNode(Node):
     def start(self, has_view=True):
         os.makedirs(self.dir, exist_ok=True)
-        variables = {self.cluster.address_variable: self.address, **({"VIEW": self.cluster.view} if has_view else {})}
+        variables = {
+            self.cluster.address_variable: self.address,
+            **({"VIEW": self.cluster.view} if has_view else {}),
+        }
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([os.path.abspath(self.program)], cwd=self.dir, stderr=log,
-                                            stdin=subprocess.DEVNULL, env={**os.environ, **variables, **self.cluster.env})
+            self.process = subprocess.Popen(
+                [os.path.abspath(self.program)],
+                cwd=self.dir,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env={**os.environ, **variables, **self.cluster.env},
+            )
         return self
 
 
@@ -37,7 +45,13 @@ class Scripted(Cluster):
 
 def ask(node, method, path, body=None):
     """Returns the status and the JSON of the response. A body that is not a form is sent as JSON."""
-    response = node.request(method, path, body=json.dumps(body) if isinstance(body, dict) else body, timeout=90, repeats=False)
+    response = node.request(
+        method,
+        path,
+        body=json.dumps(body) if isinstance(body, dict) else body,
+        timeout=90,
+        repeats=False,
+    )
     return response.status, response.json()
 
 
@@ -68,10 +82,18 @@ def a_third_node_makes_a_second_partition():
         [third] = cluster.make_nodes(1)
         cluster.nodes.append(third.start(has_view=False))
         wait_for(lambda: is_live(third), 20, "the third node to listen", third)
-        response = ask(cluster.nodes[0], "PUT", "/kvs/view_update", f"ip_port={third.address}&type=add")
-        assert response == (200, {"msg": "success", "partition_id": 1, "number_of_partitions": 2}), response
+        response = ask(
+            cluster.nodes[0], "PUT", "/kvs/view_update", f"ip_port={third.address}&type=add"
+        )
+        assert response == (
+            200,
+            {"msg": "success", "partition_id": 1, "number_of_partitions": 2},
+        ), response
         expect_keys(third)
-        assert "event=client_defaults" in third.log_text() and "tentative_writes=yes" in third.log_text()
+        assert (
+            "event=client_defaults" in third.log_text()
+            and "tentative_writes=yes" in third.log_text()
+        )
 
 
 def one_shard_of_four_nodes_becomes_two():
@@ -110,7 +132,9 @@ def a_directory_keeps_its_kind():
 
 
 def requests_wait_for_the_cluster_to_form():
-    with Scripted(4, "SOCKET_ADDRESS", start=False, SHARD_COUNT="2", TRILITH_REQUEST_TIMEOUT="1s") as cluster:
+    with Scripted(
+        4, "SOCKET_ADDRESS", start=False, SHARD_COUNT="2", TRILITH_REQUEST_TIMEOUT="1s"
+    ) as cluster:
         first = cluster.nodes[0].start()
         wait_for(lambda: is_live(first), 20, "the first node to listen", first)
         for path in (f"{SHARD}/shard-ids", "/key-value-store-view", "/kvs/get_all_partition_ids"):
@@ -123,14 +147,21 @@ def requests_wait_for_the_cluster_to_form():
         with ThreadPoolExecutor() as pool:
             ids = pool.submit(ask, first, "GET", f"{SHARD}/shard-ids")
             put = pool.submit(ask, first, "PUT", "/key-value-store/stone", {"value": "granite"})
-            wait_for(lambda: first.metrics()["trilith_http_waiting"] == 2, 20, "both requests to wait", first)
+            wait_for(
+                lambda: first.metrics()["trilith_http_waiting"] == 2,
+                20,
+                "both requests to wait",
+                first,
+            )
             assert first.request("GET", "/readyz").status == 503, "a probe does not wait"
             for node in cluster.nodes[1:]:
                 node.start()
             assert ids.result()[1]["shard-ids"] == [1, 2], ids.result()
             assert put.result()[0] == 201, put.result()
         metadata = put.result()[1]["causal-metadata"]
-        status, document = ask(first, "GET", "/key-value-store/stone", {"causal-metadata": int(metadata)})
+        status, document = ask(
+            first, "GET", "/key-value-store/stone", {"causal-metadata": int(metadata)}
+        )
         assert (status, document["causal-metadata"]) == (200, metadata), "metadata may be a number"
 
 
@@ -150,14 +181,21 @@ def a_shard_keeps_a_member():
         spare = cluster.add(other).start()
         cluster.wait_ready([spare])
         assert delete(two)[0] == 200
-        assert ask(other, "GET", f"{SHARD}/shard-id-members/1")[1]["shard-id-members"] == [spare.address]
+        assert ask(other, "GET", f"{SHARD}/shard-id-members/1")[1]["shard-id-members"] == [
+            spare.address
+        ]
         expect_keys(spare)
 
 
 def main():
-    for test in (a_third_node_makes_a_second_partition, one_shard_of_four_nodes_becomes_two,
-                 three_nodes_with_one_shard_grow_to_six_with_two, a_directory_keeps_its_kind,
-                 requests_wait_for_the_cluster_to_form, a_shard_keeps_a_member):
+    for test in (
+        a_third_node_makes_a_second_partition,
+        one_shard_of_four_nodes_becomes_two,
+        three_nodes_with_one_shard_grow_to_six_with_two,
+        a_directory_keeps_its_kind,
+        requests_wait_for_the_cluster_to_form,
+        a_shard_keeps_a_member,
+    ):
         test()
         print(f"growth: {test.__name__.replace('_', ' ')}", flush=True)
 

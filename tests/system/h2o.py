@@ -20,7 +20,14 @@ DT_FLAGS, DF_SYMBOLIC = 30, 2
 
 
 def run(*command, code=0, cwd=None, **variables):
-    done = subprocess.run(command, capture_output=True, text=True, timeout=300, cwd=cwd, env={"PATH": os.environ["PATH"], **variables})
+    done = subprocess.run(
+        command,
+        capture_output=True,
+        text=True,
+        timeout=300,
+        cwd=cwd,
+        env={"PATH": os.environ["PATH"], **variables},
+    )
     assert done.returncode == code, done
     return done.stdout + done.stderr
 
@@ -31,14 +38,30 @@ def shared_library(directory, is_symbolic):
     os.mkdir(directory)
     variables = {"LD_LIBRARY_PATH": directory}
     if private := h2o_directory():
-        run("cc", "-shared", "-o", f"{directory}/libh2o.so", *["-Wl,-Bsymbolic-functions"] * is_symbolic,
-            "-Wl,--whole-archive", f"{private}/lib/libh2o.a", "-Wl,--no-whole-archive", "-luv", "-lssl", "-lcrypto", "-lz")
+        run(
+            "cc",
+            "-shared",
+            "-o",
+            f"{directory}/libh2o.so",
+            *["-Wl,-Bsymbolic-functions"] * is_symbolic,
+            "-Wl,--whole-archive",
+            f"{private}/lib/libh2o.a",
+            "-Wl,--no-whole-archive",
+            "-luv",
+            "-lssl",
+            "-lcrypto",
+            "-lz",
+        )
         return {**variables, "CPPFLAGS": f"-isystem {private}/include", "LDFLAGS": f"-L{directory}"}
     # The system's library cannot be relinked, so the copy gets the flag DF_SYMBOLIC, which has the effect of
     # -Bsymbolic-functions.
-    path = shutil.copy(re.search(r"=> (\S+/libh2o\S+)", run("ldd", program("trilithd")))[1], directory)
+    path = shutil.copy(
+        re.search(r"=> (\S+/libh2o\S+)", run("ldd", program("trilithd")))[1], directory
+    )
     if is_symbolic:
-        start = int(re.search(r"Dynamic section at offset (\w+)", run("readelf", "-d", path))[1], 16)
+        start = int(
+            re.search(r"Dynamic section at offset (\w+)", run("readelf", "-d", path))[1], 16
+        )
         entry = struct.Struct("LL")
         with open(path, "r+b") as file:
             file.seek(start)
@@ -78,14 +101,21 @@ def other_sources_are_rejected(script, directory):
 
 def main():
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        usable, symbolic = shared_library(f"{directory}/usable", False), shared_library(f"{directory}/symbolic", True)
+        usable, symbolic = shared_library(f"{directory}/usable", False), shared_library(
+            f"{directory}/symbolic", True
+        )
         configure_rejects(directory, symbolic)
         # scripts/build-h2o runs from a copy, so that it cannot find a libh2o already built in this checkout.
-        script = shutil.copytree(os.path.join(ROOT, "scripts"), f"{directory}/checkout/scripts") + "/build-h2o"
+        script = (
+            shutil.copytree(os.path.join(ROOT, "scripts"), f"{directory}/checkout/scripts")
+            + "/build-h2o"
+        )
         the_script_builds_only_if_needed(script, usable, symbolic)
         other_sources_are_rejected(script, f"{directory}/mirror")
         assert os.listdir(f"{directory}/checkout") == ["scripts"], "a failed build has left files"
-    print("h2o: a library that is linked with -Bsymbolic-functions and sources with other checksums are rejected")
+    print(
+        "h2o: a library that is linked with -Bsymbolic-functions and sources with other checksums are rejected"
+    )
 
 
 if __name__ == "__main__":

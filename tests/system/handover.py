@@ -17,7 +17,7 @@ from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_least, at_most
 from lib.shim import Shim
 
-INTERVAL = 0.005      # seconds between two writes of the open-loop load
+INTERVAL = 0.005  # seconds between two writes of the open-loop load
 WORKERS = 24
 
 
@@ -31,12 +31,13 @@ class OpenLoop:
         self.number = 0
         self.begin = time.monotonic() + 0.05
         self.stop_now = threading.Event()
-        self.writes = []              # the scheduled time and the latency in seconds of each write
-        self.errors = []              # the unexpected write errors, any of which fails the test
-        self.late = []                # the writes that timed out
+        self.writes = []  # the scheduled time and the latency in seconds of each write
+        self.errors = []  # the unexpected write errors, any of which fails the test
+        self.late = []  # the writes that timed out
         self.refusals = 0
-        self.threads = [threading.Thread(target=self.work, args=(i,), daemon=True)
-                        for i in range(WORKERS)]
+        self.threads = [
+            threading.Thread(target=self.work, args=(i,), daemon=True) for i in range(WORKERS)
+        ]
 
     def __enter__(self):
         for thread in self.threads:
@@ -73,7 +74,8 @@ class OpenLoop:
             connection = connections.get(node.port)
             if connection is None:
                 connection = connections[node.port] = http.client.HTTPConnection(
-                    "127.0.0.1", node.port, timeout=8)
+                    "127.0.0.1", node.port, timeout=8
+                )
             try:
                 connection.request("PUT", f"/v1/kv/open/{number % 100}", body=str(number))
                 response = connection.getresponse()
@@ -118,8 +120,12 @@ def transfer(node, group=1, address=None, dry_run=False):
     body = {"group": group}
     if address:
         body["address"] = address
-    return node.request("POST", "/v1/cluster/leader" + ("?dry_run=1" if dry_run else ""),
-                        body=json.dumps(body), headers={"Content-Type": "application/json"})
+    return node.request(
+        "POST",
+        "/v1/cluster/leader" + ("?dry_run=1" if dry_run else ""),
+        body=json.dumps(body),
+        headers={"Content-Type": "application/json"},
+    )
 
 
 def transferred(node, **what):
@@ -165,12 +171,18 @@ def requests(cluster, _):
         return run_trilith(cluster.nodes, "-o", "table", "leader", *words, text=True)
 
     for group in (0, 1):
-        wait_for(lambda g=group: transfer(one, group=g, address=leader.address).status == 200, 30, "a transfer")
+        wait_for(
+            lambda g=group: transfer(one, group=g, address=leader.address).status == 200,
+            30,
+            "a transfer",
+        )
     r = cli("transfer", other.address, "--dry-run")
     assert r.returncode == 0 and r.stdout.count(f"{other.address} would lead") == 2, r
     r = cli("transfer", other.address)
-    assert r.returncode == 0 and r.stdout.count(f"{other.address} leads, previously "
-                                                f"{leader.address}.") == 2, r
+    assert (
+        r.returncode == 0
+        and r.stdout.count(f"{other.address} leads, previously " f"{leader.address}.") == 2
+    ), r
     r = cli("transfer", "--group", "1", other.address)
     assert r.returncode == 0 and r.stdout == f"Group 1: {other.address} leads already.\n", r
     assert cli("transfer", "127.0.0.1:1").returncode == 1
@@ -193,11 +205,15 @@ def planned(cluster, args):
             gaps.append(load.slowest(since - 0.1, since + 0.4))
         quiet = load.slowest(load.begin + 0.5, load.begin + 0.9)
     gaps.sort()
-    print(f"handover: {args.tries} planned transfers under {1 / INTERVAL:.0f} writes/s: slowest write "
-          f"around each: median {ms(gaps[len(gaps) // 2])}, worst {ms(gaps[-1])} (before any: "
-          f"{ms(quiet)}); {len(load.writes)} writes, {load.refusals} refused and repeated, {len(load.late)} without a result")
+    print(
+        f"handover: {args.tries} planned transfers under {1 / INTERVAL:.0f} writes/s: slowest write "
+        f"around each: median {ms(gaps[len(gaps) // 2])}, worst {ms(gaps[-1])} (before any: "
+        f"{ms(quiet)}); {len(load.writes)} writes, {load.refusals} refused and repeated, {len(load.late)} without a result"
+    )
     load.check("planned transfers")
-    at_most("planned transfers: median of the slowest writes", 1000 * gaps[len(gaps) // 2], 100, " ms")
+    at_most(
+        "planned transfers: median of the slowest writes", 1000 * gaps[len(gaps) // 2], 100, " ms"
+    )
     at_most("planned transfers: slowest write", 1000 * gaps[-1], 500, " ms")
 
 
@@ -206,10 +222,20 @@ class Clients:
 
     def __init__(self, cluster, count=4):
         self.cluster = cluster
-        self.clients = [subprocess.Popen([program("tests/system/client_load"), cluster.view,
-                                          f"counter/{os.getpid()}/{time.monotonic_ns()}/{i}"],
-                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                         stderr=subprocess.PIPE, text=True) for i in range(count)]
+        self.clients = [
+            subprocess.Popen(
+                [
+                    program("tests/system/client_load"),
+                    cluster.view,
+                    f"counter/{os.getpid()}/{time.monotonic_ns()}/{i}",
+                ],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                text=True,
+            )
+            for i in range(count)
+        ]
         self.stop_now = threading.Event()
         self.commands, self.slowest, self.failures = 0, 0.0, []
         self.thread = threading.Thread(target=self.command_line, daemon=True)
@@ -261,9 +287,11 @@ def rolling(cluster, args):
     assert not clients.failures, "\n".join(clients.failures[:10])
     at_least("rolling restart: leaders among the stopped nodes", len(terms), 1)
     cluster.wait_equal()
-    print(f"handover: rolling restart, {len(stops)} nodes stopped by SIGTERM ({len(terms)} of them "
-          f"led; slowest stop {ms(max(stops))}): {rounds} rounds of libtrilith, {clients.commands} "
-          f"commands, none failed, none lost; slowest {ms(clients.slowest)}")
+    print(
+        f"handover: rolling restart, {len(stops)} nodes stopped by SIGTERM ({len(terms)} of them "
+        f"led; slowest stop {ms(max(stops))}): {rounds} rounds of libtrilith, {clients.commands} "
+        f"commands, none failed, none lost; slowest {ms(clients.slowest)}"
+    )
 
 
 def drained(cluster, _):
@@ -287,8 +315,11 @@ def drained(cluster, _):
     assert response.headers["Connection"] == "close", (response.status, body)
     if not is_done:
         assert response.status == 503 and response.headers["Retry-After"], (response.status, body)
-        assert json.loads(body)["error"] == {"code": "stopping", "message": "this node is stopping",
-                                             "outcome": "not_executed"}, body
+        assert json.loads(body)["error"] == {
+            "code": "stopping",
+            "message": "this node is stopping",
+            "outcome": "not_executed",
+        }, body
     connection.close()
     rest = next(n for n in cluster.nodes if n is not node)
     value = int(rest.get("drained").body)
@@ -311,7 +342,9 @@ def one_stalls(cluster, args):
         time.sleep(0.5)
         shim.set("hold", 1)
         start = time.monotonic()
-        wait_for(lambda: rest[0].status()["leader"] in [n.address for n in rest], 10, "a new leader")
+        wait_for(
+            lambda: rest[0].status()["leader"] in [n.address for n in rest], 10, "a new leader"
+        )
         moved = time.monotonic() - start
         disk = {}
 
@@ -320,23 +353,33 @@ def one_stalls(cluster, args):
             return disk["log_commit_slow"] and disk["log_commit_age_ms"] > 1500
 
         wait_for(is_seen, 10, "the stall to be reported")
-        reported = {m["address"]: m["log_commit_age_ms"] for m in
-                    rest[0].request("GET", "/v1/status").json()["disk"]["members"]}
+        reported = {
+            m["address"]: m["log_commit_age_ms"]
+            for m in rest[0].request("GET", "/v1/status").json()["disk"]["members"]
+        }
         metrics = leader.metrics()
         assert metrics["trilith_log_commit_slow"] == 1, metrics
-        at_least("the leader's flushes hang: disk stalls counted",
-                 metrics['trilith_raft_disk_stalls_total{group="1"}'], 1)
+        at_least(
+            "the leader's flushes hang: disk stalls counted",
+            metrics['trilith_raft_disk_stalls_total{group="1"}'],
+            1,
+        )
         shim.set("hold", 0)
         time.sleep(0.5)
     slowest = load.slowest(start - 0.2, start + 2)
     cluster.wait_ready()
     after = cluster.data_group(rest[0])["term"]
-    wait_for(lambda: not leader.request("GET", "/v1/status").json()["disk"]["log_commit_slow"], 10,
-             "the log commits to be fast again")
+    wait_for(
+        lambda: not leader.request("GET", "/v1/status").json()["disk"]["log_commit_slow"],
+        10,
+        "the log commits to be fast again",
+    )
     assert "event=disk_slow" in leader.log_text()
     cluster.wait_equal()
-    print(f"handover: the leader's flushes hang: another leads after {ms(moved)}, slowest write "
-          f"{ms(slowest)}, {len(load.late)} without a result, terms {term} -> {after}; {len(reported)} nodes report the stall")
+    print(
+        f"handover: the leader's flushes hang: another leads after {ms(moved)}, slowest write "
+        f"{ms(slowest)}, {len(load.late)} without a result, terms {term} -> {after}; {len(reported)} nodes report the stall"
+    )
     load.check("the leader's flushes hang")
     at_most("the leader's flushes hang: until another leads", moved, 2, " s")
 
@@ -356,8 +399,10 @@ def all_stall(cluster, args):
             shim.set("hold", 0)
         time.sleep(1.5)
     after = [g["term"] for g in leader.request("GET", "/v1/status").json()["groups"]]
-    print(f"handover: all flushes hang for 700 ms: terms {terms} -> {after}, {len(load.writes)} writes, "
-          f"{load.refusals} refused, slowest {ms(load.slowest(start - 0.2, start + 1))}")
+    print(
+        f"handover: all flushes hang for 700 ms: terms {terms} -> {after}, {len(load.writes)} writes, "
+        f"{load.refusals} refused, slowest {ms(load.slowest(start - 0.2, start + 1))}"
+    )
     load.check("all flushes hang for 700 ms")
     at_most("all flushes hang for 700 ms: refused writes", load.refusals, 0)
     at_most("all flushes hang for 700 ms: elections", sum(after) - sum(terms), 0)
@@ -373,13 +418,18 @@ def hangs_for_good(cluster, args):
         code = node.wait(60)
         elapsed = time.monotonic() - start
     shim.set("hold", 0)
-    assert code == 4 and elapsed > 20 and "a log commit has not ended" in node.log_text(), (code, elapsed)
+    assert code == 4 and elapsed > 20 and "a log commit has not ended" in node.log_text(), (
+        code,
+        elapsed,
+    )
     load.check("a follower's flushes hang for good")
     node.start()
     cluster.wait_ready()
     cluster.wait_equal()
-    print(f"handover: a follower's flushes hang for good: exit 4 after {elapsed:.1f} s; {len(load.writes)} "
-          f"writes at the others, slowest {ms(load.slowest(start, start + 40))}")
+    print(
+        f"handover: a follower's flushes hang for good: exit 4 after {elapsed:.1f} s; {len(load.writes)} "
+        f"writes at the others, slowest {ms(load.slowest(start, start + 40))}"
+    )
 
 
 PARTS = (requests, planned, drained, rolling, one_stalls, all_stall)

@@ -19,7 +19,17 @@ from lib.cluster import Cluster, wait_for, wait_output
 from lib.disk import MIB, Image
 from lib.load import Load
 from lib.old_version import expect, groups_of, wait_equal
-from lib.scale import PROBES, ZONES, add_nodes, is_settled, leader_of_members, view_of, wait_leaders, wait_view, write_probes
+from lib.scale import (
+    PROBES,
+    ZONES,
+    add_nodes,
+    is_settled,
+    leader_of_members,
+    view_of,
+    wait_leaders,
+    wait_view,
+    write_probes,
+)
 from lib.shim import Shim
 
 REPLACE_AFTER_S = 5
@@ -31,9 +41,14 @@ STALL_S, STALL_PERIOD_S, STALLS = 6, 22, 4
 
 # ---- starting clusters and killing nodes ----
 
+
 def new_cluster(shards, *options):
     """Returns a cluster with three nodes for each shard, without starting the nodes."""
-    return Cluster(3 * shards, ["--shards", str(shards), "--replace-after", f"{REPLACE_AFTER_S}s", *options], start=False)
+    return Cluster(
+        3 * shards,
+        ["--shards", str(shards), "--replace-after", f"{REPLACE_AFTER_S}s", *options],
+        start=False,
+    )
 
 
 def start(cluster, spare_zones=()):
@@ -75,6 +90,7 @@ def own_disks(cluster, nodes, size):
 
 # ---- checking that a cluster keeps its data and stays available ----
 
+
 @contextlib.contextmanager
 def checked_load(cluster):
     """Runs a light load during the block. Then checks that no acknowledged write is lost, and that the replicas are equal."""
@@ -94,12 +110,20 @@ def wait_voters(cluster, condition, what):
         nonlocal unmet, obstacles, no_outage_at
         time.sleep(0.5)
         views = [view_of(node) for node in cluster.nodes]
-        obstacles = {view["replacement"]["obstacle"] for view in views if view["replacement"]} - {None}
+        obstacles = {view["replacement"]["obstacle"] for view in views if view["replacement"]} - {
+            None
+        }
         if "many_down" not in obstacles:
             no_outage_at = time.monotonic()
-        assert time.monotonic() < no_outage_at + OUTAGE_MAX_S, "the cluster mistakes the failures for an outage"
-        unmet = {group["group"]: group["voters"] for view in views for group in view["groups"]
-                 if group.get("outgoing") or not condition(group["group"], set(group["voters"]))}
+        assert (
+            time.monotonic() < no_outage_at + OUTAGE_MAX_S
+        ), "the cluster mistakes the failures for an outage"
+        unmet = {
+            group["group"]: group["voters"]
+            for view in views
+            for group in view["groups"]
+            if group.get("outgoing") or not condition(group["group"], set(group["voters"]))
+        }
         return not unmet
 
     try:
@@ -109,14 +133,22 @@ def wait_voters(cluster, condition, what):
 
 
 def wait_replaced(cluster, node):
-    wait_voters(cluster, lambda group, voters: group == 0 or node.address not in voters, f"the replacement of {node.address}")
+    wait_voters(
+        cluster,
+        lambda group, voters: group == 0 or node.address not in voters,
+        f"the replacement of {node.address}",
+    )
 
 
 def check_survives(cluster, *victims, via=None):
     """Waits until every Raft group has a majority without the nodes `victims`, and kills those nodes. Then writes to
     every tablet and takes a backup, through the node `via` or through all remaining nodes."""
     rest = {node.address for node in cluster.nodes if node not in victims}
-    wait_voters(cluster, lambda _, voters: 2 * len(voters & rest) > len(voters), f"majorities among {sorted(rest)}")
+    wait_voters(
+        cluster,
+        lambda _, voters: 2 * len(voters & rest) > len(voters),
+        f"majorities among {sorted(rest)}",
+    )
     kill(cluster, *victims)
     nodes = [via] if via else cluster.nodes
     write_probes(nodes, "after the last failure")
@@ -125,6 +157,7 @@ def check_survives(cluster, *victims, via=None):
 
 
 # ---- tests of the automatic replacement of dead nodes ----
+
 
 def second_death():
     """Checks that a replaced member loses its vote in the metadata Raft group. Otherwise a second node failure would
@@ -194,13 +227,18 @@ def dead_spare():
             expect(0, "", [survivor], "members", "pause-replacement", "--for", "2h")
             for node in (member, spare):
                 kill(cluster, node)
-                wait_view(survivor, lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes), "the death")
+                wait_view(
+                    survivor,
+                    lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes),
+                    "the death",
+                )
             cluster.wait_ready()
             expect(0, "", [survivor], "members", "pause-replacement", "--for", "0")
             check_survives(cluster, second)
 
 
 # ---- faulty disks and links ----
+
 
 @contextlib.contextmanager
 def restarting_on_full_disk(node, image):
@@ -234,6 +272,7 @@ def crash_loop():
         cluster.drop(full)
         with checked_load(cluster):
             with restarting_on_full_disk(full, image) as codes:
+
                 def has_exited():
                     survivor.put("large", bytes(1_000_000))
                     return bool(codes)
@@ -253,7 +292,11 @@ def unreachable_spare():
         # The metadata group's leader chooses replacements. It must reach both spare nodes, so that it first picks the
         # spare that is cut off from the shard's leader.
         body = json.dumps({"group": 0, "address": second.address})
-        wait_for(lambda: second.request("POST", "/v1/cluster/leader", body).status == 200, 20, "the leader of group 0")
+        wait_for(
+            lambda: second.request("POST", "/v1/cluster/leader", body).status == 200,
+            20,
+            "the leader of group 0",
+        )
         with checked_load(cluster):
             expect(0, "Broke", [unreachable], "fault", "failLink", leader.address)
             kill(cluster, dead)
@@ -263,7 +306,10 @@ def unreachable_spare():
 
 
 def write_values(node, prefix, count, size):
-    statuses = [node.put(f"{prefix}/{i}", bytes(size), {"Idempotency-Key": f"{prefix}-{i}"}).status for i in range(count)]
+    statuses = [
+        node.put(f"{prefix}/{i}", bytes(size), {"Idempotency-Key": f"{prefix}-{i}"}).status
+        for i in range(count)
+    ]
     assert set(statuses) == {201}, {status: statuses.count(status) for status in set(statuses)}
 
 
@@ -272,7 +318,9 @@ def little_space():
 
     Each node of that shard has 50 MiB more than the minimum free space. That is enough for its share of the dead member's
     replicas (23 MiB) or for the following writes (35 MiB), but not for both."""
-    with new_cluster(2, "--log-retain", "1MiB") as cluster, own_disks(cluster, cluster.nodes, 1024 * MIB) as images:
+    with new_cluster(2, "--log-retain", "1MiB") as cluster, own_disks(
+        cluster, cluster.nodes, 1024 * MIB
+    ) as images:
         image_of = dict(zip(start(cluster), images))
         healthy, (_, second, dead) = members_of(cluster, 1), members_of(cluster, 2)
         write_values(healthy[0], "before", 480, 300_000)
@@ -316,16 +364,36 @@ def stalling_leader():
             stall()
             for number in range(2, STALLS + 1):
                 time.sleep(STALL_PERIOD_S - STALL_S)
-                led = [group["group"] for group in groups_of(slow) if group["group"] > 0 and group["role"] == "leader"]
+                led = [
+                    group["group"]
+                    for group in groups_of(slow)
+                    if group["group"] > 0 and group["role"] == "leader"
+                ]
                 failed = stall()
-                assert not led and not failed, f"stall {number}: the node led the tablets {led}; failed writes: {failed}"
+                assert (
+                    not led and not failed
+                ), f"stall {number}: the node led the tablets {led}; failed writes: {failed}"
         wait_leaders(cluster)
 
 
 def main():
-    scenarios = {each.__name__: each for each in (second_death, late_spare, zone_returns, restart_of_all, dead_spare, crash_loop,
-                                                  unreachable_spare, little_space, stalling_leader)}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    scenarios = {
+        each.__name__: each
+        for each in (
+            second_death,
+            late_spare,
+            zone_returns,
+            restart_of_all,
+            dead_spare,
+            crash_loop,
+            unreachable_spare,
+            little_space,
+            stalling_leader,
+        )
+    }
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help=", ".join(scenarios))
     names = parser.parse_args().names or list(scenarios)
     if not set(names) <= set(scenarios):

@@ -45,30 +45,50 @@ import time
 
 from lib.cluster import Cluster, program, wait_for
 from lib.etcd_api import Grpc
-from lib.http2 import (CANCEL, CONTINUATION, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, INITIAL_WINDOW_SIZE, PING, PREFACE, RST_STREAM,
-                       SETTINGS, frame, u32)
+from lib.http2 import (
+    CANCEL,
+    CONTINUATION,
+    END_HEADERS,
+    END_STREAM,
+    FRAME_BYTES,
+    HEADERS,
+    INITIAL_WINDOW_SIZE,
+    PING,
+    PREFACE,
+    RST_STREAM,
+    SETTINGS,
+    frame,
+    u32,
+)
 from lib.limits import at_least, at_most, quantile, turns
 from lib.linear import Load
 from lib.load import Caller
 from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_nodes
 
 MIB = 1 << 20
-CLIENT_MEMORY = 32 * MIB         # each node's --client-memory, which the attacks exceed several times
-MALLOC_KEEPS = 64 * MIB          # an allowance for freed memory that malloc() retains, and for the test's rows and log
+CLIENT_MEMORY = 32 * MIB  # each node's --client-memory, which the attacks exceed several times
+MALLOC_KEEPS = (
+    64 * MIB
+)  # an allowance for freed memory that malloc() retains, and for the test's rows and log
 # The extra memory that a node of a sharded cluster may use for its send queues to three peers.
 PEER_QUEUES = 3 * 32 * MIB
-FILES = 640                      # a node's limit of open files, which allows 384 client connections
-SERVED = 50                      # the minimum number of legitimate requests to serve during each attack
-P99_TIMES_MAX = 5                # the largest factor by which an attack may raise the p99 latency on a quiet machine
-TURN_MS_MAX = 20                 # the CPU time limit for one iteration of the event loop on a quiet machine
-LONG_TURN_MS = 200               # the CPU time limit for one iteration of the event loop on any machine
-STALLED_S = 10  # the time after which a node with many pending TLS handshakes closes a stalled handshake
+FILES = 640  # a node's limit of open files, which allows 384 client connections
+SERVED = 50  # the minimum number of legitimate requests to serve during each attack
+P99_TIMES_MAX = (
+    5  # the largest factor by which an attack may raise the p99 latency on a quiet machine
+)
+TURN_MS_MAX = 20  # the CPU time limit for one iteration of the event loop on a quiet machine
+LONG_TURN_MS = 200  # the CPU time limit for one iteration of the event loop on any machine
+STALLED_S = (
+    10  # the time after which a node with many pending TLS handshakes closes a stalled handshake
+)
 STRANGER = "127.0.0.2"
 ESTABLISHED = 1
 IP_BIND_ADDRESS_NO_PORT = 24
 
 
 # ---- the attackers, in a process of their own ----
+
 
 def connect(port):
     s = socket.socket()
@@ -90,7 +110,7 @@ def crowd(stop, ports, count, *texts):
     def join(port):
         try:
             s = connect(port)
-        except OSError:          # Connecting fails when the node's listen queue is full.
+        except OSError:  # Connecting fails when the node's listen queue is full.
             return
         s.setblocking(False)
         members[s] = [port, memoryview(next(turns))]
@@ -112,7 +132,7 @@ def crowd(stop, ports, count, *texts):
             for key, _ in selector.select(0.02):
                 member = members[key.fileobj]
                 try:
-                    member[1] = member[1][key.fileobj.send(member[1][:65536]):]
+                    member[1] = member[1][key.fileobj.send(member[1][:65536]) :]
                 except BlockingIOError:
                     continue
                 except OSError:
@@ -123,8 +143,13 @@ def crowd(stop, ports, count, *texts):
 
 
 def uploads(stop, ports):
-    crowd(stop, ports, 600, f"PUT /v1/kv/stalled HTTP/1.1\r\nHost: t\r\nContent-Length: {MIB}\r\n\r\n".encode()
-          + bytes(MIB - 1))
+    crowd(
+        stop,
+        ports,
+        600,
+        f"PUT /v1/kv/stalled HTTP/1.1\r\nHost: t\r\nContent-Length: {MIB}\r\n\r\n".encode()
+        + bytes(MIB - 1),
+    )
 
 
 def responses(stop, ports):
@@ -133,10 +158,18 @@ def responses(stop, ports):
 
 def escapes(stop, ports):
     """Attacks the nodes by requesting values that grow sixfold when escaped in JSON, and never reading the responses.
-    Five kinds of request rotate, so that each kind reaches every node of a cluster of three or four."""
+    Five kinds of request rotate, so that each kind reaches every node of a cluster of three or four.
+    """
     txn = '{"then":[{"op":"get","key":"control"}]}'
-    texts = [f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n" for path in
-             ("/v1/kv?prefix=control", "/v1/kv?prefix=control&limit=1", "/kvs?key=control", "/key-value-store/control")]
+    texts = [
+        f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n"
+        for path in (
+            "/v1/kv?prefix=control",
+            "/v1/kv?prefix=control&limit=1",
+            "/kvs?key=control",
+            "/key-value-store/control",
+        )
+    ]
     texts.append(f"POST /v1/txn HTTP/1.1\r\nHost: t\r\nContent-Length: {len(txn)}\r\n\r\n{txn}")
     crowd(stop, ports, 600, *(text.encode() for text in texts))
 
@@ -146,8 +179,15 @@ def heads(stop, ports):
 
 
 def bodies(stop, ports):
-    crowd(stop, ports, 60, b"POST /v1/cluster/members HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n"
-          + b"100000\r\n" + bytes(MIB) + b"\r\n")
+    crowd(
+        stop,
+        ports,
+        60,
+        b"POST /v1/cluster/members HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n"
+        + b"100000\r\n"
+        + bytes(MIB)
+        + b"\r\n",
+    )
 
 
 def gone(stop, ports):
@@ -166,13 +206,21 @@ def gone(stop, ports):
 PUT = "PUT /v1/kv/smuggled HTTP/1.1\r\n"
 AMBIGUOUS = (
     (400, PUT + "Host: t\r\nContent-Length: 1\r\nContent-Length: 1\r\n\r\n1"),
-    (400, PUT + "Host: t\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n1\r\n0\r\n\r\n"),
+    (
+        400,
+        PUT
+        + "Host: t\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n1\r\n0\r\n\r\n",
+    ),
     (400, PUT + "Content-Length: 1\r\n\r\n1"),
     (400, PUT + "Host: t\r\nHost: u\r\nContent-Length: 1\r\n\r\n1"),
     (400, PUT + "Host: t\r\nX: a\r\n b\r\nContent-Length: 1\r\n\r\n1"),
     (400, PUT + "Host: t\r\nTransfer-Encoding: chunked\r\n\r\n0x5\r\nhello\r\n0\r\n\r\n"),
     (400, PUT + "Host: t\nContent-Length: 1\r\n\r\n1"),
-    (415, PUT + "Host: t\r\nConnection: close\r\nContent-Type: text/\xe9\r\nContent-Length: 1\r\n\r\n1"),
+    (
+        415,
+        PUT
+        + "Host: t\r\nConnection: close\r\nContent-Type: text/\xe9\r\nContent-Length: 1\r\n\r\n1",
+    ),
 )
 
 
@@ -192,7 +240,7 @@ def ambiguous(stop, ports):
 
 
 OPENING = PREFACE + frame(SETTINGS)
-GET_LIVEZ = b"\x82\x86\x04\x06/livez\x01\x01t"       # the header fields of GET /livez, encoded in HPACK
+GET_LIVEZ = b"\x82\x86\x04\x06/livez\x01\x01t"  # the header fields of GET /livez, encoded in HPACK
 PUT_KEY = b"\x02\x03PUT\x86\x04\x08/v1/kv/a\x01\x01t"
 
 
@@ -204,19 +252,43 @@ def streams(count, make):
 def window_changes(fields):
     """Returns frames that open many streams and then keep changing the initial window size, for which nghttp2 visits
     every stream."""
-    changes = b"".join(frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, 1000 + i)) for i in range(2200))
-    return OPENING + streams(3600, lambda stream: frame(HEADERS, END_HEADERS, stream, fields)) + changes
+    changes = b"".join(
+        frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, 1000 + i))
+        for i in range(2200)
+    )
+    return (
+        OPENING
+        + streams(3600, lambda stream: frame(HEADERS, END_HEADERS, stream, fields))
+        + changes
+    )
 
 
 def cheap_frames():
     # A 4,000-byte header that gets index 62 in HPACK's dynamic table.
     large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000
-    return [OPENING + streams(10000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ)),
-            OPENING + streams(5000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream,
-                                                         GET_LIVEZ + (large_field if stream == 1 else b"\xbe" * 30))),
-            OPENING + streams(9000, lambda stream: frame(HEADERS, END_HEADERS, stream, GET_LIVEZ)
-                              + frame(RST_STREAM, 0, stream, u32(CANCEL))),
-            OPENING + frame(PING, payload=bytes(8)) * 9000]
+    return [
+        OPENING
+        + streams(
+            10000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ)
+        ),
+        OPENING
+        + streams(
+            5000,
+            lambda stream: frame(
+                HEADERS,
+                END_HEADERS | END_STREAM,
+                stream,
+                GET_LIVEZ + (large_field if stream == 1 else b"\xbe" * 30),
+            ),
+        ),
+        OPENING
+        + streams(
+            9000,
+            lambda stream: frame(HEADERS, END_HEADERS, stream, GET_LIVEZ)
+            + frame(RST_STREAM, 0, stream, u32(CANCEL)),
+        ),
+        OPENING + frame(PING, payload=bytes(8)) * 9000,
+    ]
 
 
 def send_once(port, text, tls):
@@ -240,7 +312,11 @@ def waves(stop, port, count, texts, tls=None):
     """Opens `count` connections that each send one of the payloads in `texts`, and replaces them every second."""
     while not stop.is_set():
         end = time.monotonic() + 1
-        sockets = [send_once(port, text, tls) for text in itertools.islice(itertools.cycle(texts), count) if not stop.is_set()]
+        sockets = [
+            send_once(port, text, tls)
+            for text in itertools.islice(itertools.cycle(texts), count)
+            if not stop.is_set()
+        ]
         stop.wait(max(end - time.monotonic(), 0.3))
         for s in filter(None, sockets):
             s.close()
@@ -255,6 +331,7 @@ ATTACKS = (uploads, responses, escapes, gone, heads, ambiguous, bodies, frames)
 
 # ---- the legitimate clients ----
 
+
 class Neighbour(Caller):
     """A legitimate client that puts and gets small values, and records each latency."""
 
@@ -266,7 +343,9 @@ class Neighbour(Caller):
         while not self.stop_now.is_set():
             method = "PUT" if self.random.random() < 0.5 else "GET"
             began = time.monotonic()
-            response = self.request(method, f"/v1/kv/neighbour{self.number}", "v" if method == "PUT" else None, {})
+            response = self.request(
+                method, f"/v1/kv/neighbour{self.number}", "v" if method == "PUT" else None, {}
+            )
             if response.status in (200, 201, 404):
                 self.times.append(time.monotonic() - began)
 
@@ -299,7 +378,11 @@ def measure(cluster, seconds, seed):
         neighbour.start()
     try:
         time.sleep(seconds)
-        wait_for(lambda: sum(len(n.times) for n in neighbours) >= SERVED, 30, "other clients to be served")
+        wait_for(
+            lambda: sum(len(n.times) for n in neighbours) >= SERVED,
+            30,
+            "other clients to be served",
+        )
     finally:
         for neighbour in neighbours:
             neighbour.stop_now.set()
@@ -317,8 +400,10 @@ def measure_beside(function, attacked, cluster, args):
     attacker.start()
     try:
         measured = measure(cluster, args.seconds, args.seed)
-        cluster.wait_ready(timeout=20)      # A node under attack must still serve new connections.
-        assert attacker.exitcode is None, f"{function.__name__}: the attacker ended with {attacker.exitcode}"
+        cluster.wait_ready(timeout=20)  # A node under attack must still serve new connections.
+        assert (
+            attacker.exitcode is None
+        ), f"{function.__name__}: the attacker ended with {attacker.exitcode}"
         return measured
     finally:
         stop.set()
@@ -330,7 +415,9 @@ def measure_beside(function, attacked, cluster, args):
 def judging_turns(name, cluster):
     before, elections = [turns(node) for node in cluster.nodes], elections_of(cluster.nodes)
     yield
-    longest = max(1000 * quantile(earlier, turns(node), 1) for earlier, node in zip(before, cluster.nodes))
+    longest = max(
+        1000 * quantile(earlier, turns(node), 1) for earlier, node in zip(before, cluster.nodes)
+    )
     print(f"hostile: {name}: the longest turn took at most {longest:g} ms of CPU time", flush=True)
     assert longest < LONG_TURN_MS, f"{name}: a turn took up to {longest:g} ms of CPU time"
     at_most(f"{name}: CPU time of the longest turn", longest, TURN_MS_MAX, " ms")
@@ -346,9 +433,14 @@ def attack(function, cluster, other, args):
         count, p99 = measure_beside(function, cluster, cluster, args)
     growth = memory.growth()
     ended = [node.address for node in cluster.nodes if not node.running]
-    aborted = sum(node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes)
-    print(f"hostile: {name}: {count} responses to others, p99 {1000 * p99:.1f} ms, control {1000 * control:.1f} ms; memory "
-          f"grew by {growth / MIB:.0f} MiB; {aborted:.0f} connections given up so far", flush=True)
+    aborted = sum(
+        node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes
+    )
+    print(
+        f"hostile: {name}: {count} responses to others, p99 {1000 * p99:.1f} ms, control {1000 * control:.1f} ms; memory "
+        f"grew by {growth / MIB:.0f} MiB; {aborted:.0f} connections given up so far",
+        flush=True,
+    )
     assert not ended, f"{name}: {ended} ended"
     assert growth <= CLIENT_MEMORY + MALLOC_KEEPS, f"{name}: memory grew by {growth / MIB:.0f} MiB"
     at_most(f"{name}: p99 of other clients, against the control run", p99 / control, P99_TIMES_MAX)
@@ -378,17 +470,23 @@ def unread_responses_stay_within_client_memory_with_shards(args):
         measure_beside(escapes, cluster, cluster, args)
         growth = memory.growth()
         print(f"hostile: escapes, with shards: memory grew by {growth / MIB:.0f} MiB", flush=True)
-        assert growth <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES, "escapes, with shards: memory grew too much"
+        assert (
+            growth <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES
+        ), "escapes, with shards: memory grew too much"
 
 
 # ---- attacks by clients without a token ----
+
 
 @contextlib.contextmanager
 def strangers(node, *attacks):
     """Attacks the node during a `with` block. Each attack is a tuple of arguments for waves(), and runs in its own
     process."""
     stop = multiprocessing.Event()
-    attackers = [multiprocessing.Process(target=waves, args=(stop, node.port, *arguments), daemon=True) for arguments in attacks]
+    attackers = [
+        multiprocessing.Process(target=waves, args=(stop, node.port, *arguments), daemon=True)
+        for arguments in attacks
+    ]
     for attacker in attackers:
         attacker.start()
     try:
@@ -402,21 +500,32 @@ def strangers(node, *attacks):
 
 
 def floods_of(cluster):
-    return [(count, texts, tls) for tls in (None, cluster.tls)
-            for count, texts in ((5, [window_changes(b""), window_changes(GET_LIVEZ)]), (100, cheap_frames()))]
+    return [
+        (count, texts, tls)
+        for tls in (None, cluster.tls)
+        for count, texts in (
+            (5, [window_changes(b""), window_changes(GET_LIVEZ)]),
+            (100, cheap_frames()),
+        )
+    ]
 
 
 def unfinished_block():
     """Returns HTTP/2 frames with a header value of 60,000 bytes whose last byte is missing."""
     block = b"\x00\x7f\xe1\xd3\x03" + b"n" * 60000 + b"\x7f\xe1\xd3\x03" + b"v" * 59999
-    return OPENING + b"".join(frame(CONTINUATION if at else HEADERS, 0, 1, block[at:at + FRAME_BYTES])
-                              for at in range(0, len(block), FRAME_BYTES))
+    return OPENING + b"".join(
+        frame(CONTINUATION if at else HEADERS, 0, 1, block[at : at + FRAME_BYTES])
+        for at in range(0, len(block), FRAME_BYTES)
+    )
 
 
 def unfinished_requests_of(cluster):
     """Returns attacks with 45 unfinished requests per connection. They include health checks, which a node accepts even
     without TLS."""
-    texts = [OPENING + streams(45, lambda stream: frame(HEADERS, END_HEADERS, stream, fields)) for fields in (PUT_KEY, GET_LIVEZ)]
+    texts = [
+        OPENING + streams(45, lambda stream: frame(HEADERS, END_HEADERS, stream, fields))
+        for fields in (PUT_KEY, GET_LIVEZ)
+    ]
     return [(1500, texts), (300, texts, cluster.tls)]
 
 
@@ -427,7 +536,10 @@ def use_watches(client, watches, seconds):
     while time.monotonic() < end:
         revision = client.must("put", key=b"watched", value=bytes(50000))["header"]["revision"]
         for watch in watches:
-            while "events" in (response := watch.read()) and response["events"][-1]["kv"]["mod_revision"] < revision:
+            while (
+                "events" in (response := watch.read())
+                and response["events"][-1]["kv"]["mod_revision"] < revision
+            ):
                 pass
             assert "events" in response, f"a watch has ended: {response}"
         assert len(client.must("range", key=b"large")["kvs"][0]["value"]) == 1000 * 1000
@@ -438,12 +550,29 @@ def use_watches(client, watches, seconds):
 
 def rate_of(node, seconds):
     """Returns the node's request rate in the first benchmark run that completes a request. On a busy machine a new
-    connection can wait for seconds in a listen queue that attackers keep full, so each further run is twice as long."""
+    connection can wait for seconds in a listen queue that attackers keep full, so each further run is twice as long.
+    """
     keys, seconds = node.cluster.keys, max(round(seconds), 1)
     while True:
-        done = subprocess.run([program("trilith-bench"), "--targets", node.address, "--mode", "mixed", "--seconds", str(seconds),
-                               "--connections", "16", "--ca", keys.ca_file, "--token-file", keys.token_file],
-                              check=False, stdout=subprocess.PIPE)
+        done = subprocess.run(
+            [
+                program("trilith-bench"),
+                "--targets",
+                node.address,
+                "--mode",
+                "mixed",
+                "--seconds",
+                str(seconds),
+                "--connections",
+                "16",
+                "--ca",
+                keys.ca_file,
+                "--token-file",
+                keys.token_file,
+            ],
+            check=False,
+            stdout=subprocess.PIPE,
+        )
         if rate := json.loads(done.stdout)["ops_per_s"]:
             return rate
         assert seconds < TIMEOUT, f"no request was completed in {seconds} s: {done.stdout}"
@@ -459,12 +588,23 @@ def blocks(cluster, node, _):
     memory, text = Memory(cluster), unfinished_block()
     memory.start()
     with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(s) for tls in [None] * 2000 + [cluster.tls] * 200 if (s := send_once(node.port, text, tls))]
-        wait_for(lambda: memory.so_far() > CLIENT_MEMORY or sum(map(is_open, sockets)) < 1000, 60, "most strangers to be evicted", node)
+        sockets = [
+            stack.enter_context(s)
+            for tls in [None] * 2000 + [cluster.tls] * 200
+            if (s := send_once(node.port, text, tls))
+        ]
+        wait_for(
+            lambda: memory.so_far() > CLIENT_MEMORY or sum(map(is_open, sockets)) < 1000,
+            60,
+            "most strangers to be evicted",
+            node,
+        )
         status = ask(node, cluster.headers, "GET", "/metrics").status
     growth = memory.growth()
     print(f"hostile: blocks: memory grew by {growth / MIB:.0f} MiB", flush=True)
-    assert growth <= CLIENT_MEMORY and status == 200, f"blocks: memory grew by {growth / MIB:.0f} MiB, and /metrics got {status}"
+    assert (
+        growth <= CLIENT_MEMORY and status == 200
+    ), f"blocks: memory grew by {growth / MIB:.0f} MiB, and /metrics got {status}"
 
 
 def unfinished(cluster, node, args):
@@ -482,7 +622,9 @@ def unfinished(cluster, node, args):
             rate = rate_of(node, args.seconds)
             use_watches(client, watches, args.seconds / 2)
     print(f"hostile: all attacks: {rate} requests a second, control {control}", flush=True)
-    at_least("all attacks: rate of a client with a token, against the control run", rate / control, 0.5)
+    at_least(
+        "all attacks: rate of a client with a token, against the control run", rate / control, 0.5
+    )
 
 
 def reconnect(cluster, node, _):
@@ -492,8 +634,12 @@ def reconnect(cluster, node, _):
         while True:
             connected = time.monotonic()
             with contextlib.suppress(OSError):
-                reader, writer = await asyncio.open_connection(node.host, node.port, ssl=cluster.tls)
-                writer.write(head("GET", "/v1/kv/absent", f"Authorization: Bearer {cluster.keys.root}"))
+                reader, writer = await asyncio.open_connection(
+                    node.host, node.port, ssl=cluster.tls
+                )
+                writer.write(
+                    head("GET", "/v1/kv/absent", f"Authorization: Bearer {cluster.keys.root}")
+                )
                 if line := await reader.readline():
                     return line, writer
             evicted.append(time.monotonic() - connected)
@@ -505,16 +651,27 @@ def reconnect(cluster, node, _):
             writer.transport.abort()
         return [line for line, _ in results]
 
-    wait_for(lambda: node.metrics().get("trilith_http_strangers", 0) < 10, 60, "the strangers of earlier attacks to be closed", node)
+    wait_for(
+        lambda: node.metrics().get("trilith_http_strangers", 0) < 10,
+        60,
+        "the strangers of earlier attacks to be closed",
+        node,
+    )
     began, evicted = time.monotonic(), []
     lines = asyncio.run(request_all())
     at_most("reconnect: clients that had to connect again", len(evicted), 0)
-    print(f"hostile: reconnect: {len(lines)} clients in {time.monotonic() - began:.1f} s", flush=True)
+    print(
+        f"hostile: reconnect: {len(lines)} clients in {time.monotonic() - began:.1f} s", flush=True
+    )
     assert all(line.startswith((b"HTTP/1.1 404", b"HTTP/1.1 503")) for line in lines), set(lines)
 
 
 def attack_as_strangers(args):
-    chosen = [case for case in (blocks, floods, unfinished, reconnect) if args.only is None or case.__name__ in args.only]
+    chosen = [
+        case
+        for case in (blocks, floods, unfinished, reconnect)
+        if args.only is None or case.__name__ in args.only
+    ]
     if not chosen:
         return
     with Cluster(3, ["--client-memory", str(CLIENT_MEMORY)], secured=True) as cluster:
@@ -525,7 +682,9 @@ def attack_as_strangers(args):
 
 
 def attack_open_cluster(args):
-    chosen = [function for function in ATTACKS if args.only is None or function.__name__ in args.only]
+    chosen = [
+        function for function in ATTACKS if args.only is None or function.__name__ in args.only
+    ]
     if not chosen:
         return
     with form() as cluster:
@@ -545,7 +704,9 @@ def attack_open_cluster(args):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=float, default=2)
     parser.add_argument("--only", type=lambda text: text.split(","))
     parser.add_argument("--seed", type=int, default=int(time.time()))

@@ -16,9 +16,32 @@ import subprocess
 import hpack
 
 from lib.cluster import ROOT, Cluster, trusting, wait_for
-from lib.http2 import (CANCEL, CLIENT_MEMORY, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, HELD, INITIAL_WINDOW_SIZE, LARGEST,
-                       MAX_CONCURRENT_STREAMS, NO_ERROR, PING, PROTOCOL_ERROR, RST_STREAM, SETTINGS, VALUE, Client, check_growth, fields_of,
-                       finish, frame, single, u32)
+from lib.http2 import (
+    CANCEL,
+    CLIENT_MEMORY,
+    CONTINUATION,
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    HELD,
+    INITIAL_WINDOW_SIZE,
+    LARGEST,
+    MAX_CONCURRENT_STREAMS,
+    NO_ERROR,
+    PING,
+    PROTOCOL_ERROR,
+    RST_STREAM,
+    SETTINGS,
+    VALUE,
+    Client,
+    check_growth,
+    fields_of,
+    finish,
+    frame,
+    single,
+    u32,
+)
 from lib.secured import MIB, TIMEOUT, Certificate, add_token, run
 
 # As many header fields as a browser sends, and 1 KiB of cookies of other services on the same host.
@@ -40,8 +63,12 @@ def curl(node, path, *options, body=None):
     else:
         options = ("--http2-prior-knowledge", f"http://{node.address}{path}", *options)
     upload = () if body is None else ("-X", "PUT", "--data-binary", "@-")
-    done = subprocess.run(["curl", "-sS", "--noproxy", "*", "-w", " %{http_version} %{http_code}", *upload, *options],
-                          input=body or b"", capture_output=True, timeout=TIMEOUT)
+    done = subprocess.run(
+        ["curl", "-sS", "--noproxy", "*", "-w", " %{http_version} %{http_code}", *upload, *options],
+        input=body or b"",
+        capture_output=True,
+        timeout=TIMEOUT,
+    )
     assert done.returncode == 0, done.stderr
     received, version, status = done.stdout.rsplit(b" ", 2)
     assert version == b"2", version
@@ -56,10 +83,23 @@ def is_served(node):
 
 # ---- well-behaved clients ----
 
+
 def check_curl(node, *options):
     assert curl(node, "/v1/kv/large", *options, body=VALUE)[0] == 201
     assert curl(node, "/v1/kv/large", *options) == (200, VALUE)
-    assert curl(node, "/v1/kv/large", *options, "-H", "Expect: 100-continue", "--expect100-timeout", "600", body=VALUE)[0] == 200
+    assert (
+        curl(
+            node,
+            "/v1/kv/large",
+            *options,
+            "-H",
+            "Expect: 100-continue",
+            "--expect100-timeout",
+            "600",
+            body=VALUE,
+        )[0]
+        == 200
+    )
     status, head = curl(node, "/v1/kv/large", *options, "-I")
     assert status == 200 and b"content-length: %d\r\n" % MIB in head, head
     status, text = curl(node, "/v1/kv/large", *options, body=bytes(8 * MIB))
@@ -71,24 +111,63 @@ def api():
         node = cluster.nodes[0]
         check_curl(node)
         with Client(node) as client:
-            expect(client.request("PUT", "/v1/kv/a", b"1", ("content-length", "1"), ("te", "trailers")), 201)
-            assert client.settings[MAX_CONCURRENT_STREAMS] == 4096 and client.settings[INITIAL_WINDOW_SIZE] == MIB
+            expect(
+                client.request(
+                    "PUT", "/v1/kv/a", b"1", ("content-length", "1"), ("te", "trailers")
+                ),
+                201,
+            )
+            assert (
+                client.settings[MAX_CONCURRENT_STREAMS] == 4096
+                and client.settings[INITIAL_WINDOW_SIZE] == MIB
+            )
             got = expect(client.request("GET", "/v1/kv/a"), 200, b"1")
             assert "trilith-revision" in got.headers and "date" in got.headers, got
-            unchanged = expect(client.request("GET", "/v1/kv/a", None, ("if-none-match", got.headers["etag"])), 304)
-            assert unchanged.frames == [HEADERS] and "content-length" not in unchanged.headers, unchanged
+            unchanged = expect(
+                client.request("GET", "/v1/kv/a", None, ("if-none-match", got.headers["etag"])), 304
+            )
+            assert (
+                unchanged.frames == [HEADERS] and "content-length" not in unchanged.headers
+            ), unchanged
             assert expect(client.request("HEAD", "/v1/kv/large"), 200).frames == [HEADERS]
-            expect(client.request("POST", "/v1/txn", b'{"then":[{"op":"get","key":"a"}]}'), 200, b'"results"')
-            expect(client.request("PUT", "/kvs", b"key=b&value=2", ("content-type", "application/x-www-form-urlencoded")), 201)
+            expect(
+                client.request("POST", "/v1/txn", b'{"then":[{"op":"get","key":"a"}]}'),
+                200,
+                b'"results"',
+            )
+            expect(
+                client.request(
+                    "PUT",
+                    "/kvs",
+                    b"key=b&value=2",
+                    ("content-type", "application/x-www-form-urlencoded"),
+                ),
+                201,
+            )
             expect(client.request("GET", "/kvs?key=b"), 200, b'"2"')
             expect(client.request("GET", "/ui/"), 200, b"<html")
-            expect(client.request("GET", "/v1/kv/a", None, ("origin", "http://other.example")), 403, b"foreign_origin")
+            expect(
+                client.request("GET", "/v1/kv/a", None, ("origin", "http://other.example")),
+                403,
+                b"foreign_origin",
+            )
             start = fields_of("GET", "/v1/kv/a")[:3]
-            for host, status in (((":authority", f"http://{node.address}"), 200), ((":authority", "#initially=[a;b]"), 200),
-                                 (("host", "localhost"), 200), ((":authority", "other.example"), 421)):
+            for host, status in (
+                ((":authority", f"http://{node.address}"), 200),
+                ((":authority", "#initially=[a;b]"), 200),
+                (("host", "localhost"), 200),
+                ((":authority", "other.example"), 421),
+            ):
                 expect(client.wait(client.begin([*start, host])), status)
             stream = client.begin(fields_of("PUT", "/v1/kv/a"), b"2", is_complete=False)
-            client.send(frame(HEADERS, END_STREAM | END_HEADERS, stream, client.encoder.encode([("trailer", "1")])))
+            client.send(
+                frame(
+                    HEADERS,
+                    END_STREAM | END_HEADERS,
+                    stream,
+                    client.encoder.encode([("trailer", "1")]),
+                )
+            )
             expect(client.wait(stream), 200)
         finish(node)
 
@@ -110,7 +189,12 @@ def secured():
             assert client.sock.selected_alpn_protocol() == "h2"
             expect(client.request("GET", "/v1/kv/large"), 401)
             for more, body in (((("content-length", str(MIB)),), None), ((), bytes(20000))):
-                refused = expect(client.wait(client.begin(fields_of("PUT", "/v1/kv/a", *more), body, is_complete=False)), 401)
+                refused = expect(
+                    client.wait(
+                        client.begin(fields_of("PUT", "/v1/kv/a", *more), body, is_complete=False)
+                    ),
+                    401,
+                )
                 assert refused.headers["www-authenticate"] == "Bearer", refused
             # A node must limit the memory of an unauthenticated client, even if the client sends many small bodies.
             for _ in range(200):
@@ -129,7 +213,10 @@ def secured():
 def dashboard():
     """Checks that a browser without a token gets all files of the dashboard, even if it requests the last file before the first
     has arrived."""
-    names = ["chart.min.js", *(name.replace("index.html", "") for name in os.listdir(os.path.join(ROOT, "src/http/ui")))]
+    names = [
+        "chart.min.js",
+        *(name.replace("index.html", "") for name in os.listdir(os.path.join(ROOT, "src/http/ui"))),
+    ]
     with single(secured=True) as cluster:
         node = cluster.nodes[0]
         context = trusting(cluster.keys.ca_file)
@@ -150,23 +237,36 @@ def many_streams():
         node = cluster.nodes[0]
         node.put("large", VALUE)
         with Client(node) as client:
-            streams = [client.begin(fields_of("PUT", f"/v1/kv/k{i}"), b"%d" % i) for i in range(1000)]
+            streams = [
+                client.begin(fields_of("PUT", f"/v1/kv/k{i}"), b"%d" % i) for i in range(1000)
+            ]
             for stream in streams:
                 expect(client.wait(stream), 201)
             streams = [client.begin(fields_of("GET", f"/v1/kv/k{i}")) for i in range(1000)]
-            assert [bytes(client.wait(stream).body) for stream in streams] == [b"%d" % i for i in range(1000)]
+            assert [bytes(client.wait(stream).body) for stream in streams] == [
+                b"%d" % i for i in range(1000)
+            ]
             streams = [client.begin(fields_of("GET", "/v1/kv/large")) for _ in range(40)]
             assert all(client.wait(stream).body == VALUE for stream in streams)
-            heads = [client.head(fields_of("GET", path)) for path in ("/v1/kv/large", "/v1/kv/large", "/v1/kv/k1")]
+            heads = [
+                client.head(fields_of("GET", path))
+                for path in ("/v1/kv/large", "/v1/kv/large", "/v1/kv/k1")
+            ]
             client.send(b"".join(data for _, data in heads))
-            client.read_until(lambda: all(client.responses[stream].has_ended for stream, _ in heads))
+            client.read_until(
+                lambda: all(client.responses[stream].has_ended for stream, _ in heads)
+            )
             assert client.ended[-3] == heads[-1][0], "the small response waited for a large one"
-            for _ in range(10):  # A client that reads the acknowledgments may send any number of PING frames.
+            for _ in range(
+                10
+            ):  # A client that reads the acknowledgments may send any number of PING frames.
                 count = client.pings_count + 3000
                 client.send(frame(PING, payload=bytes(8)) * 3000)
                 client.read_until(lambda: client.pings_count == count)
             heads = [client.head(fields_of("GET", "/v1/watch")) for _ in range(3000)]
-            client.send(b"".join(data + frame(RST_STREAM, 0, stream, u32(CANCEL)) for stream, data in heads))
+            client.send(
+                b"".join(data + frame(RST_STREAM, 0, stream, u32(CANCEL)) for stream, data in heads)
+            )
             expect(client.request("GET", "/v1/kv/k1"), 200)
         # Once a connection has 4 MiB of unsent responses, further requests wait until the client reads.
         with Client(node, window=0) as client:
@@ -184,8 +284,12 @@ def watch_and_stop():
     with single() as cluster:
         node = cluster.nodes[0]
         with Client(node) as client, Client(node) as idle, Client(node, window=0) as stalled:
-            kept, canceled = (client.begin(fields_of("GET", "/v1/watch?prefix=w")) for _ in range(2))
-            client.read_until(lambda: client.responses[kept].body and client.responses[canceled].body)
+            kept, canceled = (
+                client.begin(fields_of("GET", "/v1/watch?prefix=w")) for _ in range(2)
+            )
+            client.read_until(
+                lambda: client.responses[kept].body and client.responses[canceled].body
+            )
             client.send(frame(RST_STREAM, 0, canceled, u32(CANCEL)))
             expect(client.request("PUT", "/v1/kv/w1", b"x" * 500000), 201)
             client.read_until(lambda: len(client.responses[kept].body) > 500000)
@@ -200,7 +304,10 @@ def watch_and_stop():
             late = client.begin(fields_of("PUT", "/v1/kv/late"), b"1")
             client.send(frame(DATA, END_STREAM, upload, b"2"))
             client.wait_closed()
-            assert client.responses[late].status == 0 and client.responses[upload].status in (201, 503), client.responses
+            assert client.responses[late].status == 0 and client.responses[upload].status in (
+                201,
+                503,
+            ), client.responses
             assert client.responses[kept].has_ended and client.responses[kept].reset is None
             idle.wait_closed()
             assert idle.goaways[-1] == (0, NO_ERROR), idle.goaways
@@ -213,32 +320,78 @@ def watch_and_stop():
 
 # ---- malformed requests and floods of frames ----
 
+
 def malformed():
     good = fields_of("PUT", "/v1/kv/bad")
     method, scheme, path, authority = good
-    heads = [good[1:], [method, path, authority], [method, scheme, authority], good[:3], [], [*good, method], [*good, path],
-             [*good, authority], [*good, (":status", "200")], [method, scheme, ("a", "b"), path, authority],
-             *([method, scheme, (":path", text), authority] for text in ("", "v1", "/v1/kv/b ad", "/v1/kv/bad\r\n")),
-             [(":method", "P UT"), *good[1:]], [*good[:3], (":authority", "a\r\nb")], [*good, ("host", "other")],
-             [*good, ("content-length", "1"), ("content-length", "1")], [*good, *[("a", "b")] * 500],
-             *([*good, field] for field in (
-                 ("Upper", "1"), ("", "1"), ("a b", "1"), ("a:", "1"), ("a", "1\r\nb: 2"), ("a", "\n"), ("a", "\0"),
-                 ("connection", "close"), ("keep-alive", "1"), ("transfer-encoding", "chunked"), ("upgrade", "h2c"),
-                 ("te", "gzip"), ("content-length", "0"), ("content-length", "2"), ("content-length", "-1"),
-                 ("content-length", ""), ("a", "b" * 17000)))]
+    heads = [
+        good[1:],
+        [method, path, authority],
+        [method, scheme, authority],
+        good[:3],
+        [],
+        [*good, method],
+        [*good, path],
+        [*good, authority],
+        [*good, (":status", "200")],
+        [method, scheme, ("a", "b"), path, authority],
+        *(
+            [method, scheme, (":path", text), authority]
+            for text in ("", "v1", "/v1/kv/b ad", "/v1/kv/bad\r\n")
+        ),
+        [(":method", "P UT"), *good[1:]],
+        [*good[:3], (":authority", "a\r\nb")],
+        [*good, ("host", "other")],
+        [*good, ("content-length", "1"), ("content-length", "1")],
+        [*good, *[("a", "b")] * 500],
+        *(
+            [*good, field]
+            for field in (
+                ("Upper", "1"),
+                ("", "1"),
+                ("a b", "1"),
+                ("a:", "1"),
+                ("a", "1\r\nb: 2"),
+                ("a", "\n"),
+                ("a", "\0"),
+                ("connection", "close"),
+                ("keep-alive", "1"),
+                ("transfer-encoding", "chunked"),
+                ("upgrade", "h2c"),
+                ("te", "gzip"),
+                ("content-length", "0"),
+                ("content-length", "2"),
+                ("content-length", "-1"),
+                ("content-length", ""),
+                ("a", "b" * 17000),
+            )
+        ),
+    ]
     with single() as cluster:
         node = cluster.nodes[0]
         with Client(node) as client:
             for fields in heads:
                 response = client.wait(client.begin(fields, b"1"))
-                assert response.status == 400 and b"not_executed" in response.body, (fields, response)
+                assert response.status == 400 and b"not_executed" in response.body, (
+                    fields,
+                    response,
+                )
             expect(client.wait(client.begin([*good, ("content-length", "1")])), 400)
-            early = client.responses[client.begin([*good, ("content-length", str(1 << 40))], is_complete=False)]
+            early = client.responses[
+                client.begin([*good, ("content-length", str(1 << 40))], is_complete=False)
+            ]
             client.read_until(lambda: early.reset is not None)
             assert (early.status, early.reset) == (413, NO_ERROR), early
-            expect(client.wait(client.begin(fields_of("GET", "/v1/status"), bytes(100000), is_complete=False)), 413)
+            expect(
+                client.wait(
+                    client.begin(fields_of("GET", "/v1/status"), bytes(100000), is_complete=False)
+                ),
+                413,
+            )
             stream = client.begin(good, b"1", is_complete=False)
-            client.send(frame(HEADERS, END_HEADERS, stream, client.encoder.encode([("trailer", "1")])))
+            client.send(
+                frame(HEADERS, END_HEADERS, stream, client.encoder.encode([("trailer", "1")]))
+            )
             assert client.wait(stream).reset == PROTOCOL_ERROR
             expect(client.request("GET", "/v1/kv/bad"), 404)
         with Client(node, preface=b"PRI / HTTP/1.1\r\nHost: a\r\n\r\n") as client:
@@ -248,24 +401,37 @@ def malformed():
 
 def floods():
     def resets(client):
-        block = hpack.Encoder().encode([hpack.NeverIndexedHeaderTuple(*field) for field in fields_of("GET", "/v1/kv/other")])
+        block = hpack.Encoder().encode(
+            [hpack.NeverIndexedHeaderTuple(*field) for field in fields_of("GET", "/v1/kv/other")]
+        )
         for first in range(1, LARGEST, 2000):
-            yield b"".join(frame(HEADERS, END_STREAM | END_HEADERS, stream, block) + frame(RST_STREAM, 0, stream, u32(CANCEL))
-                           for stream in range(first, first + 2000, 2))
+            yield b"".join(
+                frame(HEADERS, END_STREAM | END_HEADERS, stream, block)
+                + frame(RST_STREAM, 0, stream, u32(CANCEL))
+                for stream in range(first, first + 2000, 2)
+            )
 
     def streams(client):
         for first in range(1, LARGEST, 2000):
-            yield b"".join(frame(HEADERS, END_HEADERS, stream, b"\x82") for stream in range(first, first + 2000, 2))
+            yield b"".join(
+                frame(HEADERS, END_HEADERS, stream, b"\x82")
+                for stream in range(first, first + 2000, 2)
+            )
 
     def repeat(data, first=b""):
         return lambda client: (data * 1000 if i else first for i in range(LARGEST))
 
     open_head = frame(HEADERS, 0, 1, b"\x82")
     upload = frame(HEADERS, END_HEADERS, 1, hpack.Encoder().encode(fields_of("PUT", "/v1/kv/a")))
-    attacks = {"resets": resets, "streams": streams, "pings": repeat(frame(PING, payload=bytes(8))),
-               "settings": repeat(frame(SETTINGS)), "empty frames": repeat(frame(DATA, 0, 1), upload),
-               "empty CONTINUATION": repeat(frame(CONTINUATION, 0, 1), open_head),
-               "endless fields": repeat(frame(CONTINUATION, 0, 1, b"\0\1a\1b" * 100), open_head)}
+    attacks = {
+        "resets": resets,
+        "streams": streams,
+        "pings": repeat(frame(PING, payload=bytes(8))),
+        "settings": repeat(frame(SETTINGS)),
+        "empty frames": repeat(frame(DATA, 0, 1), upload),
+        "empty CONTINUATION": repeat(frame(CONTINUATION, 0, 1), open_head),
+        "endless fields": repeat(frame(CONTINUATION, 0, 1, b"\0\1a\1b" * 100), open_head),
+    }
     with single() as cluster:
         node = cluster.nodes[0]
         node.put("other", b"1")
@@ -276,7 +442,9 @@ def floods():
                 for i, data in enumerate(attack(client)):
                     sent_bytes += len(data)
                     assert sent_bytes < 512 * MIB, f"{name}: the connection is still open"
-                    if not client.send(data) or node.metrics()["trilith_http_connections_aborted_total"] > list(attacks).index(name):
+                    if not client.send(data) or node.metrics()[
+                        "trilith_http_connections_aborted_total"
+                    ] > list(attacks).index(name):
                         break
                     if i % 16 == 1:
                         is_served(node)
@@ -298,11 +466,21 @@ def stall(name, window, attack):
             attack(client)
             is_served(node)
             assert node.metrics()[HELD] <= CLIENT_MEMORY + 4 * MIB, name
-        wait_for(lambda: node.metrics()[HELD] > CLIENT_MEMORY - MIB or
-                 node.metrics()["trilith_http_connections_aborted_total"] > 0, 20, "the memory to be used up", node)
+        wait_for(
+            lambda: node.metrics()[HELD] > CLIENT_MEMORY - MIB
+            or node.metrics()["trilith_http_connections_aborted_total"] > 0,
+            20,
+            "the memory to be used up",
+            node,
+        )
         check_growth(node, before, name)
         with Client(node) as honest:
-            wait_for(lambda: honest.request("GET", "/v1/kv/large").body == VALUE, 20, "a large response", node)
+            wait_for(
+                lambda: honest.request("GET", "/v1/kv/large").body == VALUE,
+                20,
+                "a large response",
+                node,
+            )
         assert node.metrics()["trilith_http_connections_aborted_total"] > 0, name
         for client in clients:
             client.sock.close()
@@ -310,7 +488,9 @@ def stall(name, window, attack):
 
 
 def gets(key, count):
-    return lambda client: client.send(b"".join(client.head(fields_of("GET", f"/v1/kv/{key}"))[1] for _ in range(count)))
+    return lambda client: client.send(
+        b"".join(client.head(fields_of("GET", f"/v1/kv/{key}"))[1] for _ in range(count))
+    )
 
 
 def zero_windows():
@@ -327,12 +507,27 @@ def incomplete_bodies():
             client.begin(fields_of("PUT", "/v1/kv/incomplete"), bytes(60000), is_complete=False)
             if client.next_id % 64 == 1 and not client.is_closed:
                 client.sync()  # Wait until the node has reopened the connection's flow-control window.
+
     stall("incomplete bodies", LARGEST, attack)
 
 
 def main():
-    run("http2", __doc__, (zero_windows, unread_sockets, incomplete_bodies, floods, watch_and_stop, many_streams, secured, api,
-                           dashboard, malformed))
+    run(
+        "http2",
+        __doc__,
+        (
+            zero_windows,
+            unread_sockets,
+            incomplete_bodies,
+            floods,
+            watch_and_stop,
+            many_streams,
+            secured,
+            api,
+            dashboard,
+            malformed,
+        ),
+    )
 
 
 if __name__ == "__main__":

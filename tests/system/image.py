@@ -17,7 +17,12 @@ import yaml
 
 from lib.cluster import ROOT, Cluster, base_directory, h2o_directory
 
-COMPOSE_FILES = ("compose.yml", "docker/partition/compose.yml", "docker/secure/compose.yml", "docker/shards/compose.yml")
+COMPOSE_FILES = (
+    "compose.yml",
+    "docker/partition/compose.yml",
+    "docker/secure/compose.yml",
+    "docker/shards/compose.yml",
+)
 
 
 def read(name):
@@ -30,7 +35,11 @@ def ignore_rules():
     rules = []
     for line in read(".dockerignore").splitlines():
         if line and not line.startswith("#"):
-            pattern = re.escape(line.removeprefix("!")).replace(r"\*\*/", "(.+/)?").replace(r"\*", "[^/]*")
+            pattern = (
+                re.escape(line.removeprefix("!"))
+                .replace(r"\*\*/", "(.+/)?")
+                .replace(r"\*", "[^/]*")
+            )
             rules.append((line.startswith("!"), re.compile(pattern + "(/.*)?")))
     return rules
 
@@ -39,7 +48,9 @@ def copy_context(target):
     """Copies the files that .dockerignore admits to `target`. The last rule that matches a path decides."""
     rules = ignore_rules()
     for directory, subdirectories, names in os.walk(ROOT):
-        if directory == ROOT:  # Build directories are skipped, because other tests create and delete files there.
+        if (
+            directory == ROOT
+        ):  # Build directories are skipped, because other tests create and delete files there.
             subdirectories[:] = [name for name in subdirectories if not name.startswith("build")]
         for name in names:
             path = os.path.relpath(os.path.join(directory, name), ROOT)
@@ -59,26 +70,39 @@ def the_context_builds(directory):
     for words in map(str.split, instructions("COPY")):
         if not words[0].startswith("--from="):
             for source in words[:-1]:
-                assert os.path.exists(os.path.join(context, source)), f"COPY: .dockerignore hides {source}"
+                assert os.path.exists(
+                    os.path.join(context, source)
+                ), f"COPY: .dockerignore hides {source}"
     [build] = [command for command in instructions("RUN") if "./configure" in command]
     # Outside Docker, the build may need a locally built libh2o instead of Debian's package.
     if h2o := h2o_directory():
         build = build.replace("./configure", f"./configure --with-h2o={h2o}")
     # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would not inherit make's
     # variables.
-    subprocess.run(["sh", "-ec", build.replace("/out/", f"{out}/")], cwd=context, check=True,
-                   env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"})
+    subprocess.run(
+        ["sh", "-ec", build.replace("/out/", f"{out}/")],
+        cwd=context,
+        check=True,
+        env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"},
+    )
     for name in ("trilithd", "trilith"):
         subprocess.run([os.path.join(out, "bin", name), "--version"], check=True)
 
 
 def the_health_check_ignores_proxies():
     [command] = [arguments.split(" CMD ", 1)[1] for arguments in instructions("HEALTHCHECK")]
-    proxies = {"PATH": os.environ["PATH"], "http_proxy": "http://127.0.0.1:9", "ALL_PROXY": "http://127.0.0.1:9"}
+    proxies = {
+        "PATH": os.environ["PATH"],
+        "http_proxy": "http://127.0.0.1:9",
+        "ALL_PROXY": "http://127.0.0.1:9",
+    }
 
     def check(variable, node):
-        return subprocess.run(["sh", "-c", command], env={**proxies, variable: f"name:{node.port}"},
-                              capture_output=True).returncode
+        return subprocess.run(
+            ["sh", "-c", command],
+            env={**proxies, variable: f"name:{node.port}"},
+            capture_output=True,
+        ).returncode
 
     with Cluster(1, secured=True) as cluster:
         [node] = cluster.nodes
@@ -101,14 +125,21 @@ def the_compose_files_name_the_image():
     for name in COMPOSE_FILES:
         for service in yaml.safe_load(read(name))["services"].values():
             context = os.path.join(ROOT, os.path.dirname(name), service["build"]["context"])
-            assert os.path.samefile(context, ROOT) and service["build"]["target"] in targets, (name, service)
+            assert os.path.samefile(context, ROOT) and service["build"]["target"] in targets, (
+                name,
+                service,
+            )
             assert "TRILITH_ADDRESS" in service["environment"], (name, service)
 
 
 def ports_are_published_on_loopback():
     assert set(glob.glob("docker/*/compose.yml", root_dir=ROOT)) < set(COMPOSE_FILES)
-    ports = [port for name in COMPOSE_FILES for service in yaml.safe_load(read(name))["services"].values()
-             for port in service["ports"]]
+    ports = [
+        port
+        for name in COMPOSE_FILES
+        for service in yaml.safe_load(read(name))["services"].values()
+        for port in service["ports"]
+    ]
     for page in ("README.md", *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)):
         for command in re.findall(r"docker run .*", read(page).replace("\\\n", " ")):
             ports += re.findall(r" (?:-p|--publish)[ =](\S+)", command)
@@ -120,15 +151,26 @@ def the_directory_of_the_secret_is_mounted():
     by a rename."""
     for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
         [mount] = [volume for volume in service["volumes"] if isinstance(volume, dict)]
-        assert mount["target"] == os.path.dirname(service["environment"]["TRILITH_SECRET_FILE"]), service
+        assert mount["target"] == os.path.dirname(
+            service["environment"]["TRILITH_SECRET_FILE"]
+        ), service
         assert mount["read_only"], service
 
 
 def the_examples_wait_for_the_nodes():
     """Checks that every documented `docker compose up` has --wait, without which it returns before the cluster has
     formed."""
-    names = ("README.md", "docker/partition/lab.sh", *COMPOSE_FILES, *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
-    commands = [command for name in names for command in re.findall(r"docker compose [^`\n]*\bup\b[^`\n]*", read(name))]
+    names = (
+        "README.md",
+        "docker/partition/lab.sh",
+        *COMPOSE_FILES,
+        *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True),
+    )
+    commands = [
+        command
+        for name in names
+        for command in re.findall(r"docker compose [^`\n]*\bup\b[^`\n]*", read(name))
+    ]
     assert commands and all("--wait" in command for command in commands), commands
 
 

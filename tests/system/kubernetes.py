@@ -35,7 +35,11 @@ DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 EVENT_TTL_S = 10
 # These options make the Kubernetes API server use more features of the database. Lists and watches of secrets bypass
 # its cache.
-DEMANDING = ("--watch-cache-sizes=secrets#0", "--etcd-compaction-interval=30s", f"--event-ttl={EVENT_TTL_S}s")
+DEMANDING = (
+    "--watch-cache-sizes=secrets#0",
+    "--etcd-compaction-interval=30s",
+    f"--event-ttl={EVENT_TTL_S}s",
+)
 KINDS = ("configmaps", "secrets")
 
 
@@ -49,7 +53,12 @@ class Writers:
 
     def __init__(self, plane, prefix, kinds):
         self.plane, self.prefix, self.kinds, self.numbers = plane, prefix, kinds, itertools.count()
-        self.created, self.times, self.failures, self.is_over = {kind: {} for kind in kinds}, [], [], False
+        self.created, self.times, self.failures, self.is_over = (
+            {kind: {} for kind in kinds},
+            [],
+            [],
+            False,
+        )
 
     def __enter__(self):
         self.pool = concurrent.futures.ThreadPoolExecutor(len(self.kinds))
@@ -64,7 +73,10 @@ class Writers:
 
     def write(self, kind):
         while not self.is_over:
-            document = {"metadata": {"name": f"{self.prefix}-{next(self.numbers)}"}, "data": {"value": "AAAA" * 256}}
+            document = {
+                "metadata": {"name": f"{self.prefix}-{next(self.numbers)}"},
+                "data": {"value": "AAAA" * 256},
+            }
             response = self.plane.request("POST", f"{CORE}/{kind}", document)
             if response.status == 201:
                 self.created[kind].update(versions([response.json()]))
@@ -89,9 +101,12 @@ class Writers:
 
 # ---- tests of the Kubernetes control plane ----
 
+
 def wait_pods(plane, count):
     def are_assigned():
-        return [pod["spec"].get("nodeName") for pod in plane.get(f"{CORE}/pods")["items"]] == ["worker"] * count
+        return [pod["spec"].get("nodeName") for pod in plane.get(f"{CORE}/pods")["items"]] == [
+            "worker"
+        ] * count
 
     plane.wait_for(paced(are_assigned), TIMEOUT, f"{count} pods on the node")
 
@@ -102,11 +117,23 @@ def scale(plane, count):
 
 
 def check_deployment(plane, _):
-    plane.create("/api/v1/nodes", "worker", status={"capacity": {"cpu": "1", "memory": "1Gi", "pods": "100"}})
+    plane.create(
+        "/api/v1/nodes", "worker", status={"capacity": {"cpu": "1", "memory": "1Gi", "pods": "100"}}
+    )
     # The Kubernetes node never becomes ready, so the pods tolerate every taint.
-    pod = {"containers": [{"name": "web", "image": "none"}], "tolerations": [{"operator": "Exists"}]}
-    plane.create(DEPLOYMENTS, "web", spec={"replicas": 20, "selector": {"matchLabels": {"app": "web"}},
-                                           "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod}})
+    pod = {
+        "containers": [{"name": "web", "image": "none"}],
+        "tolerations": [{"operator": "Exists"}],
+    }
+    plane.create(
+        DEPLOYMENTS,
+        "web",
+        spec={
+            "replicas": 20,
+            "selector": {"matchLabels": {"app": "web"}},
+            "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod},
+        },
+    )
     wait_pods(plane, 20)
 
 
@@ -122,15 +149,26 @@ def check_pages(plane, _):
             page = plane.get(f"{path}?limit=30&continue={quote(token)}")
             listed += page["items"]
             revisions.add(page["metadata"]["resourceVersion"])
-            assert page["metadata"].get("remainingItemCount", 0) == len(wanted) - len(listed), page["metadata"]
+            assert page["metadata"].get("remainingItemCount", 0) == len(wanted) - len(listed), page[
+                "metadata"
+            ]
             if not (token := page["metadata"].get("continue")):
                 break
             expect(plane.request("DELETE", f"{path}/page-{number:03}"), 200)
-            expect(plane.request("PATCH", f"{path}/page-{number - 1:03}", {"data": {"value": "AAAA"}}), 200)
+            expect(
+                plane.request("PATCH", f"{path}/page-{number - 1:03}", {"data": {"value": "AAAA"}}),
+                200,
+            )
             plane.create(path, f"page-{number:03}-new")
-        assert len(listed) == len(wanted) and versions(listed) == wanted and len(revisions) == 1, (kind, revisions)
+        assert len(listed) == len(wanted) and versions(listed) == wanted and len(revisions) == 1, (
+            kind,
+            revisions,
+        )
         if kind == "secrets":
-            lists = plane.metric("etcd_requests_total", 'operation="list"', f'resource="{kind}"') - lists_before
+            lists = (
+                plane.metric("etcd_requests_total", 'operation="list"', f'resource="{kind}"')
+                - lists_before
+            )
             assert lists >= len(wanted) / 30, "the pages did not come from the store"
 
 
@@ -149,9 +187,19 @@ def wait_caches(plane):
     """Waits until every watch cache of the API server has reached the present revision, which shows that its watch
     works."""
     revision = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["resourceVersion"]
-    groups = ["/api/v1", *(f"/apis/{group['preferredVersion']['groupVersion']}" for group in plane.get("/apis")["groups"])]
-    paths = [f"{group}/{resource['name']}" for group in groups for resource in plane.get(group)["resources"]
-             if "watch" in resource["verbs"]]
+    groups = [
+        "/api/v1",
+        *(
+            f"/apis/{group['preferredVersion']['groupVersion']}"
+            for group in plane.get("/apis")["groups"]
+        ),
+    ]
+    paths = [
+        f"{group}/{resource['name']}"
+        for group in groups
+        for resource in plane.get(group)["resources"]
+        if "watch" in resource["verbs"]
+    ]
     query = f"?resourceVersion={revision}&resourceVersionMatch=NotOlderThan&labelSelector=absent"
     with concurrent.futures.ThreadPoolExecutor(16) as pool:
         list(pool.map(lambda path: plane.wait_status(path + query, 200), paths))
@@ -163,7 +211,9 @@ def check_failures(plane, cluster):
     assert initializations > 0
     watch = plane.connect()
     revision = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["resourceVersion"]
-    watch.request("GET", f"{CORE}/secrets?watch=1&resourceVersion={revision}", headers=bearer(TOKEN))
+    watch.request(
+        "GET", f"{CORE}/secrets?watch=1&resourceVersion={revision}", headers=bearer(TOKEN)
+    )
     pool = concurrent.futures.ThreadPoolExecutor(1)
     watched = pool.submit(read_until_last, watch.getresponse())
     # Do not wait for the watch's reader thread: after a failure it ends only when the API server stops.
@@ -180,18 +230,28 @@ def check_failures(plane, cluster):
     plane.create(f"{CORE}/secrets", "last")
     events = watched.result()
     watch.close()
-    stored = {kind: {name: version for name, version in versions(plane.get(f"{CORE}/{kind}")["items"]).items()
-                     if name.startswith("failure-")} for kind in KINDS}
+    stored = {
+        kind: {
+            name: version
+            for name, version in versions(plane.get(f"{CORE}/{kind}")["items"]).items()
+            if name.startswith("failure-")
+        }
+        for kind in KINDS
+    }
     for kind in KINDS:
         assert not (lost := writers.created[kind].items() - stored[kind].items()), lost
-    assert events == sorted(stored["secrets"].items(), key=lambda item: int(item[1])), "the watch differs from the list"
+    assert events == sorted(
+        stored["secrets"].items(), key=lambda item: int(item[1])
+    ), "the watch differs from the list"
     wait_caches(plane)
     again = plane.metric("apiserver_watch_cache_initializations_total") - initializations
     assert again == 0, f"{again:.0f} watch caches were initialized again"
     scale(plane, 25)
     cluster.wait_equal()
-    return (f"{len(writers.times)} objects were created and {initializations:.0f} caches were kept; {failed} requests failed at the "
-            f"leader's death, and {len(writers.failures) - failed} in the rolling restart")
+    return (
+        f"{len(writers.times)} objects were created and {initializations:.0f} caches were kept; {failed} requests failed at the "
+        f"leader's death, and {len(writers.failures) - failed} in the rolling restart"
+    )
 
 
 def read_until_last(stream):
@@ -208,8 +268,12 @@ def read_until_last(stream):
 def check_restore(plane, cluster):
     """Restores a backup while the Kubernetes API server keeps running, and checks that its caches return to the
     restored state."""
+
     def objects(query=""):
-        return [versions(plane.get(path + query)["items"]) for path in (f"{CORE}/configmaps", f"{CORE}/secrets", f"{CORE}/pods")]
+        return [
+            versions(plane.get(path + query)["items"])
+            for path in (f"{CORE}/configmaps", f"{CORE}/secrets", f"{CORE}/pods")
+        ]
 
     def trilith(*words):
         secret = ["--secret-file", cluster.keys.secret_file] if cluster.keys else []
@@ -240,7 +304,9 @@ def check_restore(plane, cluster):
 
 
 def test(name):
-    with Cluster(3, start=False, secured=name == "tls") as cluster, ControlPlane(cluster.dir) as plane:
+    with Cluster(3, start=False, secured=name == "tls") as cluster, ControlPlane(
+        cluster.dir
+    ) as plane:
         if cluster.keys:
             cluster.options += ["--tls-client-ca", plane.ca.file]
         for node in cluster.nodes:
@@ -250,25 +316,42 @@ def test(name):
         if cluster.keys:
             client = Certificate(cluster.dir, "kubernetes", plane.ca, usage="clientAuth")
             add_token(cluster.leader(), "kubernetes", certificate=True, write=[""])
-            options = [f"--etcd-cafile={cluster.keys.ca_file}", f"--etcd-certfile={client.file}", f"--etcd-keyfile={client.key_file}"]
-        plane.start_api_server([f"{'https' if cluster.keys else 'http'}://{node.address}" for node in cluster.nodes],
-                               *options, *DEMANDING)
+            options = [
+                f"--etcd-cafile={cluster.keys.ca_file}",
+                f"--etcd-certfile={client.file}",
+                f"--etcd-keyfile={client.key_file}",
+            ]
+        plane.start_api_server(
+            [f"{'https' if cluster.keys else 'http'}://{node.address}" for node in cluster.nodes],
+            *options,
+            *DEMANDING,
+        )
         plane.start_controllers()
         for check in (check_deployment, check_pages, check_expiry, check_failures, check_restore):
             began = time.monotonic()
             remark = check(plane, cluster)
             plane.check_running()
-            print(f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}{f': {remark}' if remark else ''}", flush=True)
+            print(
+                f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}{f': {remark}' if remark else ''}",
+                flush=True,
+            )
 
 
 def test_move():
     """Moves a running control plane from etcd by the steps of docs/etcd.md, and restarts only the API server."""
+
     def objects():
         return {kind: versions(plane.get(f"{CORE}/{kind}")["items"]) for kind in KINDS}
 
     # Without compaction by the API server, only the restore can end an old watch.
-    options = ("--watch-cache-sizes=secrets#0", "--etcd-compaction-interval=0", f"--event-ttl={3 * EVENT_TTL_S}s")
-    with Cluster(3, ["--await-restore"], start=False) as cluster, running_etcd(cluster) as etcd, ControlPlane(cluster.dir) as plane:
+    options = (
+        "--watch-cache-sizes=secrets#0",
+        "--etcd-compaction-interval=0",
+        f"--event-ttl={3 * EVENT_TTL_S}s",
+    )
+    with Cluster(3, ["--await-restore"], start=False) as cluster, running_etcd(
+        cluster
+    ) as etcd, ControlPlane(cluster.dir) as plane:
         for node in cluster.nodes:
             wait_live(node.start())
         plane.start_api_server([f"http://{etcd.address}"], *options)
@@ -279,7 +362,9 @@ def test_move():
             plane.create(f"{CORE}/{kind}", "before")
         plane.wait_status(f"{CORE}/configmaps/kube-root-ca.crt", 200)
         wanted, began = objects(), time.monotonic()
-        revision = plane.create(f"{CORE}/events", "moved", involvedObject={"namespace": "default"})["metadata"]["resourceVersion"]
+        revision = plane.create(f"{CORE}/events", "moved", involvedObject={"namespace": "default"})[
+            "metadata"
+        ]["resourceVersion"]
 
         plane.kill("kube-apiserver")
         path = os.path.join(cluster.dir, "etcd.backup")
@@ -292,7 +377,9 @@ def test_move():
 
         assert objects() == wanted
         for kind in KINDS:
-            event = plane.get(f"{CORE}/{kind}?watch=1&resourceVersion={revision}&timeoutSeconds={TIMEOUT}")
+            event = plane.get(
+                f"{CORE}/{kind}?watch=1&resourceVersion={revision}&timeoutSeconds={TIMEOUT}"
+            )
             assert (event["type"], event["object"]["code"]) == ("ERROR", 410), event
         plane.wait_status(f"{CORE}/events/moved", 404)
         assert time.monotonic() - began >= 3 * EVENT_TTL_S, "the event expired early"
@@ -303,6 +390,7 @@ def test_move():
 
 
 # ---- comparing the performance of Trilith and etcd ----
+
 
 class Trilith(compare.Trilith):
     def __init__(self):
@@ -329,7 +417,11 @@ class Etcd(compare.Etcd):
         self.run(self.processes[index].args)
         self.processes[index] = self.processes.pop()
         health = ["etcdctl", "--endpoints", ",".join(self.addresses), "endpoint", "health"]
-        wait_for(lambda: subprocess.run(health, capture_output=True, timeout=TIMEOUT).returncode == 0, 30, "etcd to be healthy")
+        wait_for(
+            lambda: subprocess.run(health, capture_output=True, timeout=TIMEOUT).returncode == 0,
+            30,
+            "etcd to be healthy",
+        )
 
 
 def memory_mb(pids, field):
@@ -359,13 +451,23 @@ def measure(store, objects, kills):
                 leader = store.addresses.index(store.leader())
                 store.kill(leader)
                 writers.wait_progress(200)
-            pauses.append(max(after - before for before, after in itertools.pairwise(writers.times)))
+            pauses.append(
+                max(after - before for before, after in itertools.pairwise(writers.times))
+            )
             store.start_again(leader)
-    return [f"{rate:.0f}", f"{cpu:.0f}", f"{statistics.median(pauses):.2f}", f"{max(pauses):.2f}", *(f"{mb:.0f}" for mb in memory)]
+    return [
+        f"{rate:.0f}",
+        f"{cpu:.0f}",
+        f"{statistics.median(pauses):.2f}",
+        f"{max(pauses):.2f}",
+        *(f"{mb:.0f}" for mb in memory),
+    ]
 
 
 def print_comparison(objects, kills):
-    print("| store | objects/s | store's CPU us per object | pause s, median | longest | resident MB | of it anonymous |")
+    print(
+        "| store | objects/s | store's CPU us per object | pause s, median | longest | resident MB | of it anonymous |"
+    )
     print("|---|---|---|---|---|---|---|", flush=True)
     for name, kind in (("Trilith", Trilith), ("etcd", Etcd)):
         store = kind()
@@ -377,12 +479,26 @@ def print_comparison(objects, kills):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls", "move"])
-    parser.add_argument("--bin", help="the directory of Kubernetes' programs, if they are not in the PATH")
+    parser.add_argument(
+        "--bin", help="the directory of Kubernetes' programs, if they are not in the PATH"
+    )
     parser.add_argument("--compare", action="store_true")
-    parser.add_argument("--objects", type=int, default=10000, help="how many config maps of 1 KiB --compare creates, on 32 connections")
-    parser.add_argument("--kills", type=int, default=5, help="how often --compare kills the leader while one client creates objects")
+    parser.add_argument(
+        "--objects",
+        type=int,
+        default=10000,
+        help="how many config maps of 1 KiB --compare creates, on 32 connections",
+    )
+    parser.add_argument(
+        "--kills",
+        type=int,
+        default=5,
+        help="how often --compare kills the leader while one client creates objects",
+    )
     args = parser.parse_args()
     if args.bin:
         os.environ["PATH"] = os.path.abspath(args.bin) + os.pathsep + os.environ["PATH"]

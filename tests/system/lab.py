@@ -26,7 +26,11 @@ class Lab(Cluster):
 
     def __init__(self, mode):
         self.directory = os.path.join(os.path.abspath(cluster.BUILD), "lab-test")
-        self.env = {**os.environ, "TRILITH_BUILD": os.path.abspath(cluster.BUILD), "TRILITH_LAB": self.directory}
+        self.env = {
+            **os.environ,
+            "TRILITH_BUILD": os.path.abspath(cluster.BUILD),
+            "TRILITH_LAB": self.directory,
+        }
         self.nodes, self.removed, self.mode = [], [], mode
         for i, name in enumerate(NAMES):
             node = Node(types.SimpleNamespace(dir=self.directory, tls=None, headers={}), 8080 + i)
@@ -35,8 +39,15 @@ class Lab(Cluster):
             self.nodes.append(node)
 
     def run(self, *args):
-        done = subprocess.run([os.path.join(ROOT, "scripts", "lab"), *args], env=self.env, stdin=subprocess.DEVNULL,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+        done = subprocess.run(
+            [os.path.join(ROOT, "scripts", "lab"), *args],
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
         assert done.returncode == 0, (args, done.stdout[-3000:])
         return done.stdout.splitlines()
 
@@ -56,9 +67,13 @@ class Lab(Cluster):
 
     def lead(self, node):
         """Makes the node the leader of the Raft group that stores the keys."""
+
         def leads():
-            self.nodes[1].request("POST", "/v1/cluster/leader", body=f'{{"group":1,"address":"{node.address}"}}')
+            self.nodes[1].request(
+                "POST", "/v1/cluster/leader", body=f'{{"group":1,"address":"{node.address}"}}'
+            )
             return self.leader() is node
+
         wait_for(leads, 60, f"{node.name} to lead")
 
     def term(self, node):
@@ -73,14 +88,22 @@ def partition(lab, leader, *groups):
     sides = [[lab.nodes[i - 1] for i in group] for group in groups]
     majority, rest = sides[0], [n for side in sides[1:] for n in side]
     lab.run("partition", *(" ".join(n.name for n in side) for side in sides))
-    wait_for(lambda: all(n.status()["has_quorum"] is False for n in rest), 30, "the small side to notice")
+    wait_for(
+        lambda: all(n.status()["has_quorum"] is False for n in rest), 30, "the small side to notice"
+    )
     terms = [lab.term(n) for n in rest]
-    wait_for(lambda: majority[0].put("stone", "basalt").status in (200, 201), 30, "the majority to go on")
+    wait_for(
+        lambda: majority[0].put("stone", "basalt").status in (200, 201), 30, "the majority to go on"
+    )
     began = time.monotonic()
     for node in rest:
         response = node.put("stone", "slate")
-        assert response.status == 503 and response.json()["error"]["outcome"] == "not_executed", response
-    at_most("no quorum: until a write is refused", (time.monotonic() - began) / len(rest), 1.5, " s")
+        assert (
+            response.status == 503 and response.json()["error"]["outcome"] == "not_executed"
+        ), response
+    at_most(
+        "no quorum: until a write is refused", (time.monotonic() - began) / len(rest), 1.5, " s"
+    )
     assert [lab.term(n) for n in rest] == terms, "the term of the small side has climbed"
     before = lab.term(majority[0]), majority[0].status()["leader"]
     lab.run("reconnect")
@@ -115,12 +138,17 @@ def check(name, mode):
         partition(lab, 1, (1, 2, 3), (4, 5))
         partition(lab, 1, (2, 3, 4, 5), (1,))
         taken = bridge(lab)
-    print(f"lab: {name}: 2|3 with the leader on either side, 1|4, and a bridge over which {taken} of 20 writes went: "
-          "none acknowledged by a minority, none lost, no term climbed", flush=True)
+    print(
+        f"lab: {name}: 2|3 with the leader on either side, 1|4, and a bridge over which {taken} of 20 writes went: "
+        "none acknowledged by a minority, none lost, no term climbed",
+        flush=True,
+    )
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--loopback", action="store_true", help="on loopback alone")
     only.add_argument("--namespaces", action="store_true", help="in namespaces alone")

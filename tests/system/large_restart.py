@@ -21,11 +21,24 @@ def main():
     args = parser.parse_args()
     with Cluster(3) as cluster:
         start = time.monotonic()
-        out = subprocess.check_output([program("trilith-bench"), "--targets", cluster.leader().address,
-                                       "--fill", "--keys", str(args.rows), "--value-bytes", "256"])
+        out = subprocess.check_output(
+            [
+                program("trilith-bench"),
+                "--targets",
+                cluster.leader().address,
+                "--fill",
+                "--keys",
+                str(args.rows),
+                "--value-bytes",
+                "256",
+            ]
+        )
         result = json.loads(out)
         assert result["ok"] == args.rows, result
-        print(f"large_restart: {args.rows} rows written in {time.monotonic() - start:.0f} s", flush=True)
+        print(
+            f"large_restart: {args.rows} rows written in {time.monotonic() - start:.0f} s",
+            flush=True,
+        )
         for node in cluster.nodes:
             node.process.kill()
         for node in cluster.nodes:
@@ -35,11 +48,15 @@ def main():
             node.start()
         cluster.wait_ready()
         elapsed = time.monotonic() - start
-        replayed = [int(re.findall(r"event=recovered .*group=1 .*replay=(\d+)", n.log_text())[-1])
-                    for n in cluster.nodes]
+        replayed = [
+            int(re.findall(r"event=recovered .*group=1 .*replay=(\d+)", n.log_text())[-1])
+            for n in cluster.nodes
+        ]
         rows = cluster.wait_equal()[2]
-        print(f"large_restart: all three ready {elapsed:.2f} s after the restart, replayed {replayed} entries; "
-              f"{rows} rows, equal digests")
+        print(
+            f"large_restart: all three ready {elapsed:.2f} s after the restart, replayed {replayed} entries; "
+            f"{rows} rows, equal digests"
+        )
         assert rows == args.rows
         at_most(f"restart of all three with {rows} rows: until they are ready", elapsed, 2, " s")
         at_most(f"restart with {rows} rows: entries replayed", max(replayed), args.rows / 2)

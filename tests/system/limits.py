@@ -41,7 +41,19 @@ MEASURING = (
     ("resharding", "--rows", "1000000"),
     ("space",),
     ("upgrade",),
-    ("scale", "--only", "zones", "--shards", "24", "--spares", "0", "--idle", "30", "--replace-after", "10"),
+    (
+        "scale",
+        "--only",
+        "zones",
+        "--shards",
+        "24",
+        "--spares",
+        "0",
+        "--idle",
+        "30",
+        "--replace-after",
+        "10",
+    ),
     ("scale_cost",),
     ("distant_zones",),
     ("links", "--rates", "20,100", "--delays", "0,1"),
@@ -53,8 +65,14 @@ def measure(test, arguments, path):
     directory = os.path.dirname(os.path.abspath(__file__))
     command = [os.path.join(directory, "run.py"), "--measure", test, *arguments]
     began = time.monotonic()
-    done = subprocess.run(command, env={**os.environ, FIGURES: path}, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True, check=False)
+    done = subprocess.run(
+        command,
+        env={**os.environ, FIGURES: path},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
     print(f"{test}: {time.monotonic() - began:.0f} s", flush=True)
     if done.returncode == 0:
         return None
@@ -68,26 +86,39 @@ def measure(test, arguments, path):
 def print_table(figures):
     print("| figure | measured | limit | verdict |\n|---|---|---|---|")
     for name, value, limit, unit, is_within in figures:
-        print(f"| {name} | {value:.4g}{unit} | {limit} | "
-              f"{'within' if is_within else 'BEYOND'} |")
+        print(
+            f"| {name} | {value:.4g}{unit} | {limit} | " f"{'within' if is_within else 'BEYOND'} |"
+        )
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", type=lambda text: text.split(","), help="names of tests")
-    parser.add_argument("--report", action="store_true", help="fail only if a test fails, not for a figure beyond its limit")
+    parser.add_argument(
+        "--report",
+        action="store_true",
+        help="fail only if a test fails, not for a figure beyond its limit",
+    )
     args = parser.parse_args()
     path = os.path.abspath("figures.jsonl")
     open(path, "w").close()
-    failed = [measure(test, arguments, path) for test, *arguments in MEASURING
-              if args.only is None or test in args.only]
+    failed = [
+        measure(test, arguments, path)
+        for test, *arguments in MEASURING
+        if args.only is None or test in args.only
+    ]
     failed = [text for text in failed if text is not None]
     with open(path) as file:
         figures = [json.loads(line) for line in file]
     os.unlink(path)
     print_table(figures)
     beyond = sum(not is_within for *_, is_within in figures)
-    print(f"{len(figures)} figures, {beyond} beyond their limits" + "".join(f"\n{text}" for text in failed))
+    print(
+        f"{len(figures)} figures, {beyond} beyond their limits"
+        + "".join(f"\n{text}" for text in failed)
+    )
     sys.exit(1 if (beyond and not args.report) or failed or not figures else 0)
 
 

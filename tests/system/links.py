@@ -37,8 +37,8 @@ MIB = 1024 * 1024
 MISSED_VALUES = 15
 MISSED_VALUE_BYTES = 1_000_000
 PORT = 8080
-HOST = "10.77.0.{}"             # a node's address, which is assigned to its loopback device
-MANAGE = "10.78.{}.{}"          # the addresses of the unthrottled link between the test and a node
+HOST = "10.77.0.{}"  # a node's address, which is assigned to its loopback device
+MANAGE = "10.78.{}.{}"  # the addresses of the unthrottled link between the test and a node
 
 
 def run(*command):
@@ -52,11 +52,24 @@ class Network:
 
     def __init__(self, count, mbit):
         self.count, self.mbit = count, mbit
-        self.holders = [subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "unshare", "--net",
-                                          "sh", "-c", "echo; exec sleep 100000"],
-                                         stdout=subprocess.PIPE) for _ in range(count)]
+        self.holders = [
+            subprocess.Popen(
+                [
+                    "setpriv",
+                    "--pdeathsig",
+                    "KILL",
+                    "unshare",
+                    "--net",
+                    "sh",
+                    "-c",
+                    "echo; exec sleep 100000",
+                ],
+                stdout=subprocess.PIPE,
+            )
+            for _ in range(count)
+        ]
         for holder in self.holders:
-            holder.stdout.readline()    # The child prints a line once its network namespace exists.
+            holder.stdout.readline()  # The child prints a line once its network namespace exists.
 
     def inside(self, i):
         return ["nsenter", f"--net=/proc/{self.holders[i].pid}/ns/net", "--"]
@@ -64,7 +77,9 @@ class Network:
     def __enter__(self):
         try:
             for i in range(self.count):
-                run(*self.inside(i), "ip", "address", "add", f"{HOST.format(i + 1)}/32", "dev", "lo")
+                run(
+                    *self.inside(i), "ip", "address", "add", f"{HOST.format(i + 1)}/32", "dev", "lo"
+                )
                 run(*self.inside(i), "ip", "link", "set", "lo", "up")
                 self.manage(i)
             for i in range(self.count):
@@ -84,8 +99,19 @@ class Network:
             subprocess.run(["ip", "link", "del", f"m{i}"], stderr=subprocess.DEVNULL)
 
     def manage(self, i):
-        run("ip", "link", "add", f"m{i}", "type", "veth", "peer", "name", "manage", "netns",
-            str(self.holders[i].pid))
+        run(
+            "ip",
+            "link",
+            "add",
+            f"m{i}",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "manage",
+            "netns",
+            str(self.holders[i].pid),
+        )
         run("ip", "address", "add", f"{MANAGE.format(i, 1)}/24", "dev", f"m{i}")
         run("ip", "link", "set", f"m{i}", "up")
         run(*self.inside(i), "ip", "address", "add", f"{MANAGE.format(i, 2)}/24", "dev", "manage")
@@ -93,17 +119,51 @@ class Network:
         run("ip", "route", "add", HOST.format(i + 1), "via", MANAGE.format(i, 2))
 
     def connect(self, i, j):
-        run(*self.inside(i), "ip", "link", "add", f"n{j}", "type", "veth", "peer", "name", f"n{i}",
-            "netns", str(self.holders[j].pid))
+        run(
+            *self.inside(i),
+            "ip",
+            "link",
+            "add",
+            f"n{j}",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            f"n{i}",
+            "netns",
+            str(self.holders[j].pid),
+        )
         for here, there in ((i, j), (j, i)):
             inside = self.inside(here)
             run(*inside, "ip", "link", "set", f"n{there}", "up")
-            run(*inside, "tc", "qdisc", "add", "dev", f"n{there}", "root", "tbf", "rate",
-                f"{self.mbit}mbit", "burst", str(max(32768, self.mbit * 1_000_000 // 8 // 250)),
-                "latency", "50ms")
+            run(
+                *inside,
+                "tc",
+                "qdisc",
+                "add",
+                "dev",
+                f"n{there}",
+                "root",
+                "tbf",
+                "rate",
+                f"{self.mbit}mbit",
+                "burst",
+                str(max(32768, self.mbit * 1_000_000 // 8 // 250)),
+                "latency",
+                "50ms",
+            )
         for here, there in ((i, j), (j, i)):
-            run(*self.inside(here), "ip", "route", "add", HOST.format(there + 1), "dev", f"n{there}",
-                "src", HOST.format(here + 1))
+            run(
+                *self.inside(here),
+                "ip",
+                "route",
+                "add",
+                HOST.format(there + 1),
+                "dev",
+                f"n{there}",
+                "src",
+                HOST.format(here + 1),
+            )
 
 
 class Trilith(Cluster):
@@ -133,11 +193,14 @@ class Trilith(Cluster):
 
 class Etcd:
     """An etcd cluster, with the methods of Cluster that this test needs."""
+
     name = "etcd"
 
     def __init__(self, network, _):
         self.network = network
-        self.dir = cluster.tempfile.mkdtemp(prefix="links-etcd-", dir=os.environ["TRILITH_TEST_DIR"])
+        self.dir = cluster.tempfile.mkdtemp(
+            prefix="links-etcd-", dir=os.environ["TRILITH_TEST_DIR"]
+        )
         self.nodes = [EtcdNode(self, i) for i in range(network.count)]
 
     def __enter__(self):
@@ -152,8 +215,10 @@ class Etcd:
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def put(self, node, key, value, timeout=20):
-        body = {"key": base64.b64encode(key.encode()).decode(),
-                "value": base64.b64encode(value).decode()}
+        body = {
+            "key": base64.b64encode(key.encode()).decode(),
+            "value": base64.b64encode(value).decode(),
+        }
         status, _ = node.ask("/v3/kv/put", body, timeout)
         return status == 200, status
 
@@ -186,19 +251,40 @@ class EtcdNode:
         self.process = None
 
     def start(self):
-        peers = ",".join(f"e{n}=http://{HOST.format(n + 1)}:2380"
-                         for n in range(self.cluster.network.count))
+        peers = ",".join(
+            f"e{n}=http://{HOST.format(n + 1)}:2380" for n in range(self.cluster.network.count)
+        )
         log = open(os.path.join(self.cluster.dir, f"{self.i}.log"), "ab")
-        command = [*self.cluster.network.inside(self.i), "etcd", "--name", f"e{self.i}",
-                   "--data-dir", os.path.join(self.cluster.dir, str(self.i)),
-                   "--listen-client-urls", f"http://{self.host}:2379",
-                   "--advertise-client-urls", f"http://{self.host}:2379",
-                   "--listen-peer-urls", f"http://{self.host}:2380",
-                   "--initial-advertise-peer-urls", f"http://{self.host}:2380",
-                   "--initial-cluster", peers, "--max-request-bytes", str(8 * MIB),
-                   "--quota-backend-bytes", str(1024 * MIB), "--logger", "zap"]
-        self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stdout=log,
-                                        stderr=log, stdin=subprocess.DEVNULL)
+        command = [
+            *self.cluster.network.inside(self.i),
+            "etcd",
+            "--name",
+            f"e{self.i}",
+            "--data-dir",
+            os.path.join(self.cluster.dir, str(self.i)),
+            "--listen-client-urls",
+            f"http://{self.host}:2379",
+            "--advertise-client-urls",
+            f"http://{self.host}:2379",
+            "--listen-peer-urls",
+            f"http://{self.host}:2380",
+            "--initial-advertise-peer-urls",
+            f"http://{self.host}:2380",
+            "--initial-cluster",
+            peers,
+            "--max-request-bytes",
+            str(8 * MIB),
+            "--quota-backend-bytes",
+            str(1024 * MIB),
+            "--logger",
+            "zap",
+        ]
+        self.process = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", *command],
+            stdout=log,
+            stderr=log,
+            stdin=subprocess.DEVNULL,
+        )
         log.close()
 
     def kill(self):
@@ -320,7 +406,7 @@ def catch_up_once(system, mbit, victim_leads, delay):
     write succeeded, and the number of elections."""
     leader, followers = system.leader(), system.followers()
     spare = (len(system.nodes) - 3) // 2
-    lagging, down = followers[0], followers[1:1 + spare]
+    lagging, down = followers[0], followers[1 : 1 + spare]
     for node in [lagging, *down]:
         node.kill()
     for number in range(MISSED_VALUES):
@@ -364,10 +450,12 @@ def catching_up(system, mbit, report, delays):
         for delay in delays:
             missing, took, elections = catch_up_once(system, mbit, victim_leads, delay)
             allowed = missing * 8 / (mbit * 1_000_000) + 2
-            print(f"  {system.name} {'leader' if victim_leads else 'follower'} dies {delay:.1f} s after "
-                  f"the return: {missing / 1e6:.0f} MB missing, "
-                  f"{'no write' if took is None else f'write after {took:.2f} s'} "
-                  f"(allowed {allowed:.2f}), {elections} elections")
+            print(
+                f"  {system.name} {'leader' if victim_leads else 'follower'} dies {delay:.1f} s after "
+                f"the return: {missing / 1e6:.0f} MB missing, "
+                f"{'no write' if took is None else f'write after {took:.2f} s'} "
+                f"(allowed {allowed:.2f}), {elections} elections"
+            )
             over = (60 if took is None else took) - allowed
             if worst is None or over > worst[0]:
                 worst = (over, took, allowed)
@@ -390,15 +478,19 @@ def seconds(value):
 
 
 def print_table(reports):
-    print("| system | Mbit/s | nodes | 1 and 2 MiB: failed of 16 | slowest | elections | load: failed | slowest "
-          "| elections | catching up: write after | allowed | elections |")
+    print(
+        "| system | Mbit/s | nodes | 1 and 2 MiB: failed of 16 | slowest | elections | load: failed | slowest "
+        "| elections | catching up: write after | allowed | elections |"
+    )
     print("|" + "---|" * 12)
     for r in reports:
-        print(f"| {r['system']} | {r['mbit']} | {r['nodes']} | {r['large_failed']} | "
-              f"{seconds(r['large_slowest'])} | {r['large_elections']} | "
-              f"{r['load_failed']} of {r['load_failed'] + r['load_ok']} | {seconds(r['load_slowest'])} | "
-              f"{r['load_elections']} | {seconds(r['catch_took'])} | {seconds(r['catch_allowed'])} | "
-              f"{r['catch_elections']} |")
+        print(
+            f"| {r['system']} | {r['mbit']} | {r['nodes']} | {r['large_failed']} | "
+            f"{seconds(r['large_slowest'])} | {r['large_elections']} | "
+            f"{r['load_failed']} of {r['load_failed'] + r['load_ok']} | {seconds(r['load_slowest'])} | "
+            f"{r['load_elections']} | {seconds(r['catch_took'])} | {seconds(r['catch_allowed'])} | "
+            f"{r['catch_elections']} |"
+        )
 
 
 def check(report):
@@ -407,7 +499,9 @@ def check(report):
     at_most(f"{where}: elections while they were written", report["large_elections"], 0)
     at_most(f"{where}: elections under load", report["load_elections"], 0)
     at_most(f"{where}: writes that failed under load", report["load_failed"], 0)
-    at_most(f"{where}: a write after a death, beyond what the link needs", report["catch_over"], 0, " s")
+    at_most(
+        f"{where}: a write after a death, beyond what the link needs", report["catch_over"], 0, " s"
+    )
     at_most(f"{where}: elections after a death", report["catch_elections"], 1)
 
 
@@ -416,12 +510,17 @@ def numbers(text):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rates", type=numbers, default=[20], help="Mbit/s")
     parser.add_argument("--nodes", type=numbers, default=[3])
-    parser.add_argument("--delays", type=numbers, default=[1],
-                        help="seconds from the return of a node to the death of another one")
+    parser.add_argument(
+        "--delays",
+        type=numbers,
+        default=[1],
+        help="seconds from the return of a node to the death of another one",
+    )
     parser.add_argument("--load-seconds", type=float, default=5)
     parser.add_argument("--etcd", action="store_true")
     parser.add_argument("--build", default=cluster.BUILD, help="where trilithd is")
@@ -443,10 +542,12 @@ def main():
     checked = [r for r in reports if r["system"] == Trilith.name]
     for report in checked:
         check(report)
-        print(f"links: {report['mbit']} Mbit/s, {report['nodes']} nodes: values of 1 and 2 MiB within "
-              f"{seconds(report['large_slowest'])}, no election under load; a write "
-              f"{seconds(report['catch_took'])} after a death while a follower lacks 15 MB (allowed "
-              f"{seconds(report['catch_allowed'])}), {report['catch_elections']} elections")
+        print(
+            f"links: {report['mbit']} Mbit/s, {report['nodes']} nodes: values of 1 and 2 MiB within "
+            f"{seconds(report['large_slowest'])}, no election under load; a write "
+            f"{seconds(report['catch_took'])} after a death while a follower lacks 15 MB (allowed "
+            f"{seconds(report['catch_allowed'])}), {report['catch_elections']} elections"
+        )
 
 
 if __name__ == "__main__":

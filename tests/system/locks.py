@@ -26,10 +26,20 @@ class Process:
 
     def __init__(self, command, env, **options):
         options.setdefault("stdin", subprocess.DEVNULL)
-        self.process = subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options)
+        self.process = subprocess.Popen(
+            command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options
+        )
         self.lines, self.errors = [], []
-        self.readers = [threading.Thread(target=lambda s=stream, l=lines: [l.append(line.rstrip("\n")) for line in s], daemon=True)
-                        for stream, lines in ((self.process.stdout, self.lines), (self.process.stderr, self.errors))]
+        self.readers = [
+            threading.Thread(
+                target=lambda s=stream, l=lines: [l.append(line.rstrip("\n")) for line in s],
+                daemon=True,
+            )
+            for stream, lines in (
+                (self.process.stdout, self.lines),
+                (self.process.stderr, self.errors),
+            )
+        ]
         for reader in self.readers:
             reader.start()
 
@@ -37,7 +47,9 @@ class Process:
         try:
             wait_for(condition, 20, what)
         except AssertionError as error:
-            raise AssertionError(f"{error}: {self.process.args} {self.process.poll()} {self.lines[-3:]} {self.errors}") from None
+            raise AssertionError(
+                f"{error}: {self.process.args} {self.process.poll()} {self.lines[-3:]} {self.errors}"
+            ) from None
 
     def line(self, index):
         self.until(lambda: len(self.lines) > index, f"line {index}")
@@ -49,8 +61,14 @@ class Process:
     def end(self, code, message=""):
         """Waits until the process and all children that share its output have exited, and checks the exit code and
         error message."""
-        self.until(lambda: self.process.poll() is not None and not any(r.is_alive() for r in self.readers), "the end")
-        assert self.process.returncode == code and message in "\n".join(self.errors), (self.process, self.errors)
+        self.until(
+            lambda: self.process.poll() is not None and not any(r.is_alive() for r in self.readers),
+            "the end",
+        )
+        assert self.process.returncode == code and message in "\n".join(self.errors), (
+            self.process,
+            self.errors,
+        )
 
 
 class Setting(Cluster):
@@ -59,10 +77,14 @@ class Setting(Cluster):
     def __init__(self, count, *options, **more):
         super().__init__(count, ["--enable-fault-injection", *options], **more)
         self.processes = []
-        self.client_env = {name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")}
+        self.client_env = {
+            name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")
+        }
         self.client_env.update(TRILITH_ENDPOINTS=self.view, TRILITH_SHELL_HISTORY="")
         if self.keys:
-            self.client_env.update(TRILITH_CA=self.keys.ca_file, TRILITH_TOKEN_FILE=f"{self.dir}/keys/root.token")
+            self.client_env.update(
+                TRILITH_CA=self.keys.ca_file, TRILITH_TOKEN_FILE=f"{self.dir}/keys/root.token"
+            )
 
     def __exit__(self, *error):
         for started in self.processes:
@@ -71,7 +93,14 @@ class Setting(Cluster):
         super().__exit__(*error)
 
     def run(self, *words, code=0, message="", input=""):
-        done = subprocess.run([program("trilith"), *words], env=self.client_env, input=input, capture_output=True, text=True, timeout=120)
+        done = subprocess.run(
+            [program("trilith"), *words],
+            env=self.client_env,
+            input=input,
+            capture_output=True,
+            text=True,
+            timeout=120,
+        )
         assert done.returncode == code and message in done.stderr, done
         return done.stdout.strip()
 
@@ -92,7 +121,12 @@ class Setting(Cluster):
     def set_links(self, node, action):
         for other in self.nodes:
             if other is not node:
-                assert node.request("POST", f"/v1/faults/{action}-link", json.dumps({"to": other.address})).status == 200
+                assert (
+                    node.request(
+                        "POST", f"/v1/faults/{action}-link", json.dumps({"to": other.address})
+                    ).status
+                    == 200
+                )
 
 
 def is_gone(pid):
@@ -109,6 +143,7 @@ def events_of(lines):
 
 # ---- the commands for expiring keys, leases and watches ----
 
+
 def check_expiry(c):
     watch = c.start("watch", "--prefix", "e/", "--previous", "--limit", "3")
     first = json.loads(watch.line(0))
@@ -120,16 +155,28 @@ def check_expiry(c):
     assert "touched" in c.run("-o", "table", "touch", "e/a", "--ttl", "1")
     watch.end(0)
     events = events_of(watch.lines)
-    assert [e["op"] for e in events] == ["put", "put", "delete"] and events[2]["expired"] and events[2]["previous"]["value"] == "2"
+    assert (
+        [e["op"] for e in events] == ["put", "put", "delete"]
+        and events[2]["expired"]
+        and events[2]["previous"]["value"] == "2"
+    )
     c.run("touch", "e/a", "--ttl", "1", code=3)
-    again = events_of(c.run("watch", "e/a", "--since", first["position"], "--keys-only", "--limit", "3").splitlines())
-    assert [e["revision"] for e in again] == [e["revision"] for e in events] and "value" not in again[0]
+    again = events_of(
+        c.run(
+            "watch", "e/a", "--since", first["position"], "--keys-only", "--limit", "3"
+        ).splitlines()
+    )
+    assert [e["revision"] for e in again] == [
+        e["revision"] for e in events
+    ] and "value" not in again[0]
 
 
 def check_leases(c):
     lease = c.run("lease", "grant", "--ttl", "600")
-    for batch in range(9):                # Attach enough keys to the lease that listing them takes several pages.
-        puts = [{"op": "put", "key": f"l/{batch}/{i}", "value": "", "lease": lease} for i in range(120)]
+    for batch in range(9):  # Attach enough keys to the lease that listing them takes several pages.
+        puts = [
+            {"op": "put", "key": f"l/{batch}/{i}", "value": "", "lease": lease} for i in range(120)
+        ]
         c.run("txn", json.dumps({"then": puts}))
     c.run("append", "l/x", "v", "--lease", lease)
     assert c.json("get", "l/x")["lease"] == lease and c.run("lease", "renew", lease) == "600"
@@ -138,7 +185,13 @@ def check_leases(c):
     assert len(set(c.run("lease", "show", lease).splitlines())) == 1081
     assert 0 < int(c.run("lease", "revoke", lease)) <= 1081
     wait_for(lambda: c.run("scan", "l/") == "", 20, "ticks to delete the other keys")
-    for words in (["lease", "renew"], ["lease", "keep"], ["lease", "show"], ["lease", "revoke"], ["put", "k", "v", "--lease"]):
+    for words in (
+        ["lease", "renew"],
+        ["lease", "keep"],
+        ["lease", "show"],
+        ["lease", "revoke"],
+        ["put", "k", "v", "--lease"],
+    ):
         c.run(*words, lease, code=3, message="no_lease")
 
     # A lease that `trilith lease keep` renews must outlive a key that is written later with the same TTL.
@@ -156,7 +209,17 @@ def check_ranges_and_log(c):
     assert c.run("del", "--prefix", "d/", "--start", "d/c") == "1"
     assert c.json("del", "--prefix", "d/") == {"deleted": 2} and c.run("get", "d0") == "v"
     log = c.run("-o", "table", "log", "show", "--limit", "200")
-    for part in ("touch", "grant", "renew", "revoke", "tick", "delete_range", "d/..d0", "e/a (ttl 500)", "l/x (lease "):
+    for part in (
+        "touch",
+        "grant",
+        "renew",
+        "revoke",
+        "tick",
+        "delete_range",
+        "d/..d0",
+        "e/a (ttl 500)",
+        "l/x (lease ",
+    ):
         assert part in log, (part, log)
     assert c.run("del", "--prefix", "", "--all") == "1"
 
@@ -172,7 +235,11 @@ def check_export(c):
         text = c.run("export", "-")
         rows = [json.loads(line) for line in text.splitlines()[:-1]]
         assert [(row["key"], (row.get("ttl", 0) + 99) // 100) for row in rows] == [
-            ("x/large", 5), ("x/lease", 7), ("x/plain", 0), ("x/ttl", 3)] and not any("lease" in row for row in rows), text[-300:]
+            ("x/large", 5),
+            ("x/lease", 7),
+            ("x/plain", 0),
+            ("x/ttl", 3),
+        ] and not any("lease" in row for row in rows), text[-300:]
         return text + "\n"
 
     text = export()
@@ -181,15 +248,41 @@ def check_export(c):
     c.run("put", "x/ttl", "v")
     c.run("import", "-", input=text)
     export()
-    c.run("import", "-", input='{"key":"a","value":"b","ttl":0}\n{"keys":1}\n', code=1, message="ttl")
+    c.run(
+        "import", "-", input='{"key":"a","value":"b","ttl":0}\n{"keys":1}\n', code=1, message="ttl"
+    )
 
 
 def check_bad_input(c):
-    for line in ("put k v --ttl 0", "put k v --ttl -1", "put k v --ttl 1000000001", "put k v --lease x", "put k v --ttl 1 --lease 1",
-                 "touch k", "get k --ttl 1", "del", "del --prefix=", "del --start=", "del k --prefix p", "del --prefix p --all",
-                 "del --prefix p --if-match 1", "watch k --prefix p", "watch --since=", "lease", "lease grant", "lease what 1",
-                 "lease renew", "lease show x", "lease show 99999999999999999999", "lock k", "lock k --", "lock k true", "lock -- sleep 1",
-                 "lock k x -- true", "lock k --ttl 0 -- true"):
+    for line in (
+        "put k v --ttl 0",
+        "put k v --ttl -1",
+        "put k v --ttl 1000000001",
+        "put k v --lease x",
+        "put k v --ttl 1 --lease 1",
+        "touch k",
+        "get k --ttl 1",
+        "del",
+        "del --prefix=",
+        "del --start=",
+        "del k --prefix p",
+        "del --prefix p --all",
+        "del --prefix p --if-match 1",
+        "watch k --prefix p",
+        "watch --since=",
+        "lease",
+        "lease grant",
+        "lease what 1",
+        "lease renew",
+        "lease show x",
+        "lease show 99999999999999999999",
+        "lock k",
+        "lock k --",
+        "lock k true",
+        "lock -- sleep 1",
+        "lock k x -- true",
+        "lock k --ttl 0 -- true",
+    ):
         c.run(*line.split(), code=2)
     for since in ("x", "1.2", "-1"):
         c.run("watch", "--since", since, code=1, message="HTTP 400")
@@ -202,7 +295,9 @@ def check_bad_input(c):
 def check_shell(c):
     lease = c.run("lease", "grant", "--ttl", "600")
     since = c.run("put", "s/first", "")
-    lines = c.run("shell", input=f"""put 's/a' [1] --ttl 500
+    lines = c.run(
+        "shell",
+        input=f"""put 's/a' [1] --ttl 500
         append 's/a' 2 --ttl 300
         incr 's/n' --lease {lease} -2
         put 's/plain' 1
@@ -211,11 +306,32 @@ def check_shell(c):
         watch --prefix 's/' --since {since} --keys-only --limit 1
         lock (1, 2) --ttl 30 -- echo "fence" $((TRILITH_FENCE > 0))
         lease show {lease}
-        lease grant --ttl 5""").splitlines()
-    assert lines[2] == "-2" and events_of(lines[6:8])[0]["key"] == "s/a" and lines[8] == "fence 1" and lines[11] == "s/n", lines
-    assert [(c.json("get", f"s/{key}").get("ttl", 0) + 99) // 100 for key in ("a", "n", "plain", "t")] == [3, 6, 0, 1]
-    for line in ("put 'k' 1 --ttl 0", "put 'k' 1 --ttl", "put 'k' 1 --all", "touch 'k'", "delete", "delete --prefix ''", "delete --prefix 1",
-                 "delete 'k' --all", "watch 'k' --prefix 'p'", "lock 'k'", "lock 'k' --", "lease grant 5", "lease grant --ttl x"):
+        lease grant --ttl 5""",
+    ).splitlines()
+    assert (
+        lines[2] == "-2"
+        and events_of(lines[6:8])[0]["key"] == "s/a"
+        and lines[8] == "fence 1"
+        and lines[11] == "s/n"
+    ), lines
+    assert [
+        (c.json("get", f"s/{key}").get("ttl", 0) + 99) // 100 for key in ("a", "n", "plain", "t")
+    ] == [3, 6, 0, 1]
+    for line in (
+        "put 'k' 1 --ttl 0",
+        "put 'k' 1 --ttl",
+        "put 'k' 1 --all",
+        "touch 'k'",
+        "delete",
+        "delete --prefix ''",
+        "delete --prefix 1",
+        "delete 'k' --all",
+        "watch 'k' --prefix 'p'",
+        "lock 'k'",
+        "lock 'k' --",
+        "lease grant 5",
+        "lease grant --ttl x",
+    ):
         c.run("shell", input=line, code=2)
     c.run("shell", input="put 'k' 1 --lease 1", code=3, message="no_lease")
 
@@ -238,7 +354,12 @@ def check_rights(c):
     c.run("del", "shop/lock")
     waiter.end(0)
     lease = c.run("lease", "grant", "--ttl", "60")
-    for words in (["watch"], ["del", "--all"], ["lock", "other", "--", "true"], ["lease", "keep", lease]):
+    for words in (
+        ["watch"],
+        ["del", "--all"],
+        ["lock", "other", "--", "true"],
+        ["lease", "keep", lease],
+    ):
         c.run(*shop, *words, code=1, message="forbidden")
     watch = c.start(*shop, "watch", "--prefix", "shop/")
     watch.line(0)
@@ -248,7 +369,15 @@ def check_rights(c):
 
 def test_verbs(_):
     with Setting(1, secured=True) as c:
-        for check in (check_expiry, check_leases, check_ranges_and_log, check_export, check_bad_input, check_shell, check_rights):
+        for check in (
+            check_expiry,
+            check_leases,
+            check_ranges_and_log,
+            check_export,
+            check_bad_input,
+            check_shell,
+            check_rights,
+        ):
             check(c)
 
 
@@ -277,17 +406,41 @@ def test_shards(_):
 
 # ---- a lock with a single holder ----
 
+
 def check_command(c):
-    assert c.run("lock", "k", "--", "sh", "-c", 'cat; echo "$@"; exit 7', "sh", "--ttl", "--", *"x" * 40, input="in", code=7) == "in--ttl --" + " x" * 40
+    assert (
+        c.run(
+            "lock",
+            "k",
+            "--",
+            "sh",
+            "-c",
+            'cat; echo "$@"; exit 7',
+            "sh",
+            "--ttl",
+            "--",
+            *"x" * 40,
+            input="in",
+            code=7,
+        )
+        == "in--ttl --" + " x" * 40
+    )
     c.run("lock", "k", "--", "/nowhere", code=127, message="No such file")
     c.run("get", "k", code=3)
-    assert c.run("lock", "k", "--", "sh", "-c", "ls -l /proc/$$/fd | grep -c -e socket -e timerfd; true") == "0"
+    assert (
+        c.run(
+            "lock", "k", "--", "sh", "-c", "ls -l /proc/$$/fd | grep -c -e socket -e timerfd; true"
+        )
+        == "0"
+    )
     assert is_gone(int(c.run("lock", "k", "--", "sh", "-c", "sleep 600 & echo $!")))
 
     holder = c.start("lock", "k", "--ttl", "600", "--", *SLEEPER)
     pids = holder.pids()
     assert int(holder.line(0).split()[2]) == c.json("get", "k")["revision"]
-    waiter, quitter = c.start("lock", "k", "--", "echo", "mine"), c.start("lock", "k", "--", "echo", "mine")
+    waiter, quitter = c.start("lock", "k", "--", "echo", "mine"), c.start(
+        "lock", "k", "--", "echo", "mine"
+    )
     c.run("lock", "k", "--timeout", "1", "--", "true", code=4, message="holds the lock")
     quitter.until(lambda: guard_of(quitter), "the guard")
     quitter.process.terminate()
@@ -347,7 +500,9 @@ def check_terminal(c):
     shell = c.spawn("setsid", "--ctty", "sh", "-c", script, program("trilith"), stdin=theirs)
     os.write(ours, b"one\n")
     assert shell.line(0) == "got one"
-    os.write(ours, b"\x1atwo\nthree\n")   # The input begins with Ctrl-Z, which suspends the foreground job.
+    os.write(
+        ours, b"\x1atwo\nthree\n"
+    )  # The input begins with Ctrl-Z, which suspends the foreground job.
     shell.end(0)
     assert shell.lines == ["got one", "got two", "then three"], shell.lines
     os.close(ours)
@@ -362,10 +517,15 @@ def test_holder(_):
 
 # ---- the queue of clients that wait for a lock ----
 
+
 def queue_of(c, key):
     """Returns the entries of a lock's queue in their order."""
     rows = c.nodes[0].rows(f"{key}~waiter~")
-    entries = (row for row in rows if re.fullmatch(rf"{re.escape(key)}~waiter~(\{{\d+\}})?{row.get('lease')}", row["key"]))
+    entries = (
+        row
+        for row in rows
+        if re.fullmatch(rf"{re.escape(key)}~waiter~(\{{\d+\}})?{row.get('lease')}", row["key"])
+    )
     return sorted(entries, key=lambda row: row["revision"])
 
 
@@ -402,12 +562,16 @@ def check_hundred_waiters(c):
     expect_order(c, "many", waiters)
     count = log_length(c) - first
     print(f"100 waiters: {count} log entries", flush=True)
-    assert count <= 800  # Each client that waits for a lock needs six log entries, plus one lease renewal every 30 s.
+    assert (
+        count <= 800
+    )  # Each client that waits for a lock needs six log entries, plus one lease renewal every 30 s.
 
 
 def check_departures(c):
     c.run("put", "d", "")
-    killed, quitter, paused, patient, revoked, last = (enqueue(c, "d", ttl=ttl) for ttl in (3, 600, 3, 9, 600, 600))
+    killed, quitter, paused, patient, revoked, last = (
+        enqueue(c, "d", ttl=ttl) for ttl in (3, 600, 3, 9, 600, 600)
+    )
     place = next(row for row in queue_of(c, "d") if f" {patient.process.pid} " in row["value"])
     # An expiring key serves as a timer: a client still in the lock's queue at the expiry must have renewed its lease.
     c.run("put", "d-clock", "", "--ttl", "9")
@@ -415,16 +579,24 @@ def check_departures(c):
     quitter.end(128 + signal.SIGTERM)
     assert quitter.process.pid not in pids_in_queue(c, "d")
     c.run("lock", "d", "--ttl", "600", "--timeout", "1", "--", "true", code=4)
-    assert set(pids_in_queue(c, "d")) <= {waiter.process.pid for waiter in (killed, paused, patient, revoked, last)}
+    assert set(pids_in_queue(c, "d")) <= {
+        waiter.process.pid for waiter in (killed, paused, patient, revoked, last)
+    }
     killed.process.kill()
     paused.process.send_signal(signal.SIGSTOP)
-    wait_for(lambda: len(queue_of(c, "d")) == 3 and c.nodes[0].get("d-clock").status == 404, 20, "two entries to expire")
+    wait_for(
+        lambda: len(queue_of(c, "d")) == 3 and c.nodes[0].get("d-clock").status == 404,
+        20,
+        "two entries to expire",
+    )
     assert queue_of(c, "d")[0]["key"] == place["key"]
     paused.process.send_signal(signal.SIGCONT)
     wait_for(lambda: len(queue_of(c, "d")) == 4, 20, "the paused waiter to join again")
     c.run("lease", "revoke", queue_of(c, "d")[1]["lease"])
     c.run("del", "d")
-    revoked.end(0)  # A client whose lease was revoked rejoins the lock's queue, so its position is not checked.
+    revoked.end(
+        0
+    )  # A client whose lease was revoked rejoins the lock's queue, so its position is not checked.
     expect_order(c, "d", [patient, last, paused])
     expect_order(c, "d", [last, revoked])
 
@@ -447,12 +619,19 @@ def check_loop(c):
     """Checks that a client that releases a lock and at once requests it again does not overtake a slow waiter."""
     shell = c.start("shell", stdin=subprocess.PIPE)
     again = "lock 'loop' --ttl 600 -- printenv TRILITH_FENCE"
-    print(f"{again}; until [ -e {c.dir}/go ]; do sleep 0.05; done\n{again}", file=shell.process.stdin, flush=True)
+    print(
+        f"{again}; until [ -e {c.dir}/go ]; do sleep 0.05; done\n{again}",
+        file=shell.process.stdin,
+        flush=True,
+    )
     shell.line(0)
     waiter = enqueue(c, "loop")
     waiter.process.send_signal(signal.SIGSTOP)
     open(f"{c.dir}/go", "w").close()
-    shell.until(lambda: pids_in_queue(c, "loop") == [waiter.process.pid, shell.process.pid], "the shell to queue")
+    shell.until(
+        lambda: pids_in_queue(c, "loop") == [waiter.process.pid, shell.process.pid],
+        "the shell to queue",
+    )
     waiter.process.send_signal(signal.SIGCONT)
     assert int(waiter.line(0)) < int(shell.line(1))
 
@@ -490,6 +669,7 @@ def test_queue_departures(_):
 
 # ---- watches and locks during node failures ----
 
+
 def test_watch_failover(_):
     with Setting(3) as c:
         watch = c.start("watch", "n")
@@ -503,8 +683,12 @@ def test_watch_failover(_):
         # Each node is made the leader and killed in turn, so the watch loses its node at least once.
         for node in c.nodes:
             advance()
-            wait_for(lambda: c.leader() is node or run_trilith(c.nodes, "leader", "transfer", node.address).returncode == 0,
-                     20, "the transfer")
+            wait_for(
+                lambda: c.leader() is node
+                or run_trilith(c.nodes, "leader", "transfer", node.address).returncode == 0,
+                20,
+                "the transfer",
+            )
             node.kill()
             advance()
             c.restart(node)
@@ -515,7 +699,10 @@ def test_watch_failover(_):
         writer.process.stdin.close()
         writer.end(0)
         last = int(c.run("incr", "n", "--by", "1000000"))
-        watch.until(lambda: any(int(e["value"]) >= last for e in events_of(watch.lines[-5:])), "the last change")
+        watch.until(
+            lambda: any(int(e["value"]) >= last for e in events_of(watch.lines[-5:])),
+            "the last change",
+        )
         events = events_of(watch.lines)
         assert [e["version"] for e in events] == list(range(1, len(events) + 1))
 
@@ -526,15 +713,29 @@ def test_contention(chance):
     with Setting(3) as c:
         fences, overlaps = f"{c.dir}/fences", f"{c.dir}/overlaps"
         open(fences, "w").close()
-        script = f'exec 9>>{fences}; flock -n 9 || echo >>{overlaps}; echo $TRILITH_FENCE $0 >&9; trap "" TERM; sleep 0.05; ' \
-                 f'while [ -e {c.dir}/hold ]; do [ -e {c.dir}/held.$0 ] || touch {c.dir}/held.$0; sleep 0.05; done'
+        script = (
+            f'exec 9>>{fences}; flock -n 9 || echo >>{overlaps}; echo $TRILITH_FENCE $0 >&9; trap "" TERM; sleep 0.05; '
+            f"while [ -e {c.dir}/hold ]; do [ -e {c.dir}/held.$0 ] || touch {c.dir}/held.$0; sleep 0.05; done"
+        )
         holders, is_over = {}, threading.Event()
 
         def contend(number):
-            endpoints = [node.address for node in c.nodes[number % 3:] + c.nodes[:number % 3]]
+            endpoints = [node.address for node in c.nodes[number % 3 :] + c.nodes[: number % 3]]
             while not is_over.is_set():
                 name = f"{number}-{time.monotonic_ns()}"
-                holders[name] = c.start("-e", ",".join(endpoints), "lock", "the/lock", "--ttl", "2", "--", "sh", "-c", script, name)
+                holders[name] = c.start(
+                    "-e",
+                    ",".join(endpoints),
+                    "lock",
+                    "the/lock",
+                    "--ttl",
+                    "2",
+                    "--",
+                    "sh",
+                    "-c",
+                    script,
+                    name,
+                )
                 while holders[name].process.poll() is None and not is_over.wait(0.02):
                     pass
 
@@ -571,10 +772,20 @@ def test_contention(chance):
             with held() as process:
                 fence = entries()[-1][0]
                 process.send_signal(number)
-                wait_for(lambda: entries()[-1][0] != fence or process.returncode not in (None, -number), 20, "the next holder")
+                wait_for(
+                    lambda: entries()[-1][0] != fence or process.returncode not in (None, -number),
+                    20,
+                    "the next holder",
+                )
             process.send_signal(signal.SIGCONT)
 
-        faults = [kill_node, kill_node, cut_off_leader, lambda: signal_holder(signal.SIGKILL), lambda: signal_holder(signal.SIGSTOP)]
+        faults = [
+            kill_node,
+            kill_node,
+            cut_off_leader,
+            lambda: signal_holder(signal.SIGKILL),
+            lambda: signal_holder(signal.SIGSTOP),
+        ]
         chance.shuffle(faults)
         with ThreadPoolExecutor(8) as pool:
             contenders = [pool.submit(contend, number) for number in range(8)]
@@ -597,8 +808,19 @@ def test_hanging_node(_):
     with Setting(3) as c:
         leader = c.leader()
         first, second = (node for node in c.nodes if node is not leader)
-        holder = c.start("-e", f"{first.address},{second.address}", "lock", "k", "--ttl", "9", "--timeout", "600", "--", "cat",
-                         stdin=subprocess.PIPE)
+        holder = c.start(
+            "-e",
+            f"{first.address},{second.address}",
+            "lock",
+            "k",
+            "--ttl",
+            "9",
+            "--timeout",
+            "600",
+            "--",
+            "cat",
+            stdin=subprocess.PIPE,
+        )
         print("running", file=holder.process.stdin, flush=True)
         holder.line(0)
         first.pause()
@@ -643,9 +865,17 @@ def test_balancer(_):
         for words in (["incr", "n"], ["watch", "n", "--since", "0", "--limit", "1"]):
             with Balancer([stopped, leader, leader]) as other:
                 c.run("-e", other.address, *words)
-        wait_for(lambda: leader.get("clock").status == 404, 30, "a later key with the same TTL to expire")
-        assert not is_gone(pid) and not holder.errors and not keeper.errors, (holder.errors, keeper.errors)
-        assert leader.get("k").status == 200 and leader.request("GET", f"/v1/leases/{lease}").status == 200
+        wait_for(
+            lambda: leader.get("clock").status == 404, 30, "a later key with the same TTL to expire"
+        )
+        assert not is_gone(pid) and not holder.errors and not keeper.errors, (
+            holder.errors,
+            keeper.errors,
+        )
+        assert (
+            leader.get("k").status == 200
+            and leader.request("GET", f"/v1/leases/{lease}").status == 200
+        )
         assert leader.get("n").body == b"1"
 
 
@@ -677,7 +907,9 @@ def test_flood(_):
         node = c.nodes[0]
 
         def is_full():
-            return node.put("flood", "", {"Idempotency-Key": str(time.monotonic_ns())}).status == 429
+            return (
+                node.put("flood", "", {"Idempotency-Key": str(time.monotonic_ns())}).status == 429
+            )
 
         def renewals_count():
             return c.run("-o", "table", "log", "show", "--limit", "1000").count("touch")
@@ -689,9 +921,13 @@ def test_flood(_):
         assert c.run("lock", "new", "--", "echo", "mine") == "mine"
         c.run("get", "new", code=3)
         assert c.run("shell", input="incr 'n'\n" * 50).split() == [str(i + 1) for i in range(50)]
-        bench = c.spawn(program("trilith-bench"), "-t", node.address, "-c", "4", "--fill", "--keys", "300")
+        bench = c.spawn(
+            program("trilith-bench"), "-t", node.address, "-c", "4", "--fill", "--keys", "300"
+        )
         bench.end(0)
-        assert json.loads(bench.line(0))["ok"] == 300 and c.run("scan", "--count", "bench/") == "300"
+        assert (
+            json.loads(bench.line(0))["ok"] == 300 and c.run("scan", "--count", "bench/") == "300"
+        )
         holder.until(lambda: is_full() and renewals_count() >= count + 2, "two renewals")
         holder.process.terminate()
         holder.end(128 + signal.SIGTERM)
@@ -700,7 +936,11 @@ def test_flood(_):
 
 
 def main():
-    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    tests = {
+        name.removeprefix("test_"): test
+        for name, test in globals().items()
+        if name.startswith("test_")
+    }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=tests, help="run only this test")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
@@ -714,7 +954,9 @@ def main():
         tests[name](random.Random(arguments.seed))
         print(f"{name}: ok in {time.monotonic() - begin:.1f} s", flush=True)
 
-    with ThreadPoolExecutor(3) as pool:   # The cases run concurrently, because they mostly wait for elections and TTLs.
+    with ThreadPoolExecutor(
+        3
+    ) as pool:  # The cases run concurrently, because they mostly wait for elections and TTLs.
         list(pool.map(run_test, [arguments.only] if arguments.only else tests))
 
 

@@ -19,7 +19,15 @@ from datetime import datetime
 from urllib.parse import quote
 
 from lib import limits
-from lib.backup_site import KEEP_NOTHING, NOTE_HOLDER, WRITE_ONCE, Site, finish, manifest_of, replaced
+from lib.backup_site import (
+    KEEP_NOTHING,
+    NOTE_HOLDER,
+    WRITE_ONCE,
+    Site,
+    finish,
+    manifest_of,
+    replaced,
+)
 from lib.backups import expect, flip, flush, kill_all, read, rows_of_export
 from lib.bench import bench_puts
 from lib.cluster import Cluster, wait_for
@@ -35,7 +43,10 @@ def until(moment):
 
 
 def times_in(text):
-    return [datetime.fromisoformat(found).timestamp() for found in re.findall(r"[\d-]{10}T[\d:.]{12}Z", text)]
+    return [
+        datetime.fromisoformat(found).timestamp()
+        for found in re.findall(r"[\d-]{10}T[\d:.]{12}Z", text)
+    ]
 
 
 class Archiver:
@@ -44,14 +55,22 @@ class Archiver:
     def __init__(self, site, faults=(), **settings):
         self.site, self.log = site, site.dir / f"archiver{len(site.archivers)}.log"
         with open(self.log, "wb") as log:
-            self.process = site.start("archive", faults=[NOTE_HOLDER, *faults], **settings,
-                                      options={"stdout": log, "stderr": log, "start_new_session": True})
+            self.process = site.start(
+                "archive",
+                faults=[NOTE_HOLDER, *faults],
+                **settings,
+                options={"stdout": log, "stderr": log, "start_new_session": True},
+            )
         site.archivers.append(self)
         self.wait_output("Archiving to")
         self.holder = (site.dir / "archive-holder").read_text()
 
     def wait_output(self, text):
-        wait_for(lambda: self.process.poll() is not None or text in self.log.read_text(), 30, f"the archiver to print '{text}'")
+        wait_for(
+            lambda: self.process.poll() is not None or text in self.log.read_text(),
+            30,
+            f"the archiver to print '{text}'",
+        )
         assert self.process.poll() is None
 
     def kill(self):
@@ -76,28 +95,44 @@ class Archive(Site):
 
     def segments(self):
         """Returns the paths of the complete segments, in the order in which they were stored."""
-        manifests = [path for path in self.store.glob("*.segment.*.manifest") if path.stat().st_size]
-        return [path.with_suffix("") for path in sorted(manifests, key=lambda path: path.stat().st_mtime_ns)]
+        manifests = [
+            path for path in self.store.glob("*.segment.*.manifest") if path.stat().st_size
+        ]
+        return [
+            path.with_suffix("")
+            for path in sorted(manifests, key=lambda path: path.stat().st_mtime_ns)
+        ]
 
     def points(self):
         """Returns the times of the segments' restore points."""
-        return [time_ms / 1000 for path in self.segments() if (time_ms := manifest_of(path)["time_ms"])]
+        return [
+            time_ms / 1000 for path in self.segments() if (time_ms := manifest_of(path)["time_ms"])
+        ]
 
     def listed(self, kind):
         """Returns the times of each period or gap that `trilith-backup list` prints."""
-        return [times_in(line) for line in finish(self.start("list")).decode().splitlines() if line.startswith(kind)]
+        return [
+            times_in(line)
+            for line in finish(self.start("list")).decode().splitlines()
+            if line.startswith(kind)
+        ]
 
     def restored(self, *words, **settings):
         """Returns the rows and the time of the state that `trilith-backup cat` writes."""
         process = self.start("cat", *words, **settings)
-        export = expect(0, "", [], "export", "--backup", "-", input=finish(process, 0, "Restore point: ")).stdout
-        return rows_of_export(export), next(iter(times_in(process.errors.split("Restore point: ")[1])), None)
+        export = expect(
+            0, "", [], "export", "--backup", "-", input=finish(process, 0, "Restore point: ")
+        ).stdout
+        return rows_of_export(export), next(
+            iter(times_in(process.errors.split("Restore point: ")[1])), None
+        )
 
     def rows(self):
         return rows_of_export(self.trilith("export", "-"))
 
     def wait_archived(self):
         """Waits for a restore point with the present revision, checks its rows, and returns them with its time."""
+
         def is_covered():
             time.sleep(0.1)
             return any(manifest_of(last)["revision"] >= revision for last in self.segments()[-1:])
@@ -117,7 +152,12 @@ class Archive(Site):
         return self.wait_archived()
 
     def wait_backups(self, count):
-        wait_for(lambda: sum(path.stat().st_size > 0 for path in self.store.glob("*.backup.*.manifest")) >= count, 30, f"{count} backups")
+        wait_for(
+            lambda: sum(path.stat().st_size > 0 for path in self.store.glob("*.backup.*.manifest"))
+            >= count,
+            30,
+            f"{count} backups",
+        )
 
     def begin(self, **options):
         """Starts the first archiver, and returns it when it has made the first backup."""
@@ -128,7 +168,9 @@ class Archive(Site):
     def recorded_time(self):
         """Returns the newest archived moment according to the metric, or 0."""
         now = time.time()
-        return now - self.node.metrics().get(f'trilith_archive_age_seconds{{destination="{self.store}"}}', now)
+        return now - self.node.metrics().get(
+            f'trilith_archive_age_seconds{{destination="{self.store}"}}', now
+        )
 
 
 @contextlib.contextmanager
@@ -138,7 +180,11 @@ def new_site(count=1, *options):
         try:
             yield site
         except BaseException:
-            print(*sorted(site.files()), *(f"--- {each.log}\n{each.log.read_text()[-3000:]}" for each in site.archivers), sep="\n")
+            print(
+                *sorted(site.files()),
+                *(f"--- {each.log}\n{each.log.read_text()[-3000:]}" for each in site.archivers),
+                sep="\n",
+            )
             raise
         finally:
             for archiver in site.archivers:
@@ -148,12 +194,16 @@ def new_site(count=1, *options):
 
 # ---- restores after failures under load ----
 
+
 def check_bank(site, args):
     """Kills nodes and archivers, and makes a backup, while clients write. Then checks the states of random moments."""
+
     def wait_points():
         count = len(site.points())
         bank.wait_progress(3)
-        wait_for(lambda: time.sleep(0.1) or len(site.points()) > count + 1, 30, "two more restore points")
+        wait_for(
+            lambda: time.sleep(0.1) or len(site.points()) > count + 1, 30, "two more restore points"
+        )
 
     cluster, chooser = site.cluster, random.Random(args.seed)
     with Bank(cluster, args.seed) as bank:
@@ -166,7 +216,9 @@ def check_bank(site, args):
             cluster.wait_ready([victim.start()])
             time.sleep(chooser.random())
             archiver.kill()
-            site.schedule("release", archiver.holder, "--archive")      # This saves the wait for the claim's expiry.
+            site.schedule(
+                "release", archiver.holder, "--archive"
+            )  # This saves the wait for the claim's expiry.
             archiver = Archiver(site)
             finish(site.start("run", "--force"))
             wait_points()
@@ -187,19 +239,27 @@ def check_undelete(site):
     site.trilith("delete", "--prefix", "bank/account/")
     assert not any(key.startswith("bank/account/") for key in site.write("later")[0])
     backup = finish(site.start("cat", *until(moment)))
-    export = expect(0, "Exported", [], "export", "--backup", "-", "--prefix", "bank/account/", input=backup).stdout
+    export = expect(
+        0, "Exported", [], "export", "--backup", "-", "--prefix", "bank/account/", input=backup
+    ).stdout
     site.trilith("import", "--if-absent", "-", input=export)
     assert site.rows() == {**before, "later": "value"}
 
 
 def check_restore(site, *options):
     """Checks that a new cluster gets the keys, and a lease, a token and an idempotency record that no backup has."""
+
     def increment(node):
         return node.request("POST", "/v1/kv/counter?op=incr", None, {"Idempotency-Key": "once"})
 
     token = site.trilith("token", "add", "late", "--read", "counter").decode().strip()
-    lease, key = site.node.request("POST", "/v1/leases?ttl=3600&tag=t").json()["lease"], quote("{t}leased")
-    assert site.node.put(f"{key}?lease={lease}", "value").status == 201 and increment(site.node).status == 200
+    lease, key = site.node.request("POST", "/v1/leases?ttl=3600&tag=t").json()["lease"], quote(
+        "{t}leased"
+    )
+    assert (
+        site.node.put(f"{key}?lease={lease}", "value").status == 201
+        and increment(site.node).status == 200
+    )
     site.wait_archived()
     rows = [(row["key"], row["value"], row["revision"]) for row in site.node.rows("")]
     kill_all(site.cluster)
@@ -242,8 +302,15 @@ def test_lost_quorum(_):
         cluster = site.cluster
         (key, site.node), _ = keys_on_two_nodes(cluster)
         root = site.node.request("GET", "/v1/cluster").json()
-        [others] = [shard["members"] for shard in root["shards"] if site.node.address not in shard["members"]]
-        victims = sorted((n for n in cluster.nodes if n.address in others), key=lambda n: n.address in root["groups"][0]["voters"])[:2]
+        [others] = [
+            shard["members"]
+            for shard in root["shards"]
+            if site.node.address not in shard["members"]
+        ]
+        victims = sorted(
+            (n for n in cluster.nodes if n.address in others),
+            key=lambda n: n.address in root["groups"][0]["voters"],
+        )[:2]
         site.begin()
         before, _ = site.write("before")
         for victim in victims:
@@ -253,7 +320,11 @@ def test_lost_quorum(_):
 
         def find_segments():
             time.sleep(0.3)
-            return [path for path in site.segments() if b"during the outage" in subprocess.check_output(["zstd", "-dc", path])]
+            return [
+                path
+                for path in site.segments()
+                if b"during the outage" in subprocess.check_output(["zstd", "-dc", path])
+            ]
 
         wait_for(find_segments, 30, "a segment with the write")
         assert manifest_of(find_segments()[0])["time_ms"] == 0
@@ -264,6 +335,7 @@ def test_lost_quorum(_):
 
 # ---- defective archives ----
 
+
 def test_defective_segments(_):
     with new_site() as site, new_site() as other:
         archiver = other.begin()
@@ -271,14 +343,30 @@ def test_defective_segments(_):
         archiver.stop()
         foreign = other.segments()[-1]
         archiver = site.begin()
-        states, paths = zip(*((site.write(f"key{number}"), site.segments()[-1]) for number in range(3)))
+        states, paths = zip(
+            *((site.write(f"key{number}"), site.segments()[-1]) for number in range(3))
+        )
         archiver.stop()
         for number in (1, 2):
             path, data = paths[number], paths[number].read_bytes()
-            defects = [{path: content} for content in (None, data[:-9], flip(data, len(data) // 2), foreign.read_bytes(), paths[0].read_bytes())]
-            defects += [{path: source.read_bytes(), f"{path}.manifest": read(f"{source}.manifest")} for source in (foreign, paths[0])]
+            defects = [
+                {path: content}
+                for content in (
+                    None,
+                    data[:-9],
+                    flip(data, len(data) // 2),
+                    foreign.read_bytes(),
+                    paths[0].read_bytes(),
+                )
+            ]
+            defects += [
+                {path: source.read_bytes(), f"{path}.manifest": read(f"{source}.manifest")}
+                for source in (foreign, paths[0])
+            ]
             defects.append({f"{path}.manifest": flip(read(f"{path}.manifest"), 100)})
-            if path != paths[-1]:           # Nothing shows that the last segment has existed if its manifest is missing too.
+            if (
+                path != paths[-1]
+            ):  # Nothing shows that the last segment has existed if its manifest is missing too.
                 defects += [{path: None, f"{path}.manifest": None}, {f"{path}.manifest": None}]
             for defect in defects:
                 with replaced(defect):
@@ -311,7 +399,11 @@ def check_gap(site, before):
     site.wait_backups(2)
     site.write("after")
     [gap] = site.listed("Gap")
-    assert before[1] <= gap[0] < moment < gap[1] and len(site.listed("Period")) == 2, (before[1], moment, gap)
+    assert before[1] <= gap[0] < moment < gap[1] and len(site.listed("Period")) == 2, (
+        before[1],
+        moment,
+        gap,
+    )
     finish(process := site.start("cat", *until(moment)), 1)
     assert set(gap) <= set(times_in(process.errors)), (gap, process.errors)
     assert site.restored(*until(before[1])) == before
@@ -320,6 +412,7 @@ def check_gap(site, before):
 def test_short_log(_):
     """The log is short only while no archiver runs, because any flush could otherwise cause another gap."""
     with new_site(1) as site:
+
         def restart(*options):
             site.node.kill()
             site.cluster.wait_ready([site.node.start(options)])
@@ -333,7 +426,13 @@ def test_short_log(_):
         archiver.stop()
         restart("--log-retain", "0")
         needed = log()["last"] + 1
-        wait_for(lambda: site.node.put("large", "x" * 500_000) and flush(site.node, 1) or log()["first"] > needed + 1, 30, "a shorter log")
+        wait_for(
+            lambda: site.node.put("large", "x" * 500_000)
+            and flush(site.node, 1)
+            or log()["first"] > needed + 1,
+            30,
+            "a shorter log",
+        )
         restart()
         check_gap(site, before)
 
@@ -361,6 +460,7 @@ def test_disks_set_back(_):
 
 # ---- the archiver's surroundings ----
 
+
 def test_overlap(_):
     """Suspends only the process that renews an archiver's claim, so that two archivers store the same entries."""
     with new_site() as site:
@@ -387,7 +487,16 @@ def test_destination_down(_):
     """Checks that the archiver resumes after failed uploads, whose incomplete files it may not delete."""
     with new_site() as site:
         site.settings["BACKUP_APPEND_ONLY"] = "yes"
-        archiver = site.begin(faults=[("dd", "of=*", "if [ -e down ]; then head -c 20 | real; echo >>down; false; else real; fi"), *WRITE_ONCE])
+        archiver = site.begin(
+            faults=[
+                (
+                    "dd",
+                    "of=*",
+                    "if [ -e down ]; then head -c 20 | real; echo >>down; false; else real; fi",
+                ),
+                *WRITE_ONCE,
+            ]
+        )
         before = site.write("before")
         (down := site.dir / "down").touch()
         assert site.node.put("during", "value").status == 201
@@ -411,7 +520,10 @@ def test_clocks(_):
         site.write("late")
         log_time = site.node.request("GET", "/v1/log?limit=1").json()["blocks"][0]["time"]
         assert datetime.fromisoformat(log_time).timestamp() < time.time() + HOUR < ahead[1]
-        assert site.restored(*until(ahead[1])) == ahead and site.restored(*until(time.time() + HOUR))[0] == early[0]
+        assert (
+            site.restored(*until(ahead[1])) == ahead
+            and site.restored(*until(time.time() + HOUR))[0] == early[0]
+        )
         clock.set(0)
         site.write("newest")
 
@@ -438,15 +550,26 @@ def test_idle(_):
             site.begin()
             site.write("key")
         began, files = time.time(), (plain.files(), sharded.files())
-        wait_for(lambda: time.sleep(0.5) or min(plain.recorded_time(), sharded.recorded_time()) > began + 5, 30, "a newer archived moment")
+        wait_for(
+            lambda: time.sleep(0.5)
+            or min(plain.recorded_time(), sharded.recorded_time()) > began + 5,
+            30,
+            "a newer archived moment",
+        )
         assert (plain.files(), sharded.files()) == files
 
 
 def test_raw_log(_):
     """Checks that the raw log needs the right `backup`, and omits an entry that only the leader has."""
     with new_site(3, "--enable-fault-injection") as site:
+
         def get(token):
-            return leader.request("GET", "/v1/log/raw?group=1&from=1", None, {"Authorization": f"Bearer {token.decode().strip()}"})
+            return leader.request(
+                "GET",
+                "/v1/log/raw?group=1&from=1",
+                None,
+                {"Authorization": f"Bearer {token.decode().strip()}"},
+            )
 
         site.node = leader = site.cluster.leader()
         assert get(site.trilith("token", "add", "reader", "--read", "")).status == 403
@@ -455,12 +578,15 @@ def test_raw_log(_):
             assert follower.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
         with contextlib.closing(leader.connection(30)) as connection:
             connection.request("PUT", "/v1/kv/key", "tentative value", site.cluster.headers)
-            wait_for(lambda: b"tentative value" in leader.request("GET", "/v1/log").body, 10, "the entry")
+            wait_for(
+                lambda: b"tentative value" in leader.request("GET", "/v1/log").body, 10, "the entry"
+            )
             body = get(read(site.dir / "token")).body
         assert b"committed value" in body and b"tentative value" not in body, body
 
 
 # ---- speed ----
+
 
 def measure(seconds, name, *options):
     """Compares the rate of puts with and without the archiver, and the time of a replay with that of the writes."""
@@ -469,7 +595,12 @@ def measure(seconds, name, *options):
         with new_site(3, *options) as site:
             if is_archived:
                 archiver = site.begin(BACKUP_SEGMENT_INTERVAL="10s")
-            rates[is_archived].append(bench_puts(site.cluster, 64, seconds, "--secret-file", site.cluster.keys.secret_file)["ok"] / seconds)
+            rates[is_archived].append(
+                bench_puts(
+                    site.cluster, 64, seconds, "--secret-file", site.cluster.keys.secret_file
+                )["ok"]
+                / seconds
+            )
             if is_archived:
                 site.wait_archived()
                 archiver.stop()
@@ -477,9 +608,14 @@ def measure(seconds, name, *options):
                 kill_all(site.cluster)
                 began = time.monotonic()
                 finish(site.start("cat"))
-                speedups.append((seconds + 1) / (time.monotonic() - began))     # The load has a second of warm-up.
+                speedups.append(
+                    (seconds + 1) / (time.monotonic() - began)
+                )  # The load has a second of warm-up.
     without, archived, speedup = map(statistics.median, (rates[False], rates[True], speedups))
-    print(f"log_archive: {name}: {without:.0f} puts/s, and {archived:.0f} with the archiver; replay is {speedup:.1f} times as fast", flush=True)
+    print(
+        f"log_archive: {name}: {without:.0f} puts/s, and {archived:.0f} with the archiver; replay is {speedup:.1f} times as fast",
+        flush=True,
+    )
     limits.at_least(f"the share of the puts that archiving leaves, {name}", archived / without, 0.9)
     limits.at_least(f"the rate of replay relative to the writes, {name}", speedup, 5)
 
@@ -491,13 +627,23 @@ def test_speed(args):
 
 
 def main():
-    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    tests = {
+        name.removeprefix("test_"): test
+        for name, test in globals().items()
+        if name.startswith("test_")
+    }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--rounds", type=int, default=1, help="how often a node and the archiver are killed")
+    parser.add_argument(
+        "--rounds", type=int, default=1, help="how often a node and the archiver are killed"
+    )
     parser.add_argument("--restores", type=int, default=5, help="the number of random moments")
-    parser.add_argument("--seconds", type=int, default=0, help="measure the speed with loads of this length")
-    parser.add_argument("--only", nargs="+", choices=tests, default=tests, help="run only these tests")
+    parser.add_argument(
+        "--seconds", type=int, default=0, help="measure the speed with loads of this length"
+    )
+    parser.add_argument(
+        "--only", nargs="+", choices=tests, default=tests, help="run only these tests"
+    )
     args = parser.parse_args()
     print(f"log_archive: seed {args.seed}", flush=True)
     for name in args.only:

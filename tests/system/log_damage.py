@@ -70,19 +70,30 @@ def start(cluster):
 
 
 def wait_repaired(node):
-    wait_for(lambda: "event=log_repaired" in node.log_text() or not node.running, 10, "the log's repair", node)
+    wait_for(
+        lambda: "event=log_repaired" in node.log_text() or not node.running,
+        10,
+        "the log's repair",
+        node,
+    )
     assert node.running and node.metrics()["trilith_logs_damaged_total"] >= 1
 
 
 def scrub(node):
-    done = subprocess.run([program("trilith"), "-e", node.address, "-o", "table", "scrub"], capture_output=True, text=True)
+    done = subprocess.run(
+        [program("trilith"), "-e", node.address, "-o", "table", "scrub"],
+        capture_output=True,
+        text=True,
+    )
     return done.returncode, done.stdout
 
 
 def leader_and_replaced_disk():
     with Cluster(3) as cluster:
         fill(cluster)
-        stop(cluster)   # The restart removes old log entries from memory, so that they must be read from disk.
+        stop(
+            cluster
+        )  # The restart removes old log entries from memory, so that they must be read from disk.
         start(cluster)
         assert scrub(cluster.nodes[0])[0] == 0
         replaced = next(node for node in reversed(cluster.nodes) if node is not cluster.leader())
@@ -151,18 +162,23 @@ def survives(node):
     node.start()
     wait_for(lambda: node.ready() or not node.running, 30, "the node to be ready or to exit", node)
     try:
-        if (all(node.put("probe", b"1").status in (200, 201) for _ in range(3))
-                and all(node.request("GET", f"/v1/log/verify?group={group}").json().get("ok") for group in (0, 1))):
+        if all(node.put("probe", b"1").status in (200, 201) for _ in range(3)) and all(
+            node.request("GET", f"/v1/log/verify?group={group}").json().get("ok")
+            for group in (0, 1)
+        ):
             return True
     except OSError:
         pass
-    assert node.wait() == 4 and os.path.exists(os.path.join(node.dir, "damaged")), node.log_text()[-2000:]
+    assert node.wait() == 4 and os.path.exists(os.path.join(node.dir, "damaged")), node.log_text()[
+        -2000:
+    ]
     return False
 
 
 def rebuilt(options=()):
     """Checks that a single node repairs a zeroed log page if its entries were flushed to the table, but not
     otherwise."""
+
     def erase(node, value):
         with open(log_path(node), "rb") as file:
             for at in pages_with(file.read(16 << 20), value):
@@ -176,7 +192,9 @@ def rebuilt(options=()):
         erase(node, value_of(50))
         erase(node, value_of(KEYS - 1))
         assert survives(node) or survives(node)
-        assert "event=log_rebuilt" in node.log_text() and not os.path.exists(os.path.join(node.dir, "damaged"))
+        assert "event=log_rebuilt" in node.log_text() and not os.path.exists(
+            os.path.join(node.dir, "damaged")
+        )
         assert node.request("GET", "/v1/status").json()["groups"][0]["term"] > term
         check_keys(node)
 
@@ -192,7 +210,9 @@ def rebuilt(options=()):
             shutil.rmtree(table)
             os.rename(node.dir + os.path.basename(table), table)
         erase(node, b"only-in-the-log")
-        assert not survives(node) and not survives(node) and "event=log_not_rebuilt" in node.log_text()
+        assert (
+            not survives(node) and not survives(node) and "event=log_not_rebuilt" in node.log_text()
+        )
 
 
 def rebuilt_tail():
@@ -233,8 +253,20 @@ def main():
     parser.add_argument("--all-pages", action="store_true")
     args = parser.parse_args()
     print(f"log_damage: seed {args.seed}", flush=True)
-    cases = {case.__name__: case for case in (leader_and_replaced_disk, every_log, single_node, tablets, rebuilt, rebuilt_tail)}
-    cases.update(pages_of_a_single_node=lambda: pages(1, args), pages_in_a_cluster=lambda: pages(3, args))
+    cases = {
+        case.__name__: case
+        for case in (
+            leader_and_replaced_disk,
+            every_log,
+            single_node,
+            tablets,
+            rebuilt,
+            rebuilt_tail,
+        )
+    }
+    cases.update(
+        pages_of_a_single_node=lambda: pages(1, args), pages_in_a_cluster=lambda: pages(3, args)
+    )
     with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
         for result in [pool.submit(cases[name]) for name in ([args.only] if args.only else cases)]:
             result.result()

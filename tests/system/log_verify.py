@@ -19,7 +19,9 @@ from lib.limits import at_most
 
 
 def trilith(*args):
-    r = subprocess.run([program("trilith"), *args], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    r = subprocess.run(
+        [program("trilith"), *args], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    )
     return r.returncode, r.stdout, r.stderr
 
 
@@ -28,8 +30,18 @@ def on(cluster):
 
 
 def fill(node, entries):
-    out = subprocess.check_output([program("trilith-bench"), "--targets", node.address, "--fill", "--keys",
-                                   str(entries), "--value-bytes", "256"])
+    out = subprocess.check_output(
+        [
+            program("trilith-bench"),
+            "--targets",
+            node.address,
+            "--fill",
+            "--keys",
+            str(entries),
+            "--value-bytes",
+            "256",
+        ]
+    )
     assert json.loads(out)["ok"] == entries, out
 
 
@@ -50,10 +62,14 @@ def blocks_are_a_chain(cluster):
         assert block["hash"] == hashes[index], (index, block)
     a.put("chain/key", "block")
     cluster.wait_equal()
+
     def is_decided():  # A follower learns slightly later than the leader that an entry is committed.
         newest = a.request("GET", "/v1/log?limit=1").json()["blocks"][0]
-        assert newest["operation"]["key"] == "chain/key" and newest["operation"]["value"] == "block", newest
+        assert (
+            newest["operation"]["key"] == "chain/key" and newest["operation"]["value"] == "block"
+        ), newest
         return newest["status"] == "decided"
+
     wait_for(is_decided, 5, "the newest block to be decided")
     if start > 1:
         r = a.request("GET", "/v1/log?from=1")
@@ -71,6 +87,7 @@ def verified_everywhere(cluster):
             r = cluster.nodes[0].put("beside", "1")
             latencies.append(time.monotonic() - began)
             assert r.status in (200, 201), r
+
     writer = threading.Thread(target=write)
     writer.start()
     began = time.monotonic()
@@ -85,8 +102,11 @@ def verified_everywhere(cluster):
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
     assert code == 0 and "are intact and agree up to index" in out, out
     latencies.sort()
-    print(f"log_verify: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} writes beside it, "
-          f"p99 {latencies[int(len(latencies) * 0.99)] * 1000:.1f} ms", flush=True)
+    print(
+        f"log_verify: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} writes beside it, "
+        f"p99 {latencies[int(len(latencies) * 0.99)] * 1000:.1f} ms",
+        flush=True,
+    )
 
 
 def shown_on_the_command_line(cluster):
@@ -97,14 +117,23 @@ def shown_on_the_command_line(cluster):
     # Ask for more log entries than one response holds, so that `log show` must fetch two pages.
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1500")
     page = json.loads(out)
-    assert code == 0 and [b["index"] for b in page["blocks"]] == list(range(page["last"] - 1499, page["last"] + 1))
-    code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1001", "--from", str(page["first"]))
+    assert code == 0 and [b["index"] for b in page["blocks"]] == list(
+        range(page["last"] - 1499, page["last"] + 1)
+    )
+    code, out, _ = trilith(
+        *on(cluster), "-o", "json", "log", "show", "--limit", "1001", "--from", str(page["first"])
+    )
     assert code == 0 and json.loads(out)["next"] == page["first"] + 1001, out[-200:]
     assert trilith(*on(cluster), "log", "nonsense")[0] == 2
     assert trilith(*on(cluster), "log", "show", "--group", "9")[0] == 3
     assert trilith(*on(cluster), "log", "verify", "--group", "9")[0] == 3
-    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster", "--group", "9")
-    assert code == 3 and out.count("has no group 9.") == 3 and "does not respond" not in out, (code, out)
+    code, out, _ = trilith(
+        *on(cluster), "-o", "table", "log", "verify", "--cluster", "--group", "9"
+    )
+    assert code == 3 and out.count("has no group 9.") == 3 and "does not respond" not in out, (
+        code,
+        out,
+    )
 
 
 def shown_whatever_bytes_a_key_has(cluster):
@@ -128,10 +157,17 @@ def shown_over_pages_that_are_cut(cluster):
         assert cluster.nodes[0].put(f"large/{number}", b"x" * (1 << 20)).status == 201
     cluster.wait_equal()  # Each node shows its own log, so all nodes must first receive the newest entries.
     wanted = [str(first + i) for i in range(6)]
-    code, out, _ = trilith("-e", cluster.nodes[0].address, "-o", "table", "log", "show", "--limit", "6")
+    code, out, _ = trilith(
+        "-e", cluster.nodes[0].address, "-o", "table", "log", "show", "--limit", "6"
+    )
     lines = [line.split()[0] for line in out.splitlines()]
-    assert code == 0 and [i for i in lines if i != "INDEX"] == wanted and len(lines) > 7, (code, out)
-    code, out, _ = trilith("-e", cluster.nodes[0].address, "-o", "json", "log", "show", "--limit", "6")
+    assert code == 0 and [i for i in lines if i != "INDEX"] == wanted and len(lines) > 7, (
+        code,
+        out,
+    )
+    code, out, _ = trilith(
+        "-e", cluster.nodes[0].address, "-o", "json", "log", "show", "--limit", "6"
+    )
     assert code == 0 and [str(b["index"]) for b in json.loads(out)["blocks"]] == wanted, (code, out)
 
 
@@ -160,7 +196,11 @@ def a_flipped_byte_is_named(cluster):
         data = file.read()
         places = [m.start() for m in re.finditer(marker + b"150;", data)]
         assert places, "the value is not in the log"
-        for at in places:  # Every match is damaged, because LMDB may have left an older copy of the page.
+        for (
+            at
+        ) in (
+            places
+        ):  # Every match is damaged, because LMDB may have left an older copy of the page.
             file.seek(at + 3)
             file.write(bytes([data[at + 3] ^ 1]))
     code, out, err = trilith("inspect", victim.dir)
@@ -194,13 +234,22 @@ def a_differing_node_is_named():
 
         def hash_of(index):
             return "%032x" % (index + (10**6 if node.is_wrong and index >= differs_from else 0))
+
         if url.path == "/v1/log":
             index = int(urllib.parse.parse_qs(url.query)["from"][0])
             return {**head, "blocks": [{"index": index, "hash": hash_of(index)}], "next": None}
         if url.path == "/v1/log/verify":
             time.sleep(node.delay)
-        return {"/v1/status": {}, "/v1/cluster": {"members": [{"address": n.address} for n in nodes]},
-                "/v1/log/verify": {**head, "count": own_last - first + 1, "hash": hash_of(own_last), "ok": True}}[url.path]
+        return {
+            "/v1/status": {},
+            "/v1/cluster": {"members": [{"address": n.address} for n in nodes]},
+            "/v1/log/verify": {
+                **head,
+                "count": own_last - first + 1,
+                "hash": hash_of(own_last),
+                "ok": True,
+            },
+        }[url.path]
 
     nodes = [Fake(respond) for _ in range(3)]
     addresses = [n.address for n in nodes]
@@ -211,11 +260,18 @@ def a_differing_node_is_named():
     assert f"{addresses[1]} differs from the others from index {differs_from} on." in out, out
     result = json.loads(trilith("-e", addresses[0], "-o", "json", "log", "verify", "--cluster")[1])
     assert [n["differs_from"] for n in result["nodes"]] == [None, differs_from, None], result
-    assert not result["agree"] and (result["common_first"], result["common_last"]) == (first, last), result
+    assert not result["agree"] and (result["common_first"], result["common_last"]) == (
+        first,
+        last,
+    ), result
     assert sum(len(n.asked) for n in nodes) < 100, "found by bisection"
-    for node in nodes:  # Slow responses imitate a long log, whose verification takes most of the timeout.
+    for (
+        node
+    ) in nodes:  # Slow responses imitate a long log, whose verification takes most of the timeout.
         node.delay = 2
-    code, out, err = trilith("-e", ",".join(addresses), "--timeout", "3", "-o", "json", "log", "verify")
+    code, out, err = trilith(
+        "-e", ",".join(addresses), "--timeout", "3", "-o", "json", "log", "verify"
+    )
     assert code == 0 and json.loads(out)["last"] == last, (code, out, err)
     for node in nodes:
         node.close()
@@ -229,8 +285,14 @@ def main():
     a_differing_node_is_named()
     with Cluster(3, options=["--log-retain", args.log_retain]) as cluster:
         fill(cluster.leader(), args.entries)
-        for part in (blocks_are_a_chain, verified_everywhere, shown_on_the_command_line,
-                     shown_whatever_bytes_a_key_has, shown_over_pages_that_are_cut, a_flipped_byte_is_named):
+        for part in (
+            blocks_are_a_chain,
+            verified_everywhere,
+            shown_on_the_command_line,
+            shown_whatever_bytes_a_key_has,
+            shown_over_pages_that_are_cut,
+            a_flipped_byte_is_named,
+        ):
             part(cluster)
     print("log_verify: ok")
 

@@ -14,7 +14,15 @@ import os
 
 from urllib.parse import quote
 
-from lib.backups import back_up_directory, decode, expect, flush, new_cluster, rows_of_file, rows_of_node
+from lib.backups import (
+    back_up_directory,
+    decode,
+    expect,
+    flush,
+    new_cluster,
+    rows_of_file,
+    rows_of_node,
+)
 from lib.cluster import Cluster, run_trilith, trusting
 from lib.etcd_api import Gateway, Grpc, prefix
 from lib.http2 import Client, fields_of
@@ -22,11 +30,19 @@ from lib.limits import at_most
 from lib.watches import Watch, write
 
 KEY_BYTES = 4096
-STEM = b"\xfe" * (KEY_BYTES - 1)    # Each of these bytes needs an escape in a URL.
-KEYS = sorted({STEM[:length - 1] + bytes([last]) for length in (480, 481, 489, 490, 959, 960, KEY_BYTES) for last in (0, 254, 255)})
+STEM = b"\xfe" * (KEY_BYTES - 1)  # Each of these bytes needs an escape in a URL.
+KEYS = sorted(
+    {
+        STEM[: length - 1] + bytes([last])
+        for length in (480, 481, 489, 490, 959, 960, KEY_BYTES)
+        for last in (0, 254, 255)
+    }
+)
 # A scan of the first two keys of the longest kind, whose four parameters have 48 KiB.
-LARGEST_SCAN = "/v1/kv?" + "&".join(f"{name}={quote(STEM + last)}" for name, last in
-                                    (("prefix", b""), ("start", b"\0"), ("after", b""), ("end", b"\xff")))
+LARGEST_SCAN = "/v1/kv?" + "&".join(
+    f"{name}={quote(STEM + last)}"
+    for name, last in (("prefix", b""), ("start", b"\0"), ("after", b""), ("end", b"\xff"))
+)
 WATCH_BYTES_MAX = 9000
 
 
@@ -35,7 +51,16 @@ def keys_of(items):
 
 
 def put_together(cluster, keys, value="", **more):
-    ops = [{"op": "put", "key": base64.b64encode(key).decode(), "key_encoding": "base64", "value": value, **more} for key in keys]
+    ops = [
+        {
+            "op": "put",
+            "key": base64.b64encode(key).decode(),
+            "key_encoding": "base64",
+            "value": value,
+            **more,
+        }
+        for key in keys
+    ]
     write(cluster, "POST", "/v1/txn", json.dumps({"then": ops}))
 
 
@@ -54,7 +79,9 @@ def check_watches(cluster):
     with contextlib.ExitStack() as stack:
         watches = {key: stack.enter_context(Watch(node, "key=" + quote(key))) for key in KEYS}
         below = stack.enter_context(Watch(node, "prefix=" + quote(STEM)))
-        put_together(cluster, KEYS, "v" * 2000)     # A scan of tablets needs a second pass for values of this size.
+        put_together(
+            cluster, KEYS, "v" * 2000
+        )  # A scan of tablets needs a second pass for values of this size.
         for key, watch in watches.items():
             assert keys_of(watch.events()) == [key]
         seen = []
@@ -66,7 +93,10 @@ def check_watches(cluster):
 def check_reads(node):
     assert scan_in_pages(node, "") == KEYS and scan_in_pages(node, "&reverse") == KEYS[::-1]
     assert all(node.get(quote(key)).body == b"v" * 2000 for key in KEYS)
-    assert keys_of(node.request("GET", LARGEST_SCAN).json()["items"]) == [STEM + b"\0", STEM + b"\xfe"]
+    assert keys_of(node.request("GET", LARGEST_SCAN).json()["items"]) == [
+        STEM + b"\0",
+        STEM + b"\xfe",
+    ]
 
 
 def check_http2(node):
@@ -77,7 +107,10 @@ def check_http2(node):
         client.read_until(lambda: watch.status != 0)
         assert client.request("PUT", f"/v1/kv/{quote(key)}?ttl=1", b"v").status == 201
         client.read_until(lambda: b'"expired":true' in watch.body)
-        assert [client.request("GET", "/v1/kv/" + quote(each)).status for each in (key, key + b"k", b"k" * 65500)] == [404, 414, 400]
+        assert [
+            client.request("GET", "/v1/kv/" + quote(each)).status
+            for each in (key, key + b"k", b"k" * 65500)
+        ] == [404, 414, 400]
 
 
 def check_lease(cluster):
@@ -96,7 +129,7 @@ def check_backup(cluster, *options):
     path = os.path.join(cluster.dir, "backup")
     expect(0, "Saved", cluster.nodes, "backup", path)
     assert sorted(row[0] for row in rows_of_file(path)) == KEYS
-    check_reads(cluster.nodes[-1])      # The backup has flushed the keys to tables.
+    check_reads(cluster.nodes[-1])  # The backup has flushed the keys to tables.
     with new_cluster(1, *options) as other:
         expect(0, f"Restored {len(KEYS)} keys", other.nodes, "restore", path)
         check_reads(other.nodes[0])
@@ -122,13 +155,18 @@ def check_large_deletion(cluster):
     """Deletes keys whose lengths end the first step early, and repeats the request."""
     node, keys = cluster.nodes[0], [b"d" * (KEY_BYTES - 4) + b"%04d" % i for i in range(1000)]
     for at in range(0, len(keys), 100):
-        put_together(cluster, keys[at:at + 100], "v" * 1000)
+        put_together(cluster, keys[at : at + 100], "v" * 1000)
     flush(node, 1)
     with Watch(node, "prefix=d&previous") as watch:
         for _ in range(2):
-            assert node.request("DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"}).json() == {"deleted": len(keys)}
+            assert node.request(
+                "DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"}
+            ).json() == {"deleted": len(keys)}
         first = keys_of(watch.events())
-        assert len(first) == (4 << 20) // (1000 + KEY_BYTES - 480) and first + keys_of(watch.events()) == keys
+        assert (
+            len(first) == (4 << 20) // (1000 + KEY_BYTES - 480)
+            and first + keys_of(watch.events()) == keys
+        )
     expect(0, "1000", cluster.nodes, "-o", "json", "history", "--prefix", "d")
 
 
@@ -148,7 +186,11 @@ def check_etcd(client):
     assert [event["kv"]["key"] for event in watch.read()["events"]] == [long]
     assert [row["key"] for row in client.must("range", **prefix(short))["kvs"]] == [short, long]
     assert client.must("delete", key=short)["deleted"] == 1
-    result = client.must("txn", compare=[{"key": long, "version": 1}], success=[{"request_delete_range": {"key": long, "prev_kv": True}}])
+    result = client.must(
+        "txn",
+        compare=[{"key": long, "version": 1}],
+        success=[{"request_delete_range": {"key": long, "prev_kv": True}}],
+    )
     assert result["responses"][0]["response_delete_range"]["prev_kvs"][0]["key"] == long
 
 
@@ -165,7 +207,15 @@ def single():
         expect(0, "", [node], "lock", key, "--", "true")
         expect(0, "", [node], "put", key, "by the tool")
         expect(0, "by the tool", [node], "get", key)
-        assert node.request("POST", "/keys/" + "k" * 481, '{"type":"PUT","value":[]}', {"Content-Type": "application/json"}).status == 414
+        assert (
+            node.request(
+                "POST",
+                "/keys/" + "k" * 481,
+                '{"type":"PUT","value":[]}',
+                {"Content-Type": "application/json"},
+            ).status
+            == 414
+        )
         keys = [row[0] for row in rows_of_node(node)]
         node.kill()
         expect(0, "", [node], "inspect", node.dir)
@@ -185,7 +235,12 @@ def strangers():
         context.set_alpn_protocols(["h2"])
         with Client(cluster.nodes[0], context) as client:
             assert client.request("GET", LARGEST_SCAN).status == 400
-            assert client.request("GET", LARGEST_SCAN, None, ("authorization", f"Bearer {cluster.keys.root}")).status == 200
+            assert (
+                client.request(
+                    "GET", LARGEST_SCAN, None, ("authorization", f"Bearer {cluster.keys.root}")
+                ).status
+                == 200
+            )
 
 
 def memory(count):
@@ -194,7 +249,10 @@ def memory(count):
         before = node.rss_anon()
         for first in range(0, count, 1000):
             client = stack.enter_context(Client(node))
-            watches = [client.responses[client.begin(fields_of("GET", f"/v1/watch?key=k{i}"))] for i in range(first, min(first + 1000, count))]
+            watches = [
+                client.responses[client.begin(fields_of("GET", f"/v1/watch?key=k{i}"))]
+                for i in range(first, min(first + 1000, count))
+            ]
             for watch in watches:
                 client.read_until(lambda: watch.status != 0)
                 assert watch.status == 200, watch
@@ -204,8 +262,15 @@ def memory(count):
 
 
 def main():
-    parts = {"single": single, "sharded": sharded, "strangers": strangers, "memory": lambda: memory(args.watches)}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parts = {
+        "single": single,
+        "sharded": sharded,
+        "strangers": strangers,
+        "memory": lambda: memory(args.watches),
+    }
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", choices=parts)
     parser.add_argument("--watches", type=int, default=3000)
     args = parser.parse_args()

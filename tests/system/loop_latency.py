@@ -49,7 +49,7 @@ class Connection:
 
     def send(self):
         try:
-            self.to_send = self.to_send[self.socket.send(self.to_send):]
+            self.to_send = self.to_send[self.socket.send(self.to_send) :]
         except BlockingIOError:
             pass
 
@@ -101,14 +101,18 @@ def drive(connections, seconds):
 
 
 def request(method, path, body=b"", media_type="application/json"):
-    return (f"{method} {path} HTTP/1.1\r\nHost: trilith\r\nContent-Type: {media_type}\r\n"
-            f"Content-Length: {len(body)}\r\n\r\n").encode() + body
+    return (
+        f"{method} {path} HTTP/1.1\r\nHost: trilith\r\nContent-Type: {media_type}\r\n"
+        f"Content-Length: {len(body)}\r\n\r\n"
+    ).encode() + body
 
 
 def raw(cluster, count, requests, seconds):
     ports = [node.port for node in cluster.nodes]
-    return drive([Connection(ports[i % len(ports)], requests[i % len(requests)]) for i in range(count)],
-                 seconds)
+    return drive(
+        [Connection(ports[i % len(ports)], requests[i % len(requests)]) for i in range(count)],
+        seconds,
+    )
 
 
 def txn(cluster, args):
@@ -119,7 +123,9 @@ def txn(cluster, args):
 
 def put(cluster, args):
     value = os.urandom(1024 * 1024)
-    requests = [request("PUT", f"/v1/kv/put{i}", value, "application/octet-stream") for i in range(16)]
+    requests = [
+        request("PUT", f"/v1/kv/put{i}", value, "application/octet-stream") for i in range(16)
+    ]
     return raw(cluster, 16, requests, args.seconds)
 
 
@@ -130,8 +136,12 @@ def get(cluster, args):
 
 def mixed(cluster, args):
     targets = ",".join(node.address for node in cluster.nodes)
-    done = subprocess.run([program("trilith-bench"), "-t", targets, "-m", "mixed", "-s", str(args.seconds)],
-                          capture_output=True, text=True, check=True)
+    done = subprocess.run(
+        [program("trilith-bench"), "-t", targets, "-m", "mixed", "-s", str(args.seconds)],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
     return {200: json.loads(done.stdout)["ok"]}
 
 
@@ -148,17 +158,28 @@ def run(cluster, name, load, args):
     slow = [1000 * quantile(b, a, 0.999) for b, a in zip(before, after)]
     count = sum(a[-1][1] - b[-1][1] for b, a in zip(before, after))
     at = cluster.nodes.index(leader)
-    print(f"loop_latency: {name}: " + ", ".join(f"{n} x {s}" for s, n in sorted(statuses.items())) +
-          f"; {elections} elections; CPU time of {count:.0f} turns, p99.9: leader {slow[at]:.2f} ms, others "
-          + " ".join(f"{s:.2f}" for i, s in enumerate(slow) if i != at) + " ms", flush=True)
+    print(
+        f"loop_latency: {name}: "
+        + ", ".join(f"{n} x {s}" for s, n in sorted(statuses.items()))
+        + f"; {elections} elections; CPU time of {count:.0f} turns, p99.9: leader {slow[at]:.2f} ms, others "
+        + " ".join(f"{s:.2f}" for i, s in enumerate(slow) if i != at)
+        + " ms",
+        flush=True,
+    )
     assert statuses and set(statuses) <= {200, 201, 429, 503, 504}, statuses
     at_most(f"requests of kind {name}: elections", elections, 0)
-    at_most(f"requests of kind {name}: CPU time of a turn, p99.9", max(slow),
-            TXN_CPU_MS_MAX if name == "txn" else CPU_MS_MAX, " ms")
+    at_most(
+        f"requests of kind {name}: CPU time of a turn, p99.9",
+        max(slow),
+        TXN_CPU_MS_MAX if name == "txn" else CPU_MS_MAX,
+        " ms",
+    )
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
     parser.add_argument("--seconds", type=int, default=4)
     parser.add_argument("--connections", type=int, default=250, help="of the load txn")
     parser.add_argument("--only")

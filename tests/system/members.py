@@ -52,6 +52,7 @@ class Killer(threading.Thread):
 
 class NoKiller:
     """A substitute for the Killer thread that kills no nodes, for --no-kills."""
+
     lock, kills = threading.Lock(), 0
 
     def __enter__(self):
@@ -85,17 +86,34 @@ def more_writes(load, count=50):
 def assert_waits(cluster, emptied):
     """Checks that nodes with emptied directories report which nodes they wait for, form no cluster, and accept no
     writes."""
-    reasons = ", ".join(f"{n.address} (its cluster has no leader that could add this store)" if n.running
-                        else f"{n.address} (no reply)" for n in cluster.nodes if n not in emptied)
+    reasons = ", ".join(
+        f"{n.address} (its cluster has no leader that could add this store)"
+        if n.running
+        else f"{n.address} (no reply)"
+        for n in cluster.nodes
+        if n not in emptied
+    )
     for node in (n for n in emptied if n.running):
-        wait_for(lambda: waits_for(node) == f"waiting for {reasons}", 20, f"the node to wait for {reasons}", node)
+        wait_for(
+            lambda: waits_for(node) == f"waiting for {reasons}",
+            20,
+            f"the node to wait for {reasons}",
+            node,
+        )
         r = node.request("GET", "/readyz")
         assert (r.status, r.body.decode()) == (503, f"not ready: waiting for {reasons}\n"), r
         seen = node.request("GET", "/v1/cluster").json()
         assert (seen["cluster_id"], seen["members"], seen["groups"]) == ("0" * 32, [], []), seen
-        for r in (node.put("key", "1", repeats=False), *(node.get(path, repeats=False) for path in ("key", "key?consistency=local"))):
+        for r in (
+            node.put("key", "1", repeats=False),
+            *(node.get(path, repeats=False) for path in ("key", "key?consistency=local")),
+        ):
             error = r.json()["error"]
-            assert (r.status, error["code"], error["outcome"]) == (503, "starting", "not_executed"), r
+            assert (r.status, error["code"], error["outcome"]) == (
+                503,
+                "starting",
+                "not_executed",
+            ), r
             assert int(r.headers["Retry-After"]) >= 1, r.headers
 
 
@@ -106,7 +124,9 @@ def change(cluster, method, path, body=None, timeout=60):
     def asked():
         for node in cluster.nodes:
             try:
-                response[:] = [node.request(method, "/v1/cluster/members" + path, body=body, repeats=False)]
+                response[:] = [
+                    node.request(method, "/v1/cluster/members" + path, body=body, repeats=False)
+                ]
             except OSError:
                 continue
             if response[0].status not in (429, 503, 504):
@@ -128,7 +148,7 @@ def remove(cluster, node, killer):
     cluster.wait_members(rest)
     wait_for(lambda: not node.running, 30, f"{node.address} to end")
     assert node.process.returncode == 3, node.process.returncode
-    node.start()                          # A removed node must exit again when it is restarted.
+    node.start()  # A removed node must exit again when it is restarted.
     assert node.wait(30) == 3, node.process.returncode
     assert "was removed from its cluster" in node.log_text()
 
@@ -149,7 +169,7 @@ def grow_and_shrink(cluster, killer):
         try:
             leader = cluster.leader()
         except AssertionError:
-            pass                          # There may be no leader, because another thread keeps killing random nodes.
+            pass  # There may be no leader, because another thread keeps killing random nodes.
     remove(cluster, leader, killer)
     remove(cluster, random.choice(cluster.nodes), killer)
 
@@ -170,10 +190,13 @@ def come_and_go(kills, rounds, seed):
         load.check()
         index = cluster.wait_equal()
         operations = sum(c.operations for c in load.clients)
-        print(f"members: 3 -> 5 -> 3 {rounds} times in {seconds:.1f} s, {killer.kills} kills, "
-              f"{sum(n in cluster.nodes for n in founders)} founders left, no change under way; "
-              f"{operations} operations, {load.acked} writes acknowledged, none lost; equal digests at "
-              f"index {index[0]}; {load.judged()}", flush=True)
+        print(
+            f"members: 3 -> 5 -> 3 {rounds} times in {seconds:.1f} s, {killer.kills} kills, "
+            f"{sum(n in cluster.nodes for n in founders)} founders left, no change under way; "
+            f"{operations} operations, {load.acked} writes acknowledged, none lost; equal digests at "
+            f"index {index[0]}; {load.judged()}",
+            flush=True,
+        )
 
 
 def emptied(seed):
@@ -202,8 +225,11 @@ def emptied(seed):
                 assert store_of(node) != before
                 assert seated > 8, "the old store may come back for ten seconds"
                 cluster.wait_ready()
-                print(f"members: {'running' if runs else 'stopped'} {'leader' if leads else 'follower'} "
-                      f"emptied, has its seat again after {seated:.1f} s", flush=True)
+                print(
+                    f"members: {'running' if runs else 'stopped'} {'leader' if leads else 'follower'} "
+                    f"emptied, has its seat again after {seated:.1f} s",
+                    flush=True,
+                )
         load.stop()
         load.check()
         cluster.wait_equal()
@@ -237,8 +263,11 @@ def orders(seed):
             cluster.wait_ready()
             for each in cluster.nodes:
                 assert each.request("GET", "/v1/cluster").json()["cluster_id"] == identity
-            print(f"members: emptied and started {('first', 'second', 'last')[place]} of three, has its "
-                  f"seat again {time.monotonic() - started:.1f} s after the third started", flush=True)
+            print(
+                f"members: emptied and started {('first', 'second', 'last')[place]} of three, has its "
+                f"seat again {time.monotonic() - started:.1f} s after the third started",
+                flush=True,
+            )
         load.stop()
         load.check()
         cluster.wait_equal()
@@ -279,7 +308,11 @@ def refused():
         b.kill()
         b.empty()
         b.start()
-        wait_for(lambda: "two voters" in waits_for(b), 20, "the emptied node to report that it is one of two voters")
+        wait_for(
+            lambda: "two voters" in waits_for(b),
+            20,
+            "the emptied node to report that it is one of two voters",
+        )
         print("members: what is refused is refused with a reason")
 
 
@@ -315,8 +348,10 @@ def cloned():
         cluster.wait_equal()
         # Clone the node with the lowest store id: it initiates all its peer connections, so its clone contacts both
         # other members.
-        original, *rest = sorted(cluster.nodes, key=lambda n: n.request("GET", "/v1/status").json()["store_id"])
-        clone, = cluster.make_nodes(1)
+        original, *rest = sorted(
+            cluster.nodes, key=lambda n: n.request("GET", "/v1/status").json()["store_id"]
+        )
+        (clone,) = cluster.make_nodes(1)
         cluster.removed.append(clone)
         original.pause()
         shutil.copytree(original.dir, clone.dir)
@@ -326,7 +361,10 @@ def cloned():
         clone.start(["--listen", listen, "--peer-listen", f"{clone.host}:{clone.port + 10000}"])
         assert clone.wait(30) == 3 and "the data directory is a clone" in clone.log_text()
         for node in rest:
-            assert "reason=second_process_of_store" in node.log_text() and "old_copy_refused" not in node.log_text()
+            assert (
+                "reason=second_process_of_store" in node.log_text()
+                and "old_copy_refused" not in node.log_text()
+            )
         assert original.put("before", "1").status == 201
         original.kill()
         original.start()
@@ -345,8 +383,11 @@ def local_rows(cluster, node):
 def tentative_rows(node):
     """Returns the keys and values of the puts in the node's log that the node does not know to be committed."""
     blocks = node.request("GET", "/v1/log?group=1").json()["blocks"]
-    return {b["operation"]["key"]: b["operation"]["value"] for b in blocks
-            if b["status"] == "tentative" and b["type"] == "command"}
+    return {
+        b["operation"]["key"]: b["operation"]["value"]
+        for b in blocks
+        if b["status"] == "tentative" and b["type"] == "command"
+    }
 
 
 def two_emptied(which):
@@ -357,8 +398,13 @@ def two_emptied(which):
         for key, value in rows.items():
             assert cluster.nodes[0].put(key, value).status == 201
         cluster.wait_equal()
-        wait_for(lambda: all(g["flushed"] == g["applied"] for g in map(cluster.data_group, cluster.nodes)),
-                 30, "a flush")
+        wait_for(
+            lambda: all(
+                g["flushed"] == g["applied"] for g in map(cluster.data_group, cluster.nodes)
+            ),
+            30,
+            "a flush",
+        )
         late = {"kept/late": "not flushed"}
         assert cluster.nodes[0].put("kept/late", late["kept/late"]).status == 201
         cluster.wait_equal()
@@ -398,8 +444,11 @@ def two_emptied(which):
             assert trilith(cluster, "put", key, value)[0] == 0
         cluster.wait_equal()
         assert all(local_rows(cluster, n) == rows for n in cluster.nodes)
-        print(f"members: two emptied disks formed nothing, the third ({('first', 'second', 'last')[which]} "
-              f"of the view) had all {len(rows)} rows, and a new cluster took them", flush=True)
+        print(
+            f"members: two emptied disks formed nothing, the third ({('first', 'second', 'last')[which]} "
+            f"of the view) had all {len(rows)} rows, and a new cluster took them",
+            flush=True,
+        )
 
 
 def inspected():
@@ -411,12 +460,19 @@ def inspected():
         node = cluster.add(join=a).start()
         cluster.wait_members(cluster.nodes)
         fill = [program("trilith-bench"), "--targets", a.address, "--fill", "--keys", "5000"]
-        subprocess.check_output(fill)  # Fill the Raft log, because a log of only a few pages is never compacted.
-        wait_for(lambda: a.request("GET", "/v1/status").json()["groups"][0]["flushed"] > 2, 30, "a flush")
+        subprocess.check_output(
+            fill
+        )  # Fill the Raft log, because a log of only a few pages is never compacted.
+        wait_for(
+            lambda: a.request("GET", "/v1/status").json()["groups"][0]["flushed"] > 2, 30, "a flush"
+        )
         # Remove a member to append entries to the metadata log, which triggers that log's compaction.
         remove(cluster, node, NoKiller())
-        wait_for(lambda: a.request("GET", "/v1/log?group=0").json()["first"] > 2, 30,
-                 "the genesis to be deleted from the log")
+        wait_for(
+            lambda: a.request("GET", "/v1/log?group=0").json()["first"] > 2,
+            30,
+            "the genesis to be deleted from the log",
+        )
         a.kill()
         code, out, err = trilith(cluster, "-o", "json", "inspect", a.dir)
         report = json.loads(out)
@@ -434,10 +490,16 @@ def main():
     args = parser.parse_args()
     print(f"members: seed {args.seed}", flush=True)
     random.seed(args.seed)
-    parts = {"refused": refused, "old_copy": old_copy, "cloned": cloned, "inspected": inspected,
-             "two_emptied": lambda: (two_emptied(0), two_emptied(2)),
-             "orders": lambda: orders(args.seed), "emptied": lambda: emptied(args.seed),
-             "come_and_go": lambda: come_and_go(args.kills, args.rounds, args.seed)}
+    parts = {
+        "refused": refused,
+        "old_copy": old_copy,
+        "cloned": cloned,
+        "inspected": inspected,
+        "two_emptied": lambda: (two_emptied(0), two_emptied(2)),
+        "orders": lambda: orders(args.seed),
+        "emptied": lambda: emptied(args.seed),
+        "come_and_go": lambda: come_and_go(args.kills, args.rounds, args.seed),
+    }
     for part in args.parts or parts:
         parts[part]()
 

@@ -20,12 +20,14 @@ from lib.disk import MIB, Image
 from lib.shards import replicas
 
 KEYS = 240
-VALUE = os.urandom(100_000)     # With values of this size, each tablet holds about 1 MB.
+VALUE = os.urandom(100_000)  # With values of this size, each tablet holds about 1 MB.
 OPTIONS = ["--shards", "2", "--log-retain", "1MiB", "--enable-fault-injection"]
 
 
 def trilith(cluster, *arguments):
-    return run_trilith([n for n in cluster.nodes if n.running], "-o", "table", *arguments, text=True)
+    return run_trilith(
+        [n for n in cluster.nodes if n.running], "-o", "table", *arguments, text=True
+    )
 
 
 def view(node):
@@ -37,7 +39,11 @@ def groups_of(node):
 
 
 def wait_flushed(cluster):
-    wait_for(lambda: all(g["flushed"] == g["commit"] for n in cluster.nodes for g in groups_of(n)), 60, "the flushes")
+    wait_for(
+        lambda: all(g["flushed"] == g["commit"] for n in cluster.nodes for g in groups_of(n)),
+        60,
+        "the flushes",
+    )
 
 
 @contextlib.contextmanager
@@ -52,10 +58,19 @@ def filled_cluster(count):
                 node.start()
             cluster.wait_ready()
             for number in range(KEYS):
-                assert cluster.nodes[0].put(f"key{number}", VALUE, {"Idempotency-Key": str(number)}).status == 201
+                assert (
+                    cluster.nodes[0]
+                    .put(f"key{number}", VALUE, {"Idempotency-Key": str(number)})
+                    .status
+                    == 201
+                )
             wait_flushed(cluster)
             yield cluster, images
-            wait_for(lambda: all(len(set(group)) == 1 for group in replicas(cluster).values()), 60, "equal replicas")
+            wait_for(
+                lambda: all(len(set(group)) == 1 for group in replicas(cluster).values()),
+                60,
+                "equal replicas",
+            )
             assert all(cluster.nodes[0].get(f"key{number}").body == VALUE for number in range(KEYS))
         finally:
             for node in cluster.nodes + cluster.removed:
@@ -71,16 +86,25 @@ def leave(cluster, images, nodes, free):
 
     def is_known(node):
         known = {m["address"]: m["free_bytes"] for m in view(node)["members"]}
-        return all(known[n.address] is not None and known[n.address] <= free + 2 * MIB for n in nodes)
+        return all(
+            known[n.address] is not None and known[n.address] <= free + 2 * MIB for n in nodes
+        )
 
-    wait_for(lambda: all(is_known(n) for n in cluster.nodes if n.running), 30, "the free space to be known")
+    wait_for(
+        lambda: all(is_known(n) for n in cluster.nodes if n.running),
+        30,
+        "the free space to be known",
+    )
 
 
 def wait_settled(cluster):
     def is_settled():
         found = view(cluster.nodes[0])
-        return (found["placement_applied"] and all(s["settled"] for s in found["shards"])
-                and all(m["role"] in ("voter", "non_voter") for m in found["members"]))
+        return (
+            found["placement_applied"]
+            and all(s["settled"] for s in found["shards"])
+            and all(m["role"] in ("voter", "non_voter") for m in found["members"])
+        )
 
     wait_for(is_settled, 60, "the tablets to move")
 
@@ -93,7 +117,9 @@ def refused():
             done = trilith(cluster, "reshard", "1", *options)
             found = re.search(r"(\S+) lacks (\d+) bytes of free space", done.stdout + done.stderr)
             assert done.returncode == 1 and found and "disk_full" in done.stdout + done.stderr, done
-            assert any(n.address == found[1] for n in cluster.nodes) and MIB < int(found[2]) < 16 * MIB, done
+            assert (
+                any(n.address == found[1] for n in cluster.nodes) and MIB < int(found[2]) < 16 * MIB
+            ), done
         assert view(cluster.nodes[0])["placement_epoch"] == epoch
         assert all(node.put("small", "x").status in (200, 201) for node in cluster.nodes)
 
@@ -101,7 +127,11 @@ def refused():
         for node in cluster.nodes:
             images[node].release()
         leave(cluster, images, [full], 100 * MIB)
-        wait_for(lambda: sum(m["free_bytes"] > 200 * MIB for m in view(full)["members"]) == 5, 30, "the free space")
+        wait_for(
+            lambda: sum(m["free_bytes"] > 200 * MIB for m in view(full)["members"]) == 5,
+            30,
+            "the free space",
+        )
         assert full.request("DELETE", f"/v1/cluster/members/{gone.address}").status == 202
         cluster.drop(gone)
         wait_settled(cluster)
@@ -122,7 +152,11 @@ def rescued():
         before = sum(len(groups_of(n)) for n in old)
         done = trilith(cluster, "reshard", "3", "--timeout", "180")
         assert done.returncode == 0, done
-        wait_for(lambda: sum(len(groups_of(n)) for n in old) == before - 16, 30, "the old replicas to be deleted")
+        wait_for(
+            lambda: sum(len(groups_of(n)) for n in old) == before - 16,
+            30,
+            "the old replicas to be deleted",
+        )
         wait_for(lambda: sum(images[n].free() for n in old) > 8 * MIB, 30, "their space to be free")
         wait_flushed(cluster)
     print("moves: nodes without a free block admit new nodes, and give them tablets")
@@ -130,21 +164,38 @@ def rescued():
 
 def expect_named(cluster, node, reason):
     """Checks that `trilith status` and `trilith shards` name the node that blocks a tablet move, and the reason."""
-    wait_for(lambda: [w["address"] for w in view(cluster.nodes[1])["waiting_for"]] == [node.address], 30, "the obstacle")
+    wait_for(
+        lambda: [w["address"] for w in view(cluster.nodes[1])["waiting_for"]] == [node.address],
+        30,
+        "the obstacle",
+    )
     for verb in ("status", "shards"):
-        wait_for(lambda: re.search(rf"cannot move to {node.address}, which {reason}.*`trilith ", trilith(cluster, verb).stdout),
-                 30, f"{verb} to name {node.address}")
+        wait_for(
+            lambda: re.search(
+                rf"cannot move to {node.address}, which {reason}.*`trilith ",
+                trilith(cluster, verb).stdout,
+            ),
+            30,
+            f"{verb} to name {node.address}",
+        )
 
 
 @contextlib.contextmanager
 def slow_disk(node, leader):
     """Slows the node's disk, so that creating a replica takes seconds. First makes `leader` lead the metadata Raft
     group, whose writes would time out on the slow disk."""
+
     def set_delay(ms):
-        assert node.request("POST", "/v1/faults/slow-disk", body=json.dumps({"ms": ms})).status == 200
+        assert (
+            node.request("POST", "/v1/faults/slow-disk", body=json.dumps({"ms": ms})).status == 200
+        )
 
     body = json.dumps({"group": 0, "address": leader.address})
-    wait_for(lambda: leader.request("POST", "/v1/cluster/leader", body=body).status == 200, 20, "the leader of group 0")
+    wait_for(
+        lambda: leader.request("POST", "/v1/cluster/leader", body=body).status == 200,
+        20,
+        "the leader of group 0",
+    )
     set_delay(2000)
     yield
     if node.running:
@@ -157,9 +208,17 @@ def waiting():
 
         def expect_as_before():
             wait_settled(cluster)
-            wait_for(lambda: all(len(groups_of(n)) == 13 for n in cluster.nodes), 60, "the replicas of before")
+            wait_for(
+                lambda: all(len(groups_of(n)) == 13 for n in cluster.nodes),
+                60,
+                "the replicas of before",
+            )
             images[target].release()
-            wait_for(lambda: all(m["space"] == "ok" for n in cluster.nodes for m in view(n)["members"]), 30, "the free space")
+            wait_for(
+                lambda: all(m["space"] == "ok" for n in cluster.nodes for m in view(n)["members"]),
+                30,
+                "the free space",
+            )
 
         with slow_disk(target, asked):
             assert asked.request("DELETE", f"/v1/cluster/members/{gone.address}").status == 202
@@ -177,7 +236,9 @@ def waiting():
             images[target].leave(100 * MIB)
         expect_named(cluster, target, r"lacks \d+ MiB of free space")
         done = trilith(cluster, "reshard", "1", "--timeout", "2")
-        assert done.returncode == 5 and done.stderr.count(f"cannot move to {target.address}") == 1, done
+        assert (
+            done.returncode == 5 and done.stderr.count(f"cannot move to {target.address}") == 1
+        ), done
         done = trilith(cluster, "reshard", "2", "--timeout", "180")
         assert done.returncode == 0, done
         expect_as_before()
@@ -189,7 +250,9 @@ def waiting():
         target.start()
         cluster.drop(gone)
         wait_settled(cluster)
-    print("moves: reshard, status and shards say what a move waits for; a removal is canceled, and a reshard undone")
+    print(
+        "moves: reshard, status and shards say what a move waits for; a removal is canceled, and a reshard undone"
+    )
 
 
 def main():

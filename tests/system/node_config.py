@@ -20,8 +20,15 @@ UNPRIVILEGED = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
 
 def trilith(*words, code=0, env=None, wrapper=(), input=""):
     """Runs trilith, checks its exit code, and returns its standard output and standard error together."""
-    done = subprocess.run([*wrapper, "./trilith", *words], cwd=BUILD, env={**os.environ, **(env or {})}, input=input,
-                          capture_output=True, text=True, timeout=120)
+    done = subprocess.run(
+        [*wrapper, "./trilith", *words],
+        cwd=BUILD,
+        env={**os.environ, **(env or {})},
+        input=input,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
     assert done.returncode == code, done
     return done.stdout + done.stderr
 
@@ -33,7 +40,12 @@ def configure(*lines):
 
 def settings_of(cluster):
     a, b, c = cluster.nodes
-    return f"address = {a.address}", f"view = {a.address}, {b.address}/{b.port + 10000},", f"    {c.address}", SECURED
+    return (
+        f"address = {a.address}",
+        f"view = {a.address}, {b.address}/{b.port + 10000},",
+        f"    {c.address}",
+        SECURED,
+    )
 
 
 def test_default_endpoint():
@@ -50,10 +62,16 @@ def test_default_endpoint():
 
 
 def test_mistakes():
-    for lines, reason in ((["address = http://a:1", SECURED], "is not the HOST:PORT"), (["address = a:1", "view = a:1,"], "view"),
-                          (["address = a:1", "address = b:1"], "line 4"), (["address = a:1", "log-level = info", f" {SECURED}"], "line 5"),
-                          (["address = a:1", "listen = x"], "listen"), (["address = a:1", "secret-file = secret"], "absolute"),
-                          (["address = a:1", "secret-file = /etc/absent"], "No such file"), (["view = " + "a:1," * 9999], "too long")):
+    for lines, reason in (
+        (["address = http://a:1", SECURED], "is not the HOST:PORT"),
+        (["address = a:1", "view = a:1,"], "view"),
+        (["address = a:1", "address = b:1"], "line 4"),
+        (["address = a:1", "log-level = info", f" {SECURED}"], "line 5"),
+        (["address = a:1", "listen = x"], "listen"),
+        (["address = a:1", "secret-file = secret"], "absolute"),
+        (["address = a:1", "secret-file = /etc/absent"], "No such file"),
+        (["view = " + "a:1," * 9999], "too long"),
+    ):
         configure(*lines)
         assert reason in trilith("status", code=2), lines
     # Offline commands and commands with explicit endpoints do not read trilith.conf.
@@ -70,6 +88,7 @@ def test_mistakes():
 def test_instances(cluster):
     """Checks that trilith falls back to the configuration files in /etc/trilith/nodes if trilith.conf has no address,
     but only if they all describe one cluster."""
+
     def instance(name, *lines, mode=0o644):
         replace(f"{INSTANCES}/{name}", *lines)
         os.chmod(f"{INSTANCES}/{name}", mode)
@@ -98,9 +117,17 @@ def test_verbs(cluster):
     assert "Secrets of every node" in trilith("status")
     trilith("put", "stone", "granite")
     assert "'granite'" in trilith("shell", input="get stone\nmembers\n")
-    assert "KEY_DOES_NOT_EXIST" in trilith("demo", "--nodes", "1", input="get stone\n", code=3, env={"TMPDIR": cluster.dir})
-    wait_for(lambda: subprocess.run([f"{BUILD}/trilith", "members", "can-stop", a.address], capture_output=True).returncode == 0,
-             20, "a node that can stop")
+    assert "KEY_DOES_NOT_EXIST" in trilith(
+        "demo", "--nodes", "1", input="get stone\n", code=3, env={"TMPDIR": cluster.dir}
+    )
+    wait_for(
+        lambda: subprocess.run(
+            [f"{BUILD}/trilith", "members", "can-stop", a.address], capture_output=True
+        ).returncode
+        == 0,
+        20,
+        "a node that can stop",
+    )
     a.kill(signal.SIGTERM)
     trilith("backup", os.path.join(cluster.dir, "backup"))
     trilith("members", "can-stop", b.address, code=4)
@@ -122,10 +149,15 @@ def test_other_endpoints(cluster):
     configure(*settings_of(cluster))
     node = cluster.nodes[0]
     assert "only over TLS" in trilith("-e", f"http://{node.address}", "get", "stone", code=1)
-    assert "name a token" in trilith("-e", node.address, "--ca", cluster.keys.ca_file, "get", "stone", code=1)
+    assert "name a token" in trilith(
+        "-e", node.address, "--ca", cluster.keys.ca_file, "get", "stone", code=1
+    )
     variables = {"TRILITH_ENDPOINTS": node.address, "TRILITH_CA": cluster.keys.ca_file}
     assert "name a token" in trilith("get", "stone", code=1, env=variables)
-    assert trilith("--config", CONFIG, "get", "stone", env={"TRILITH_ENDPOINTS": "127.0.0.1:1"}) == "granite"
+    assert (
+        trilith("--config", CONFIG, "get", "stone", env={"TRILITH_ENDPOINTS": "127.0.0.1:1"})
+        == "granite"
+    )
     trilith("get", "stone", code=2, env={"TRILITH_ENDPOINTS": ""})
     # A server that listens on the configured address but lacks the cluster's secret must not receive any request.
     impostor = Fake(lambda *_: {})
@@ -142,9 +174,13 @@ def test_ordinary_user(cluster):
     credentials = "--token-file", "/etc/shop.token", "--ca", "/etc/ca.pem"
     shutil.copy(token, "/etc/shop.token")
     shutil.copy(cluster.keys.ca_file, "/etc/ca.pem")
-    assert "forbidden" in trilith(*credentials, "get", "stone", code=1), "the user's token takes precedence"
+    assert "forbidden" in trilith(
+        *credentials, "get", "stone", code=1
+    ), "the user's token takes precedence"
     os.chmod(SECRET, 0)
-    assert "with sudo, or give --token-file and --ca" in trilith("status", code=2, wrapper=UNPRIVILEGED)
+    assert "with sudo, or give --token-file and --ca" in trilith(
+        "status", code=2, wrapper=UNPRIVILEGED
+    )
     trilith(*credentials, "put", "shop/stone", "slate", wrapper=UNPRIVILEGED)
     os.chmod(SECRET, 0o600)
 
@@ -203,7 +239,9 @@ def main():
             test_open_node(cluster.keys.secret)
         finally:
             run("umount", "/etc")
-    print("node_config: the command line uses the node's file, and sends its token only to the file's nodes")
+    print(
+        "node_config: the command line uses the node's file, and sends its token only to the file's nodes"
+    )
 
 
 if __name__ == "__main__":

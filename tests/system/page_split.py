@@ -22,13 +22,16 @@ from lib.watches import write
 
 SHARDED = ["--shards", "1"]
 LETTERS = [letter.encode() for letter in string.ascii_uppercase + string.ascii_lowercase]
-TABLET = 19     # the tablet with the most keys of one byte
+TABLET = 19  # the tablet with the most keys of one byte
 
 
 def keys_in_tablet(stem, added_bytes):
     """Yields the keys of TABLET that continue the stem by this many bytes."""
     for end in itertools.product(range(1, 255), repeat=added_bytes):
-        if 1 + xxhash.xxh3_128_intdigest(stem + bytes(end)) % 2**64 * TABLETS // 2**64 == TABLET:
+        if (
+            1 + xxhash.xxh3_128_intdigest(stem + bytes(end)) % 2**64 * TABLETS // 2**64
+            == TABLET
+        ):
             yield stem + bytes(end)
 
 
@@ -46,14 +49,24 @@ class Rows:
     def put_long(self, keys, value_bytes):
         """Writes keys that are all below or all above the tiny keys."""
         if self.is_sharded:
-            keys = [next(keys_in_tablet((b"\0" if key < b"A" else b"\xff") + key[:-3], 2)) for key in keys]
+            keys = [
+                next(keys_in_tablet((b"\0" if key < b"A" else b"\xff") + key[:-3], 2))
+                for key in keys
+            ]
         self.put(keys, value_bytes)
 
     def put(self, keys, value_bytes):
         """Writes the keys in one transaction, so that they are in one flush on every node."""
         values = {key: key[-2:].hex().ljust(value_bytes, "v") for key in keys}
-        ops = [{"op": "put", "key": base64.b64encode(key).decode(), "key_encoding": "base64", "value": value}
-               for key, value in values.items()]
+        ops = [
+            {
+                "op": "put",
+                "key": base64.b64encode(key).decode(),
+                "key_encoding": "base64",
+                "value": value,
+            }
+            for key, value in values.items()
+        ]
         write(self.cluster, "POST", "/v1/txn", json.dumps({"then": ops}))
         self.values |= values
 
@@ -117,7 +130,9 @@ def long_keys(options):
 
 def every_flush(options):
     """No flush of any group succeeds in place, while clients write and a backup is made."""
-    with Cluster(3, options, env=failing_splits()) as cluster, Load(cluster, clients=2, seed=1) as load:
+    with Cluster(3, options, env=failing_splits()) as cluster, Load(
+        cluster, clients=2, seed=1
+    ) as load:
         expect(0, "Saved", cluster.nodes, "backup", os.path.join(cluster.dir, "backup"))
         for node, group in itertools.product(cluster.nodes, (0, 1)):
             flush(node, group)
@@ -137,11 +152,23 @@ def without_space(options):
         rows.put_tiny(5)
 
         # The snapshot is refused at once if the flush waits already.
-        response = full.request_once("POST", "/v1/snapshots", json.dumps({"group": rows.group}),
-                                     {"Content-Type": "application/json"}, 30)
-        assert response.status == 503 or full.request("GET", f"/v1/snapshots/{response.json()['id']}/0").status == 507
-        wait_for(lambda: b"more free space to rebuild a table" in run_trilith(cluster.nodes, "-o", "table", "status").stdout,
-                 30, "the note in the status")
+        response = full.request_once(
+            "POST",
+            "/v1/snapshots",
+            json.dumps({"group": rows.group}),
+            {"Content-Type": "application/json"},
+            30,
+        )
+        assert (
+            response.status == 503
+            or full.request("GET", f"/v1/snapshots/{response.json()['id']}/0").status == 507
+        )
+        wait_for(
+            lambda: b"more free space to rebuild a table"
+            in run_trilith(cluster.nodes, "-o", "table", "status").stdout,
+            30,
+            "the note in the status",
+        )
         expect(0, "Saved", [full], "backup", path)
         rows.check(rows_of_file(path))
         rows.check_nodes()
@@ -159,7 +186,9 @@ def log(options):
 
         shim.set("page_full", 1)
         with Load(cluster, clients=2, seed=1):
-            wait_for(lambda: sum(node.running for node in cluster.nodes) < 2, 30, "the end of a majority")
+            wait_for(
+                lambda: sum(node.running for node in cluster.nodes) < 2, 30, "the end of a majority"
+            )
             ended = [node for node in cluster.nodes if not node.running]
             kill_all(cluster)
             restart(cluster)
@@ -169,7 +198,9 @@ def log(options):
 
 
 def main():
-    parts = {part.__name__: part for part in (forty_puts, long_keys, every_flush, without_space, log)}
+    parts = {
+        part.__name__: part for part in (forty_puts, long_keys, every_flush, without_space, log)
+    }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=parts)
     args = parser.parse_args()

@@ -23,7 +23,9 @@ from lib.cluster import Cluster, free_ports, run_trilith, wait_for
 from lib.programs import Programs, restart_in_turn
 from lib.secured import TIMEOUT, add_token, expect, read, replace
 
-POSTGRESQL = max(glob.glob("/usr/lib/postgresql/[1-9][0-9]/bin"), default="/usr/lib/postgresql/VERSION/bin")
+POSTGRESQL = max(
+    glob.glob("/usr/lib/postgresql/[1-9][0-9]/bin"), default="/usr/lib/postgresql/VERSION/bin"
+)
 SCOPE = "test"
 LEADER_KEY = f"/service/{SCOPE}/leader"
 
@@ -36,19 +38,52 @@ class Member:
 
     def start(self):
         api, address = f"127.0.0.1:{self.api_port}", f"127.0.0.1:{self.port}"
-        replace(self.file, json.dumps({
-            "scope": SCOPE, "name": self.name, "etcd3": self.group.store, "watchdog": {"mode": "off"},
-            "restapi": {"listen": api, "connect_address": api},
-            "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 2, "retry_timeout": 5, "postgresql": {"use_pg_rewind": True}}},
-            "postgresql": {
-                "listen": address, "connect_address": address, "bin_dir": POSTGRESQL, "data_dir": self.data,
-                "pgpass": f"{self.data}.pgpass", "basebackup": {"checkpoint": "fast"},
-                "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "replicator"}},
-                "parameters": {"unix_socket_directories": "", "shared_buffers": "16MB", "wal_keep_size": "128MB"},
-                "pg_hba": ["host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"]}}))
+        replace(
+            self.file,
+            json.dumps(
+                {
+                    "scope": SCOPE,
+                    "name": self.name,
+                    "etcd3": self.group.store,
+                    "watchdog": {"mode": "off"},
+                    "restapi": {"listen": api, "connect_address": api},
+                    "bootstrap": {
+                        "dcs": {
+                            "ttl": 20,
+                            "loop_wait": 2,
+                            "retry_timeout": 5,
+                            "postgresql": {"use_pg_rewind": True},
+                        }
+                    },
+                    "postgresql": {
+                        "listen": address,
+                        "connect_address": address,
+                        "bin_dir": POSTGRESQL,
+                        "data_dir": self.data,
+                        "pgpass": f"{self.data}.pgpass",
+                        "basebackup": {"checkpoint": "fast"},
+                        "authentication": {
+                            "superuser": {"username": "postgres"},
+                            "replication": {"username": "replicator"},
+                        },
+                        "parameters": {
+                            "unix_socket_directories": "",
+                            "shared_buffers": "16MB",
+                            "wal_keep_size": "128MB",
+                        },
+                        "pg_hba": [
+                            "host all all 127.0.0.1/32 trust",
+                            "host replication all 127.0.0.1/32 trust",
+                        ],
+                    },
+                }
+            ),
+        )
         self.group.give(self.file)
         environment = {"PATH": "/usr/bin:/bin", "HOME": self.group.dir, "LANG": "C.UTF-8"}
-        self.group.start(self.name, ["/usr/bin/patroni", self.file], env=environment, **self.group.account)
+        self.group.start(
+            self.name, ["/usr/bin/patroni", self.file], env=environment, **self.group.account
+        )
 
     def kill(self):
         """Kills Patroni and its PostgreSQL server. PostgreSQL gets SIGQUIT, which acts like a crash but releases shared
@@ -63,18 +98,38 @@ class Member:
 
     def api(self, path, method="GET", document=None):
         """Calls Patroni's REST API and returns the parsed response, or an empty dict on failure."""
-        request = urllib.request.Request(f"http://127.0.0.1:{self.api_port}{path}", document and json.dumps(document).encode(),
-                                         method=method)
+        request = urllib.request.Request(
+            f"http://127.0.0.1:{self.api_port}{path}",
+            document and json.dumps(document).encode(),
+            method=method,
+        )
         try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT) as response:
+            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+                request, timeout=TIMEOUT
+            ) as response:
                 return json.load(response)
         except OSError:
             return {}
 
     def sql(self, statement):
         """Runs an SQL statement with psql and returns its output, or None on failure."""
-        done = subprocess.run([f"{POSTGRESQL}/psql", "-XAt", "-h", "127.0.0.1", "-p", str(self.port), "-U", "postgres", "-c", statement],
-                              capture_output=True, text=True, timeout=TIMEOUT)
+        done = subprocess.run(
+            [
+                f"{POSTGRESQL}/psql",
+                "-XAt",
+                "-h",
+                "127.0.0.1",
+                "-p",
+                str(self.port),
+                "-U",
+                "postgres",
+                "-c",
+                statement,
+            ],
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT,
+        )
         return done.stdout.strip() if done.returncode == 0 else None
 
 
@@ -91,8 +146,12 @@ class Group(Programs):
         self.store = {"hosts": [node.address for node in cluster.nodes]}
         if cluster.keys:
             token = add_token(cluster.leader(), "patroni", write=[f"/service/{SCOPE}/"])
-            self.store |= {"protocol": "https", "cacert": self.give(shutil.copy(cluster.keys.ca_file, self.dir)),
-                           "username": "patroni", "password": token}
+            self.store |= {
+                "protocol": "https",
+                "cacert": self.give(shutil.copy(cluster.keys.ca_file, self.dir)),
+                "username": "patroni",
+                "password": token,
+            }
         self.members = [Member(self, name) for name in ("a", "b", "c")]
 
     def __exit__(self, *error):
@@ -121,8 +180,16 @@ class Group(Programs):
 
     def leader_row(self):
         rows = []
-        self.wait_for(lambda: rows.extend(self.ask_store("kv/range", key=base64.b64encode(LEADER_KEY.encode()).decode())
-                                          .get("kvs", [])) or rows, TIMEOUT, "the leader's key")
+        self.wait_for(
+            lambda: rows.extend(
+                self.ask_store("kv/range", key=base64.b64encode(LEADER_KEY.encode()).decode()).get(
+                    "kvs", []
+                )
+            )
+            or rows,
+            TIMEOUT,
+            "the leader's key",
+        )
         return rows[0]
 
     def wait_primary(self, timeline):
@@ -131,15 +198,23 @@ class Group(Programs):
         found = []
 
         def has_primary():
-            found[:] = [member for member in self.running if member.sql("select pg_is_in_recovery()") == "f"]
+            found[:] = [
+                member for member in self.running if member.sql("select pg_is_in_recovery()") == "f"
+            ]
             return len(found) == 1 and found[0].api("/primary").get("timeline", 0) >= timeline
 
         self.wait_for(has_primary, TIMEOUT, "one primary")
         primary = found[0]
-        assert primary.sql("create table if not exists numbers (n int); insert into numbers values (1)")
+        assert primary.sql(
+            "create table if not exists numbers (n int); insert into numbers values (1)"
+        )
         self.rows += 1
         for member in self.running:
-            self.wait_for(lambda: member.sql("select count(*) from numbers") == str(self.rows), TIMEOUT, f"the rows at {member.name}")
+            self.wait_for(
+                lambda: member.sql("select count(*) from numbers") == str(self.rows),
+                TIMEOUT,
+                f"the rows at {member.name}",
+            )
         assert primary.api("/primary")["timeline"] == timeline
         assert base64.b64decode(self.leader_row()["value"]).decode() == primary.name
         return primary
@@ -157,9 +232,17 @@ class Group(Programs):
 
         self.wait_for(is_renewed, TIMEOUT, "the renewal of the leader's lease")
         self.marks += 1
-        self.wait_for(lambda: self.running[0].api("/config", "PATCH", {"mark": self.marks}), TIMEOUT, "a write of Patroni")
+        self.wait_for(
+            lambda: self.running[0].api("/config", "PATCH", {"mark": self.marks}),
+            TIMEOUT,
+            "a write of Patroni",
+        )
         for member in self.running:
-            self.wait_for(lambda: member.api("/config").get("mark") == self.marks, TIMEOUT, f"the write at {member.name}")
+            self.wait_for(
+                lambda: member.api("/config").get("mark") == self.marks,
+                TIMEOUT,
+                f"the write at {member.name}",
+            )
 
 
 def check_bootstrap(group):
@@ -167,17 +250,46 @@ def check_bootstrap(group):
     for member in group.members:
         member.start()
     group.wait_primary(1)
-    assert len({member.sql("select system_identifier from pg_control_system()") for member in group.members}) == 1
+    assert (
+        len(
+            {
+                member.sql("select system_identifier from pg_control_system()")
+                for member in group.members
+            }
+        )
+        == 1
+    )
 
 
 def check_switchover(group):
     old = group.wait_primary(1)
     new = next(member for member in group.members if member is not old)
     # Debian 13's Patroni reports a healthy replica as "streaming" instead of "running".
-    group.wait_for(lambda: sum(member["state"] in ("running", "streaming") for member in old.api("/cluster").get("members", [])) == 3,
-                   TIMEOUT, "all members to be registered")
-    done = subprocess.run(["/usr/bin/patronictl", "-c", old.file, "switchover", "--leader", old.name, "--candidate", new.name, "--force"],
-                          capture_output=True, text=True, timeout=2 * TIMEOUT)
+    group.wait_for(
+        lambda: sum(
+            member["state"] in ("running", "streaming")
+            for member in old.api("/cluster").get("members", [])
+        )
+        == 3,
+        TIMEOUT,
+        "all members to be registered",
+    )
+    done = subprocess.run(
+        [
+            "/usr/bin/patronictl",
+            "-c",
+            old.file,
+            "switchover",
+            "--leader",
+            old.name,
+            "--candidate",
+            new.name,
+            "--force",
+        ],
+        capture_output=True,
+        text=True,
+        timeout=2 * TIMEOUT,
+    )
     assert done.returncode == 0 and "Switchover failed" not in done.stdout, done
     assert group.wait_primary(2) is new
 
@@ -187,7 +299,11 @@ def check_rolling_restart(group):
         """Returns the primary's name, start time and lease, which would change if Patroni demoted it or lost the
         lease."""
         primary = group.wait_primary(2)
-        return primary.name, primary.sql("select pg_postmaster_start_time()"), group.leader_row()["lease"]
+        return (
+            primary.name,
+            primary.sql("select pg_postmaster_start_time()"),
+            group.leader_row()["lease"],
+        )
 
     before = state()
     restart_in_turn(group.cluster, group.wait_progress)
@@ -199,8 +315,12 @@ def check_new_terms(group):
     higher term."""
     before = group.wait_primary(2)
     for _ in range(5):
-        done = run_trilith(group.cluster.nodes, *(["--secret-file", group.cluster.keys.secret_file] if group.cluster.keys else []),
-                           "leader", "transfer")
+        done = run_trilith(
+            group.cluster.nodes,
+            *(["--secret-file", group.cluster.keys.secret_file] if group.cluster.keys else []),
+            "leader",
+            "transfer",
+        )
         assert done.returncode == 0, done
         group.wait_progress()
     assert group.wait_primary(2) is before
@@ -221,15 +341,26 @@ def check_failover(group):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls"])
     names = parser.parse_args().cases or ("plain", "tls")
     for name in names:
         with Cluster(3, secured=name == "tls") as cluster, Group(cluster) as group:
-            for check in (check_bootstrap, check_switchover, check_rolling_restart, check_new_terms, check_failover):
+            for check in (
+                check_bootstrap,
+                check_switchover,
+                check_rolling_restart,
+                check_new_terms,
+                check_failover,
+            ):
                 began = time.monotonic()
                 check(group)
-                print(f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}", flush=True)
+                print(
+                    f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}",
+                    flush=True,
+                )
     print("patroni: ok")
 
 

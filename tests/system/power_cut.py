@@ -33,7 +33,7 @@ from lib.power_cut import OPTIONS, Loss, PowerCluster, alone, end_all, fork
 from lib.shards import replicas
 from lib.shim import Shim
 
-LIFE_CUTS = 30                            # the approximate number of power cuts for each cluster
+LIFE_CUTS = 30  # the approximate number of power cuts for each cluster
 LARGE_KEYS = 16
 LARGE_BYTES = 1 << 20
 # For each power-cut scenario: its relative frequency, and the number of power cuts that it makes.
@@ -41,6 +41,7 @@ KINDS = {"one": (10, 1), "all": (4, 1), "two": (2, 1), "snapshot": (3, 2), "memb
 
 
 # ---- clients that write during the power cuts ----
+
 
 def large_body(number):
     return (f"{number} " + f"{number % 97:02d}" * (LARGE_BYTES // 2))[:LARGE_BYTES]
@@ -64,8 +65,12 @@ class LargeClient(Client):
         is_delete = self.random.random() < 0.15
         if is_delete:
             self.deletes[i].add(number)
-        response = self.request("DELETE" if is_delete else "PUT", "/v1/kv/" + self.key(i),
-                              None if is_delete else large_body(number), {})
+        response = self.request(
+            "DELETE" if is_delete else "PUT",
+            "/v1/kv/" + self.key(i),
+            None if is_delete else large_body(number),
+            {},
+        )
         if response.status in (200, 201) or (is_delete and response.status == 404):
             self.acked[i] = number
             self.acknowledged()
@@ -85,11 +90,16 @@ class LargeClient(Client):
             else:
                 text = response.body.decode()
                 found = text.split(" ", 1)[0]
-                is_valid = (self.acked[i] <= int(found) <= self.tried[i]
-                            and int(found) not in self.deletes[i] and text == large_body(int(found)))
+                is_valid = (
+                    self.acked[i] <= int(found) <= self.tried[i]
+                    and int(found) not in self.deletes[i]
+                    and text == large_body(int(found))
+                )
             if not is_valid:
-                self.wrong.append(f"{self.key(i)}: {found}, acked {self.acked[i]}, tried {self.tried[i]}, "
-                                  f"deletes {sorted(self.deletes[i])[-5:]}")
+                self.wrong.append(
+                    f"{self.key(i)}: {found}, acked {self.acked[i]}, tried {self.tried[i]}, "
+                    f"deletes {sorted(self.deletes[i])[-5:]}"
+                )
         return self.wrong
 
 
@@ -154,9 +164,11 @@ class Load(linear.Load):
 
     @property
     def acked_count(self):
-        return sum(len(c.tokens_acked) for c in self.clients) + sum(
-            sum(c.acked) for c in self.clients) + sum(
-            o.outcome == "done" and o.kind != "get" for o in self.history.operations)
+        return (
+            sum(len(c.tokens_acked) for c in self.clients)
+            + sum(sum(c.acked) for c in self.clients)
+            + sum(o.outcome == "done" and o.kind != "get" for o in self.history.operations)
+        )
 
 
 # ---- querying the state of nodes ----
@@ -177,6 +189,7 @@ def range_of(node):
 
 
 # ---- the sequence of power cuts for one cluster ----
+
 
 def plan_of(life, cuts, kinds):
     """Returns one cluster's sequence of power-cut scenarios, derived from the seed `life`. Each is a name, and random
@@ -267,7 +280,9 @@ class Life:
     def check_last(self):
         response = self.cluster.leader(30).get("last")
         if self.is_last_acked and response.body != str(self.last).encode():
-            raise Loss(f"the last write before the cut, acknowledged: {self.last}, found {response}")
+            raise Loss(
+                f"the last write before the cut, acknowledged: {self.last}, found {response}"
+            )
 
     def snapshot(self, at):
         """Stops a follower until the log lacks entries that it needs; then cuts the power of a node while the
@@ -289,8 +304,9 @@ class Life:
             time.sleep(0.002)
         time.sleep(at[1] * 0.15)
         self.transfers_cut += transfer_under_way(away)
-        victims = {0: [away], 1: [away], 2: [self.cluster.leader(30)]}.get(int(at[2] * 4),
-                                                                         self.cluster.nodes)
+        victims = {0: [away], 1: [away], 2: [self.cluster.leader(30)]}.get(
+            int(at[2] * 4), self.cluster.nodes
+        )
         self.cut("snapshot", victims)
         self.load.hold()
         time.sleep(at[3] * 0.2)
@@ -355,7 +371,11 @@ class Life:
             self.load.check()
         except AssertionError as error:
             raise Loss(str(error)) from None
-        wait_for(lambda: all(len(set(group)) == 1 for group in replicas(self.cluster).values()), 60, "equal replicas")
+        wait_for(
+            lambda: all(len(set(group)) == 1 for group in replicas(self.cluster).values()),
+            60,
+            "equal replicas",
+        )
         for node in self.cluster.nodes:
             node.kill()
         self.cluster.inspect()
@@ -371,7 +391,9 @@ class Remover:
     def is_done(self):
         for node in self.cluster.nodes:
             try:
-                response = node.request("DELETE", "/v1/cluster/members/" + self.gone.address, timeout=5)
+                response = node.request(
+                    "DELETE", "/v1/cluster/members/" + self.gone.address, timeout=5
+                )
                 if response.status in (200, 404):
                     return True
             except (OSError, http.client.HTTPException):
@@ -384,18 +406,26 @@ def live(seed, name, cuts, directory):
     life_seed = f"{seed}.{name}"
     has_tablets = int(name.split(".")[0]) % 3 == 2
     plan = plan_of(life_seed, cuts, ["one", "all", "two"] if has_tablets else list(KINDS))
-    with PowerCluster(3, directory, OPTIONS + (("--shards", "1") if has_tablets else ())) as cluster:
+    with PowerCluster(
+        3, directory, OPTIONS + (("--shards", "1") if has_tablets else ())
+    ) as cluster:
         load = Load(cluster, random.Random(life_seed).randrange(1 << 30))
         life = Life(cluster, load)
         try:
             life.run(plan)
         finally:
             load.stop()
-        return {"cuts": cluster.cuts, "acked": load.acked_count, "counts": life.counts,
-                "nodes": life.nodes_cut, "transfers": life.transfers_cut}
+        return {
+            "cuts": cluster.cuts,
+            "acked": load.acked_count,
+            "counts": life.counts,
+            "nodes": life.nodes_cut,
+            "transfers": life.transfers_cut,
+        }
 
 
 # ---- running several clusters in worker processes ----
+
 
 def work(seed, worker, cuts, directory, out):
     """Runs one cluster after another until `cuts` power cuts are done, and writes each result to the descriptor
@@ -410,8 +440,10 @@ def work(seed, worker, cuts, directory, out):
 
 
 def run_workers(args, directory):
-    shares = [args.cuts * (i + 1) // args.workers - args.cuts * i // args.workers
-              for i in range(args.workers)]
+    shares = [
+        args.cuts * (i + 1) // args.workers - args.cuts * i // args.workers
+        for i in range(args.workers)
+    ]
     running, outputs = [], {}
     signal.signal(signal.SIGTERM, lambda *_: end_all(running))
     signal.signal(signal.SIGINT, lambda *_: end_all(running))
@@ -437,17 +469,24 @@ def summary(lives):
     for life in lives:
         for kind, count in life["counts"].items():
             counts[kind] = counts.get(kind, 0) + count
-    total = {name: sum(life[name] for life in lives) for name in ("cuts", "acked", "nodes", "transfers")}
-    return (f"{total['cuts']} power cuts of {total['nodes']} nodes in {len(lives)} clusters ({counts}; "
-            f"{total['transfers']} while a snapshot was on its way), {total['acked']} writes acknowledged")
+    total = {
+        name: sum(life[name] for life in lives) for name in ("cuts", "acked", "nodes", "transfers")
+    }
+    return (
+        f"{total['cuts']} power cuts of {total['nodes']} nodes in {len(lives)} clusters ({counts}; "
+        f"{total['transfers']} while a snapshot was on its way), {total['acked']} writes acknowledged"
+    )
 
 
 # ---- checking that the test detects missing flushes ----
 
+
 def expect_loss(number, seed, directory):
     """Disables one kind of flush, and cuts the power of all nodes until the test detects the resulting data loss."""
-    env = {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
-           "TL_SHIM_PLANT": str(number)}
+    env = {
+        "LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
+        "TL_SHIM_PLANT": str(number),
+    }
     with PowerCluster(3, directory, env=env) as cluster:
         cluster.start_all(cluster.nodes)
         cluster.wait_started()
@@ -457,12 +496,19 @@ def expect_loss(number, seed, directory):
             with load:
                 for _ in range(5):
                     life.progress()
-                    wait_for(lambda: all(n.metrics()["trilith_flushes_total"] > 0 for n in cluster.nodes),
-                             60, "a flush of every table")
+                    wait_for(
+                        lambda: all(
+                            n.metrics()["trilith_flushes_total"] > 0 for n in cluster.nodes
+                        ),
+                        60,
+                        "a flush of every table",
+                    )
                     life.plain("all", [0.0] * 8)
         except Loss as loss:
-            print(f"power_cut: planted bug {number} seen at cut {cluster.cuts}: "
-                  + str(loss).splitlines()[0][:160])
+            print(
+                f"power_cut: planted bug {number} seen at cut {cluster.cuts}: "
+                + str(loss).splitlines()[0][:160]
+            )
             return
         finally:
             load.stop()
@@ -470,6 +516,7 @@ def expect_loss(number, seed, directory):
 
 
 # ---- data that is only in the page cache ----
+
 
 def in_cache_only(directory):
     """Checks that a restarted follower does not trust a log page that a failed flush left only in the page cache. After
@@ -500,15 +547,17 @@ def in_cache_only(directory):
         commits = shim.get("commits") - before
         cluster.cut([leader, follower])
         assert responses and responses[0].status == 201, responses
-        cluster.nodes.remove(leader)             # The leader is never restarted, as if its disk were lost.
+        cluster.nodes.remove(leader)  # The leader is never restarted, as if its disk were lost.
         cluster.removed.append(leader)
         cluster.start_all([follower, third])
         cluster.wait_started()
         for key in ("before", "key"):
             if follower.get(key).status != 200:
                 raise Loss(f"{key} was acknowledged, and is gone")
-        print(f"power_cut: a meta page whose flush had failed was on the disk before a write was "
-              f"acknowledged by it ({commits} commits later); not lost")
+        print(
+            f"power_cut: a meta page whose flush had failed was on the disk before a write was "
+            f"acknowledged by it ({commits} commits later); not lost"
+        )
 
 
 def main():

@@ -70,11 +70,18 @@ def processes_of(session):
 
 @contextlib.contextmanager
 def quickstart(directory):
-    environment = {name: value for name, value in os.environ.items() if name != "TRILITH_ALLOW_ANY_FS"}
+    environment = {
+        name: value for name, value in os.environ.items() if name != "TRILITH_ALLOW_ANY_FS"
+    }
     with open(os.path.join(directory, "output"), "wb") as output:
-        process = subprocess.Popen([os.path.join(directory, "scripts", "quickstart")], stdout=output,
-                                   stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, start_new_session=True,
-                                   env={**environment, "QUICKSTART_PORTS": " ".join(map(str, PORTS))})
+        process = subprocess.Popen(
+            [os.path.join(directory, "scripts", "quickstart")],
+            stdout=output,
+            stderr=subprocess.STDOUT,
+            stdin=subprocess.DEVNULL,
+            start_new_session=True,
+            env={**environment, "QUICKSTART_PORTS": " ".join(map(str, PORTS))},
+        )
     try:
         yield process
         assert not processes_of(process.pid), "a process has outlived the script"
@@ -93,7 +100,12 @@ def output_of(directory):
 def is_stopping(directory):
     """Returns whether a node started by scripts/quickstart has logged that it is stopping. The logs may already have
     been deleted."""
-    return subprocess.run(f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True).returncode == 0
+    return (
+        subprocess.run(
+            f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True
+        ).returncode
+        == 0
+    )
 
 
 def node_at(session, port):
@@ -107,7 +119,9 @@ def node_at(session, port):
 
 def leaves_others_alone():
     for port in (PORTS[1], PORTS[2] + 10000):
-        with checkout() as directory, socket.create_server(("127.0.0.1", port)) as other, quickstart(directory) as process:
+        with checkout() as directory, socket.create_server(
+            ("127.0.0.1", port)
+        ) as other, quickstart(directory) as process:
             assert process.wait(30) == 1
             other.settimeout(1)
             # scripts/quickstart connects to a port to detect that it is in use, but must send nothing.
@@ -121,24 +135,56 @@ def leaves_no_files():
     """Checks that a complete run of scripts/quickstart leaves no files. Returns whether the nodes needed
     --allow-any-fs."""
     with checkout() as directory, quickstart(directory) as process:
-        wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
+        wait_for(
+            lambda: "stays until" in output_of(directory) or process.poll() is not None,
+            60,
+            "the demonstration",
+        )
         text = output_of(directory)
-        assert process.poll() is None and text.count("granite\n") == 2 and "Can lose 1 more node." in text, text
+        assert (
+            process.poll() is None
+            and text.count("granite\n") == 2
+            and "Can lose 1 more node." in text
+        ), text
         assert names_dashboard(text), text
 
         pid, arguments = node_at(process.pid, PORTS[2])
-        check = subprocess.run([program("trilithd"), "--check-config", "--address", "a:1", "--view", "a:1", "--data-dir", directory],
-                               capture_output=True, text=True, env={})
+        check = subprocess.run(
+            [
+                program("trilithd"),
+                "--check-config",
+                "--address",
+                "a:1",
+                "--view",
+                "a:1",
+                "--data-dir",
+                directory,
+            ],
+            capture_output=True,
+            text=True,
+            env={},
+        )
         is_refused = "the file system is" in check.stderr
         assert is_refused or check.returncode == 0, check.stderr
-        assert text.count("--allow-any-fs") == arguments.count("--allow-any-fs") == is_refused, (text, arguments)
+        assert text.count("--allow-any-fs") == arguments.count("--allow-any-fs") == is_refused, (
+            text,
+            arguments,
+        )
 
         os.kill(pid, signal.SIGKILL)
-        wait_for(lambda: f"node 127.0.0.1:{PORTS[2]} exited with code 137" in output_of(directory), 30, "the report of the node")
+        wait_for(
+            lambda: f"node 127.0.0.1:{PORTS[2]} exited with code 137" in output_of(directory),
+            30,
+            "the report of the node",
+        )
         assert names_dashboard(text) and process.poll() is None, output_of(directory)
 
         process.send_signal(signal.SIGTERM)
-        wait_for(lambda: is_stopping(directory) or process.poll() is not None, 30, "the first signal to have an effect")
+        wait_for(
+            lambda: is_stopping(directory) or process.poll() is not None,
+            30,
+            "the first signal to have an effect",
+        )
         process.send_signal(signal.SIGTERM)
         assert process.wait(30) == 143
     return is_refused
@@ -150,11 +196,17 @@ def reports_exit():
     with checkout() as directory:
         wrapper = os.path.join(directory, "build", "trilithd")
         os.rename(wrapper, os.path.join(directory, "trilithd"))
-        write_script(wrapper, f'''case $2 in *:{PORTS[1]} | *:{PORTS[2]}) set -- "$@" --max-value-size=much ;; esac
-exec "${{0%/build/*}}/trilithd" "$@"\n''')
+        write_script(
+            wrapper,
+            f"""case $2 in *:{PORTS[1]} | *:{PORTS[2]}) set -- "$@" --max-value-size=much ;; esac
+exec "${{0%/build/*}}/trilithd" "$@"\n""",
+        )
         with quickstart(directory) as process:
             code, text = process.wait(60), output_of(directory)
-            assert code == 1 and re.search(rf"node 127.0.0.1:({PORTS[1]}|{PORTS[2]}) exited with code 2.*\n.*max-value-size", text), text
+            assert code == 1 and re.search(
+                rf"node 127.0.0.1:({PORTS[1]}|{PORTS[2]}) exited with code 2.*\n.*max-value-size",
+                text,
+            ), text
             assert "did not become ready" not in text, text
 
 
@@ -162,8 +214,14 @@ def refuses_blank():
     with temporary_directory() as parent:
         directory = os.path.join(parent, "my sources")
         copy_scripts(directory, "build")
-        done = subprocess.run([os.path.join(directory, "scripts", "build")], capture_output=True, text=True)
-        assert done.returncode == 1 and directory in done.stderr and "must not contain a blank" in done.stderr, done.stderr
+        done = subprocess.run(
+            [os.path.join(directory, "scripts", "build")], capture_output=True, text=True
+        )
+        assert (
+            done.returncode == 1
+            and directory in done.stderr
+            and "must not contain a blank" in done.stderr
+        ), done.stderr
         assert os.listdir(directory) == ["scripts"]
 
 
@@ -173,22 +231,42 @@ def install_without(programs, *options, **variables):
         copy_scripts(directory, "install-packages")
         links = os.path.join(directory, "bin")
         os.mkdir(links)
-        paths = {os.path.basename(path): os.path.abspath(path)
-                 for entry in reversed(os.get_exec_path()) for path in glob.glob(os.path.join(glob.escape(entry), "*"))}
+        paths = {
+            os.path.basename(path): os.path.abspath(path)
+            for entry in reversed(os.get_exec_path())
+            for path in glob.glob(os.path.join(glob.escape(entry), "*"))
+        }
         for name in paths.keys() - {"apt-get", *programs}:
             os.symlink(paths[name], os.path.join(links, name))
-        done = subprocess.run([os.path.join(directory, "scripts", "install-packages"), *options], capture_output=True, text=True,
-                              env={**os.environ, "PATH": links, "H2O_FILES": directory, **variables})
+        done = subprocess.run(
+            [os.path.join(directory, "scripts", "install-packages"), *options],
+            capture_output=True,
+            text=True,
+            env={**os.environ, "PATH": links, "H2O_FILES": directory, **variables},
+        )
         assert sorted(os.listdir(directory)) == ["bin", "scripts"]
         return done
 
 
 def names_missing_packages():
-    done = install_without(["protoc-c", "curl", "etcdctl"], PKG_CONFIG_LIBDIR="/nonexistent", PKG_CONFIG_PATH="", CHART_JS_DIR="/nonexistent")
+    done = install_without(
+        ["protoc-c", "curl", "etcdctl"],
+        PKG_CONFIG_LIBDIR="/nonexistent",
+        PKG_CONFIG_PATH="",
+        CHART_JS_DIR="/nonexistent",
+    )
     named = dict(re.findall(r"^  \w+ (\S+) +Debian package (\S+)$", done.stderr, re.MULTILINE))
-    expected = {"protoc-c": "protobuf-c-compiler", "curl": "curl", "lmdb": "liblmdb-dev", "libuv": "libuv1-dev",
-                "criterion": "libcriterion-dev", "/nonexistent/chart.min.js": "libjs-chart.js"}
-    assert done.returncode == 1 and expected.items() <= named.items() and "etcdctl" not in named, done.stderr
+    expected = {
+        "protoc-c": "protobuf-c-compiler",
+        "curl": "curl",
+        "lmdb": "liblmdb-dev",
+        "libuv": "libuv1-dev",
+        "criterion": "libcriterion-dev",
+        "/nonexistent/chart.min.js": "libjs-chart.js",
+    }
+    assert (
+        done.returncode == 1 and expected.items() <= named.items() and "etcdctl" not in named
+    ), done.stderr
 
     done = install_without(["jq"], "--no-tests", "jq")
     assert done.returncode == 1 and "Debian package jq" in done.stderr, done.stderr
@@ -197,7 +275,9 @@ def names_missing_packages():
     # because this machine may lack a required package.
     before, done = install_without([]), install_without(["etcdctl", "pyflakes3"])
     assert (done.returncode, done.stderr) == (before.returncode, before.stderr), done.stderr
-    assert done.returncode != 0 or re.fullmatch(r".*optional.* etcd-client pyflakes3.*\n", done.stdout), done.stdout
+    assert done.returncode != 0 or re.fullmatch(
+        r".*optional.* etcd-client pyflakes3.*\n", done.stdout
+    ), done.stdout
 
 
 def main():
@@ -206,8 +286,10 @@ def main():
     leaves_others_alone()
     reports_exit()
     is_refused = leaves_no_files()
-    print(f"quickstart: runs on a file system that the server {'refuses' if is_refused else 'accepts'}, "
-          "reports what is missing or has exited, and leaves nothing behind")
+    print(
+        f"quickstart: runs on a file system that the server {'refuses' if is_refused else 'accepts'}, "
+        "reports what is missing or has exited, and leaves nothing behind"
+    )
 
 
 if __name__ == "__main__":

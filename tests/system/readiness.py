@@ -78,7 +78,9 @@ def the_survivors_of_a_lost_shard_are_ready():
             node.kill()
         lost = [0, *range(13, 25)]
         for node in survivors:
-            wait_for(lambda: readiness(node)["without_leader"] == lost, 30, "the loss to be known", node)
+            wait_for(
+                lambda: readiness(node)["without_leader"] == lost, 30, "the loss to be known", node
+            )
             assert node.ready()
             assert node.metrics()["trilith_groups_without_leader"] == len(lost)
         survivors[0].kill()
@@ -87,7 +89,9 @@ def the_survivors_of_a_lost_shard_are_ready():
 
 def set_links(verb, node, others):
     for other in others:
-        response = node.request("POST", f"/v1/faults/{verb}-link", json.dumps({"to": other.address}))
+        response = node.request(
+            "POST", f"/v1/faults/{verb}-link", json.dumps({"to": other.address})
+        )
         assert response.status == 200, response
 
 
@@ -108,11 +112,20 @@ def tentative_writes_survive_a_reshard():
         *rest, alone = cluster.nodes
         paths = [f"/key-value-store/key{i}" for i in range(KEYS)]
         set_links("fail", alone, rest)
-        wait_for(lambda: len(readiness(alone)["without_leader"]) == 25, 30, "the node to be alone", alone)
+        wait_for(
+            lambda: len(readiness(alone)["without_leader"]) == 25, 30, "the node to be alone", alone
+        )
         for path in paths:
-            response = alone.request("PUT", path, json.dumps({"value": path, "causal-metadata": ""}))
+            response = alone.request(
+                "PUT", path, json.dumps({"value": path, "causal-metadata": ""})
+            )
             assert response.headers["Trilith-Durability"] == "tentative", response
-        wait_for(lambda: not readiness(rest[0])["without_leader"], 30, "leaders among the others", rest[0])
+        wait_for(
+            lambda: not readiness(rest[0])["without_leader"],
+            30,
+            "leaders among the others",
+            rest[0],
+        )
         done = run_trilith(rest, "reshard", "2")
         assert done.returncode == 0, done
         set_links("fix", alone, rest)
@@ -121,7 +134,10 @@ def tentative_writes_survive_a_reshard():
             is_sent = alone.metrics()["trilith_tentative_writes"] == 0
             for path in paths:
                 response = alone.request("GET", path, repeats=False)
-                assert response.status == 503 or response.json().get("value") == path, (path, response)
+                assert response.status == 503 or response.json().get("value") == path, (
+                    path,
+                    response,
+                )
             return is_sent
 
         wait_for(is_all_sent, 60, "the tentative writes to be sent", alone)
@@ -149,10 +165,21 @@ def an_emptied_founder_that_forms_a_new_cluster_is_not_ready():
         founder.kill()
         founder.empty()
         founder.start()
-        wait_for(lambda: "belongs to another cluster" in readiness(founder).get("reason", ""), 30, "the reason", founder)
+        wait_for(
+            lambda: "belongs to another cluster" in readiness(founder).get("reason", ""),
+            30,
+            "the reason",
+            founder,
+        )
         founder.patience = 0
-        assert founder.put("mine", "1").json()["error"]["code"] == "other_cluster" and founder.get("key0").status == 503
-        assert b"Exported 0 keys" in run_trilith([founder], "export", "--consistency", "local", "-", check=True).stderr
+        assert (
+            founder.put("mine", "1").json()["error"]["code"] == "other_cluster"
+            and founder.get("key0").status == 503
+        )
+        assert (
+            b"Exported 0 keys"
+            in run_trilith([founder], "export", "--consistency", "local", "-", check=True).stderr
+        )
         founder.kill()
         founder.empty()
         founder.join = cluster.nodes[1]
@@ -160,10 +187,16 @@ def an_emptied_founder_that_forms_a_new_cluster_is_not_ready():
         expect_keys(founder)
 
 
-TESTS = (a_rolling_replacement_of_disks_loses_no_write_with_shards, a_rolling_replacement_of_disks_loses_no_write,
-         a_follower_that_lags_is_not_ready, the_survivors_of_a_lost_shard_are_ready, one_broken_link_does_not_stop_requests,
-         tentative_writes_survive_a_reshard, a_view_that_is_ignored_causes_a_warning,
-         an_emptied_founder_that_forms_a_new_cluster_is_not_ready)
+TESTS = (
+    a_rolling_replacement_of_disks_loses_no_write_with_shards,
+    a_rolling_replacement_of_disks_loses_no_write,
+    a_follower_that_lags_is_not_ready,
+    the_survivors_of_a_lost_shard_are_ready,
+    one_broken_link_does_not_stop_requests,
+    tentative_writes_survive_a_reshard,
+    a_view_that_is_ignored_causes_a_warning,
+    an_emptied_founder_that_forms_a_new_cluster_is_not_ready,
+)
 
 
 def run(test):

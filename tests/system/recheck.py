@@ -20,10 +20,12 @@ from lib.cluster import Cluster, program, wait_for
 from lib.damage import NO_RESPONSE, await_equal, data_groups, flip, put_all, read_tree, table_dirs
 from lib.shim import Shim
 
-UNKNOWN, ITEM, CHECK, ERROR, CRASH = range(5)   # the lengths of a table's marker
+UNKNOWN, ITEM, CHECK, ERROR, CRASH = range(5)  # the lengths of a table's marker
 FLUSHED = {chr(ord("A") + n): "v" * 1500 for n in range(20)}
 LOGGED = {f"logged/{n}": "v" for n in range(20)}
-UNSPLITTABLE = {f"{n:02}".ljust(242, "x"): "v" * 1500 for n in range(20)}     # LMDB cannot insert these after FLUSHED
+UNSPLITTABLE = {
+    f"{n:02}".ljust(242, "x"): "v" * 1500 for n in range(20)
+}  # LMDB cannot insert these after FLUSHED
 
 
 def markers(node):
@@ -42,7 +44,13 @@ def await_log(node, text, count=1):
 def begin_flush(node, group):
     """Requests a snapshot, which needs a flush. The node may end before it responds."""
     with contextlib.suppress(*NO_RESPONSE):
-        node.request("POST", "/v1/snapshots", f'{{"group":{group}}}', {"Content-Type": "application/json"}, repeats=False)
+        node.request(
+            "POST",
+            "/v1/snapshots",
+            f'{{"group":{group}}}',
+            {"Content-Type": "application/json"},
+            repeats=False,
+        )
 
 
 @contextlib.contextmanager
@@ -65,9 +73,18 @@ def check_serves(cluster, logged=LOGGED):
     await_equal(cluster)
     put_all(cluster, {"later": "v"})
     for node in cluster.nodes:
-        assert {row["key"]: row["value"] for row in node.rows("")} == {**FLUSHED, **logged, "later": "v"}
+        assert {row["key"]: row["value"] for row in node.rows("")} == {
+            **FLUSHED,
+            **logged,
+            "later": "v",
+        }
         flush(node, 1)
-        wait_for(lambda: not glob.glob(f"{node.dir}/**/damaged", recursive=True), 10, "the deletion of the markers", node)
+        wait_for(
+            lambda: not glob.glob(f"{node.dir}/**/damaged", recursive=True),
+            10,
+            "the deletion of the markers",
+            node,
+        )
     assert any("event=table_returned" in node.log_text() for node in cluster.nodes)
 
 
@@ -90,7 +107,11 @@ def upgrade(old):
                 node.kill(signal.SIGTERM)
             for node in cluster.nodes:
                 await_log(node.start(), "event=listening", 2)
-            wait_for(lambda: all(data_groups(node)[1]["table"] == "damaged" for node in cluster.nodes), 60, "a stopped cluster")
+            wait_for(
+                lambda: all(data_groups(node)[1]["table"] == "damaged" for node in cluster.nodes),
+                60,
+                "a stopped cluster",
+            )
             for node in cluster.nodes:
                 assert "MDB_PAGE_FULL" in node.log_text() and markers(node) == [UNKNOWN]
                 check_refuses(node)
@@ -132,7 +153,7 @@ def recurring_error(_):
 
 def recurring_crash(_):
     with filled(1) as (cluster, shim):
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         put_all(cluster, LOGGED)
         shim.set("put_crashes", 1 << 1)
         with contextlib.suppress(*NO_RESPONSE):
@@ -150,7 +171,7 @@ def recurring_crash(_):
 
 def other_crashes(_):
     with Cluster(1, start=False) as cluster:
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         node.wrapper = ["prlimit", "--core=0"]
         for number in (signal.SIGABRT, signal.SIGSEGV, signal.SIGFPE):
             cluster.wait_ready([node.start()])
@@ -160,11 +181,11 @@ def other_crashes(_):
 
 def error_in_group_0(_):
     with filled(1) as (cluster, shim):
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         put_all(cluster, LOGGED)
         node.kill()
         shim.set("put_errors", 1 << 0)
-        node.start()        # The election adds an entry to group 0.
+        node.start()  # The election adds an entry to group 0.
         wait_for(lambda: not node.running or node.ready(), 30, "the start")
         begin_flush(node, 0)
         assert node.wait(120) == 4 and len(markers(node)) == 2 and ERROR in markers(node)
@@ -177,10 +198,10 @@ def crashing_check(_):
     def flag_duplicates(data):
         """Sets F_DUPDATA on the state row, so that LMDB follows a null pointer when it opens the table."""
         at = next(item.at for item in read_tree(data)[0] if item.key == b"m") + 4
-        return data[:at] + bytes([data[at] | 4]) + data[at + 1:]
+        return data[:at] + bytes([data[at] | 4]) + data[at + 1 :]
 
     with filled(1) as (cluster, _):
-        node, = cluster.nodes
+        (node,) = cluster.nodes
         node.kill()
         change(node.dir, TABLE, flag_duplicates)
         for cause in (CRASH, CHECK):
@@ -209,14 +230,29 @@ def evidence(_):
         intact.start()
         cluster.wait_ready()
         await_equal(cluster)
-        assert ["event=table_returned" in node.log_text() for node in cluster.nodes] == [False, False, True]
+        assert ["event=table_returned" in node.log_text() for node in cluster.nodes] == [
+            False,
+            False,
+            True,
+        ]
 
 
-CASES = (recurring_crash, recurring_error, everything_marked, upgrade, other_crashes, error_in_group_0, crashing_check, evidence)
+CASES = (
+    recurring_crash,
+    recurring_error,
+    everything_marked,
+    upgrade,
+    other_crashes,
+    error_in_group_0,
+    crashing_check,
+    evidence,
+)
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--old")
     parser.add_argument("cases", nargs="*")
     args = parser.parse_args()

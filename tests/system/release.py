@@ -41,14 +41,24 @@ esac
 class Repository:
     def __init__(self, path):
         self.path = path
-        self.environment = {"PATH": f"{path}/bin:{os.environ['PATH']}", "CALLS": f"{path}/calls", "GIT_CONFIG_NOSYSTEM": "1"}
+        self.environment = {
+            "PATH": f"{path}/bin:{os.environ['PATH']}",
+            "CALLS": f"{path}/calls",
+            "GIT_CONFIG_NOSYSTEM": "1",
+        }
         for name, text in {**VERSION_FILES, "configure.ac": "AC_INIT([trilith], [1.2.3])"}.items():
             self.write(name, text)
         for name in ("scripts/release", "scripts/version", "tests/run"):
             self.write(name, pathlib.Path(ROOT, name).read_text())
         for name in ("bin/make", "scripts/build", "scripts/build-archive"):
             self.write(name, RECORDER)
-        for name in ("bin/docker", "bin/micromamba", "bin/npm", "scripts/install-packages", "scripts/keep-sudo"):
+        for name in (
+            "bin/docker",
+            "bin/micromamba",
+            "bin/npm",
+            "scripts/install-packages",
+            "scripts/keep-sudo",
+        ):
             self.write(name, "#!/bin/sh")
         self.write("bin/getconf", "#!/bin/sh\necho glibc ${GLIBC:-2.36}")
         self.run("git", "init", "-q", "-b", "main")
@@ -64,7 +74,9 @@ class Repository:
         file.chmod(0o755)
 
     def run(self, *command):
-        return subprocess.check_output(command, cwd=self.path, env=self.environment, text=True).strip()
+        return subprocess.check_output(
+            command, cwd=self.path, env=self.environment, text=True
+        ).strip()
 
     def commit(self):
         self.run("git", "commit", "-q", "--all", "--allow-empty", "-m", "change")
@@ -74,8 +86,14 @@ class Repository:
         failed release or a trial run must not create a Git tag."""
         calls, tags = self.path / "calls", self.run("git", "tag")
         calls.write_text("")
-        done = subprocess.run([self.path / "scripts/release", *arguments], env={**self.environment, "CODE": "2", **variables}, text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+        done = subprocess.run(
+            [self.path / "scripts/release", *arguments],
+            env={**self.environment, "CODE": "2", **variables},
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
         assert done.returncode == code and all(text in done.stdout for text in texts), done.stdout
         assert self.run("git", "tag") == (tags if code or arguments else "v1.2.3")
         return calls.read_text().splitlines()
@@ -99,21 +117,36 @@ def check_preconditions(repository):
 def check_failures(repository):
     assert repository.release(1, "failed: build\n", FAILING="build ") == ["build "]
     # A release step that exits with 77 (skipped) must count as failed, and the later steps must still run.
-    targets = targets_of(repository.release(1, "failed: archive\n", "| BEYOND |", FAILING="build-archive*", CODE="77"))
+    targets = targets_of(
+        repository.release(
+            1, "failed: archive\n", "| BEYOND |", FAILING="build-archive*", CODE="77"
+        )
+    )
     known = re.findall(r"(?m)^  (\S+) ", pathlib.Path(ROOT, "scripts/make-help.txt").read_text())
     assert set(targets) <= set(known), f"unknown targets: {set(targets) - set(known)}"
     # After a new commit, the release must repeat the steps that have already passed.
     repository.commit()
-    assert targets_of(repository.release(1, "failed: check-timing\n", FAILING="*check-timing*")) == targets
+    assert (
+        targets_of(repository.release(1, "failed: check-timing\n", FAILING="*check-timing*"))
+        == targets
+    )
     shutil.rmtree(repository.path / "build-release")
 
 
 def check_trial(repository):
     repository.write("CHANGELOG.md", "## 1.2.3, unreleased")
     repository.commit()
-    calls = repository.release(0, "not tagged", arguments=["--no-tag", "check-fresh-*", "check-scale"])
-    assert calls[0] == "build " and targets_of(calls) == ["check-scale", "check-fresh", "check-fresh"], calls
-    assert not repository.release(1, "matches 'check-typo'", arguments=["--no-tag", "check-scale", "check-typo"])
+    calls = repository.release(
+        0, "not tagged", arguments=["--no-tag", "check-fresh-*", "check-scale"]
+    )
+    assert calls[0] == "build " and targets_of(calls) == [
+        "check-scale",
+        "check-fresh",
+        "check-fresh",
+    ], calls
+    assert not repository.release(
+        1, "matches 'check-typo'", arguments=["--no-tag", "check-scale", "check-typo"]
+    )
     targets = targets_of(repository.release(0, arguments=["--no-tag"]))
     assert "check-timing" in targets and "check-scale" not in targets, targets
     repository.run("git", "reset", "-q", "--hard", "HEAD^")
@@ -123,10 +156,17 @@ def check_resuming(repository):
     repository.release(1, "failed: check-package-13\n", FAILING="*check-package RELEASE=13*")
     calls = repository.release(0, "| BEYOND |", "check-package-13.failed", "publish the tag v1.2.3")
     assert len(calls) == 2 and targets_of(calls) == ["check-package", "check-backup-s3"], calls
-    assert repository.run("scripts/version") == "1.2.3" and repository.run("git", "cat-file", "-t", "v1.2.3") == "tag"
+    assert (
+        repository.run("scripts/version") == "1.2.3"
+        and repository.run("git", "cat-file", "-t", "v1.2.3") == "tag"
+    )
     [sums] = repository.path.glob("build-release/*/files/SHA256SUMS")
-    assert sorted(sums.read_text().split()[1::2]) == ["debian-12/trilith_1.2.3_all.deb", "debian-13/trilith_1.2.3_all.deb",
-                                                      "trilith-1.2.3-linux.tar.gz", "trilith-1.2.3.tar.xz"]
+    assert sorted(sums.read_text().split()[1::2]) == [
+        "debian-12/trilith_1.2.3_all.deb",
+        "debian-13/trilith_1.2.3_all.deb",
+        "trilith-1.2.3-linux.tar.gz",
+        "trilith-1.2.3.tar.xz",
+    ]
     assert not repository.release(0)
     repository.commit()
     assert not repository.release(1, "belongs to another commit")

@@ -27,7 +27,18 @@ import signal
 import threading
 
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.damage import NO_RESPONSE, await_equal, check_rows, data_groups, flip, put_all, scrub_node, status_of, table_dirs, trilith
+from lib.damage import (
+    NO_RESPONSE,
+    await_equal,
+    check_rows,
+    data_groups,
+    flip,
+    put_all,
+    scrub_node,
+    status_of,
+    table_dirs,
+    trilith,
+)
 from lib.load import Caller, Load
 
 SCAN_ROWS = 20
@@ -40,20 +51,34 @@ UNAVAILABLE = (None, 429, 503, 504)
 @contextlib.contextmanager
 def filled_cluster(count, chance, rows_count, *options):
     """Yields a cluster and its rows, which are in the table files. Each twentieth row needs overflow pages."""
-    rows = {f"cold/{n:05}/{chance.getrandbits(32):08x}": chance.randbytes(3000 if n % 20 == 0 else 60).hex()
-            for n in range(rows_count)}
+    rows = {
+        f"cold/{n:05}/{chance.getrandbits(32):08x}": chance.randbytes(
+            3000 if n % 20 == 0 else 60
+        ).hex()
+        for n in range(rows_count)
+    }
     with Cluster(count, options) as cluster:
         put_all(cluster, rows)
         await_equal(cluster)
         if "--shards" in options:
-            wait_for(lambda: all(g["flushed"] == g["applied"] for n in cluster.nodes for g in data_groups(n).values()),
-                     30, "the flushes")
+            wait_for(
+                lambda: all(
+                    g["flushed"] == g["applied"]
+                    for n in cluster.nodes
+                    for g in data_groups(n).values()
+                ),
+                30,
+                "the flushes",
+            )
         else:
-            trilith(0, cluster.nodes, "defrag")     # Defragmenting flushes all rows to the table files at once.
+            trilith(
+                0, cluster.nodes, "defrag"
+            )  # Defragmenting flushes all rows to the table files at once.
         yield cluster, rows
 
 
 # ---- requests for rows that never change ----
+
 
 class Prober(Caller):
     """Sends requests whose correct response is known, and collects the wrong responses."""
@@ -73,15 +98,18 @@ class Prober(Caller):
         return self.random.choice(("local", "linearizable"))
 
     def get(self, key):
-        self.expect("GET", f"/v1/kv/{key}?consistency={self.level()}",
-                    lambda r: r.status == 200 and r.body == self.rows[key].encode())
+        self.expect(
+            "GET",
+            f"/v1/kv/{key}?consistency={self.level()}",
+            lambda r: r.status == 200 and r.body == self.rows[key].encode(),
+        )
 
     def get_absent(self, key):
         self.expect("GET", f"/v1/kv/{key}0?consistency={self.level()}", lambda r: r.status == 404)
 
     def scan(self, key):
         at, step = self.keys.index(key), self.random.choice((1, -1))
-        keys = self.keys[max(0, at - self.random.randrange(SCAN_ROWS // 2)):][:SCAN_ROWS]
+        keys = self.keys[max(0, at - self.random.randrange(SCAN_ROWS // 2)) :][:SCAN_ROWS]
         wanted = [(k, self.rows[k]) for k in keys[::step]]
         path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}{'&reverse=true' * (step < 0)}"
 
@@ -92,12 +120,14 @@ class Prober(Caller):
             found = [(i["key"], i["value"]) for i in page["items"]]
             if page["next"] is None:
                 return found == wanted
-            return found and found == wanted[:len(found)] and page["next"] == found[-1][0]
+            return found and found == wanted[: len(found)] and page["next"] == found[-1][0]
 
         self.expect("GET", path, lambda r: r.status == 200 and is_valid(r))
 
     def create(self, key):
-        self.expect("PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"})
+        self.expect(
+            "PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"}
+        )
 
     def probe_node(self, node, key):
         """Reads or otherwise accesses a damaged key on this node with a random subset of the request types. The subset
@@ -111,7 +141,7 @@ class Prober(Caller):
     def run(self):
         while not self.stop_now.wait(0.005):
             if self.random.randrange(10) == 0:
-                self.hang_up()                      # Disconnect, so that the next request goes to a random node.
+                self.hang_up()  # Disconnect, so that the next request goes to a random node.
             self.random.choice(self.probes)(self.random.choice(self.keys))
 
 
@@ -135,18 +165,27 @@ def verified_load(cluster, rows, seed):
         check_rows(node, rows)
     trilith(0, cluster.nodes, "scrub")
     assert load.acked > 0
-    print(f"repair:   {load.acked} acknowledged writes, {reader.operations + own.operations} checked requests")
+    print(
+        f"repair:   {load.acked} acknowledged writes, {reader.operations + own.operations} checked requests"
+    )
 
 
 def await_repairs(cluster):
-    wait_for(lambda: all(g["table"] == "ok" for n in cluster.nodes for g in data_groups(n).values()), 30, "the repair")
+    wait_for(
+        lambda: all(g["table"] == "ok" for n in cluster.nodes for g in data_groups(n).values()),
+        30,
+        "the repair",
+    )
     cluster.wait_ready()
 
 
 # ---- test cases ----
 
+
 def flip_rows(args, chance):
-    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
+    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(
+        cluster, rows, args.seed
+    ) as prober:
         # Damage only rows in the middle of the key range, because concurrent writes may rewrite the pages at either
         # end.
         keys = sorted(rows)[40:-40]
@@ -161,12 +200,16 @@ def flip_rows(args, chance):
             done = run_trilith(cluster.nodes, "-o", "json", "scrub")
             damaged_members = [m for m in json.loads(done.stdout) if not m["ok"]]
             assert done.returncode == len(damaged_members), (what, done)
-            assert all(m["address"] == node.address and m["error"] is None for m in damaged_members), (what, done)
+            assert all(
+                m["address"] == node.address and m["error"] is None for m in damaged_members
+            ), (what, done)
             assert status_of(node)["tables_damaged"] == before["tables_damaged"] + 1, what
             await_repairs(cluster)
             assert status_of(node)["tables_repaired"] == before["tables_repaired"] + 1, what
             assert not prober.wrong, (what, prober.wrong)
-        print(f"repair: {args.flips} flips in rows, {leaders_count} of them on the leader, were found and repaired")
+        print(
+            f"repair: {args.flips} flips in rows, {leaders_count} of them on the leader, were found and repaired"
+        )
 
 
 def restart_until_healthy(cluster, node, what):
@@ -195,10 +238,14 @@ def flip_structure(args, chance):
     # This bit sets the flag F_DUPDATA, which makes LMDB follow a null pointer.
     flips.append(("leaf node header", (4, 2)))
     restarts_count, repairs_count, misled_count = 0, 0, 0
-    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
+    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(
+        cluster, rows, args.seed
+    ) as prober:
         for part, place in flips:
             node = chance.choice(cluster.nodes)
-            wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
+            wait_for(
+                lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node
+            )
             before = table_dirs(node, 1)
             key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
             # After the bit flip that crashes LMDB, do not request the damaged key, so that the crash happens in the
@@ -212,19 +259,28 @@ def flip_structure(args, chance):
                 misled_count += bool(prober.wrong)
                 prober.wrong.clear()
             assert not prober.wrong, (what, prober.wrong)
-        print(f"repair: {len(flips)} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
-              f"the others were harmless; {misled_count} page numbers caused wrong responses before the scrub")
+        print(
+            f"repair: {len(flips)} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
+            f"the others were harmless; {misled_count} page numbers caused wrong responses before the scrub"
+        )
 
 
 def two_flips(args, chance):
     with filled_cluster(3, chance, 300, "--shards", "1") as (cluster, rows):
-        groups = chance.sample([g["group"] for g in data_groups(cluster.nodes[0]).values() if g["rows"] > 0], 2)
+        groups = chance.sample(
+            [g["group"] for g in data_groups(cluster.nodes[0]).values() if g["rows"] > 0], 2
+        )
         for node, group in zip(cluster.nodes, groups):
             flip(node, group, "value", chance, rows)
         lines = trilith(1, cluster.nodes, "scrub")
-        assert lines.count("1 damaged table found") == 2 and f"{cluster.nodes[2].address}: no damage" in lines, lines
+        assert (
+            lines.count("1 damaged table found") == 2
+            and f"{cluster.nodes[2].address}: no damage" in lines
+        ), lines
         await_equal(cluster)
-        cluster.nodes[2].kill()  # Kill the undamaged node, to prove that the two repaired nodes have all rows.
+        cluster.nodes[
+            2
+        ].kill()  # Kill the undamaged node, to prove that the two repaired nodes have all rows.
         for node in cluster.nodes[:2]:
             check_rows(node, rows)
         assert "not checked: the node does not respond" in trilith(1, cluster.nodes, "scrub")
@@ -238,7 +294,10 @@ def stalled_repair(args, chance):
         flip(damaged, 1, "key", chance, rows)
         scrub_node(damaged)
         text = run_trilith(cluster.nodes, "status", text=True).stdout
-        assert f"The table of group 1 on {damaged.address} is damaged; its repair needs 33 MiB more" in text, text
+        assert (
+            f"The table of group 1 on {damaged.address} is damaged; its repair needs 33 MiB more"
+            in text
+        ), text
         assert "Can lose" not in text, text
         text = trilith(4, cluster.nodes, "members", "can-stop", healthy.address)
         assert f"{damaged.address} does not count: its table is damaged" in text, text
@@ -257,7 +316,11 @@ def leader_killed(args, chance):
         leader.kill()
         flip(damaged, 1, "value", chance, rows)
         scrub_node(damaged)
-        wait_for(lambda: data_groups(damaged)[1]["table"] == "damaged", 10, "a replica without a healthy peer")
+        wait_for(
+            lambda: data_groups(damaged)[1]["table"] == "damaged",
+            10,
+            "a replica without a healthy peer",
+        )
         behind.start()
         cluster.wait_ready([damaged, behind])
         for node in (damaged, behind):
@@ -286,7 +349,7 @@ def alone(args, chance):
         key, _ = flip(node, 1, "value", chance, sorted(rows)[20:])
         assert node.put("unflushed", "value").status == 201
         assert "1 damaged table found" in trilith(1, [node], "scrub")
-        directory, = table_dirs(node, 1)
+        (directory,) = table_dirs(node, 1)
 
         def is_damaged():
             with contextlib.suppress(*NO_RESPONSE):
@@ -298,27 +361,44 @@ def alone(args, chance):
                 node.start()
             wait_for(is_damaged, 10, "a damaged table", node)
             wait_for(lambda: node.get(intact[0]).status == 200, 10, "a read of an intact row", node)
-            wait_for(lambda: os.path.exists(os.path.join(directory, "damaged")), 10, "the mark", node)
+            wait_for(
+                lambda: os.path.exists(os.path.join(directory, "damaged")), 10, "the mark", node
+            )
             check_damaged(node.get(f"{key}?consistency=local"))
             check_damaged(node.get(key))
             check_damaged(node.put("new", "value"))
             check_damaged(node.request("GET", "/v1/kv?prefix=cold/"))
             assert all(node.get(k).body == rows[k].encode() for k in intact)
             assert node.get("unflushed").body == b"value" and node.get("absent").status == 404
-            assert [i["key"] for i in node.request("GET", f"/v1/kv?end={intact[5]}").json()["items"]] == intact[:5]
+            assert [
+                i["key"] for i in node.request("GET", f"/v1/kv?end={intact[5]}").json()["items"]
+            ] == intact[:5]
             health = node.request("GET", "/readyz?verbose").json()
             assert health["damaged"] == [1] and not health["ready"], health
             text = trilith(5, [node], "status")
-            assert "is damaged; the replica waits" in text and "--salvage" in text and "No quorum" not in text, text
+            assert (
+                "is damaged; the replica waits" in text
+                and "--salvage" in text
+                and "No quorum" not in text
+            ), text
             assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
-            assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
+            assert table_dirs(node, 1) == [directory] and os.path.exists(
+                os.path.join(directory, "data.mdb")
+            )
         node.kill()
         # An empty marker has no cause, so the node checks the table, and finds the damage again.
         os.truncate(os.path.join(directory, "damaged"), 0)
         node.start()
         wait_for(is_damaged, 10, "a damaged table", node)
-        wait_for(lambda: refuses_as_damaged(node, intact[0]), 10, "the refusal of an unusable table", node)
-    print("repair: a single node reports its damaged table and serves its intact rows, also after a restart")
+        wait_for(
+            lambda: refuses_as_damaged(node, intact[0]),
+            10,
+            "the refusal of an unusable table",
+            node,
+        )
+    print(
+        "repair: a single node reports its damaged table and serves its intact rows, also after a restart"
+    )
 
 
 def unappliable(args, chance):
@@ -327,10 +407,14 @@ def unappliable(args, chance):
         node.patience = 0
         assert node.put(first, "new").status == 200 and node.put(last, "new").status == 200
         flip(node, 1, "header", chance, [first])
-        for _ in range(2):  # Restart twice, to cover a start with the table already marked as damaged.
+        for _ in range(
+            2
+        ):  # Restart twice, to cover a start with the table already marked as damaged.
             node.kill()
             node.start()
-            wait_for(lambda: refuses_as_damaged(node, first), 10, "the refusal of the damaged key", node)
+            wait_for(
+                lambda: refuses_as_damaged(node, first), 10, "the refusal of the damaged key", node
+            )
             response = node.get(last)
             # A read must return the latest value or report the table's damage, but never return an older value.
             if response.body != b"new":
@@ -345,15 +429,28 @@ def all_damaged(args, chance):
         for number, (node, part) in enumerate(zip(cluster.nodes, ("value", "header", "key"))):
             flip(node, 1, part, chance, [keys[10 * number + 10]], (-1, 0))
             flip(node, 1, "value", chance, [keys[-1]])
-        for _ in range(2):  # Restart twice, to cover a start with the tables already marked as damaged.
+        for _ in range(
+            2
+        ):  # Restart twice, to cover a start with the tables already marked as damaged.
             for node in cluster.nodes:
                 node.kill()
             for node in cluster.nodes:
                 node.start()
-            wait_for(lambda: run_trilith(cluster.nodes, "--timeout", "2", "scrub", text=True).stdout.count("waiting without") == 3,
-                     30, "three damaged tables")
+            wait_for(
+                lambda: run_trilith(
+                    cluster.nodes, "--timeout", "2", "scrub", text=True
+                ).stdout.count("waiting without")
+                == 3,
+                30,
+                "three damaged tables",
+            )
             for node in cluster.nodes:
-                wait_for(lambda: node.get("unflushed").body == b"value", 20, "a read of the last write", node)
+                wait_for(
+                    lambda: node.get("unflushed").body == b"value",
+                    20,
+                    "a read of the last write",
+                    node,
+                )
                 for key in keys[:-1]:
                     response = node.get(key)
                     assert response.body == rows[key].encode(), (node.address, key, response)
@@ -364,24 +461,34 @@ def all_damaged(args, chance):
 
 
 def defrag(args, chance):
-    compact_bytes = 10 << 20  # Even a defragmented table keeps 8 MiB of history, which includes deleted values.
+    compact_bytes = (
+        10 << 20
+    )  # Even a defragmented table keeps 8 MiB of history, which includes deleted values.
     with filled_cluster(3, chance, 200) as (cluster, rows):
         large = {f"large/{n}": bytes(512 << 10) for n in range(48)}
         put_all(cluster, large)
-        trilith(0, cluster.nodes, "defrag")         # Defragment only to force a flush to the table files.
+        trilith(0, cluster.nodes, "defrag")  # Defragment only to force a flush to the table files.
         for key in large:
             assert cluster.nodes[0].request("DELETE", f"/v1/kv/{key}").status == 200
         await_equal(cluster)
         with verified_load(cluster, rows, args.seed):
             results = json.loads(trilith(0, cluster.nodes, "-o", "json", "defrag", "--group", "1"))
-            assert sorted(r["address"] for r in results) == sorted(n.address for n in cluster.nodes), results
-            assert all(r["bytes_before"] > 24 << 20 and r["bytes_after"] < compact_bytes for r in results), results
+            assert sorted(r["address"] for r in results) == sorted(
+                n.address for n in cluster.nodes
+            ), results
+            assert all(
+                r["bytes_before"] > 24 << 20 and r["bytes_after"] < compact_bytes for r in results
+            ), results
             for _ in range(3):
                 assert trilith(0, cluster.nodes, "defrag").count("MiB after") == 3
-            print(f"repair: defrag under load shrinks a table from {results[0]['bytes_before']} to "
-                  f"{results[0]['bytes_after']} bytes")
+            print(
+                f"repair: defrag under load shrinks a table from {results[0]['bytes_before']} to "
+                f"{results[0]['bytes_after']} bytes"
+            )
         for node in cluster.nodes:
-            wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
+            wait_for(
+                lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node
+            )
             assert os.path.getsize(os.path.join(table_dirs(node, 1)[0], "data.mdb")) < compact_bytes
         trilith(2, cluster.nodes, "defrag", "--group", "0")
         trilith(3, cluster.nodes, "defrag", "--group", "2")
@@ -394,11 +501,16 @@ def automatic_defrag(args, _):
     with Cluster(3, ["--defrag-after", "1s"]) as cluster:
         rows = {f"cold/{n}": "x" for n in range(10)}
         put_all(cluster, {**rows, **{f"large/{n}": bytes(512 << 10) for n in range(128)}})
-        trilith(0, cluster.nodes, "defrag")         # Defragment only to force a flush to the table files.
+        trilith(0, cluster.nodes, "defrag")  # Defragment only to force a flush to the table files.
         trilith(0, cluster.nodes, "delete", "--prefix", "large/")
         with verified_load(cluster, rows, args.seed):
             for node in cluster.nodes:
-                wait_for(lambda: cluster.data_group(node)["file_bytes"] < 48 << 20, 60, "a smaller table", node)
+                wait_for(
+                    lambda: cluster.data_group(node)["file_bytes"] < 48 << 20,
+                    60,
+                    "a smaller table",
+                    node,
+                )
     print("repair: the nodes rewrite tables that are mostly free pages")
 
 
@@ -422,20 +534,41 @@ def monotonic_reads(args, chance):
             try:
                 for _ in range(3 * args.flips):
                     number = node.request("POST", "/v1/defrag", '{"group":1}').json()["number"]
-                    wait_for(lambda: (d := status_of(node)["defrag"])["number"] == number and not d["running"], 30, "the defrag")
+                    wait_for(
+                        lambda: (d := status_of(node)["defrag"])["number"] == number
+                        and not d["running"],
+                        30,
+                        "the defrag",
+                    )
             finally:
                 is_over.set()
-            print(f"repair: {sum(r.result() for r in readers)} reads during {3 * args.flips} defrags never went backwards")
+            print(
+                f"repair: {sum(r.result() for r in readers)} reads during {3 * args.flips} defrags never went backwards"
+            )
 
 
-PARTS = {"rows": flip_rows, "structure": flip_structure, "two": two_flips, "stalled": stalled_repair,
-         "leader": leader_killed, "alone": alone, "replay": unappliable, "all": all_damaged, "defrag": defrag,
-         "automatic": automatic_defrag, "monotonic": monotonic_reads}
+PARTS = {
+    "rows": flip_rows,
+    "structure": flip_structure,
+    "two": two_flips,
+    "stalled": stalled_repair,
+    "leader": leader_killed,
+    "alone": alone,
+    "replay": unappliable,
+    "all": all_damaged,
+    "defrag": defrag,
+    "automatic": automatic_defrag,
+    "monotonic": monotonic_reads,
+}
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--flips", type=int, default=20, help="in rows; a third as many go into the structure")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--flips", type=int, default=20, help="in rows; a third as many go into the structure"
+    )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     parser.add_argument("--only", choices=PARTS)
     args = parser.parse_args()

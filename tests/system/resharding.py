@@ -38,23 +38,34 @@ from lib.namespaces import Network, enter
 from lib.older_apis import DIALECTS, SUCCESS, Store, await_view, waits
 
 WRITES = 600
-SHARES = {2: (226, 374), 3: (151, 249)}     # the minimum and maximum number of keys per shard, by number of shards
+SHARES = {
+    2: (226, 374),
+    3: (151, 249),
+}  # the minimum and maximum number of keys per shard, by number of shards
 PATH = "/key-value-store-shard"
 # The request timeout in seconds, which exceeds the minute that a node may take to respond to a reshard request.
 TIMEOUT = 70
 VALUE_BYTES = 256
-CHANGES = 7                                 # the number of reshards to measure, each of which takes only a few seconds
+CHANGES = 7  # the number of reshards to measure, each of which takes only a few seconds
 
 
 # ---- resharding through /key-value-store ----
 
+
 def start_one_by_one(store):
     for node in store.nodes:
         node.start()
-        wait_for(lambda: node.ask("GET", f"{PATH}/node-shard-id")[0] is not None, 20, "a response", node)
+        wait_for(
+            lambda: node.ask("GET", f"{PATH}/node-shard-id")[0] is not None, 20, "a response", node
+        )
     began = time.monotonic()
     store.wait_ready()
-    at_most("six nodes with two shards: from the last start until all are ready", time.monotonic() - began, 5, " s")
+    at_most(
+        "six nodes with two shards: from the last start until all are ready",
+        time.monotonic() - began,
+        5,
+        " s",
+    )
 
 
 def write_round_robin(store):
@@ -62,7 +73,11 @@ def write_round_robin(store):
     write."""
     metadata, slowest = "", 0
     for i in range(WRITES):
-        writer, reader, path = store.nodes[i % 6], store.nodes[(i + 1) % 6], f"/key-value-store/key{i}"
+        writer, reader, path = (
+            store.nodes[i % 6],
+            store.nodes[(i + 1) % 6],
+            f"/key-value-store/key{i}",
+        )
         began = time.monotonic()
         status, put = writer.ask("PUT", path, {"value": f"value{i}", "causal-metadata": metadata})
         slowest = max(slowest, time.monotonic() - began)
@@ -88,8 +103,9 @@ class Shards:
         self.members = {shard: self.find_members(shard) for shard in self.ids}
         for node in store.nodes:
             shard = node.ask("GET", f"{PATH}/node-shard-id")[1]["shard-id"]
-            assert [i for i in self.ids if node in self.members[i]] == ([] if shard == "None" else [shard]), \
-                (node.address, shard)
+            assert [i for i in self.ids if node in self.members[i]] == (
+                [] if shard == "None" else [shard]
+            ), (node.address, shard)
 
     def listed(self, value):
         """Converts a response field to a list. Depending on the list format, the field is an array or a comma-separated
@@ -98,8 +114,14 @@ class Shards:
         return value.split(",") if self.dialect == "string" else value
 
     def find_members(self, shard):
-        found = {tuple(self.listed(node.ask("GET", f"{PATH}/shard-id-members/{shard}")[1]["shard-id-members"]))
-                 for node in self.store.nodes}
+        found = {
+            tuple(
+                self.listed(
+                    node.ask("GET", f"{PATH}/shard-id-members/{shard}")[1]["shard-id-members"]
+                )
+            )
+            for node in self.store.nodes
+        }
         assert len(found) == 1, (shard, found)
         members = [n for n in self.store.nodes if n.address in found.copy().pop()]
         assert tuple(n.address for n in members) in found, (shard, found)
@@ -118,11 +140,18 @@ class Shards:
             assert (status, got.get("value")) == (200, f"value{i}"), (node.address, i, status, got)
             counts[got["shard-id"]] += 1
         least, most = SHARES[len(self.ids)]
-        assert set(counts) == set(self.ids) and all(least <= n <= most for n in counts.values()), counts
+        assert set(counts) == set(self.ids) and all(
+            least <= n <= most for n in counts.values()
+        ), counts
         for node in self.store.nodes:
             for shard in self.ids:
                 _, response = node.ask("GET", f"{PATH}/shard-id-key-count/{shard}")
-                assert response["shard-id-key-count"] == counts[shard], (node.address, shard, response, counts)
+                assert response["shard-id-key-count"] == counts[shard], (
+                    node.address,
+                    shard,
+                    response,
+                    counts,
+                )
 
 
 def change(node, path, body, status, message):
@@ -138,13 +167,23 @@ def reshard(node, count):
 
 
 def refuse_reshard(node, count):
-    change(node, "reshard", {"shard-count": count}, 400,
-           "Not enough nodes to provide fault-tolerance with the given shard count!")
+    change(
+        node,
+        "reshard",
+        {"shard-count": count},
+        400,
+        "Not enough nodes to provide fault-tolerance with the given shard count!",
+    )
 
 
 def add_member(node, shard, member):
-    return change(node, f"add-member/{shard}", {"socket-address": member.address}, 200,
-                  f"Member added to shard {shard}")
+    return change(
+        node,
+        f"add-member/{shard}",
+        {"socket-address": member.address},
+        200,
+        f"Member added to shard {shard}",
+    )
 
 
 def add_seventh(store, dialect):
@@ -191,8 +230,13 @@ def replace_dead(store, dialect):
     """Shrinks a shard to two nodes, kills one of them, and checks that the dead node can be replaced."""
     smaller = min(Shards(store, dialect, 2).members.values(), key=len)
     leaving, dead, asked = smaller
-    status, response = asked.ask("DELETE", "/key-value-store-view", {"socket-address": leaving.address}, timeout=TIMEOUT)
-    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (status, response)
+    status, response = asked.ask(
+        "DELETE", "/key-value-store-view", {"socket-address": leaving.address}, timeout=TIMEOUT
+    )
+    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (
+        status,
+        response,
+    )
     assert leaving.wait() == 3
     store.drop(leaving)
     assert Shards(store, dialect, 2).sizes() == [2, 4]
@@ -219,20 +263,30 @@ def use_shards(network, dialect, variables):
         times = change_counts(store, dialect)
         restart_each(store, dialect)
         replaced = replace_dead(store, dialect)
-    print(f"resharding: lists as {dialect}: {WRITES} keys written round robin, the slowest in {slowest * 1000:.0f} ms; "
-          f"a seventh node in a shard after {added:.1f} s; 2 to 3, 2, 3 and 2 shards after "
-          f"{', '.join(f'{t:.1f}' for t in times)} s; a dead node replaced after {replaced:.1f} s", flush=True)
+    print(
+        f"resharding: lists as {dialect}: {WRITES} keys written round robin, the slowest in {slowest * 1000:.0f} ms; "
+        f"a seventh node in a shard after {added:.1f} s; 2 to 3, 2, 3 and 2 shards after "
+        f"{', '.join(f'{t:.1f}' for t in times)} s; a dead node replaced after {replaced:.1f} s",
+        flush=True,
+    )
 
 
 # ---- adding and removing nodes through /kvs ----
+
 
 def update_view(asked, kind, node, partitions_count):
     """Adds or removes a node with /kvs/view_update, and returns the elapsed seconds."""
     began = time.monotonic()
     status, response = asked.ask("PUT", "/kvs/view_update", ip_port=node.address, type=kind)
     if kind == "add":
-        assert response.pop("partition_id", None) == node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"], response
-    assert (status, response) == (200, {**SUCCESS, "number_of_partitions": partitions_count}), (node.address, response)
+        assert (
+            response.pop("partition_id", None)
+            == node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"]
+        ), response
+    assert (status, response) == (200, {**SUCCESS, "number_of_partitions": partitions_count}), (
+        node.address,
+        response,
+    )
     return time.monotonic() - began
 
 
@@ -280,8 +334,11 @@ def add_and_remove(network):
             assert node.wait() == 3
         for i, key in enumerate(store.values):
             store.expect(store.nodes[i % 4], key)
-    print(f"resharding: K=2: nodes added within {max(added):.1f} s and removed within {max(removed):.1f} s, "
-          f"{shards.KVS_KEYS} keys after each response", flush=True)
+    print(
+        f"resharding: K=2: nodes added within {max(added):.1f} s and removed within {max(removed):.1f} s, "
+        f"{shards.KVS_KEYS} keys after each response",
+        flush=True,
+    )
 
 
 def remove_dead(network):
@@ -293,11 +350,15 @@ def remove_dead(network):
         times += [remove(store, node, 2) for node in victims]
         for i, key in enumerate(store.values):
             store.expect(store.nodes[i % 3], key)
-    print(f"resharding: K=2: a dead node removed after {times[0]:.1f} s, both nodes of a partition after "
-          f"{times[1]:.1f} and {times[2]:.1f} s", flush=True)
+    print(
+        f"resharding: K=2: a dead node removed after {times[0]:.1f} s, both nodes of a partition after "
+        f"{times[1]:.1f} and {times[2]:.1f} s",
+        flush=True,
+    )
 
 
 # ---- resharding under load ----
+
 
 class Resharder(Caller):
     """A client that keeps switching the cluster between three shards and two."""
@@ -341,8 +402,10 @@ def tables_of(node):
     opened = set()
     for name in os.listdir(f"/proc/{node.process.pid}/fd"):
         try:
-            opened.update(re.findall(r"/(kv\.\d+\.\d+)/", os.readlink(f"/proc/{node.process.pid}/fd/{name}")))
-        except FileNotFoundError:   # The descriptor was closed after /proc was listed.
+            opened.update(
+                re.findall(r"/(kv\.\d+\.\d+)/", os.readlink(f"/proc/{node.process.pid}/fd/{name}"))
+            )
+        except FileNotFoundError:  # The descriptor was closed after /proc was listed.
             pass
     return sorted(name for name in os.listdir(node.dir) if name.startswith("kv.")), sorted(opened)
 
@@ -370,7 +433,9 @@ def wait_tidy(cluster):
 
 
 def settle(cluster, count):
-    response = cluster.nodes[0].request("PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), timeout=TIMEOUT)
+    response = cluster.nodes[0].request(
+        "PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), timeout=TIMEOUT
+    )
     assert response.status == 200, response
 
 
@@ -382,31 +447,46 @@ def storm(seed, kills):
         with shards.Load(cluster, shards.CLIENTS, shards.SHARERS, seed) as load:
             scanner.start()
             resharder.start()
-            shards.kill_each_second(cluster, chooser, [[chooser.choice(cluster.nodes)] for _ in range(kills)])
+            shards.kill_each_second(
+                cluster, chooser, [[chooser.choice(cluster.nodes)] for _ in range(kills)]
+            )
             resharder.stop_now.set()
             resharder.join(120)
             assert not resharder.is_alive() and not resharder.wrong, resharder.wrong
             now = time.monotonic()
-            wait_for(lambda: min(c.acked_at or 0 for c in load.clients) > now, 30, "a write of each client")
+            wait_for(
+                lambda: min(c.acked_at or 0 for c in load.clients) > now,
+                30,
+                "a write of each client",
+            )
             scanner.stop_now.set()
             load.stop()
         scanner.join(60)
         assert not scanner.is_alive() and not scanner.wrong, scanner.wrong[:3]
         gap = max(c.longest_gap for c in load.clients)
-        at_most("shards change and a node is killed each second: a client's longest time without a write", gap, 3, " s")
+        at_most(
+            "shards change and a node is killed each second: a client's longest time without a write",
+            gap,
+            3,
+            " s",
+        )
         cluster.nodes[0].patience = 20
         load.check(cluster.nodes[0])
         # Reshard once more, because a node that was dead during the last reshard belongs to no shard.
         settle(cluster, 2)
         wait_tidy(cluster)
         shards.wait_equal(cluster, len(cluster.nodes) // 2)
-        print(f"resharding: eight nodes, {shards.CLIENTS + shards.SHARERS} clients, and {kills} nodes killed and "
-              f"started again: 2 to 3 shards and back {len(resharder.times[2])} times, within "
-              f"{max(resharder.times[3]):.1f} and {max(resharder.times[2]):.1f} s; {load.acked} writes acknowledged, "
-              f"none lost, the longest gap {gap:.1f} s; {scanner.scans} scans complete; {load.judged()}", flush=True)
+        print(
+            f"resharding: eight nodes, {shards.CLIENTS + shards.SHARERS} clients, and {kills} nodes killed and "
+            f"started again: 2 to 3 shards and back {len(resharder.times[2])} times, within "
+            f"{max(resharder.times[3]):.1f} and {max(resharder.times[2]):.1f} s; {load.acked} writes acknowledged, "
+            f"none lost, the longest gap {gap:.1f} s; {scanner.scans} scans complete; {load.judged()}",
+            flush=True,
+        )
 
 
 # ---- measuring a reshard with many rows ----
+
 
 def count(cluster, metric):
     return sum(node.metrics()[metric] for node in cluster.nodes)
@@ -419,7 +499,9 @@ def measure_rates(cluster, run):
     began, before = time.monotonic(), [count(cluster, metric) for metric in metrics]
     run()
     took = time.monotonic() - began
-    writes, copied = ((count(cluster, metric) - former) / took for metric, former in zip(metrics, before))
+    writes, copied = (
+        (count(cluster, metric) - former) / took for metric, former in zip(metrics, before)
+    )
     return writes, copied, took
 
 
@@ -429,21 +511,26 @@ def measure_change(cluster, rows):
     settle(cluster, 2)
     wait_tidy(cluster)
     with Bench(cluster.nodes, rows):
-        time.sleep(5)           # Let the load reach its steady state, which includes table flushes.
+        time.sleep(5)  # Let the load reach its steady state, which includes table flushes.
         before, _, _ = measure_rates(cluster, lambda: time.sleep(5))
         during, copied, took = measure_rates(cluster, lambda: settle(cluster, 3))
     wait_tidy(cluster)
     kept = 100 * during / before
-    print(f"resharding: {rows} rows of {VALUE_BYTES} bytes, 2 to 3 shards after {took:.1f} s: "
-          f"{copied * took / 1e6:.0f} MB copied, {copied / 1e6:.0f} MB/s; "
-          f"writes/s before {before:.0f}, during {during:.0f}, {kept:.0f} %", flush=True)
+    print(
+        f"resharding: {rows} rows of {VALUE_BYTES} bytes, 2 to 3 shards after {took:.1f} s: "
+        f"{copied * took / 1e6:.0f} MB copied, {copied / 1e6:.0f} MB/s; "
+        f"writes/s before {before:.0f}, during {during:.0f}, {kept:.0f} %",
+        flush=True,
+    )
     return copied / 1e6, kept
 
 
 def copy_rows(rows):
     with Cluster(6, ["--shards", "2"]) as cluster:
         fill(cluster.nodes[0], rows, connections=512)
-        copied, kept = map(statistics.median, zip(*[measure_change(cluster, rows) for _ in range(CHANGES)]))
+        copied, kept = map(
+            statistics.median, zip(*[measure_change(cluster, rows) for _ in range(CHANGES)])
+        )
         shards.wait_equal(cluster)
     print(f"resharding: medians of {CHANGES} changes: {copied:.0f} MB/s, {kept:.0f} %")
     at_least(f"{rows} rows, 2 to 3 shards: copied", copied, 40, " MB/s")
@@ -451,7 +538,9 @@ def copy_rows(rows):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--kills", type=int, default=8)
     parser.add_argument("--rows", type=int, metavar="N", help="measure with so many")

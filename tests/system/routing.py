@@ -36,14 +36,26 @@ def places(cluster):
 
 
 def served(node, family):
-    return sum(count for name, count in node.metrics().items()
-               if name.startswith("trilith_http_requests_total{") and f'family="{family}"' in name)
+    return sum(
+        count
+        for name, count in node.metrics().items()
+        if name.startswith("trilith_http_requests_total{") and f'family="{family}"' in name
+    )
 
 
 def bench(target, *words):
     """Runs trilith-bench for one second and returns its result. Repeats a run in which a busy machine completed no
     request."""
-    command = [program("trilith-bench"), "--targets", target.address, "--keys", "500", "--seconds", "1", *words]
+    command = [
+        program("trilith-bench"),
+        "--targets",
+        target.address,
+        "--keys",
+        "500",
+        "--seconds",
+        "1",
+        *words,
+    ]
     for _ in range(5):
         done = subprocess.run(command, stdout=subprocess.PIPE, timeout=120)
         assert done.stdout, done
@@ -61,7 +73,11 @@ def check_bench(cluster, entry, *credentials):
     """Checks that trilith-bench sends most requests directly to the tablets' leaders. An election may cause a few to be
     forwarded."""
     before = served(entry, "kv")
-    for words in (["--fill"], ["--mode", "get", "--connections", "1"], ["--mode", "mixed", "--family", "kvs"]):
+    for words in (
+        ["--fill"],
+        ["--mode", "get", "--connections", "1"],
+        ["--mode", "mixed", "--family", "kvs"],
+    ):
         result = bench(entry, *credentials, *words)
         assert result["forwarded"] < result["responses"] / 4, (words, result)
         assert result["not_found"] == 0 or "kvs" in words, (words, result)
@@ -92,7 +108,9 @@ class Proxy:
                 body = response.body
                 if self.path == "/v1/tablets":
                     document = response.json()
-                    document["tablets"] = [{**tablet, "leader": leader.address} for tablet in document["tablets"]]
+                    document["tablets"] = [
+                        {**tablet, "leader": leader.address} for tablet in document["tablets"]
+                    ]
                     body = json.dumps(document).encode()
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
@@ -118,7 +136,9 @@ def check_proxy(cluster, entry):
     with open(token_file, "w") as file:
         file.write("trl_" + "0" * 64)
     is_over = threading.Event()
-    silent, stranger = Fake(lambda *_: is_over.wait() and None), Fake(lambda *_: {"cluster_id": "f" * 32})
+    silent, stranger = Fake(lambda *_: is_over.wait() and None), Fake(
+        lambda *_: {"cluster_id": "f" * 32}
+    )
     for fake in (silent, stranger):
         proxy = Proxy(entry, fake)
         fill = ("--fill", "--connections", "2")
@@ -138,8 +158,11 @@ def check_proxy(cluster, entry):
 
 
 def start_load(entry, key):
-    return subprocess.Popen([program("tests/system/client_load"), entry.address, key], stdin=subprocess.PIPE,
-                            stdout=subprocess.DEVNULL)
+    return subprocess.Popen(
+        [program("tests/system/client_load"), entry.address, key],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+    )
 
 
 def end_load(load):
@@ -154,10 +177,22 @@ def wait_served(node, count=50):
 
 def check_hot_tag(leader, entry):
     def is_shown():
-        lines = run_trilith([entry], "-o", "table", "shards", "--tablets", text=True).stdout.splitlines()
-        assert lines[0].split() == ["TABLET", "SHARD", "LEADER", "KEYS", "BYTES", "READS/S", "WRITES/S"], lines
+        lines = run_trilith(
+            [entry], "-o", "table", "shards", "--tablets", text=True
+        ).stdout.splitlines()
+        assert lines[0].split() == [
+            "TABLET",
+            "SHARD",
+            "LEADER",
+            "KEYS",
+            "BYTES",
+            "READS/S",
+            "WRITES/S",
+        ], lines
         busy = [words for words in map(str.split, lines[1:]) if words[5:] != ["0", "0"]]
-        return [(words[0], words[2], "0" in words[5:]) for words in busy] == [("10", leader.address, False)]
+        return [(words[0], words[2], "0" in words[5:]) for words in busy] == [
+            ("10", leader.address, False)
+        ]
 
     load = start_load(entry, "{stone}hot")
     wait_for(is_shown, 30, "the hot tablet")
@@ -168,8 +203,11 @@ def check_hot_tag(leader, entry):
 def check_failures(cluster, leader, entry):
     """Checks that a libtrilith client sees no error, and that each increment is applied once, when a leader hangs or
     dies."""
+
     def wait_successor(old):
-        wait_for(lambda: tablets(entry)[9]["leader"] not in (None, old.address), 30, "another leader")
+        wait_for(
+            lambda: tablets(entry)[9]["leader"] not in (None, old.address), 30, "another leader"
+        )
         return next(node for node in cluster.nodes if node.address == tablets(entry)[9]["leader"])
 
     load = start_load(entry, "{stone}count")
@@ -183,8 +221,10 @@ def check_failures(cluster, leader, entry):
 
     load = start_load(entry, "{stone}again")
     wait_served(leader)
-    fill = subprocess.Popen([program("trilith-bench"), "--targets", entry.address, "--fill", "--keys", "10000"],
-                            stdout=subprocess.PIPE)
+    fill = subprocess.Popen(
+        [program("trilith-bench"), "--targets", entry.address, "--fill", "--keys", "10000"],
+        stdout=subprocess.PIPE,
+    )
     wait_served(leader, 500)
     leader.kill()
     wait_served(wait_successor(leader))
@@ -198,7 +238,11 @@ def main():
         cluster.wait_preferred_leaders()
         leader, entry = places(cluster)
         assert entry.put("stone", "granite").headers["Trilith-Leader"] == leader.address
-        assert entry.get("stone").headers["Trilith-Leader"] == tablets(entry)[9]["leader"] == leader.address
+        assert (
+            entry.get("stone").headers["Trilith-Leader"]
+            == tablets(entry)[9]["leader"]
+            == leader.address
+        )
         assert "Trilith-Leader" not in leader.get("stone").headers
         check_bench(cluster, entry)
         check_import(leader, entry)
@@ -214,7 +258,11 @@ def main():
             file.write(entry.request("POST", "/v1/tokens", body).json()["token"])
         credentials = ("--token-file", token_file, "--ca", cluster.keys.ca_file)
         for node in cluster.nodes:
-            wait_for(lambda: run_trilith([node], *credentials, "shards", "--tablets").returncode == 0, 30, "the token")
+            wait_for(
+                lambda: run_trilith([node], *credentials, "shards", "--tablets").returncode == 0,
+                30,
+                "the token",
+            )
         check_bench(cluster, entry, *credentials)
         check_import(leader, entry, *credentials)
     print("routing: ok")

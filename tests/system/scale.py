@@ -24,8 +24,22 @@ from concurrent.futures import ThreadPoolExecutor
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_most
 from lib.old_version import REVISION, build_old, expect, groups_of, replace, steps_of, terms_of
-from lib.scale import (ZONES, add_nodes, check_spread, count_elections, is_settled, leader_of_members, light_load, say, view_of,
-                       voters_of, wait_leaders, wait_view, write_probes, zone_of)
+from lib.scale import (
+    ZONES,
+    add_nodes,
+    check_spread,
+    count_elections,
+    is_settled,
+    leader_of_members,
+    light_load,
+    say,
+    view_of,
+    voters_of,
+    wait_leaders,
+    wait_view,
+    write_probes,
+    zone_of,
+)
 
 
 def member_of(view, node):
@@ -41,19 +55,32 @@ def sort_into_zones(nodes):
 
 def reshard(cluster, count):
     """Changes the number of shards, waits until all data has moved, and returns the response of /v1/cluster."""
-    expect(0, f"The cluster has {count} shards.", cluster.nodes[:1], "reshard", str(count), timeout=600)
-    return wait_view(cluster.nodes[0], lambda view: is_settled(view) and len(view["shards"]) == count, "settled shards")
+    expect(
+        0, f"The cluster has {count} shards.", cluster.nodes[:1], "reshard", str(count), timeout=600
+    )
+    return wait_view(
+        cluster.nodes[0],
+        lambda view: is_settled(view) and len(view["shards"]) == count,
+        "settled shards",
+    )
 
 
 # ---- the loss of a zone or a node ----
 
+
 def replacements(cluster):
-    return [line for node in cluster.nodes for line in node.log_text().splitlines() if "event=member_replaced" in line]
+    return [
+        line
+        for node in cluster.nodes
+        for line in node.log_text().splitlines()
+        if "event=member_replaced" in line
+    ]
 
 
 def wait_obstacle(cluster, obstacle):
     """Waits until the leader of the membership Raft group reports `obstacle` as its reason for not replacing a dead
     member."""
+
     def is_reported():
         time.sleep(0.1)
         assert not replacements(cluster), replacements(cluster)
@@ -70,7 +97,9 @@ def form(cluster, args):
     cluster.wait_ready()
     seconds = time.monotonic() - began
     say(f"{len(cluster.nodes)} nodes were ready after {seconds:.1f} s")
-    at_most(f"{len(cluster.nodes)} nodes: from the first start until all are ready", seconds, 60, " s")
+    at_most(
+        f"{len(cluster.nodes)} nodes: from the first start until all are ready", seconds, 60, " s"
+    )
     add_nodes(cluster, ZONES[-1:] * args.spares)
     check_spread(cluster, wait_view(cluster.nodes[0], is_settled, "settled shards"))
 
@@ -90,7 +119,11 @@ def lose_zone(cluster, wait_progress):
     zone = zone_of(leader_of_members(cluster) or cluster.nodes[0])
     lost = [node for node in cluster.nodes if zone_of(node) == zone]
     others = [node for node in cluster.nodes if node not in lost]
-    wait_for(lambda: run_trilith(others[:1], "members", "can-stop", "--zone", zone).returncode == 0, 20, "can-stop")
+    wait_for(
+        lambda: run_trilith(others[:1], "members", "can-stop", "--zone", zone).returncode == 0,
+        20,
+        "can-stop",
+    )
     for node in lost:
         # The signal is sent directly, because Node.kill() waits for each exit and the nodes must fail together.
         node.process.kill()
@@ -103,9 +136,16 @@ def lose_zone(cluster, wait_progress):
     for node in lost:
         node.start()
     cluster.wait_ready()
-    say(f"a zone of {len(lost)} nodes was killed: every tablet had a write within {seconds:.1f} s; "
-        f"the zone was ready {time.monotonic() - began:.1f} s after its restart")
-    at_most(f"{len(cluster.nodes)} nodes: from the loss of a zone until all tablets have had a write", seconds, 10, " s")
+    say(
+        f"a zone of {len(lost)} nodes was killed: every tablet had a write within {seconds:.1f} s; "
+        f"the zone was ready {time.monotonic() - began:.1f} s after its restart"
+    )
+    at_most(
+        f"{len(cluster.nodes)} nodes: from the loss of a zone until all tablets have had a write",
+        seconds,
+        10,
+        " s",
+    )
     wait_view(others[0], is_settled, "the return of the zone")
     assert not replacements(cluster), replacements(cluster)
 
@@ -115,7 +155,9 @@ def lose_node(cluster, wait_progress):
     first = cluster.nodes[0]
     before = view_of(first)
     spares = [node.address for node in cluster.nodes if member_of(before, node)["shard"] is None]
-    dead = next(node for node in cluster.nodes if zone_of(node) == ZONES[-1] and node.address not in spares)
+    dead = next(
+        node for node in cluster.nodes if zone_of(node) == ZONES[-1] and node.address not in spares
+    )
     index = member_of(before, dead)["shard"] - 1
     if spares:
         expect(0, "", [first], "members", "pause-replacement", "--for", "2h")
@@ -124,16 +166,30 @@ def lose_node(cluster, wait_progress):
         wait_obstacle(cluster, "paused")
         expect(0, "", [first], "members", "pause-replacement", "--for", "0")
     began = time.monotonic()
-    view = wait_view(first, lambda view: member_of(view, dead)["shard"] is None and is_settled(view), "the replacement")
-    say(f"a dead node was replaced by {'a spare' if spares else 'guests'} after {time.monotonic() - began:.1f} s")
+    view = wait_view(
+        first,
+        lambda view: member_of(view, dead)["shard"] is None and is_settled(view),
+        "the replacement",
+    )
+    say(
+        f"a dead node was replaced by {'a spare' if spares else 'guests'} after {time.monotonic() - began:.1f} s"
+    )
     shard, [line] = view["shards"][index], replacements(cluster)
     assert dead.address in line and view["survives_zone_loss"] is True, (line, view)
     new = set(shard["members"]) - set(before["shards"][index]["members"])
-    assert (len(new) == 1 and new <= set(spares) and not shard["guests"]) if spares else (shard["guests"] and not new), shard
+    assert (
+        (len(new) == 1 and new <= set(spares) and not shard["guests"])
+        if spares
+        else (shard["guests"] and not new)
+    ), shard
     wait_progress()
 
     # Once its dead member has been replaced, a shard must survive the loss of another of its original members.
-    second = next(node for node in cluster.nodes if node.address in set(shard["members"]) - new and node is not first)
+    second = next(
+        node
+        for node in cluster.nodes
+        if node.address in set(shard["members"]) - new and node is not first
+    )
     expect(0, "", [first], "members", "pause-replacement", "--for", "2h")
     second.kill()
     write_probes([node for node in cluster.nodes if node.running], "without two nodes")
@@ -142,14 +198,27 @@ def lose_node(cluster, wait_progress):
     cluster.wait_ready()
     expect(0, "", [first], "members", "pause-replacement", "--for", "0")
     wanted = None if spares else index + 1
-    view = wait_view(first, lambda view: member_of(view, dead)["shard"] == wanted and is_settled(view), "the return of the node")
+    view = wait_view(
+        first,
+        lambda view: member_of(view, dead)["shard"] == wanted and is_settled(view),
+        "the return of the node",
+    )
     if spares:
-        wait_for(lambda: [group["group"] for group in groups_of(dead)] == [0], 60, "the removal of the old replicas", dead)
+        wait_for(
+            lambda: [group["group"] for group in groups_of(dead)] == [0],
+            60,
+            "the removal of the old replicas",
+            dead,
+        )
     check_spread(cluster, view)
 
 
 def zones(args):
-    with Cluster(3 * args.shards, ["--shards", str(args.shards), "--replace-after", f"{args.replace_after}s"], start=False) as cluster:
+    with Cluster(
+        3 * args.shards,
+        ["--shards", str(args.shards), "--replace-after", f"{args.replace_after}s"],
+        start=False,
+    ) as cluster:
         sort_into_zones(cluster.nodes)
         form(cluster, args)
         if args.idle:
@@ -161,8 +230,14 @@ def zones(args):
 
 # ---- a member that does not vote ----
 
+
 def wait_local(node, key, value):
-    wait_for(lambda: node.get(f"{key}?consistency=local").body == value, 20, f"a local read of {key}", node)
+    wait_for(
+        lambda: node.get(f"{key}?consistency=local").body == value,
+        20,
+        f"a local read of {key}",
+        node,
+    )
 
 
 def check_watch(watched, writer):
@@ -188,9 +263,18 @@ def non_voting(_):
             cluster.wait_ready()
             cluster.wait_members(cluster.nodes)
             for node in cluster.nodes:
-                view = wait_view(node, lambda view: view["can_lose"] >= 0 and all(m["live"] for m in view["members"]), "all members")
-                assert member_of(view, reader)["role"] == "non_voter" and view["can_lose"] == 0, view
-                assert all(sorted(voters_of(view, group)) == sorted(n.address for n in voters) for group in (0, 1)), view
+                view = wait_view(
+                    node,
+                    lambda view: view["can_lose"] >= 0 and all(m["live"] for m in view["members"]),
+                    "all members",
+                )
+                assert (
+                    member_of(view, reader)["role"] == "non_voter" and view["can_lose"] == 0
+                ), view
+                assert all(
+                    sorted(voters_of(view, group)) == sorted(n.address for n in voters)
+                    for group in (0, 1)
+                ), view
 
         assert first.put("stone", "granite").status == 201
         reader.start()
@@ -204,7 +288,11 @@ def non_voting(_):
         wait_local(reader, "stone", b"basalt")
         reader.kill()
         second.start()
-        wait_for(lambda: first.put("stone", "marble").status == 200, 20, "a write without the non-voting member")
+        wait_for(
+            lambda: first.put("stone", "marble").status == 200,
+            20,
+            "a write without the non-voting member",
+        )
         reader.start()
         check_roles()
         wait_local(reader, "stone", b"marble")
@@ -219,6 +307,7 @@ def non_voting(_):
 
 
 # ---- growing and shrinking a cluster ----
+
 
 def growth(args):
     with Cluster(6, ["--shards", "2"], start=False) as cluster:
@@ -245,6 +334,7 @@ def growth(args):
 
 # ---- upgrading a large cluster ----
 
+
 def upgrade(args):
     old = os.path.join(args.old or build_old(REVISION), "trilithd")
     with Cluster(15, ["--shards", "5"], start=False) as cluster:
@@ -254,17 +344,24 @@ def upgrade(args):
             node.start()
         cluster.wait_ready()
         with light_load(cluster, "upgrade") as wait_progress:
+
             def restart_all():
                 for step in steps_of(cluster):
                     replace(cluster, step, program("trilithd"))
                     wait_progress()
-                wait_view(first, lambda view: all(member["live"] for member in view["members"]), "all members")
+                wait_view(
+                    first,
+                    lambda view: all(member["live"] for member in view["members"]),
+                    "all members",
+                )
 
             restart_all()
             expect(0, "The upgrade is finished", cluster.nodes, "upgrade", "finish")
             sort_into_zones(cluster.nodes)
             restart_all()
-            view = wait_view(first, lambda view: all(member["zone"] for member in view["members"]), "the zones")
+            view = wait_view(
+                first, lambda view: all(member["zone"] for member in view["members"]), "the zones"
+            )
             assert view["survives_zone_loss"] is False, "the first shard is in one zone"
             check_spread(cluster, reshard(cluster, 5))
             wait_progress()
@@ -274,7 +371,9 @@ def upgrade(args):
 
 def main():
     parts = {part.__name__: part for part in (zones, non_voting, growth, upgrade)}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", type=lambda text: text.split(","), default=[])
     parser.add_argument("--shards", type=int, default=3)
     parser.add_argument("--spares", type=int, default=1)

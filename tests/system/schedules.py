@@ -11,9 +11,11 @@ from lib.backups import expect
 from lib.cluster import Cluster, wait_for
 
 SCHEDULES_MAX = 16
-USAGE, NOT_FOUND, REFUSED = 2, 3, 4                 # exit codes
+USAGE, NOT_FOUND, REFUSED = 2, 3, 4  # exit codes
 ARCHIVE_ALERT = "TrilithArchiveOverdue"
-FAR = 's3:a "b" \\n{c}%s'.ljust(400, "\\")          # the longest name, with characters that a label must escape
+FAR = 's3:a "b" \\n{c}%s'.ljust(
+    400, "\\"
+)  # the longest name, with characters that a label must escape
 
 
 def schedule(node, *words, code=0, text=""):
@@ -26,18 +28,46 @@ def post(node, action, body):
 
 def overdue(node, kind="backups"):
     """Returns for each listed schedule whether it is overdue."""
-    return {each["name"]: each["overdue"] for each in node.request("GET", "/v1/cluster").json()[kind]}
+    return {
+        each["name"]: each["overdue"] for each in node.request("GET", "/v1/cluster").json()[kind]
+    }
 
 
 def test_mistakes(node):
-    for fields in ({"name": ""}, {"name": FAR + "x"}, {"name": "a\n"}, {"name": "ö"}, {"name": None}, {"archive": True}, {"name": "a", "archive": 1}):
-        assert post(node, "claim", {"holder": "a", **fields}).status == post(node, "forget", fields).status == 400, fields
-    for body in ({"time_ms": 1}, {"name": "a"}, {"name": "a", "time_ms": 0}, {"name": "a", "time_ms": 2**60}):
+    for fields in (
+        {"name": ""},
+        {"name": FAR + "x"},
+        {"name": "a\n"},
+        {"name": "ö"},
+        {"name": None},
+        {"archive": True},
+        {"name": "a", "archive": 1},
+    ):
+        assert (
+            post(node, "claim", {"holder": "a", **fields}).status
+            == post(node, "forget", fields).status
+            == 400
+        ), fields
+    for body in (
+        {"time_ms": 1},
+        {"name": "a"},
+        {"name": "a", "time_ms": 0},
+        {"name": "a", "time_ms": 2**60},
+    ):
         assert post(node, "archived", body).status == 400, body
     assert post(node, "forget", []).status == 400
-    for words in (("claim", "a", "--name", ""), ("claim", "a", "--archive"), ("archived", "1"), ("archived", "now", "--name", "a"), ("forget", "")):
+    for words in (
+        ("claim", "a", "--name", ""),
+        ("claim", "a", "--archive"),
+        ("archived", "1"),
+        ("archived", "now", "--name", "a"),
+        ("forget", ""),
+    ):
         schedule(node, *words, code=USAGE)
-    assert b"upgraded" not in expect(1, "holder", [node], "schedule", "claim", "a b", "--name", "a").stderr
+    assert (
+        b"upgraded"
+        not in expect(1, "holder", [node], "schedule", "claim", "a b", "--name", "a").stderr
+    )
     schedule(node, "release", "a", "--name", "unknown")
     assert overdue(node) == overdue(node, "archives") == {}
     expect_alert(node.metrics(), True)
@@ -56,22 +86,50 @@ def test_claims(node):
 
 def test_records(node):
     schedule(node, "record", "/near/1", "--name", "near", "--bytes", "5")
-    schedule(node, "claim", "a", "--name", "near", "--interval", "365d", code=REFUSED, text="backup_not_due")
+    schedule(
+        node,
+        "claim",
+        "a",
+        "--name",
+        "near",
+        "--interval",
+        "365d",
+        code=REFUSED,
+        text="backup_not_due",
+    )
     schedule(node, "claim", "a", "--name", FAR, "--interval", "365d")
     expect(0, f"in /near/1\nNo backup has been recorded for {FAR}.\n", [node], "status")
     expect_alert(node.metrics(), True)
     for interval, is_overdue in (("1h", True), ("1d", False)):
-        schedule(node, "record", "s3:1", "--name", FAR, "--bytes", "7", "--duration", "3h", "--interval", interval)
+        schedule(
+            node,
+            "record",
+            "s3:1",
+            "--name",
+            FAR,
+            "--bytes",
+            "7",
+            "--duration",
+            "3h",
+            "--interval",
+            interval,
+        )
         assert overdue(node) == {"near": False, FAR: is_overdue}
         expect_alert(node.metrics(), is_overdue)
-    assert node.request("GET", "/v1/cluster").json()["last_backup"]["bytes"] == node.metrics()["trilith_backup_size_bytes"] == 5
+    assert (
+        node.request("GET", "/v1/cluster").json()["last_backup"]["bytes"]
+        == node.metrics()["trilith_backup_size_bytes"]
+        == 5
+    )
     run("promtool", "check", "metrics", text_in=node.request("GET", "/metrics").body.decode())
 
 
 def test_archive(node):
     expect(0, f"Log archive for {FAR}: nothing has been archived.", [node], "status")
     expect_alert(node.metrics(), True, ARCHIVE_ALERT)
-    now_ms = json.loads(schedule(node, "claim", "a", "--name", FAR, "--archive", "-o", "json"))["time_ms"]
+    now_ms = json.loads(schedule(node, "claim", "a", "--name", FAR, "--archive", "-o", "json"))[
+        "time_ms"
+    ]
     for ahead_s, is_overdue in ((-400, True), (8 * 3600, True), (0, False)):
         schedule(node, "archived", str(now_ms + 1000 * ahead_s), "--name", FAR)
         expect(0, " old (overdue).\n" if is_overdue else " old.\n", [node], "status")
@@ -96,7 +154,12 @@ def test_restart_and_restore(node):
         assert overdue(new.nodes[0]) == overdue(new.nodes[0], "archives") == {}
     node.kill()
     node.cluster.wait_ready([node.start()])
-    wait_for(lambda: (overdue(node), overdue(node, "archives")) == ({"near": False, FAR: False}, {FAR: False}), 20, "the schedules")
+    wait_for(
+        lambda: (overdue(node), overdue(node, "archives"))
+        == ({"near": False, FAR: False}, {FAR: False}),
+        20,
+        "the schedules",
+    )
 
 
 def test_forget(node):
@@ -110,13 +173,19 @@ def test_forget(node):
 
 def test_limit(node):
     """Lets all nodes claim more new names than the limit allows, at the same time."""
+
     def claim_all(other):
-        return [post(other, "claim", {"name": f"d{i}", "holder": other.address, "ttl": 3600}).status for i in range(SCHEDULES_MAX + 1)]
+        return [
+            post(other, "claim", {"name": f"d{i}", "holder": other.address, "ttl": 3600}).status
+            for i in range(SCHEDULES_MAX + 1)
+        ]
 
     with ThreadPoolExecutor() as pool:
         statuses = [sorted(each) for each in zip(*pool.map(claim_all, node.cluster.nodes))]
     assert statuses == [[200, 412, 412]] * SCHEDULES_MAX + [[409] * 3], statuses
-    schedule(node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="schedule forget")
+    schedule(
+        node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="schedule forget"
+    )
     schedule(node, "claim", "a", "--name", "more", code=1, text="too_many_schedules")
     schedule(node, "claim", "a")
     schedule(node, "forget", "d3")
@@ -125,7 +194,16 @@ def test_limit(node):
 
 def main():
     with Cluster(3) as cluster:
-        for test in (test_mistakes, test_claims, test_records, test_archive, test_unnamed, test_restart_and_restore, test_forget, test_limit):
+        for test in (
+            test_mistakes,
+            test_claims,
+            test_records,
+            test_archive,
+            test_unnamed,
+            test_restart_and_restore,
+            test_forget,
+            test_limit,
+        ):
             test(cluster.nodes[0])
             print("ok", test.__name__, flush=True)
     print("schedules: each destination and each archive had its own claim, record and alert")

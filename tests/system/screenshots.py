@@ -8,7 +8,7 @@ import time
 from lib.browser import Browser
 from lib.cluster import Cluster, Node, program
 
-FIRST_PORT = 8080                       # The screenshots show the same ports that scripts/lab uses.
+FIRST_PORT = 8080  # The screenshots show the same ports that scripts/lab uses.
 LOAD_S = 25
 
 
@@ -20,12 +20,16 @@ class Lab(Cluster):
 def save(browser, name, bottom):
     path = os.path.join(sys.argv[1], name)
     browser.photograph(path, bottom)
-    subprocess.run(["pngquant", "--force", "--strip", "--nofs", "--output", path, "128", path], check=True)
+    subprocess.run(
+        ["pngquant", "--force", "--strip", "--nofs", "--output", path, "128", path], check=True
+    )
 
 
 def start_load(nodes, *options):
     targets = ",".join(node.address for node in nodes)
-    return subprocess.Popen([program("trilith-bench"), "-t", targets, *options], stdout=subprocess.DEVNULL)
+    return subprocess.Popen(
+        [program("trilith-bench"), "-t", targets, *options], stdout=subprocess.DEVNULL
+    )
 
 
 def take_overview(browser):
@@ -33,7 +37,9 @@ def take_overview(browser):
     with Lab(5) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
         browser.open(f"http://{followers[0].address}/ui/")
-        with start_load(followers, "-m", "mixed", "-c", "8", "-k", "20000", "-s", str(2 * LOAD_S + 15)):
+        with start_load(
+            followers, "-m", "mixed", "-c", "8", "-k", "20000", "-s", str(2 * LOAD_S + 15)
+        ):
             time.sleep(LOAD_S + 10)
             leader.kill()
             time.sleep(LOAD_S)
@@ -61,7 +67,9 @@ def take_shards(browser):
         start_load(cluster.nodes, "--fill", "-k", "100000", "-v", "1000").wait()
         browser.open(f"http://{cluster.nodes[0].address}/ui/#shards")
         browser.wait("#summary.good")
-        with subprocess.Popen([program("trilith"), "-e", cluster.view, "reshard", "3"], stdout=subprocess.DEVNULL):
+        with subprocess.Popen(
+            [program("trilith"), "-e", cluster.view, "reshard", "3"], stdout=subprocess.DEVNULL
+        ):
             browser.wait('#moves:has(progress:not([value="0"]))', "must still be copied")
             save(browser, "dashboard-shards.png", "#map")
 
@@ -70,7 +78,9 @@ def take_large(browser):
     """Takes a screenshot of the dashboard of 24 nodes under load, some time after a node was killed."""
     with Lab(24, options=["--shards", "8"]).spread_over("a", "b", "c") as cluster:
         browser.open(f"http://{cluster.nodes[0].address}/ui/")
-        with start_load(cluster.nodes[:3], "-m", "mixed", "-c", "2", "-k", "20000", "-s", str(2 * LOAD_S + 15)):
+        with start_load(
+            cluster.nodes[:3], "-m", "mixed", "-c", "2", "-k", "20000", "-s", str(2 * LOAD_S + 15)
+        ):
             time.sleep(LOAD_S + 10)
             cluster.nodes[-1].kill()
             time.sleep(LOAD_S)

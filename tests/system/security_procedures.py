@@ -58,12 +58,21 @@ class Operator:
 
     def __init__(self, page, cluster):
         self.page, self.cluster = page, cluster
-        self.options = []  # the options for every node, in which /etc/trilith stands for that node's own directory
+        self.options = (
+            []
+        )  # the options for every node, in which /etc/trilith stands for that node's own directory
         self.writers = []
         for host in HOSTS:
             os.mkdir(self.path(host))
-        self.shell = subprocess.Popen(["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=cluster.dir,
-                                      env={"PATH": f"{os.path.abspath(BUILD)}:{os.environ['PATH']}"}, start_new_session=True)
+        self.shell = subprocess.Popen(
+            ["bash"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            cwd=cluster.dir,
+            env={"PATH": f"{os.path.abspath(BUILD)}:{os.environ['PATH']}"},
+            start_new_session=True,
+        )
         self.execute(PRELUDE)
         self.follow(page.section("Shell functions for the procedures"))
 
@@ -87,7 +96,9 @@ class Operator:
         self.shell.stdin.write(f"{{\n{commands}\n}} </dev/null >output; echo $?\n")
         self.shell.stdin.flush()
         has_ended = select.select([self.shell.stdout], [], [], COMMANDS_S_MAX)[0]
-        assert has_ended and self.shell.stdout.readline() == "0\n", f"failed or hangs:\n{commands}\n{self.read('output')}"
+        assert (
+            has_ended and self.shell.stdout.readline() == "0\n"
+        ), f"failed or hangs:\n{commands}\n{self.read('output')}"
         return self.read("output")
 
     def follow(self, text):
@@ -119,7 +130,9 @@ class Operator:
                 for writer in self.writers:
                     writer.avoid(node)
                 assert node.kill(signal.SIGTERM) == 0
-            node.start([option.replace("/etc/trilith", self.path(node.host)) for option in self.options])
+            node.start(
+                [option.replace("/etc/trilith", self.path(node.host)) for option in self.options]
+            )
             if is_restart:
                 self.cluster.wait_ready([node])
         self.cluster.wait_ready()
@@ -128,8 +141,10 @@ class Operator:
 
     def client(self, ca=None, token=None):
         """Returns node objects that send their requests with this CA file and token file."""
-        settings = types.SimpleNamespace(tls=ca and trusting(self.path(ca)),
-                                         headers={"Authorization": f"Bearer {self.read(token)}"} if token else {})
+        settings = types.SimpleNamespace(
+            tls=ca and trusting(self.path(ca)),
+            headers={"Authorization": f"Bearer {self.read(token)}"} if token else {},
+        )
         nodes = [copy.copy(node) for node in self.cluster.nodes]
         for node in nodes:
             node.cluster = settings
@@ -160,8 +175,12 @@ class Writer:
             nodes = [node for node in self.nodes if node.address != self.avoided]
             node = nodes[self.count % len(nodes)]
             try:
-                response = node.request("POST", f"/v1/kv/{self.key}?op=incr", timeout=60, repeats=False)
-                assert response.status == 200 and response.json()["value"] == self.count + 1, response
+                response = node.request(
+                    "POST", f"/v1/kv/{self.key}?op=incr", timeout=60, repeats=False
+                )
+                assert (
+                    response.status == 200 and response.json()["value"] == self.count + 1
+                ), response
             except (AssertionError, OSError, http.client.HTTPException) as error:
                 self.failure = f"write {self.count + 1} of {self.key} at {node.address}: {error!r}"
                 return
@@ -223,7 +242,9 @@ def new_cluster(operator):
 
 
 def closing(operator):
-    distribute, restart, swap, add_tokens, count, close, review = operator.page.steps("Closing an open cluster")
+    distribute, restart, swap, add_tokens, count, close, review = operator.page.steps(
+        "Closing an open cluster"
+    )
     for node in operator.cluster.nodes:
         node.start()
     operator.cluster.wait_ready()
@@ -232,10 +253,14 @@ def closing(operator):
     operator.start_nodes(restart)
     operator.follow(swap)
     operator.add_token(add_tokens)
-    assert operator.follow(count) != operator.follow(count), "the counters show the client that is left behind"
+    assert operator.follow(count) != operator.follow(
+        count
+    ), "the counters show the client that is left behind"
     writer.move(operator.client("keys/ca.pem", "shop.token"))
     counters = operator.follow(count)
-    assert len(counters.splitlines()) == 2 * len(HOSTS) and operator.follow(count) == counters, counters
+    assert (
+        len(counters.splitlines()) == 2 * len(HOSTS) and operator.follow(count) == counters
+    ), counters
     operator.follow(close)
     assert_closed(operator)
     listed = operator.follow(review)
@@ -266,23 +291,39 @@ def rotation(operator):
 def waiting(operator):
     """Checks that `trilith secret wait FILE` succeeds only when every member responds and has exactly the secrets in
     FILE."""
+
     def wait(name, code):
-        output = operator.execute(f"trilith secret wait {name} --timeout 600ms 2>&1 || echo code $?")
+        output = operator.execute(
+            f"trilith secret wait {name} --timeout 600ms 2>&1 || echo code $?"
+        )
         assert output.endswith(f"code {code}"), output
         return output
 
     def copy_to(hosts, name):
-        operator.execute("\n".join(f"cp {name} {host}/new; mv {host}/new {host}/secret" for host in hosts))
+        operator.execute(
+            "\n".join(f"cp {name} {host}/new; mv {host}/new {host}/secret" for host in hosts)
+        )
 
     operator.execute("trilith init other; cat keys/secret other/secret > both; echo wrong > wrong")
-    assert wait("other/secret", 5).count("Waiting for") == len(HOSTS) and "line 1" in wait("wrong", 2)
+    assert wait("other/secret", 5).count("Waiting for") == len(HOSTS) and "line 1" in wait(
+        "wrong", 2
+    )
     copy_to(HOSTS[:2], "both")
-    wait_for(lambda: wait("both", 5).endswith(f"passed\n  {HOSTS[2]}:8080: it does not accept exactly the file's lines\ncode 5"), 10,
-             "two nodes to reload")
+    wait_for(
+        lambda: wait("both", 5).endswith(
+            f"passed\n  {HOSTS[2]}:8080: it does not accept exactly the file's lines\ncode 5"
+        ),
+        10,
+        "two nodes to reload",
+    )
     assert f"Waiting for {HOSTS[0]}:8080: it does not accept exactly" in wait("keys/secret", 5)
     copy_to(HOSTS[:2], "keys/secret")
     copy_to(HOSTS[2:], "wrong")
-    wait_for(lambda: operator.client("keys/ca.pem", "shop.token")[2].metrics()["trilith_reload_failed"], 10, "the failed reload")
+    wait_for(
+        lambda: operator.client("keys/ca.pem", "shop.token")[2].metrics()["trilith_reload_failed"],
+        10,
+        "the failed reload",
+    )
     assert f"Waiting for {HOSTS[2]}:8080: it cannot reload" in wait("keys/secret", 5)
     copy_to(HOSTS[2:], "keys/secret")
     assert '"uses"' in operator.execute("trilith -o json secret wait keys/secret")
@@ -306,8 +347,12 @@ def own_certificates(operator):
     Certificate(keys, "tls", authority, hosts=HOSTS)
     operator.follow(operator.page.section("Renewing a certificate"))
     for host in HOSTS:
-        wait_for(lambda host=host: ssl.get_server_certificate((host, 8080)).strip() == operator.read("keys/tls.pem"), 10,
-                 "the renewed certificate")
+        wait_for(
+            lambda host=host: ssl.get_server_certificate((host, 8080)).strip()
+            == operator.read("keys/tls.pem"),
+            10,
+            "the renewed certificate",
+        )
 
     distribute, restart, use = operator.page.steps("Client certificates")
     Certificate(keys, "billing", authority)
@@ -329,7 +374,9 @@ def main():
                 procedure(operator)
                 operator.finish_writers()
     assert not page.commands_left, f"commands that were not run: {page.commands_left}"
-    print("security_procedures: a new cluster, own certificates, closing and rotation work as docs/security.md says")
+    print(
+        "security_procedures: a new cluster, own certificates, closing and rotation work as docs/security.md says"
+    )
 
 
 if __name__ == "__main__":

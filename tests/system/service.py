@@ -13,8 +13,13 @@ from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_fo
 
 
 def check(*options, **variables):
-    return subprocess.run([program("trilithd"), "--check-config", *options], env={**os.environ, **variables},
-                          capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        [program("trilithd"), "--check-config", *options],
+        env={**os.environ, **variables},
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
 
 
 def checks_the_configuration(cluster):
@@ -23,26 +28,55 @@ def checks_the_configuration(cluster):
     with open(path, "w") as file:
         file.write(f"address = {node.address}\ndata-dir = {node.dir}\nawait-restore = false\n")
     done = check("--config", path)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "The configuration is valid.\n", ""), done
+    assert (done.returncode, done.stdout, done.stderr) == (
+        0,
+        "The configuration is valid.\n",
+        "",
+    ), done
     done = check("--config", path, "--secret-file", path + ".absent")
     assert done.returncode == 2 and ".absent" in done.stderr, done
-    for directory, reason in ((f"{path}/data", "Not a directory"), ("/dev/shm/absent/data", "tmpfs")):
+    for directory, reason in (
+        (f"{path}/data", "Not a directory"),
+        ("/dev/shm/absent/data", "tmpfs"),
+    ):
         done = check("--config", path, "--data-dir", directory, TRILITH_ALLOW_ANY_FS="no")
         assert done.returncode == 2 and reason in done.stderr, done
     unused = os.path.join(cluster.dir, "unused")
-    done = check("--config", path, "--data-dir", unused, TRILITH_LOG_RETIAN="1GiB", TRILITH_ENDPOINTS="a:1")
-    assert done.returncode == 0 and done.stderr.count("unknown_variable") == 1 and "TRILITH_LOG_RETIAN" in done.stderr, done
+    done = check(
+        "--config", path, "--data-dir", unused, TRILITH_LOG_RETIAN="1GiB", TRILITH_ENDPOINTS="a:1"
+    )
+    assert (
+        done.returncode == 0
+        and done.stderr.count("unknown_variable") == 1
+        and "TRILITH_LOG_RETIAN" in done.stderr
+    ), done
     assert not os.path.exists(unused)
-    done = run_trilith([node], "put", "k", "v", env={**os.environ, "TRILITH_ENDPOINT": "a:1", "TRILITH_VIEW": "a:1"}, text=True)
-    assert done.returncode == 0 and done.stderr.count("warning") == 1 and "TRILITH_ENDPOINT " in done.stderr, done
+    done = run_trilith(
+        [node],
+        "put",
+        "k",
+        "v",
+        env={**os.environ, "TRILITH_ENDPOINT": "a:1", "TRILITH_VIEW": "a:1"},
+        text=True,
+    )
+    assert (
+        done.returncode == 0
+        and done.stderr.count("warning") == 1
+        and "TRILITH_ENDPOINT " in done.stderr
+    ), done
 
 
 def shows_the_version(cluster):
     version = subprocess.check_output([program("trilithd"), "--version"], text=True).split()[1]
-    assert version.startswith(subprocess.check_output([f"{ROOT}/scripts/version"], text=True).strip().split("~")[0])
+    assert version.startswith(
+        subprocess.check_output([f"{ROOT}/scripts/version"], text=True).strip().split("~")[0]
+    )
     assert version != "0.1.0~dev" or not os.path.exists(f"{ROOT}/.git")
     for words, count in ((["status", "--group", "1"], 3), (["members"], 3)):
-        assert run_trilith(cluster.nodes, "-o", "table", *words, text=True).stdout.count(version) == count, words
+        assert (
+            run_trilith(cluster.nodes, "-o", "table", *words, text=True).stdout.count(version)
+            == count
+        ), words
     assert cluster.nodes[0].metrics()[f'trilith_build_info{{version="{version}"}}'] == 1
 
 
@@ -55,7 +89,11 @@ def waits_for_the_election_timeout(cluster):
     began = time.monotonic()
     leader.process.send_signal(signal.SIGSTOP)
     try:
-        wait_for(lambda: any(node.status()["leader"] == node.address for node in rest), 30, "another leader")
+        wait_for(
+            lambda: any(node.status()["leader"] == node.address for node in rest),
+            30,
+            "another leader",
+        )
         assert time.monotonic() - began > 1
     finally:
         leader.process.send_signal(signal.SIGCONT)
@@ -72,11 +110,27 @@ def a_hangup_reloads():
 def a_hangup_on_a_terminal_stops(cluster):
     master, terminal = pty.openpty()
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    process = subprocess.Popen([program("trilithd"), "--address", address, "--data-dir", os.path.join(cluster.dir, "terminal")],
-                               stdin=terminal, stderr=subprocess.DEVNULL, preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL))
+    process = subprocess.Popen(
+        [
+            program("trilithd"),
+            "--address",
+            address,
+            "--data-dir",
+            os.path.join(cluster.dir, "terminal"),
+        ],
+        stdin=terminal,
+        stderr=subprocess.DEVNULL,
+        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
+    )
     try:
-        wait_for(lambda: subprocess.run([program("trilith"), "-e", address, "put", "k", "v"], capture_output=True).returncode == 0,
-                 30, "the node")
+        wait_for(
+            lambda: subprocess.run(
+                [program("trilith"), "-e", address, "put", "k", "v"], capture_output=True
+            ).returncode
+            == 0,
+            30,
+            "the node",
+        )
         process.send_signal(signal.SIGHUP)
         assert process.wait(30) == 0
     finally:
@@ -111,11 +165,16 @@ def pauses_after_storage_failures():
 
 def a_missing_configuration_may_arrive(cluster):
     command = [program("trilithd"), "--config", os.path.join(cluster.dir, "absent.conf")]
-    assert [subprocess.run(words, capture_output=True).returncode for words in (command, [*command, "--check-config"])] == [1, 2]
+    assert [
+        subprocess.run(words, capture_output=True).returncode
+        for words in (command, [*command, "--check-config"])
+    ] == [1, 2]
 
 
 def main():
-    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # Under nohup, the nodes would otherwise inherit an ignored SIGHUP.
+    signal.signal(
+        signal.SIGHUP, signal.SIG_DFL
+    )  # Under nohup, the nodes would otherwise inherit an ignored SIGHUP.
     with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
         checks_the_configuration(cluster)
         a_missing_configuration_may_arrive(cluster)

@@ -34,20 +34,43 @@ def check_sequences(cluster):
     assert write(c, "s", 2).json()["value"] == 2
     assert error_of(write(a, "s", 1)) == (409, "stale_sequence", "unknown")
     assert error_of(write(a, "s", None)) == (409, "idempotency_key_reused", "not_executed")
-    assert error_of(write(a, "s", 2, path="/v1/kv/count?op=incr&by=2"))[1] == "idempotency_key_reused"
-    for key, sequence in (("s", 0), ("s", -1), ("s", "x"), ("s", ""), ("s", 2**63), ("s", 2**64 + 3), (None, 1)):
+    assert (
+        error_of(write(a, "s", 2, path="/v1/kv/count?op=incr&by=2"))[1] == "idempotency_key_reused"
+    )
+    for key, sequence in (
+        ("s", 0),
+        ("s", -1),
+        ("s", "x"),
+        ("s", ""),
+        ("s", 2**63),
+        ("s", 2**64 + 3),
+        (None, 1),
+    ):
         assert error_of(write(a, key, sequence)) == (400, "bad_request", "not_executed"), sequence
 
     txn = json.dumps({"then": [{"op": "incr", "key": "range/a"}]})
     for sequence, value in ((1, 1), (1, 1), (2, 2)):
-        assert write(b, "t", sequence, path="/v1/txn", body=txn).json()["results"][0]["value"] == value
-    assert error_of(write(b, "t", 1, path="/v1/txn", body=txn)) == (409, "stale_sequence", "unknown")
+        assert (
+            write(b, "t", sequence, path="/v1/txn", body=txn).json()["results"][0]["value"] == value
+        )
+    assert error_of(write(b, "t", 1, path="/v1/txn", body=txn)) == (
+        409,
+        "stale_sequence",
+        "unknown",
+    )
     for sequence, count in ((3, 1), (3, 1), (4, 1)):
-        assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json() == {"deleted": count}
+        assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json() == {
+            "deleted": count
+        }
         a.put("range/a", "1")
-    for number in range(8):                 # Eight keys are enough to reach several Raft groups of a sharded cluster.
+    for number in range(
+        8
+    ):  # Eight keys are enough to reach several Raft groups of a sharded cluster.
         assert write(a, f"r{number}", 2, "PUT", f"/v1/kv/late/{number}", "new").status == 201
-        assert error_of(write(b, f"r{number}", 1, "DELETE", f"/v1/kv?prefix=late/{number}"))[1] == "stale_sequence"
+        assert (
+            error_of(write(b, f"r{number}", 1, "DELETE", f"/v1/kv?prefix=late/{number}"))[1]
+            == "stale_sequence"
+        )
         assert a.get(f"late/{number}").body == b"new"
 
 
@@ -63,7 +86,9 @@ def check_restart(cluster):
 
 def check_flood(cluster):
     node = cluster.nodes[0]
-    responses = [write(node, f"plain-{i}", None, "PUT", "/v1/kv/count", "10") for i in range(RECORDS)]
+    responses = [
+        write(node, f"plain-{i}", None, "PUT", "/v1/kv/count", "10") for i in range(RECORDS)
+    ]
     assert [r.status for r in responses].count(429) == RECORDS // 8
     assert error_of(responses[-1]) == (429, "too_many_idempotency_keys", "not_executed")
     assert responses[-1].headers["Trilith-Format-Version"] == "6"
@@ -72,8 +97,15 @@ def check_flood(cluster):
         assert write(node, "s", sequence).status == 200
     metrics = node.metrics()
     assert metrics["trilith_idempotency_refusals_total"] == RECORDS // 8
-    assert max(v for k, v in metrics.items() if k.startswith("trilith_idempotency_records")) > RECORDS * 7 // 8
-    wait_for(lambda: b"idempotency_limit" in cluster.nodes[1].request("GET", "/v1/events").body, 20, "the event")
+    assert (
+        max(v for k, v in metrics.items() if k.startswith("trilith_idempotency_records"))
+        > RECORDS * 7 // 8
+    )
+    wait_for(
+        lambda: b"idempotency_limit" in cluster.nodes[1].request("GET", "/v1/events").body,
+        20,
+        "the event",
+    )
     assert "event=idempotency_limit" in node.log_text()
 
 
@@ -84,7 +116,9 @@ def check_restore(backup, options, keeps_records):
         value = int(node.get("count").body)
         retry = write(node, "s", 2 + RECORDS)
         assert retry.json()["value"] == (value if keeps_records else value + 1), retry
-        assert ("Trilith-Replayed" in write(node, "plain-0", None, "PUT", "/v1/kv/count", "10").headers) == keeps_records
+        assert (
+            "Trilith-Replayed" in write(node, "plain-0", None, "PUT", "/v1/kv/count", "10").headers
+        ) == keeps_records
         run_trilith(cluster.nodes, "scrub", check=True)
 
 

@@ -20,8 +20,12 @@ def fails_in_place(node, reason):
     rejoining empty."""
     identity, logged = read(path_of(node, "identity")), len(node.log_text())
     assert node.start().wait() == 4
-    assert re.search(f"event=damaged_store_kept .*{reason}", node.log_text()[logged:]), node.log_text()[logged:]
-    assert read(path_of(node, "identity")) == identity and not os.path.exists(path_of(node, "set-aside", "identity"))
+    assert re.search(
+        f"event=damaged_store_kept .*{reason}", node.log_text()[logged:]
+    ), node.log_text()[logged:]
+    assert read(path_of(node, "identity")) == identity and not os.path.exists(
+        path_of(node, "set-aside", "identity")
+    )
 
 
 def first_of_the_view_heals():
@@ -90,9 +94,17 @@ def damage_everywhere_forms_no_cluster():
             for node in cluster.nodes:
                 node.start()
             first = cluster.nodes[0]
-            texts = [f"{n.address} (has no cluster)" for n in cluster.nodes[1:]] if kept is first else [
-                f"{kept.address} (another view)"]
-            wait_for(lambda: all(text in first.log_text() for text in texts), 10, "the first node to hear the others", first)
+            texts = (
+                [f"{n.address} (has no cluster)" for n in cluster.nodes[1:]]
+                if kept is first
+                else [f"{kept.address} (another view)"]
+            )
+            wait_for(
+                lambda: all(text in first.log_text() for text in texts),
+                10,
+                "the first node to hear the others",
+                first,
+            )
             assert not any(node.ready() for node in cluster.nodes)
 
 
@@ -111,9 +123,15 @@ def an_interrupted_move_is_finished(moved):
 
 
 def main():
-    cases = (first_of_the_view_heals, heals_through_the_mark, table_of_group_0_heals_in_one_start,
-             nothing_moves_without_a_quorum, damage_everywhere_forms_no_cluster,
-             lambda: an_interrupted_move_is_finished("identity"), lambda: an_interrupted_move_is_finished("log"))
+    cases = (
+        first_of_the_view_heals,
+        heals_through_the_mark,
+        table_of_group_0_heals_in_one_start,
+        nothing_moves_without_a_quorum,
+        damage_everywhere_forms_no_cluster,
+        lambda: an_interrupted_move_is_finished("identity"),
+        lambda: an_interrupted_move_is_finished("log"),
+    )
     with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
         for result in [pool.submit(case) for case in cases]:
             result.result()

@@ -29,7 +29,19 @@ from lib.bench import run_bench
 from lib.cluster import Cluster, cpu_us, wait_for
 from lib.limits import at_most
 from lib.namespaces import Network, enter
-from lib.shards import CLIENTS, KVS_KEYS, PROBES, SHARERS, TABLETS, Load, Partitions, Scanner, kill_each_second, wait_equal, write_all
+from lib.shards import (
+    CLIENTS,
+    KVS_KEYS,
+    PROBES,
+    SHARERS,
+    TABLETS,
+    Load,
+    Partitions,
+    Scanner,
+    kill_each_second,
+    wait_equal,
+    write_all,
+)
 
 IDLE_SECONDS = 2
 
@@ -48,11 +60,19 @@ def without_partition(store, partition):
         began = time.monotonic()
         status, response = elsewhere.ask_once(method, "/kvs", key=key, **fields)
         assert status in (503, 504), (method, status, response)
-        at_most(f"both nodes of a partition cut off: {method} elsewhere, until its error", time.monotonic() - began, 1,
-                " s")
+        at_most(
+            f"both nodes of a partition cut off: {method} elsewhere, until its error",
+            time.monotonic() - began,
+            1,
+            " s",
+        )
     store.network.plug(away[0].i)
     began = time.monotonic()
-    wait_for(lambda: elsewhere.ask_once("GET", "/kvs", key=key)[0] == 200, 30, "a read through one of the two")
+    wait_for(
+        lambda: elsewhere.ask_once("GET", "/kvs", key=key)[0] == 200,
+        30,
+        "a read through one of the two",
+    )
     took = time.monotonic() - began
     at_most("one node of a partition connected again: until its keys are read", took, 5, " s")
     store.network.plug(away[1].i)
@@ -71,12 +91,21 @@ def without_one(store, partition):
         began = time.monotonic()
         for key in store.keys[partition]:
             store.put(elsewhere, key, f"without {gone.address}")
-        at_most("one node of a partition cut off: until all its keys are written elsewhere", time.monotonic() - began,
-                2, " s")
+        at_most(
+            "one node of a partition cut off: until all its keys are written elsewhere",
+            time.monotonic() - began,
+            2,
+            " s",
+        )
         store.network.plug(gone.i)
         began = time.monotonic()
         store.wait_ready()
-        at_most("one node of a partition connected again: until all nodes are ready", time.monotonic() - began, 5, " s")
+        at_most(
+            "one node of a partition connected again: until all nodes are ready",
+            time.monotonic() - began,
+            5,
+            " s",
+        )
         store.network.pull(other.i)
         for key in store.keys[partition]:
             store.expect(gone, key)
@@ -90,8 +119,11 @@ def two_partitions(network):
         for partition in (0, 1):
             times.append(without_partition(store, partition))
             without_one(store, partition)
-        print(f"shards: K=2: a partition read {max(times):.1f} s after one of its two nodes was back; each node of a "
-              f"partition can be cut off", flush=True)
+        print(
+            f"shards: K=2: a partition read {max(times):.1f} s after one of its two nodes was back; each node of a "
+            f"partition can be cut off",
+            flush=True,
+        )
 
 
 def read_on_other_replicas(network):
@@ -100,7 +132,10 @@ def read_on_other_replicas(network):
             for i, key in enumerate(store.keys[partition]):
                 store.put(members[i % 3], key, f"second {i}")
                 store.expect(members[(i + 1) % 3], key)
-    print(f"shards: K=3: {KVS_KEYS} keys written on one replica and read on another one at once", flush=True)
+    print(
+        f"shards: K=3: {KVS_KEYS} keys written on one replica and read on another one at once",
+        flush=True,
+    )
 
 
 # ---- nodes that die under load ----
@@ -129,7 +164,12 @@ def leave_each_dead(cluster, keys):
         slowest = max(slowest, time.monotonic() - began)
         node.start()
         cluster.wait_ready()
-    at_most("three shards of two nodes, one node dead: until every tablet has taken a write", slowest, 2, " s")
+    at_most(
+        "three shards of two nodes, one node dead: until every tablet has taken a write",
+        slowest,
+        2,
+        " s",
+    )
     return slowest
 
 
@@ -150,24 +190,34 @@ def storm(seed, kills):
         scanner.join(60)
         assert not scanner.is_alive() and not scanner.wrong, scanner.wrong[:3]
         wait_equal(cluster)
-        print(f"shards: 3 of two nodes: without any one node all tablets take writes within {slowest:.1f} s; "
-              f"{CLIENTS + SHARERS} clients and {kills} nodes killed and started again: {load.acked} writes "
-              f"acknowledged, none lost; {scanner.scans} scans complete; {load.judged()}")
+        print(
+            f"shards: 3 of two nodes: without any one node all tablets take writes within {slowest:.1f} s; "
+            f"{CLIENTS + SHARERS} clients and {kills} nodes killed and started again: {load.acked} writes "
+            f"acknowledged, none lost; {scanner.scans} scans complete; {load.judged()}"
+        )
 
 
 # ---- the CPU cost of idle tablets ----
 
+
 def is_flushed(cluster):
-    return all(group["flushed"] == group["applied"] for node in cluster.nodes
-               for group in node.request("GET", "/v1/status").json()["groups"])
+    return all(
+        group["flushed"] == group["applied"]
+        for node in cluster.nodes
+        for group in node.request("GET", "/v1/status").json()["groups"]
+    )
 
 
 def idle():
     """Measures the CPU time of three idle nodes with --replicas 2, where every node has a replica of every tablet."""
     with Cluster(3, ["--replicas", "2"]) as cluster:
         for node in cluster.nodes:
-            assert len(node.request("GET", "/v1/status").json()["groups"]) == 1 + TABLETS, node.address
-        wait_for(lambda: is_flushed(cluster), 30, "the first entries of all tablets in their tables")
+            assert (
+                len(node.request("GET", "/v1/status").json()["groups"]) == 1 + TABLETS
+            ), node.address
+        wait_for(
+            lambda: is_flushed(cluster), 30, "the first entries of all tablets in their tables"
+        )
         began, before = time.monotonic(), [cpu_us([node.process.pid]) for node in cluster.nodes]
         time.sleep(IDLE_SECONDS)
         spent = [cpu_us([node.process.pid]) - start for node, start in zip(cluster.nodes, before)]
@@ -175,7 +225,10 @@ def idle():
         memory = max(node.rss_anon() for node in cluster.nodes) / 1e6
     at_most(f"a node with {TABLETS} idle tablets: its share of a core", share, 3, " %")
     at_most(f"a node with {TABLETS} idle tablets: its memory", memory, 12, " MB")
-    print(f"shards: a node with {TABLETS} idle tablets takes {share:.1f} % of a core and {memory:.1f} MB", flush=True)
+    print(
+        f"shards: a node with {TABLETS} idle tablets takes {share:.1f} % of a core and {memory:.1f} MB",
+        flush=True,
+    )
 
 
 # ---- measuring throughput ----
@@ -188,14 +241,23 @@ def bench(cluster, *arguments):
         cluster.wait_preferred_leaders()
     before = [cpu_us([node.process.pid]) for node in cluster.nodes]
     result = run_bench(cluster, *arguments)
-    spent = [(cpu_us([node.process.pid]) - start) / result["responses"] for node, start in zip(cluster.nodes, before)]
+    spent = [
+        (cpu_us([node.process.pid]) - start) / result["responses"]
+        for node, start in zip(cluster.nodes, before)
+    ]
     return {**result, "all_us": sum(spent), "busiest_us": max(spent)}
 
 
 def measure(args):
     head = ["shards", "nodes"]
     for mode in ("put", "get"):
-        head += [f"{mode}s/s", "forwarded", f"CPU of all nodes for a {mode}", "of the busiest node", "ratio"]
+        head += [
+            f"{mode}s/s",
+            "forwarded",
+            f"CPU of all nodes for a {mode}",
+            "of the busiest node",
+            "ratio",
+        ]
     print(f"| {' | '.join(head)} |\n{'|---' * len(head)}|")
     options = ["--keys", args.keys, *(["--no-routing"] if args.no_routing else [])]
     first = {}
@@ -204,14 +266,30 @@ def measure(args):
             run_bench(cluster, *options, "--fill")
             cells = [str(shards or "none"), str(len(cluster.nodes))]
             for mode in ("put", "get"):
-                r = bench(cluster, *options, "--mode", mode, "--connections", 512, "--seconds", args.throughput)
-                cells += [f"{r['ops_per_s']:.0f}", f"{100 * r['forwarded'] / r['responses']:.1f} %", f"{r['all_us']:.1f} µs",
-                          f"{r['busiest_us']:.1f} µs", f"{r['busiest_us'] / first.setdefault(mode, r['busiest_us']):.2f}"]
+                r = bench(
+                    cluster,
+                    *options,
+                    "--mode",
+                    mode,
+                    "--connections",
+                    512,
+                    "--seconds",
+                    args.throughput,
+                )
+                cells += [
+                    f"{r['ops_per_s']:.0f}",
+                    f"{100 * r['forwarded'] / r['responses']:.1f} %",
+                    f"{r['all_us']:.1f} µs",
+                    f"{r['busiest_us']:.1f} µs",
+                    f"{r['busiest_us'] / first.setdefault(mode, r['busiest_us']):.2f}",
+                ]
         print(f"| {' | '.join(cells)} |", flush=True)
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--kills", type=int, default=12)
     parser.add_argument("--throughput", type=int, metavar="SECONDS", help="of each measurement")

@@ -23,8 +23,13 @@ SEED = 20240607
 
 def shell(cluster, lines, node=None, expect=0, **options):
     """Pipes the lines into `trilith shell`, and returns its output lines and its error messages."""
-    ended = run_trilith([node or cluster.nodes[0]], "shell", input="".join(f"{line}\n" for line in lines).encode(),
-                        timeout=300, **options)
+    ended = run_trilith(
+        [node or cluster.nodes[0]],
+        "shell",
+        input="".join(f"{line}\n" for line in lines).encode(),
+        timeout=300,
+        **options,
+    )
     messages = ended.stderr.decode()
     assert ended.returncode == expect, (ended.returncode, messages)
     return ended.stdout.decode().splitlines(), messages
@@ -32,15 +37,75 @@ def shell(cluster, lines, node=None, expect=0, **options):
 
 # ---- Python literals as keys and values ----
 
+
 class Literals:
     """Generates random Python literals in the various spellings that a user might type."""
 
-    FLOATS = ["1e22", "0.1", "5e-324", "-0.0", "1e16", "123456789012345680.0", "1.7976931348623157e308",
-              "2.2250738585072014e-308", "7.120236347223045e-307", ".5", "5.", "1_0.2_5e-0_3", "0.0001", "1e-5"]
-    INTEGERS = ["0", "-0", "00", "1_000", "0xdead_BEEF", "0o777", "-0b1011", "0x" + "f" * 300, "9" * 1000]
-    CHARACTERS = ["a", "Z", "0", " ", "'", '"', "é", "ß", "Ω", "中", "\u200b", "\U0001f600", "\u0301", "\xa0",
-                  "\\\\", "\\n", "\\t", "\\r", "\\'", '\\"', "\\x00", "\\x41", "\\x7f", "\\x9f", "\\101", "\\0",
-                  "\\u00e9", "\\u2028", "\\ud800", "\\udc00", "\\U0001F600", "\\U000e0001", "\\a", "\\b", "\\f", "\\v"]
+    FLOATS = [
+        "1e22",
+        "0.1",
+        "5e-324",
+        "-0.0",
+        "1e16",
+        "123456789012345680.0",
+        "1.7976931348623157e308",
+        "2.2250738585072014e-308",
+        "7.120236347223045e-307",
+        ".5",
+        "5.",
+        "1_0.2_5e-0_3",
+        "0.0001",
+        "1e-5",
+    ]
+    INTEGERS = [
+        "0",
+        "-0",
+        "00",
+        "1_000",
+        "0xdead_BEEF",
+        "0o777",
+        "-0b1011",
+        "0x" + "f" * 300,
+        "9" * 1000,
+    ]
+    CHARACTERS = [
+        "a",
+        "Z",
+        "0",
+        " ",
+        "'",
+        '"',
+        "é",
+        "ß",
+        "Ω",
+        "中",
+        "\u200b",
+        "\U0001f600",
+        "\u0301",
+        "\xa0",
+        "\\\\",
+        "\\n",
+        "\\t",
+        "\\r",
+        "\\'",
+        '\\"',
+        "\\x00",
+        "\\x41",
+        "\\x7f",
+        "\\x9f",
+        "\\101",
+        "\\0",
+        "\\u00e9",
+        "\\u2028",
+        "\\ud800",
+        "\\udc00",
+        "\\U0001F600",
+        "\\U000e0001",
+        "\\a",
+        "\\b",
+        "\\f",
+        "\\v",
+    ]
 
     def __init__(self, seed):
         self.random = random.Random(seed)
@@ -67,15 +132,23 @@ class Literals:
         if kind == 1:
             return self.random.choice(self.FLOATS)
         if kind == 2:
-            return str(self.random.randrange(-2 ** 80, 2 ** 80))
+            return str(self.random.randrange(-(2**80), 2**80))
         if kind == 3:
             return str(self.random.randrange(-9, 100))
-        value, = struct.unpack("d", struct.pack("Q", self.random.getrandbits(64)))
+        (value,) = struct.unpack("d", struct.pack("Q", self.random.getrandbits(64)))
         return "0.25" if value != value or value in (float("inf"), -float("inf")) else repr(value)
 
     def scalar(self):
-        return self.random.choice([self.string, self.string, self.bytes, self.number, self.number,
-                                   lambda: self.random.choice(["True", "False", "None"])])()
+        return self.random.choice(
+            [
+                self.string,
+                self.string,
+                self.bytes,
+                self.number,
+                self.number,
+                lambda: self.random.choice(["True", "False", "None"]),
+            ]
+        )()
 
     def hashable(self):
         if self.random.random() < 0.8:
@@ -93,7 +166,11 @@ class Literals:
         if kind == 5:
             return "(" + "".join(self.any(depth - 1) + f"{space}," for _ in range(count)) + ")"
         if kind == 6:
-            return "{" + ", ".join(f"{self.hashable()}{space}:{self.any(depth - 1)}" for _ in range(count)) + "}"
+            return (
+                "{"
+                + ", ".join(f"{self.hashable()}{space}:{self.any(depth - 1)}" for _ in range(count))
+                + "}"
+            )
         return "{" + ", ".join(self.hashable() for _ in range(count)) + "}" if count else "set()"
 
 
@@ -132,8 +209,14 @@ def identity(literal):
 def test_values(cluster, seed, count):
     literals = Literals(seed)
     values = [literals.any() for _ in range(count)] + Literals.FLOATS + Literals.INTEGERS
-    responses, _ = shell(cluster, [line for i, value in enumerate(values)
-                                 for line in (f"put 'value{i}' {value}", f"get 'value{i}'")])
+    responses, _ = shell(
+        cluster,
+        [
+            line
+            for i, value in enumerate(values)
+            for line in (f"put 'value{i}' {value}", f"get 'value{i}'")
+        ],
+    )
     assert len(responses) == 2 * len(values), len(responses)
     for value, put, got in zip(values, responses[::2], responses[1::2]):
         assert put == "success", (value, put)
@@ -146,8 +229,24 @@ def test_keys(cluster, seed, count):
     reading any."""
     literals = Literals(seed + 1)
     keys = {}
-    for key in ["1", "'1'", "1.0", "True", "b'1'", "(1,)", "[1]", "{1}", "0.0", "-0.0", "''", "'a'", "['a']",
-                "{'a': 1, 'b': 2}", "{'b': 2, 'a': 1}", *(literals.any() for _ in range(count))]:
+    for key in [
+        "1",
+        "'1'",
+        "1.0",
+        "True",
+        "b'1'",
+        "(1,)",
+        "[1]",
+        "{1}",
+        "0.0",
+        "-0.0",
+        "''",
+        "'a'",
+        "['a']",
+        "{'a': 1, 'b': 2}",
+        "{'b': 2, 'a': 1}",
+        *(literals.any() for _ in range(count)),
+    ]:
         if len(repr(ast.literal_eval(key)).encode(errors="replace")) < 400:
             keys.setdefault(identity(key), key)
     keys = list(keys.values())
@@ -155,7 +254,10 @@ def test_keys(cluster, seed, count):
     assert responses == ["success"] * len(keys)
     responses, _ = shell(cluster, [f"get {key}" for key in keys], node=cluster.nodes[1])
     assert responses == [str(i) for i in range(len(keys))], [
-        (key, response) for i, (key, response) in enumerate(zip(keys, responses)) if response != str(i)]
+        (key, response)
+        for i, (key, response) in enumerate(zip(keys, responses))
+        if response != str(i)
+    ]
     responses, _ = shell(cluster, ["scan"])
     missing = {identity(key) for key in keys} - {identity(response) for response in responses}
     assert not missing, missing
@@ -164,50 +266,154 @@ def test_keys(cluster, seed, count):
 
 def test_v1(cluster):
     """Checks that the HTTP APIs can read the values that `trilith shell` writes, and vice versa."""
-    shell(cluster, ["put 'dir/stone é' 'granite\\n'", "put 'list' ['cat', 'dog']", "put 'number' 41",
-                    "put 'tuple' (1, 2)", "put [1, '\\xe9'] 'of docs/older-apis.md'"])
+    shell(
+        cluster,
+        [
+            "put 'dir/stone é' 'granite\\n'",
+            "put 'list' ['cat', 'dog']",
+            "put 'number' 41",
+            "put 'tuple' (1, 2)",
+            "put [1, '\\xe9'] 'of docs/older-apis.md'",
+        ],
+    )
     node = cluster.nodes[2]
     stone = node.get(urllib.parse.quote("dir/stone é"))
-    assert stone.body == b"granite\n" and stone.headers["Content-Type"].startswith("text/plain"), stone
+    assert stone.body == b"granite\n" and stone.headers["Content-Type"].startswith(
+        "text/plain"
+    ), stone
     assert node.request("GET", "/keys/list").json() == ["cat", "dog"]
     assert node.get("%FF%5B1%2C%20%27%C3%A9%27%5D").body == b"of docs/older-apis.md"
     assert node.get("tuple").headers["Content-Type"] == "text/x-python-literal"
     assert node.request("POST", "/v1/kv/number?op=incr").json()["value"] == 42
-    node.request("POST", "/keys/list", '{"type":"APPEND","value":"eel"}', {"Content-Type": "application/json"})
+    node.request(
+        "POST",
+        "/keys/list",
+        '{"type":"APPEND","value":"eel"}',
+        {"Content-Type": "application/json"},
+    )
     node.put("text", "plain")
     node.put("binary", b"\xff\x00")
     node.put("json", '{"a": [1.50, null, "\\ud83d\\ude00"]}', {"Content-Type": "application/json"})
-    responses, _ = shell(cluster, ["get 'number'", "get 'list'", "get 'text'", "get 'binary'", "get 'json'"])
-    assert responses == ["42", "['cat', 'dog', 'eel']", "'plain'", "b'\\xff\\x00'",
-                       "{'a': [1.5, None, '\U0001f600']}"], responses
+    responses, _ = shell(
+        cluster, ["get 'number'", "get 'list'", "get 'text'", "get 'binary'", "get 'json'"]
+    )
+    assert responses == [
+        "42",
+        "['cat', 'dog', 'eel']",
+        "'plain'",
+        "b'\\xff\\x00'",
+        "{'a': [1.5, None, '\U0001f600']}",
+    ], responses
 
 
 def test_responses(cluster):
-    responses, messages = shell(cluster, [
-        "put 'k' 1", "get 'absent'", "get 'k' 'k'", "put 'k'", "", "get [1, oops]", "incr 'k' 2", "append 'l' 1",
-        "append 'l' 'b'", "get 'l'", "delete 'l'", "delete 'l'", "nonsense"], expect=2)
-    assert responses == ["success", "KEY_DOES_NOT_EXIST", "Invalid command.", "Invalid command.", "3", "success",
-                       "success", "[1, 'b']", "success", "KEY_DOES_NOT_EXIST", "Invalid command."], responses
+    responses, messages = shell(
+        cluster,
+        [
+            "put 'k' 1",
+            "get 'absent'",
+            "get 'k' 'k'",
+            "put 'k'",
+            "",
+            "get [1, oops]",
+            "incr 'k' 2",
+            "append 'l' 1",
+            "append 'l' 'b'",
+            "get 'l'",
+            "delete 'l'",
+            "delete 'l'",
+            "nonsense",
+        ],
+        expect=2,
+    )
+    assert responses == [
+        "success",
+        "KEY_DOES_NOT_EXIST",
+        "Invalid command.",
+        "Invalid command.",
+        "3",
+        "success",
+        "success",
+        "[1, 'b']",
+        "success",
+        "KEY_DOES_NOT_EXIST",
+        "Invalid command.",
+    ], responses
     assert "\n  get [1, oops]\n          ^\n" in messages, messages
     shell(cluster, ["get 'absent'", "get 'k'"], expect=3)
     large = "é" * (512 * 1024)
     responses, _ = shell(cluster, [f"put 'large' '{large}'", "get 'large'"])
     assert responses == ["success", f"'{large}'"]
-    responses, messages = shell(cluster, [f"put 'large' '{large}+'", f"put 'large' '{large * 3}'",
-                                        f"put '{'k' * 4097}' 1", "get 'k'"], expect=2)
-    assert responses == ["3"] and "value_too_large" in messages and messages.count("more than") == 2, messages
+    responses, messages = shell(
+        cluster,
+        [
+            f"put 'large' '{large}+'",
+            f"put 'large' '{large * 3}'",
+            f"put '{'k' * 4097}' 1",
+            "get 'k'",
+        ],
+        expect=2,
+    )
+    assert (
+        responses == ["3"] and "value_too_large" in messages and messages.count("more than") == 2
+    ), messages
     shell(cluster, ["get 'k'", "exit", "get 'absent'"])
 
 
 def test_bare_words(cluster):
-    responses, _ = shell(cluster, [
-        "put foo bar", "get 'foo'", "put bare/ip 10.0.0.1", "get bare/ip", "put bare/json {\"a\": [true, false, null]}",
-        "get bare/json", "put true 1", "get True", "put bare/dash -V", "get bare/dash", "put -- bare/dashes --help",
-        "get bare/dashes", "scan bare/ --limit 2 --reverse", "delete --prefix bare/"])
-    assert responses == ["success", "'bar'", "success", "'10.0.0.1'", "success", "{'a': [True, False, None]}", "success", "1",
-                       "success", "'-V'", "success", "'--help'", "'bare/json'", "'bare/ip'", "Deleted 4 keys."], responses
-    for line in ("put foo --help", "put foo a b", "put foo 1 --type a/b", "get foo -e a:1", "status -e a:1", "get foo --output json",
-                 "failLink", "shell", "demo", "import -", "txn", "exit now", "status -=", "scan --reverse=1", "inspect 'a\\0'"):
+    responses, _ = shell(
+        cluster,
+        [
+            "put foo bar",
+            "get 'foo'",
+            "put bare/ip 10.0.0.1",
+            "get bare/ip",
+            'put bare/json {"a": [true, false, null]}',
+            "get bare/json",
+            "put true 1",
+            "get True",
+            "put bare/dash -V",
+            "get bare/dash",
+            "put -- bare/dashes --help",
+            "get bare/dashes",
+            "scan bare/ --limit 2 --reverse",
+            "delete --prefix bare/",
+        ],
+    )
+    assert responses == [
+        "success",
+        "'bar'",
+        "success",
+        "'10.0.0.1'",
+        "success",
+        "{'a': [True, False, None]}",
+        "success",
+        "1",
+        "success",
+        "'-V'",
+        "success",
+        "'--help'",
+        "'bare/json'",
+        "'bare/ip'",
+        "Deleted 4 keys.",
+    ], responses
+    for line in (
+        "put foo --help",
+        "put foo a b",
+        "put foo 1 --type a/b",
+        "get foo -e a:1",
+        "status -e a:1",
+        "get foo --output json",
+        "failLink",
+        "shell",
+        "demo",
+        "import -",
+        "txn",
+        "exit now",
+        "status -=",
+        "scan --reverse=1",
+        "inspect 'a\\0'",
+    ):
         assert shell(cluster, [line, "get foo"], expect=2)[0] == ["Invalid command.", "'bar'"], line
     assert 'did you mean "status"?' in shell(cluster, ["staus"], expect=2)[1]
 
@@ -231,14 +437,31 @@ def test_every_verb(cluster):
     base, address = cluster.dir, cluster.nodes[1].address
     with open(f"{base}/txn", "w") as file:
         file.write('{"then": [{"op": "put", "key": "from a file", "value": "1"}]}')
-    lines = {"members": "ADDRESS", "members -o json": '"members"', "shards": "SHARD", "status --group 1": "ROLE",
-             "events --limit 50": "was elected",
-             f"members remove {address} --dry-run": "would be removed", "log show --limit 1": "KEY", "log verify": "RESULT",
-             f"export '{base}/an export'": "", f"import '{base}/an export'": "Imported", f"backup {base}/backup": "",
-             f"verify {base}/backup": "key", f"txn {base}/txn": "All conditions hold", 'txn -o json {"if": []}': '"succeeded"',
-             f"init {base}/keys": "ca.pem", "scrub": address, "upgrade finish": "formats", "version": "trilith ",
-             "leader transfer --dry-run": "Group 1", "bench --seconds 1 --keys 5 --connections 1": "RESPONSES/S",
-             "help": "members add ADDRESS", "help incr": "incr KEY [N]", "backup --help": "--dir"}
+    lines = {
+        "members": "ADDRESS",
+        "members -o json": '"members"',
+        "shards": "SHARD",
+        "status --group 1": "ROLE",
+        "events --limit 50": "was elected",
+        f"members remove {address} --dry-run": "would be removed",
+        "log show --limit 1": "KEY",
+        "log verify": "RESULT",
+        f"export '{base}/an export'": "",
+        f"import '{base}/an export'": "Imported",
+        f"backup {base}/backup": "",
+        f"verify {base}/backup": "key",
+        f"txn {base}/txn": "All conditions hold",
+        'txn -o json {"if": []}': '"succeeded"',
+        f"init {base}/keys": "ca.pem",
+        "scrub": address,
+        "upgrade finish": "formats",
+        "version": "trilith ",
+        "leader transfer --dry-run": "Group 1",
+        "bench --seconds 1 --keys 5 --connections 1": "RESPONSES/S",
+        "help": "members add ADDRESS",
+        "help incr": "incr KEY [N]",
+        "backup --help": "--dir",
+    }
     with open(f"{base}/lines", "w+") as file:
         file.writelines(f"{line}\nget foo\n" for line in lines)
         file.seek(0)
@@ -251,6 +474,7 @@ def test_every_verb(cluster):
 
 
 # ---- `trilith shell` during node failures ----
+
 
 class Killer:
     """Repeatedly kills the leader, and restarts it once another node has been elected."""
@@ -283,8 +507,13 @@ class Killer:
 def test_failures(cluster, count, kills):
     """Checks that each append from `trilith shell` is applied exactly once while leaders are killed, beginning with the
     node to which it is connected. Runs for at least `count` requests and `kills` kills."""
-    process = subprocess.Popen([program("trilith"), "-e", cluster.leader().address, "shell"],
-                               stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [program("trilith"), "-e", cluster.leader().address, "shell"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     messages = []
     reader = threading.Thread(target=lambda: messages.extend(process.stderr))
     reader.start()
@@ -303,7 +532,9 @@ def test_failures(cluster, count, kills):
     process.stderr.close()
     if killer.error is not None:
         raise killer.error
-    responses, _ = shell(cluster, [f"get 'put{i}'" for i in range(sent)] + [f"get 'tokens{i}'" for i in range(7)])
+    responses, _ = shell(
+        cluster, [f"get 'put{i}'" for i in range(sent)] + [f"get 'tokens{i}'" for i in range(7)]
+    )
     assert responses[:sent] == [str(i) for i in range(sent)]
     for i, tokens in enumerate(responses[sent:]):
         assert ast.literal_eval(tokens) == "".join(f"{k};" for k in range(i, sent, 7)), (i, tokens)
@@ -349,7 +580,9 @@ def test_terminal(cluster):
     assert terminal.wait() == 0, terminal.shown
     assert os.stat(history).st_mode & 0o777 == 0o600
 
-    terminal = Terminal(history, *words)  # A new `trilith shell` must load the command history of the previous session.
+    terminal = Terminal(
+        history, *words
+    )  # A new `trilith shell` must load the command history of the previous session.
     terminal.expect("trilith> ")
     # Look up the command's position in the history file, because retried tab completions may have added lines.
     with open(history) as lines:
@@ -369,10 +602,17 @@ def test_control_characters(cluster):
     key, value = "odd\u009b2J", "a\x1b[31m\x7f\u009b2Jz"
     assert node.put(urllib.parse.quote(key), value.encode()).status == 201
     read = json.dumps({"then": [{"op": "get", "key": key}]})
-    for words, has_value in ((("get", key), True), (("ls", key), True), (("txn", read), True), (("log", "show"), False),
-                             (("put", key, value), False)):
-        for form, shown_key, shown_value in (("table", "odd..2J", "a.[31m...2Jz"),
-                                             ("json", r"odd\u009b2J", r"a\u001b[31m\u007f\u009b2Jz")):
+    for words, has_value in (
+        (("get", key), True),
+        (("ls", key), True),
+        (("txn", read), True),
+        (("log", "show"), False),
+        (("put", key, value), False),
+    ):
+        for form, shown_key, shown_value in (
+            ("table", "odd..2J", "a.[31m...2Jz"),
+            ("json", r"odd\u009b2J", r"a\u001b[31m\u007f\u009b2Jz"),
+        ):
             terminal = Terminal("", "-e", node.address, "-o", form, *words)
             assert terminal.wait() == 0, terminal.shown
             shown = terminal.shown

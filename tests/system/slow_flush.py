@@ -100,14 +100,18 @@ def slow(role, seconds):
         if role == "follower":
             at_least("follower's table flushes slowly: entries that wait at the end", behind, 1)
         at_most(f"{role}'s table flushes slowly: until all are equal", caught_up, 30, " s")
-        print(f"slow_flush: {role}'s table flushes 2.5 s slower for {seconds} s: "
-              f"{done} puts of 64 KiB, {load.acked} acknowledged beside them, none lost; "
-              f"RssAnon at most {' '.join(str(m // MB) for m in most)} MB (it: {most[i] // MB}); "
-              f"{behind} entries not applied at the end, caught up after {caught_up:.1f} s")
+        print(
+            f"slow_flush: {role}'s table flushes 2.5 s slower for {seconds} s: "
+            f"{done} puts of 64 KiB, {load.acked} acknowledged beside them, none lost; "
+            f"RssAnon at most {' '.join(str(m // MB) for m in most)} MB (it: {most[i] // MB}); "
+            f"{behind} entries not applied at the end, caught up after {caught_up:.1f} s"
+        )
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
     parser.add_argument("--seconds", type=int, default=15)
     parser.add_argument("--roles", default="follower", help="follower,leader")
     args = parser.parse_args()

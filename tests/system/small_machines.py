@@ -32,9 +32,20 @@ def bench(nodes, *options):
     """Runs trilith-bench and checks that all nodes survive. Repeats a run in which a busy machine completed no
     request."""
     for _ in range(5):
-        done = subprocess.run([program("trilith-bench"), "--targets", ",".join(node.address for node in nodes), *options],
-                              capture_output=True, text=True, timeout=600)
-        assert all(node.running for node in nodes), f"a node has ended during {options}: {[n.process.poll() for n in nodes]}"
+        done = subprocess.run(
+            [
+                program("trilith-bench"),
+                "--targets",
+                ",".join(node.address for node in nodes),
+                *options,
+            ],
+            capture_output=True,
+            text=True,
+            timeout=600,
+        )
+        assert all(
+            node.running for node in nodes
+        ), f"a node has ended during {options}: {[n.process.poll() for n in nodes]}"
         assert done.stdout, done
         if done.returncode == 0:
             return
@@ -42,6 +53,7 @@ def bench(nodes, *options):
 
 
 # ---- nodes with a limited address space ----
+
 
 def small_address_space(count, *options):
     """Checks that nodes run in a small address space, including a joining node, which cannot know in advance whether
@@ -61,10 +73,20 @@ def small_address_space(count, *options):
             joiner = cluster.add(first)
             joiner.wrapper = SMALL_ADDRESS_SPACE
             cluster.wait_ready([joiner.start()])
-            wait_for(lambda: len(joiner.request("GET", "/v1/status").json()["groups"]) == 25, 60, "all tablets", joiner)
+            wait_for(
+                lambda: len(joiner.request("GET", "/v1/status").json()["groups"]) == 25,
+                60,
+                "all tablets",
+                joiner,
+            )
         assert first.kill(signal.SIGTERM) == 0
-        for words in (["inspect", first.dir], ["backup", "--dir", first.dir, os.path.join(cluster.dir, "saved")]):
-            done = subprocess.run([*SMALL_ADDRESS_SPACE, program("trilith"), *words], capture_output=True, timeout=120)
+        for words in (
+            ["inspect", first.dir],
+            ["backup", "--dir", first.dir, os.path.join(cluster.dir, "saved")],
+        ):
+            done = subprocess.run(
+                [*SMALL_ADDRESS_SPACE, program("trilith"), *words], capture_output=True, timeout=120
+            )
             assert done.returncode == 0, done
         cluster.wait_ready([first.start(options)])
         assert first.get("stone").body == b"granite"
@@ -72,6 +94,7 @@ def small_address_space(count, *options):
 
 
 # ---- nodes with limited memory ----
+
 
 @contextlib.contextmanager
 def limited_cluster(count, limit, options=()):
@@ -129,7 +152,17 @@ def small_memory(limit, seconds, *options):
         with contextlib.ExitStack() as stack:
             for sock in unread_responses(nodes[0], 200):
                 stack.enter_context(sock)
-            load(nodes, "--seconds", seconds, "--keys", "100", "--value-bytes", str(MIB), "--mode", "mixed")
+            load(
+                nodes,
+                "--seconds",
+                seconds,
+                "--keys",
+                "100",
+                "--value-bytes",
+                str(MIB),
+                "--mode",
+                "mixed",
+            )
         unfinished_requests(nodes[1], 8000)
         for words in (["backup", os.path.join(cluster.dir, "saved")], ["scrub"], ["defrag"]):
             done = run_trilith(nodes, *words, timeout=600)
@@ -139,22 +172,35 @@ def small_memory(limit, seconds, *options):
 
 
 def too_small_limit():
-    for limit, options in ((64 * MIB, []), (128 * MIB, ["--shards", "1"]), (256 * MIB, ["--client-memory", "256MiB"])):
+    for limit, options in (
+        (64 * MIB, []),
+        (128 * MIB, ["--shards", "1"]),
+        (256 * MIB, ["--client-memory", "256MiB"]),
+    ):
         with limited_cluster(1, limit, options) as cluster:
             assert logged(cluster.nodes[0], "memory_too_small")["limit"] == f"{limit // MIB}MiB"
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", default="2", help="the length of each phase of load")
     seconds = parser.parse_args().seconds
     map_size = small_address_space(1)
     small_address_space(1, "--map-size", "64MiB")
     small_address_space(2, "--replicas", "3")
-    print(f"small_machines: with 512 GiB of address space each table may hold {map_size // GIB} GiB", flush=True)
+    print(
+        f"small_machines: with 512 GiB of address space each table may hold {map_size // GIB} GiB",
+        flush=True,
+    )
     too_small_limit()
-    plain, sharded = small_memory(128 * MIB, seconds), small_memory(256 * MIB, seconds, "--shards", "1")
-    print(f"small_machines: besides the page cache, nodes used {plain // MIB} of 128 MiB, and {sharded // MIB} of 256 MiB with shards")
+    plain, sharded = small_memory(128 * MIB, seconds), small_memory(
+        256 * MIB, seconds, "--shards", "1"
+    )
+    print(
+        f"small_machines: besides the page cache, nodes used {plain // MIB} of 128 MiB, and {sharded // MIB} of 256 MiB with shards"
+    )
 
 
 if __name__ == "__main__":

@@ -58,9 +58,14 @@ def compact_past(cluster, away, rows):
     leader = cluster.leader()
     needed = commit_of(leader)
     fill(leader, rows)
+
     def is_compacted():
         leader.put("tick", str(time.monotonic()))
-        return next(g for g in status_of(leader)["groups"] if g["group"] == 1)["first"] > needed + rows / 4
+        return (
+            next(g for g in status_of(leader)["groups"] if g["group"] == 1)["first"]
+            > needed + rows / 4
+        )
+
     wait_for(is_compacted, 30, "the log to be deleted")
 
 
@@ -72,8 +77,12 @@ def show_speed(cluster, away, rows):
         p99_before = p99_of(leader)
         away.start()
         transfer = []
-        wait_for(lambda: transfer.append(transfer_of(away)) or transfer[-1], 30,
-                 "a transfer to begin", away)
+        wait_for(
+            lambda: transfer.append(transfer_of(away)) or transfer[-1],
+            30,
+            "a transfer to begin",
+            away,
+        )
         start, commit = time.monotonic(), commit_of(leader)
         bytes_count = transfer[-1]["bytes"]
         wait_for(lambda: installs_of(away) > 0, 600, "the snapshot to be installed", away)
@@ -85,11 +94,19 @@ def show_speed(cluster, away, rows):
         after = speed(leader, 4)
         p99 = p99_of(leader)
     digest = cluster.wait_equal(60)
-    print(f"snapshot: {rows} rows, {bytes_count >> 20} MiB in {elapsed:.1f} s, ready after "
-          f"{caught_up:.1f} s; writes/s before {before:.0f} (two nodes), during {during:.0f}, after "
-          f"{after:.0f} (three); log commit p99 us (idle, flushing) before {p99_before}, "
-          f"all in all {p99}; {digest[2]} rows, equal digests", flush=True)
-    at_least("writes/s during a snapshot, of those before and after", 100 * during / min(before, after), 70, " %")
+    print(
+        f"snapshot: {rows} rows, {bytes_count >> 20} MiB in {elapsed:.1f} s, ready after "
+        f"{caught_up:.1f} s; writes/s before {before:.0f} (two nodes), during {during:.0f}, after "
+        f"{after:.0f} (three); log commit p99 us (idle, flushing) before {p99_before}, "
+        f"all in all {p99}; {digest[2]} rows, equal digests",
+        flush=True,
+    )
+    at_least(
+        "writes/s during a snapshot, of those before and after",
+        100 * during / min(before, after),
+        70,
+        " %",
+    )
 
 
 def kill_during_transfer(cluster, away, rows, kills):
@@ -100,6 +117,7 @@ def kill_during_transfer(cluster, away, rows, kills):
         for i in range(kills):
             leader = cluster.leader(30)
             least = random.random() * 0.6
+
             def is_under_way():
                 # If the snapshot transfer finished before a poll could observe it, force another transfer.
                 if installs_of(away) > 0:
@@ -107,6 +125,7 @@ def kill_during_transfer(cluster, away, rows, kills):
                     away.start()
                 t = transfer_of(away)
                 return t and t["stage"] == "receive" and t["bytes_done"] >= least * t["bytes"]
+
             wait_for(is_under_way, 60, f"transfer {i} to be under way", away)
             victim = away if i % 2 == 0 else leader
             killed["receiver" if victim is away else "sender"] += 1
@@ -116,10 +135,14 @@ def kill_during_transfer(cluster, away, rows, kills):
         wait_for(lambda: installs_of(away) > 0, 600, "the snapshot to be installed", away)
     cluster.wait_ready(timeout=120)
     digest = cluster.wait_equal(60)
-    resumes = sum(len(re.findall("event=snapshot_send_resume", n.log_text())) for n in cluster.nodes)
+    resumes = sum(
+        len(re.findall("event=snapshot_send_resume", n.log_text())) for n in cluster.nodes
+    )
     begun = sum(len(re.findall("event=snapshot_send_begin", n.log_text())) for n in cluster.nodes)
-    print(f"snapshot: arrived after {killed['receiver']} kills of the receiver and {killed['sender']} "
-          f"of the sender; {begun} cut, {resumes} resumed; {digest[2]} rows, equal digests")
+    print(
+        f"snapshot: arrived after {killed['receiver']} kills of the receiver and {killed['sender']} "
+        f"of the sender; {begun} cut, {resumes} resumed; {digest[2]} rows, equal digests"
+    )
     assert digest[2] >= rows
 
 

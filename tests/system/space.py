@@ -66,7 +66,11 @@ def expect_no_space(node, code):
 
 
 def await_writes(cluster):
-    wait_for(lambda: all(n.put("again", "x").status in (200, 201) for n in cluster.nodes), 30, "writes to go on")
+    wait_for(
+        lambda: all(n.put("again", "x").status in (200, 201) for n in cluster.nodes),
+        30,
+        "writes to go on",
+    )
 
 
 def space_of(node):
@@ -87,8 +91,13 @@ def map_limit():
         count, error = fill(cluster, "map_full", 600)
         assert "--map-size" in error["message"], error
         assert count > 100, count
-        wait_for(lambda: all(b"no free space" in n.request("GET", "/readyz").body for n in cluster.nodes), 15,
-                 "all to have no free space")
+        wait_for(
+            lambda: all(
+                b"no free space" in n.request("GET", "/readyz").body for n in cluster.nodes
+            ),
+            15,
+            "all to have no free space",
+        )
         for node in cluster.nodes:
             expect_no_space(node, "map_full")
         expect_refused(cluster, "map_full")
@@ -106,14 +115,16 @@ def map_limit():
         await_writes(cluster)
         cluster.wait_equal()
         assert all(n.running for n in cluster.nodes)
-    print(f"space: --map-size reached with {count} values: refused, read, deleted, started again, and free space again")
+    print(
+        f"space: --map-size reached with {count} values: refused, read, deleted, started again, and free space again"
+    )
 
 
 def leader_full(cluster, images):
     leader = cluster.leader()
     image = images[cluster.nodes.index(leader)]
     other = next(n for n in cluster.nodes if n is not leader)
-    for number in range(20):                 # Create keys with which to test deletions once all disks are full.
+    for number in range(20):  # Create keys with which to test deletions once all disks are full.
         assert other.put(f"small{number}", "x").status == 201
     refused, number, began = 0, 0, time.monotonic()
     image.leave(100 * MIB)
@@ -140,9 +151,15 @@ def leader_full(cluster, images):
     text = status_text(cluster)
     assert f"{leader.address} has no free space for new data" in text, text
     image.release()
-    wait_for(lambda: now.request("GET", "/v1/cluster").json()["can_lose"] == 1, 10, "the cluster to report the free space")
-    print(f"space: the leader's disk is nearly full: another one leads after {moved:.2f} s, {number} writes, "
-          f"{refused} refused")
+    wait_for(
+        lambda: now.request("GET", "/v1/cluster").json()["can_lose"] == 1,
+        10,
+        "the cluster to report the free space",
+    )
+    print(
+        f"space: the leader's disk is nearly full: another one leads after {moved:.2f} s, {number} writes, "
+        f"{refused} refused"
+    )
     at_most("the leader's disk is nearly full: until another leads", moved, 2, " s")
     at_most("the leader's disk is nearly full: refused writes", refused, 0)
 
@@ -165,8 +182,14 @@ def all_full(cluster, images):
     began = time.monotonic()
     await_writes(cluster)
     took = time.monotonic() - began
-    print(f"space: all disks are nearly full: refused, read and deleted; writes go on {took:.2f} s after there is free space")
-    at_most("all disks are nearly full: leadership moves to where there is no free space either", moves, 0)
+    print(
+        f"space: all disks are nearly full: refused, read and deleted; writes go on {took:.2f} s after there is free space"
+    )
+    at_most(
+        "all disks are nearly full: leadership moves to where there is no free space either",
+        moves,
+        0,
+    )
     at_most("free space again on all disks: until writes go on", took, 5, " s")
 
 
@@ -189,7 +212,9 @@ def really_full(cluster, images):
     follower.start()
     cluster.wait_ready([follower])
     cluster.wait_equal()
-    print(f"space: a follower without a free block ends after {number} values, says so, and comes back")
+    print(
+        f"space: a follower without a free block ends after {number} values, says so, and comes back"
+    )
 
 
 def disks():
@@ -202,23 +227,41 @@ def disks():
 
 def await_flushes(cluster):
     cluster.wait_equal()
-    wait_for(lambda: all((g := cluster.data_group(n))["flushed"] == g["applied"] for n in cluster.nodes), 30, "the flushes")
+    wait_for(
+        lambda: all((g := cluster.data_group(n))["flushed"] == g["applied"] for n in cluster.nodes),
+        30,
+        "the flushes",
+    )
 
 
 def reuse():
     with cluster_on_images(400 * MIB, "--log-retain", "16MiB") as (cluster, images):
         count, _ = fill(cluster, "disk_full", 800)
         await_flushes(cluster)
-        for image in images:  # Fill all disks to the same level, regardless of which node refused a write first.
+        for (
+            image
+        ) in (
+            images
+        ):  # Fill all disks to the same level, regardless of which node refused a write first.
             if image.free() > 100 * MIB:
                 image.leave(100 * MIB)
         # Wait until all nodes have measured the full disks, because they may accept writes based on an older
         # measurement.
-        wait_for(lambda: all(member["free_bytes"] < 102 * MIB for node in cluster.nodes
-                             for member in node.request("GET", "/v1/cluster").json()["members"]), 10, "all to know of the full disks")
+        wait_for(
+            lambda: all(
+                member["free_bytes"] < 102 * MIB
+                for node in cluster.nodes
+                for member in node.request("GET", "/v1/cluster").json()["members"]
+            ),
+            10,
+            "all to know of the full disks",
+        )
         expect_refused(cluster, "disk_full")
         done = run_trilith(cluster.nodes, "defrag", "--timeout", "60", text=True)
-        assert done.returncode == 1 and done.stdout.count("does not fit on this node's disk (disk_full)") == 3, done
+        assert (
+            done.returncode == 1
+            and done.stdout.count("does not fit on this node's disk (disk_full)") == 3
+        ), done
         for number in range(4, count):
             assert cluster.nodes[number % 3].request("DELETE", f"/v1/kv/big{number}").status == 200
         await_writes(cluster)
@@ -232,12 +275,24 @@ def reuse():
         assert max(before) < 128 * MIB, before
         done = run_trilith(cluster.nodes, "defrag", text=True)
         assert done.returncode == 0, done
-        wait_for(lambda: all(i.free() > b + 50 * MIB for i, b in zip(images, before)), 10, "the space to be returned")
-        wait_for(lambda: all(space_of(n) == "ok" for n in cluster.nodes), 10, "the nodes to notice the free space")
+        wait_for(
+            lambda: all(i.free() > b + 50 * MIB for i, b in zip(images, before)),
+            10,
+            "the space to be returned",
+        )
+        wait_for(
+            lambda: all(space_of(n) == "ok" for n in cluster.nodes),
+            10,
+            "the nodes to notice the free space",
+        )
         cluster.wait_equal()
-        assert all(n.get(key).body == VALUE for n in cluster.nodes for key in ("big0", "big3", "new39"))
-        print(f"space: {count} values fill the disks; after deletions writes are accepted again, and defrag raises the "
-              f"free space from {before[0] // MIB} to {images[0].free() // MIB} MiB")
+        assert all(
+            n.get(key).body == VALUE for n in cluster.nodes for key in ("big0", "big3", "new39")
+        )
+        print(
+            f"space: {count} values fill the disks; after deletions writes are accepted again, and defrag raises the "
+            f"free space from {before[0] // MIB} to {images[0].free() // MIB} MiB"
+        )
 
 
 def repair():
@@ -250,7 +305,11 @@ def repair():
         cluster.wait_equal()
         # Defragmenting flushes all rows to the table files at once.
         assert run_trilith(cluster.nodes, "defrag").returncode == 0
-        wait_for(lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1, 10, "one table")
+        wait_for(
+            lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1,
+            10,
+            "one table",
+        )
         # Take the size of the table to repair from the leader, because replicas keep different amounts of change
         # history.
         table_bytes = data_groups(leader)[1]["map_used_bytes"]
@@ -262,20 +321,29 @@ def repair():
         # growing.
         for number in range(420):
             assert leader.put("hot", VALUE + b"%d" % number).status in (200, 201)
-        assert damaged.running and image.free() > table_bytes, f"the log has left {image.free()} bytes"
+        assert (
+            damaged.running and image.free() > table_bytes
+        ), f"the log has left {image.free()} bytes"
         group = data_groups(damaged)[1]
         missing = group["repair_missing_bytes"]
         assert group["refuses_entries"] and 4 * MIB < missing < 32 * MIB, group
         text = run_trilith(cluster.nodes, "status", text=True).stdout
-        assert "MiB more free space" in text and f"{damaged.address} accepts no entries of group 1" in text, text
-        assert re.search(rb"^trilith_repair_missing_bytes [1-9]", damaged.request("GET", "/metrics").body, re.M)
+        assert (
+            "MiB more free space" in text
+            and f"{damaged.address} accepts no entries of group 1" in text
+        ), text
+        assert re.search(
+            rb"^trilith_repair_missing_bytes [1-9]", damaged.request("GET", "/metrics").body, re.M
+        )
         assert damaged.get("hot").body == VALUE + b"419"
         os.truncate(image.ballast, os.path.getsize(image.ballast) - missing - 4 * MIB)
         assert image.free() < 2 * table_bytes
         await_equal(cluster)
         assert not data_groups(damaged)[1]["refuses_entries"]
         assert damaged.get("hot?consistency=local").body == VALUE + b"419"
-        print(f"space: the repair of a table of {table_bytes // MIB} MiB waits for {missing // MIB} MiB with a bounded log")
+        print(
+            f"space: the repair of a table of {table_bytes // MIB} MiB waits for {missing // MIB} MiB with a bounded log"
+        )
 
 
 def options():
@@ -283,8 +351,21 @@ def options():
         def set_limit():
             if limit is not None:
                 resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
-        done = subprocess.run([program("trilithd"), "--address", "127.0.0.1:1", "--data-dir", "/nonexistent/x",
-                               *arguments], capture_output=True, text=True, check=False, preexec_fn=set_limit)
+
+        done = subprocess.run(
+            [
+                program("trilithd"),
+                "--address",
+                "127.0.0.1:1",
+                "--data-dir",
+                "/nonexistent/x",
+                *arguments,
+            ],
+            capture_output=True,
+            text=True,
+            check=False,
+            preexec_fn=set_limit,
+        )
         assert done.returncode == 2 and word in done.stderr, (arguments, done)
 
     refused(["--map-size", "43TiB"], "--map-size")

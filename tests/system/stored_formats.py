@@ -55,10 +55,16 @@ class FixedCluster(Cluster):
     def read(self, path):
         """Returns the JSON of a response, without the fields that change as time passes."""
         body = expect(self.node.request("GET", path), 200).body
-        return json.loads(body, object_hook=lambda fields: {k: v for k, v in fields.items() if k not in CHANGING_FIELDS})
+        return json.loads(
+            body,
+            object_hook=lambda fields: {
+                k: v for k, v in fields.items() if k not in CHANGING_FIELDS
+            },
+        )
 
 
 # ---- writing an archive ----
+
 
 def write_compound_transaction(node, name):
     def encode(text):
@@ -67,7 +73,13 @@ def write_compound_transaction(node, name):
     def put(key):
         return {"request_put": {"key": encode(f"{name}/{key}"), "value": encode(key)}}
 
-    compare = {"key": encode(f"{name}/"), "range_end": encode(f"{name}0"), "target": "VERSION", "result": "GREATER", "version": 0}
+    compare = {
+        "key": encode(f"{name}/"),
+        "range_end": encode(f"{name}0"),
+        "target": "VERSION",
+        "result": "GREATER",
+        "version": 0,
+    }
     nested = put("nested")
     for _ in range(8):
         nested = {"request_txn": {"success": [nested]}}
@@ -81,18 +93,40 @@ def write_data(cluster, kind, name):
     expect(node.put(f"{name}/large", bytes(range(256)) * 40, {"Content-Type": "image/png"}), 201)
     expect(node.put(f"{name}/expiring?ttl={TTL_S}", "soon"), 201)
     for sequence in "1", "2", "2":
-        node.request("POST", f"/v1/kv/{name}/count?op=incr", headers={"Idempotency-Key": name, "Trilith-Sequence": sequence})
+        node.request(
+            "POST",
+            f"/v1/kv/{name}/count?op=incr",
+            headers={"Idempotency-Key": name, "Trilith-Sequence": sequence},
+        )
     assert node.get(f"{name}/count").body == b"2"
-    cluster.trilith("txn", json.dumps({"then": [{"op": "put", "key": f"{name}/txn/{n}", "value": str(n)} for n in range(12)]}))
+    cluster.trilith(
+        "txn",
+        json.dumps(
+            {"then": [{"op": "put", "key": f"{name}/txn/{n}", "value": str(n)} for n in range(12)]}
+        ),
+    )
     if kind == "single":
         write_compound_transaction(node, name)
     lease = cluster.trilith("lease", "grant", "--ttl", str(TTL_S), "--tag", name)
     cluster.trilith("put", f"{name}/{{{name}}}", "leased", "--lease", lease)
     cluster.trilith("lease", "renew", lease)
-    for length, query in (481, ""), (1000, f"?ttl={TTL_S}"), (2000, f"?lease={lease}"), (4095, ""), (4096, ""):
+    for length, query in (
+        (481, ""),
+        (1000, f"?ttl={TTL_S}"),
+        (2000, f"?lease={lease}"),
+        (4095, ""),
+        (4096, ""),
+    ):
         expect(node.put(quote(f"{name}/{{{name}}}".ljust(length, "k")) + query, "long"), 201)
     expect(node.put(f"{name}/txn/1".ljust(3000, "k"), "deleted"), 201)
-    expect(node.request("POST", "/v1/schedule/record", json.dumps({"name": name, "destination": f"/{name}/backup", "bytes": 1})), 200)
+    expect(
+        node.request(
+            "POST",
+            "/v1/schedule/record",
+            json.dumps({"name": name, "destination": f"/{name}/backup", "bytes": 1}),
+        ),
+        200,
+    )
     position = cluster.trilith("checkpoint")
     cluster.trilith("delete", "--prefix", f"{name}/txn/1")
     cluster.trilith("token", "add", f"{name}-backup", "--backup", "--expires", "90d")
@@ -111,11 +145,17 @@ def write_kind(kind, directory):
         cluster.node.start()
         cluster.wait_ready()
         logged_paths, tokens["logged"] = write_data(cluster, kind, "logged")
-        responses = {path: cluster.read(path) for path in (ALL_ROWS, "/v1/tokens", *flushed_paths, *logged_paths)}
+        responses = {
+            path: cluster.read(path)
+            for path in (ALL_ROWS, "/v1/tokens", *flushed_paths, *logged_paths)
+        }
         with open(os.path.join(directory, "expected.json"), "w") as file:
             json.dump({"tokens": tokens, "responses": responses}, file, indent=1)
         cluster.node.kill()
-        subprocess.run(["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")], check=True)
+        subprocess.run(
+            ["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")],
+            check=True,
+        )
         # Take the backup after copying the data directory, because a backup flushes the tables and the copy must need
         # log replay.
         cluster.node.start()
@@ -129,16 +169,24 @@ def write_archive():
         [version] = {write_kind(kind, os.path.join(directory, kind)) for kind in KINDS}
         path = os.path.join(ARCHIVES, f"{version}.tar.xz")
         if os.path.exists(path):
-            raise SystemExit(f"{path} exists: format version {version} is closed, and a change needs a new version")
-        subprocess.run(["tar", "-cJf", path, "--sparse", "--owner=0", "--group=0", "-C", directory, *KINDS], check=True)
+            raise SystemExit(
+                f"{path} exists: format version {version} is closed, and a change needs a new version"
+            )
+        subprocess.run(
+            ["tar", "-cJf", path, "--sparse", "--owner=0", "--group=0", "-C", directory, *KINDS],
+            check=True,
+        )
 
 
 # ---- checking an archive ----
 
+
 def is_contained(expected, found):
     """Returns whether the JSON values are equal, apart from fields that a later version has added."""
     if isinstance(expected, dict):
-        return all(name in found and is_contained(value, found[name]) for name, value in expected.items())
+        return all(
+            name in found and is_contained(value, found[name]) for name, value in expected.items()
+        )
     if isinstance(expected, list):
         return len(expected) == len(found) and all(map(is_contained, expected, found))
     return expected == found
@@ -165,27 +213,49 @@ def check_kind(kind, directory):
         assert "level=error" not in cluster.node.log_text()
     with FixedCluster(kind) as cluster:
         cluster.trilith("restore", os.path.join(directory, "backup"))
-        check_content(cluster, {ALL_ROWS: {"items": expected["responses"][ALL_ROWS]["items"]}}, expected["tokens"])
+        check_content(
+            cluster,
+            {ALL_ROWS: {"items": expected["responses"][ALL_ROWS]["items"]}},
+            expected["tokens"],
+        )
 
 
 def digests_of(directory):
     """Returns the paths of all files and folders below the directory, with a digest for each file."""
-    return {path: path.is_file() and hashlib.sha256(path.read_bytes()).digest() for path in pathlib.Path(directory).rglob("*")}
+    return {
+        path: path.is_file() and hashlib.sha256(path.read_bytes()).digest()
+        for path in pathlib.Path(directory).rglob("*")
+    }
 
 
 def check_too_old():
     with Cluster(1) as empty, FixedCluster("single", start=False) as cluster:
-        directory, output = os.path.join(cluster.dir, "too-old"), os.path.join(cluster.dir, "output")
+        directory, output = os.path.join(cluster.dir, "too-old"), os.path.join(
+            cluster.dir, "output"
+        )
         os.mkdir(directory)
-        subprocess.run(["tar", "-xmf", os.path.join(ARCHIVES, "too-old.tar.xz"), "-C", directory], check=True)
+        subprocess.run(
+            ["tar", "-xmf", os.path.join(ARCHIVES, "too-old.tar.xz"), "-C", directory], check=True
+        )
         data, backup = os.path.join(directory, "data"), os.path.join(directory, "backup")
         before = digests_of(directory)
         cluster.node.dir = data
-        assert cluster.node.start().wait() == 3 and "format 4, which is too old" in cluster.node.log_text()
-        for words in (["inspect", data], ["backup", "--dir", data, output], ["backup", "--dir", data, "--salvage", output],
-                      ["verify", backup], ["export", "--backup", backup], ["restore", backup]):
+        assert (
+            cluster.node.start().wait() == 3
+            and "format 4, which is too old" in cluster.node.log_text()
+        )
+        for words in (
+            ["inspect", data],
+            ["backup", "--dir", data, output],
+            ["backup", "--dir", data, "--salvage", output],
+            ["verify", backup],
+            ["export", "--backup", backup],
+            ["restore", backup],
+        ):
             done = run_trilith(empty.nodes, *words, text=True)
-            assert done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr, done
+            assert (
+                done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr
+            ), done
         assert digests_of(directory) == before
         # A cluster must remain writable after it has refused to restore a backup.
         expect(empty.nodes[0].put("new", "value"), 201)
@@ -193,7 +263,9 @@ def check_too_old():
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--write", action="store_true")
     args = parser.parse_args()
     if sys.byteorder != "little" or sys.maxsize < 1 << 32:
@@ -207,7 +279,9 @@ def main():
             subprocess.run(["tar", "-xmf", archive, "-C", directory], check=True)
             for kind in KINDS:
                 check_kind(kind, os.path.join(directory, kind))
-        print(f"stored_formats: {os.path.basename(archive)}: the data directories open, and the backups are restored")
+        print(
+            f"stored_formats: {os.path.basename(archive)}: the data directories open, and the backups are restored"
+        )
     check_too_old()
 
 

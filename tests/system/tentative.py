@@ -65,7 +65,9 @@ class Tentative(Store):
         Returns the time of the isolation."""
         self.change_routes("add")
         began = time.monotonic()
-        wait_for(lambda: self.alone.status()["leader"] is None, 30, "the node to be alone", self.alone)
+        wait_for(
+            lambda: self.alone.status()["leader"] is None, 30, "the node to be alone", self.alone
+        )
         return began
 
     def await_leader(self):
@@ -99,7 +101,9 @@ def left(node):
 
 
 def await_sent(store, timeout=60):
-    wait_for(lambda: left(store.alone) == 0, timeout, "the tentative writes to be sent", store.alone)
+    wait_for(
+        lambda: left(store.alone) == 0, timeout, "the tentative writes to be sent", store.alone
+    )
     store.wait_ready()
 
 
@@ -109,7 +113,11 @@ def expect(store, values):
         for key, value in values.items():
             assert read(node, key) == value, (node.address, key, read(node, key), value)
             response = node.get(key)
-            assert (response.json() if response.status == 200 else None) == value, (node.address, key, response)
+            assert (response.json() if response.status == 200 else None) == value, (
+                node.address,
+                key,
+                response,
+            )
 
 
 def dropped(node):
@@ -117,6 +125,7 @@ def dropped(node):
 
 
 # ---- writes without a quorum ----
+
 
 def two_of_three(network):
     with Tentative(network) as store:
@@ -144,8 +153,11 @@ def two_of_three(network):
         expect(store, {"old": 0, "first": 1, "second": 2})
     at_most("a tentative write: from the loss of the quorum on", loss, KNOWN_S, " s")
     at_most("a tentative write, once the loss is known", known * 1000, 20, " ms")
-    print(f"tentative: two of three nodes cut off: a write {loss:.2f} s after the loss, the next in "
-          f"{known * 1000:.0f} ms", flush=True)
+    print(
+        f"tentative: two of three nodes cut off: a write {loss:.2f} s after the loss, the next in "
+        f"{known * 1000:.0f} ms",
+        flush=True,
+    )
 
 
 class Pair(Tentative):
@@ -162,19 +174,37 @@ def one_of_two(network):
         store.cut()
         payload, responses = response["causal_payload"], []
         # Retry the write, because an isolated leader accepts writes without a quorum only after it has stepped down.
-        wait_for(lambda: responses.append(other.ask_once("PUT", "/kvs", key="cat", value="during", causal_payload=payload))
-                 or responses[-1] != UNAVAILABLE, 10, "a tentative write", other)
+        wait_for(
+            lambda: responses.append(
+                other.ask_once("PUT", "/kvs", key="cat", value="during", causal_payload=payload)
+            )
+            or responses[-1] != UNAVAILABLE,
+            10,
+            "a tentative write",
+            other,
+        )
         assert responses[-1][0] == 200, responses
         store.heal()
         began = time.monotonic()
-        wait_for(lambda: first.ask("GET", "/kvs", key="cat", causal_payload="")[1].get("value") == "during", 30,
-                 "the value on the node that was cut off", first)
+        wait_for(
+            lambda: first.ask("GET", "/kvs", key="cat", causal_payload="")[1].get("value")
+            == "during",
+            30,
+            "the value on the node that was cut off",
+            first,
+        )
         took = time.monotonic() - began
-    at_most("one of two nodes cut off: from the heal until it has the other one's write", took, 5, " s")
-    print(f"tentative: one of two nodes cut off: it has the other one's write {took:.2f} s after the heal", flush=True)
+    at_most(
+        "one of two nodes cut off: from the heal until it has the other one's write", took, 5, " s"
+    )
+    print(
+        f"tentative: one of two nodes cut off: it has the other one's write {took:.2f} s after the heal",
+        flush=True,
+    )
 
 
 # ---- conflicts between writes on both sides of a network partition ----
+
 
 def both_sides(network):
     with Tentative(network) as store:
@@ -184,21 +214,40 @@ def both_sides(network):
         store.cut()
         store.await_leader()
         here, there = store.alone, store.rest[0]
-        for key, values, wanted in (("both", ("here", "there"), (200, 200)),
-                                    ("gone-there", ("here", None), (200, 200)),
-                                    ("gone-here", (None, "there"), (200, 200)),
-                                    ("created", ("here", "there"), (201, 201))):
+        for key, values, wanted in (
+            ("both", ("here", "there"), (200, 200)),
+            ("gone-there", ("here", None), (200, 200)),
+            ("gone-here", (None, "there"), (200, 200)),
+            ("created", ("here", "there"), (201, 201)),
+        ):
             assert write(here, key, values[0]) == (wanted[0], True), key
             assert write(there, key, values[1]) == (wanted[1], False), key
         assert write(here, "alone", "here") == (200, True)
-        assert [read(here, k) for k in ("both", "gone-there", "gone-here", "created")] == ["here", "here", None, "here"]
+        assert [read(here, k) for k in ("both", "gone-there", "gone-here", "created")] == [
+            "here",
+            "here",
+            None,
+            "here",
+        ]
         store.heal()
         await_sent(store)
-        expect(store, {"both": "there", "gone-there": None, "gone-here": "there", "created": "there", "alone": "here"})
+        expect(
+            store,
+            {
+                "both": "there",
+                "gone-there": None,
+                "gone-here": "there",
+                "created": "there",
+                "alone": "here",
+            },
+        )
         assert dropped(here) == 4, here.log_text()[-2000:]
         counts = here.request("GET", "/v1/cluster").json()["tentative"]
         assert (counts["committed"], counts["dropped"]) == (1, 4), counts
-    print("tentative: written, deleted and created on both sides: what the quorum has written wins", flush=True)
+    print(
+        "tentative: written, deleted and created on both sides: what the quorum has written wins",
+        flush=True,
+    )
 
 
 def started_again(network):
@@ -207,7 +256,9 @@ def started_again(network):
         assert write(store.alone, "kept", 1) == (201, True)
         store.alone.kill()
         store.alone.start()
-        wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "a response", store.alone)
+        wait_for(
+            lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "a response", store.alone
+        )
         assert write(store.alone, "kept", 2)[0] == 503, "it cannot know how much it has missed"
         store.alone.kill()
         # Writes accepted without a quorum must still reach the cluster after a restart that disables such writes.
@@ -227,7 +278,9 @@ def started_again(network):
         store.wait_members(store.nodes)
         store.wait_ready()
         expect(store, {"lost": None})
-    print("tentative: started again: its writes are sent; without its disk they are lost", flush=True)
+    print(
+        "tentative: started again: its writes are sent; without its disk they are lost", flush=True
+    )
 
 
 def removed(network):
@@ -236,10 +289,18 @@ def removed(network):
         for i in range(KEYS):
             assert write(store.alone, f"key{i}", i) == (201, True)
         store.heal()
-        wait_for(lambda: left(store.alone) == 0 or older_apis.have_leader(store.nodes), 30, "a leader that all know")
+        wait_for(
+            lambda: left(store.alone) == 0 or older_apis.have_leader(store.nodes),
+            30,
+            "a leader that all know",
+        )
         gone = store.alone
-        wait_for(lambda: store.rest[0].request("DELETE", f"/v1/cluster/members/{gone.address}").status in (200, 202, 404),
-                 60, "the removal")
+        wait_for(
+            lambda: store.rest[0].request("DELETE", f"/v1/cluster/members/{gone.address}").status
+            in (200, 202, 404),
+            60,
+            "the removal",
+        )
         assert gone.wait() == 3
         for i in range(KEYS):
             assert read(store.rest[0], f"key{i}") == i, i
@@ -248,6 +309,7 @@ def removed(network):
 
 
 # ---- killing a node that has accepted writes without a quorum ----
+
 
 def kill_round(store, i, dice):
     """Makes an isolated node accept writes without a quorum, some of which conflict with the majority's writes, and
@@ -277,11 +339,20 @@ def kill_round(store, i, dice):
     await_sent(store)
     rows = {}
     for kind in "crt":
-        rows.update({item["key"]: (json.loads(item["value"]), item["version"])
-                     for item in store.rest[0].rows(f"{kind}-{i}-")})
-    wanted = {**{key: ("first", 1) for key in created}, **{key: ("second", 2) for key in replaced},
-              **{key: ("quorum", 1) for key in taken}}
-    assert rows == wanted, [(key, rows.get(key), wanted[key]) for key in wanted if rows.get(key) != wanted[key]]
+        rows.update(
+            {
+                item["key"]: (json.loads(item["value"]), item["version"])
+                for item in store.rest[0].rows(f"{kind}-{i}-")
+            }
+        )
+    wanted = {
+        **{key: ("first", 1) for key in created},
+        **{key: ("second", 2) for key in replaced},
+        **{key: ("quorum", 1) for key in taken},
+    }
+    assert rows == wanted, [
+        (key, rows.get(key), wanted[key]) for key in wanted if rows.get(key) != wanted[key]
+    ]
     return moment
 
 
@@ -293,8 +364,11 @@ def killed(network, rounds, seed):
             # Let the restarted node catch up, because only an up-to-date replica accepts writes without a quorum.
             time.sleep(0.5)
         store.wait_equal()
-    print(f"tentative: killed {rounds} times before, while and after it sent its writes: each is there once, or "
-          "a quorum had written its key", flush=True)
+    print(
+        f"tentative: killed {rounds} times before, while and after it sent its writes: each is there once, or "
+        "a quorum had written its key",
+        flush=True,
+    )
 
 
 def main():

@@ -19,11 +19,16 @@ PHASES = ("preparing", "deciding", "finishing", "forgetting")
 
 def reach(phase, participant, home, send):
     """Advances a transaction until the log entry of the given phase is written but not yet flushed."""
+
     def steps():
         for node in (participant, home):
             node.shim.set("hold", 1)
         send()
-        wait_for(lambda: total([participant], "last") > total([participant], "durable"), 10, "the PREPARE")
+        wait_for(
+            lambda: total([participant], "last") > total([participant], "durable"),
+            10,
+            "the PREPARE",
+        )
         yield
         participant.shim.set("hold", 0)
         wait_for(lambda: total([home], "last") > total([home], "durable"), 10, "the DECIDE")
@@ -54,11 +59,17 @@ def cut(cluster):
 
 def wait_idle(cluster):
     wait_without_attempts(cluster)
-    wait_for(lambda: total(cluster.nodes, "last") == total(cluster.nodes, "applied"), 30, "all entries to be applied")
+    wait_for(
+        lambda: total(cluster.nodes, "last") == total(cluster.nodes, "applied"),
+        30,
+        "all entries to be applied",
+    )
 
 
 def run():
-    with PowerCluster(2, base_directory(), ["--replicas", "1", "--request-timeout", "30s"]) as cluster, ThreadPoolExecutor() as pool:
+    with PowerCluster(
+        2, base_directory(), ["--replicas", "1", "--request-timeout", "30s"]
+    ) as cluster, ThreadPoolExecutor() as pool:
         for node in cluster.nodes:
             node.shim = Shim(os.path.join(cluster.dir, f"{node.port}.shim"))
             node.env, node.patience = node.shim.env, 30
@@ -74,9 +85,17 @@ def run():
         for count, phase in enumerate(PHASES):
             wait_idle(cluster)
             headers = {"Idempotency-Key": phase}
-            reach(phase, participant, home, lambda: pool.submit(participant.request_once, "POST", "/v1/txn", body, headers, 60))
+            reach(
+                phase,
+                participant,
+                home,
+                lambda: pool.submit(participant.request_once, "POST", "/v1/txn", body, headers, 60),
+            )
             cut(cluster)
-            assert values() == [count + (phase in ("finishing", "forgetting"))] * 2, (phase, values())
+            assert values() == [count + (phase in ("finishing", "forgetting"))] * 2, (
+                phase,
+                values(),
+            )
             wait_without_attempts(cluster)
             assert Worker(cluster, 0, 0).insist("POST", "/v1/txn", body, headers).status == 200
             assert values() == [count + 1] * 2, (phase, values())

@@ -20,7 +20,10 @@ PAGE = os.path.join(ROOT, "docs", "operations", "undelete.md")
 
 
 def json_lines(nodes, *words, **options):
-    return [json.loads(line) for line in expect(0, "", nodes, "-o", "json", *words, **options).stdout.splitlines()]
+    return [
+        json.loads(line)
+        for line in expect(0, "", nodes, "-o", "json", *words, **options).stdout.splitlines()
+    ]
 
 
 def exported(nodes, *words, **options):
@@ -31,17 +34,36 @@ def exported(nodes, *words, **options):
 
 def store(nodes, rows, *words):
     lines = [*({"key": key, **row} for key, row in rows.items()), {"keys": len(rows)}]
-    expect(0, "Imported", nodes, *words, "import", "-", input="".join(json.dumps(line) + "\n" for line in lines).encode())
+    expect(
+        0,
+        "Imported",
+        nodes,
+        *words,
+        "import",
+        "-",
+        input="".join(json.dumps(line) + "\n" for line in lines).encode(),
+    )
 
 
 def follow_page(cluster):
     """Runs the commands of docs/operations/undelete.md and checks the recovered keys. The remaining output depends on
     sharding, and is checked by documents.py."""
-    store(cluster.nodes, {"shop/apples": {"value": "10"}, "shop/pears": {"value": "20"}, "shop/plums": {"value": "30"}})
-    commands = [part for part in transcripts.parse(read(PAGE).decode()) if not isinstance(part, str)]
+    store(
+        cluster.nodes,
+        {
+            "shop/apples": {"value": "10"},
+            "shop/pears": {"value": "20"},
+            "shop/plums": {"value": "30"},
+        },
+    )
+    commands = [
+        part for part in transcripts.parse(read(PAGE).decode()) if not isinstance(part, str)
+    ]
     assert sum(command.endswith("| sort") for command, _ in commands) == 2
     for command, wanted in commands:
-        found = transcripts.run(f"cd {cluster.dir}; export PATH={transcripts.BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}; {command}")
+        found = transcripts.run(
+            f"cd {cluster.dir}; export PATH={transcripts.BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}; {command}"
+        )
         if command.startswith("trilith history --prefix"):
             assert "(3 keys)" in found[-1], found
         else:
@@ -51,37 +73,88 @@ def follow_page(cluster):
 
 def check_versions(nodes):
     versions = json_lines(nodes, "history", "shop/pears")
-    assert [version.get("value") for version in versions] == ["20", None, "21", None, "22"], versions
+    assert [version.get("value") for version in versions] == [
+        "20",
+        None,
+        "21",
+        None,
+        "22",
+    ], versions
     for version in versions:
-        expect(0 if "value" in version else 3, version.get("value", ""), nodes, "get", "shop/pears", "--at", version["position"])
+        expect(
+            0 if "value" in version else 3,
+            version.get("value", ""),
+            nodes,
+            "get",
+            "shop/pears",
+            "--at",
+            version["position"],
+        )
     expect(3, "no version of this key\n", nodes, "shell", input=b"history 'shop/pea'\n")
     expect(3, "no deletion in this range\n", nodes, "history", "--prefix", "absent/")
 
 
 def check_backup(cluster):
     nodes, path, output = cluster.nodes, f"{cluster.dir}/kinds.backup", f"{cluster.dir}/kinds.jsonl"
-    store(nodes, {base64.b64encode(b"k\xff\0").decode(): {"key_encoding": "base64", "value": "AP8=", "encoding": "base64"},
-                  "k\0": {"value": ""}, "kind": {"value": "\0é", "content_type": "text/plain;\ta=b"}, "kttl": {"value": "", "ttl": 9000}})
+    store(
+        nodes,
+        {
+            base64.b64encode(b"k\xff\0").decode(): {
+                "key_encoding": "base64",
+                "value": "AP8=",
+                "encoding": "base64",
+            },
+            "k\0": {"value": ""},
+            "kind": {"value": "\0é", "content_type": "text/plain;\ta=b"},
+            "kttl": {"value": "", "ttl": 9000},
+        },
+    )
     for tag, ttl in ("a", "5000"), ("b", "7000"):
-        lease = expect(0, "", nodes, "lease", "grant", "--ttl", ttl, "--tag", tag).stdout.decode().strip()
+        lease = (
+            expect(0, "", nodes, "lease", "grant", "--ttl", ttl, "--tag", tag)
+            .stdout.decode()
+            .strip()
+        )
         expect(0, "", nodes, "put", f"k{{{tag}}}", "leased", "--lease", lease)
     expect(0, "Saved", nodes, "backup", path)
     data = read(path)
     for words, count in ([], 10), (["--prefix", "k"], 6), (["--start", "kind", "--end", "k{b}"], 3):
-        live, saved = exported(nodes, "-", *words), exported([], "--backup", "-", *words, input=data)
-        assert all(abs(row.pop("ttl", 0) - saved[key].pop("ttl", 0)) < 900 for key, row in live.items())
+        live, saved = exported(nodes, "-", *words), exported(
+            [], "--backup", "-", *words, input=data
+        )
+        assert all(
+            abs(row.pop("ttl", 0) - saved[key].pop("ttl", 0)) < 900 for key, row in live.items()
+        )
         assert live == saved and len(saved) == count, (live, saved)
     expect(0, "", nodes, "lease", "revoke", lease)
     position = json_lines(nodes, "history", "--prefix", "k{b}")[-1]["position"]
-    assert exported(nodes, "-", "--prefix", "k{b}", "--at", position) == {"k{b}": {"value": "leased", "ttl": 1}}
-    for damaged in data[:-1], data[:len(data) // 2], data + b"x", flip(data, len(data) - 1), flip(data, data.index(b"leased")):
-        assert b'{"keys"' not in expect(1, "standard input: ", [], "export", "--backup", "-", input=damaged).stdout
+    assert exported(nodes, "-", "--prefix", "k{b}", "--at", position) == {
+        "k{b}": {"value": "leased", "ttl": 1}
+    }
+    for damaged in (
+        data[:-1],
+        data[: len(data) // 2],
+        data + b"x",
+        flip(data, len(data) - 1),
+        flip(data, data.index(b"leased")),
+    ):
+        assert (
+            b'{"keys"'
+            not in expect(
+                1, "standard input: ", [], "export", "--backup", "-", input=damaged
+            ).stdout
+        )
         expect(1, "standard input: ", [], "export", "--backup", "-", output, input=damaged)
         assert not os.path.exists(output)
     expect(1, "TMPDIR", [], "export", "--backup", path, env={**os.environ, "TMPDIR": "/nowhere"})
     expect(1, "No space", [], "export", "--backup", path, "/dev/full")
-    for content, text in ((data, "is a backup"), (flip(data, 20), "is a backup"), (b"\x28\xb5\x2f\xfd\x04", "is compressed"),
-                          (b"age-encryption.org/v1\n", "is encrypted"), (b"-----BEGIN AGE ENCRYPTED FILE-----\n", "is encrypted")):
+    for content, text in (
+        (data, "is a backup"),
+        (flip(data, 20), "is a backup"),
+        (b"\x28\xb5\x2f\xfd\x04", "is compressed"),
+        (b"age-encryption.org/v1\n", "is encrypted"),
+        (b"-----BEGIN AGE ENCRYPTED FILE-----\n", "is encrypted"),
+    ):
         with open(path + ".other", "wb") as other:
             other.write(content)
         expect(2, text, [], "export", "--backup", path, other.name)
@@ -103,13 +176,24 @@ def test_page(_):
 def test_large_deletion(keys_count):
     """Tests finding an accidental deletion that spans several revisions, and exporting its keys, with intended
     deletions before and after it. Uses a load balancer and a read-only token."""
-    with Cluster(6, ["--shards", "2"], secured=True) as cluster, Balancer(cluster.nodes) as balancer:
+    with Cluster(6, ["--shards", "2"], secured=True) as cluster, Balancer(
+        cluster.nodes
+    ) as balancer:
         nodes, root = cluster.nodes, ["--secret-file", cluster.keys.secret_file]
         replace(f"{cluster.dir}/token", add_token(nodes[0], "reader", read=["p/"]))
         reader = ["--ca", cluster.keys.ca_file, "--token-file", f"{cluster.dir}/token"]
-        store(nodes, {"p/expired": {"value": "", "ttl": 1}, **{f"p/old/{i}": {"value": ""} for i in range(20)}}, *root)
+        store(
+            nodes,
+            {
+                "p/expired": {"value": "", "ttl": 1},
+                **{f"p/old/{i}": {"value": ""} for i in range(20)},
+            },
+            *root,
+        )
         expect(0, "20", nodes, *root, "delete", "--prefix", "p/old/")
-        rows = {f"p/{{tag}}{i}" if i < 2100 else f"p/{i}": {"value": str(i)} for i in range(keys_count)}
+        rows = {
+            f"p/{{tag}}{i}" if i < 2100 else f"p/{i}": {"value": str(i)} for i in range(keys_count)
+        }
         store(nodes, rows, *root)
         wait_for(lambda: nodes[0].get("p/expired").status == 404, 30, "the expiry")
         expect(0, str(keys_count), nodes, *root, "delete", "--prefix", "p/")
@@ -122,9 +206,15 @@ def test_large_deletion(keys_count):
         for node in nodes:
             node.start()
         cluster.wait_ready()
-        *deletions, first, last, largest = json_lines([balancer], *reader, "history", "--prefix", "p/")
+        *deletions, first, last, largest = json_lines(
+            [balancer], *reader, "history", "--prefix", "p/"
+        )
         assert sum(deletion["keys"] for deletion in deletions) == keys_count + 21, deletions
-        assert largest["keys"] == keys_count and exported([balancer], *reader, "-", "--prefix", "p/", "--at", largest["position"]) == rows
+        assert (
+            largest["keys"] == keys_count
+            and exported([balancer], *reader, "-", "--prefix", "p/", "--at", largest["position"])
+            == rows
+        )
         expect(0, "", [balancer], *reader, "get", "p/old/0", "--at", first["position"])
         expect(0, "x", [balancer], *reader, "get", "p/later", "--at", last["position"])
         expect(1, "forbidden", [balancer], *reader, "history", "--prefix", "q/")
@@ -158,7 +248,11 @@ def test_short_history(_):
         with overwriting(node, large[:20000]):
             earlier, deleted = json_lines(nodes, "history", "recent")
         (quiet,) = json_lines(nodes, "history", "quiet")
-        assert (earlier["change"], deleted["change"], quiet["change"]) == ("earlier", "delete", "earlier")
+        assert (earlier["change"], deleted["change"], quiet["change"]) == (
+            "earlier",
+            "delete",
+            "earlier",
+        )
         for key, version in ("recent", earlier), ("quiet", quiet):
             expect(0, "old", nodes, "get", key, "--at", version["position"])
 
@@ -170,7 +264,13 @@ def test_compacted_while_reading(_):
         nodes, keys = cluster.nodes, [f"large/{i}" for i in range(9)]
         for key in keys:
             assert nodes[0].put(key, "x" * 1000000).status == 201
-        expect(0, "", nodes, "txn", json.dumps({"then": [{"op": "delete", "key": key} for key in keys]}))
+        expect(
+            0,
+            "",
+            nodes,
+            "txn",
+            json.dumps({"then": [{"op": "delete", "key": key} for key in keys]}),
+        )
         expect(1, "too short", nodes, "history", keys[-1])
         for i in range(20):
             nodes[0].put(keys[-1], str(i))
@@ -178,9 +278,18 @@ def test_compacted_while_reading(_):
 
 
 def main():
-    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    tests = {
+        name.removeprefix("test_"): test
+        for name, test in globals().items()
+        if name.startswith("test_")
+    }
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keys", type=int, default=2600, help="the number of keys in the test `large_deletion`; at least 2600")
+    parser.add_argument(
+        "--keys",
+        type=int,
+        default=2600,
+        help="the number of keys in the test `large_deletion`; at least 2600",
+    )
     parser.add_argument("--only", choices=tests, help="run only this test")
     arguments = parser.parse_args()
     for name, test in tests.items():

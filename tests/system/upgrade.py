@@ -34,7 +34,17 @@ from lib import cluster
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.etcd_api import Gateway, nested_txn
 from lib.limits import at_most
-from lib.old_version import REVISION, build_old, expect, groups_of, replace, run, steps_of, terms_of, wait_equal
+from lib.old_version import (
+    REVISION,
+    build_old,
+    expect,
+    groups_of,
+    replace,
+    run,
+    steps_of,
+    terms_of,
+    wait_equal,
+)
 from lib.secured import add_token, ask, bearer
 from lib.watches import Watch
 
@@ -42,7 +52,7 @@ OLD_FORMAT, NEW_FORMAT = 5, 6
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
 SHORT_KEY, LONG_KEY = "k" * 480, "k" * 481
-OUTAGE_S = 5                    # the longest time that a write may take while nodes are restarted
+OUTAGE_S = 5  # the longest time that a write may take while nodes are restarted
 # The seconds for which old and new versions run together. This exceeds the 10 s after which a restarted node leads
 # again.
 MIXED_S = 16
@@ -53,8 +63,12 @@ LEADER_CHANGES_MAX = 3
 
 # ---- clients that write during the upgrade ----
 
+
 def increment(node, key, idempotency_key, sequence=None):
-    headers = {"Idempotency-Key": idempotency_key, **({"Trilith-Sequence": str(sequence)} if sequence else {})}
+    headers = {
+        "Idempotency-Key": idempotency_key,
+        **({"Trilith-Sequence": str(sequence)} if sequence else {}),
+    }
     return node.request("POST", f"/v1/kv/{key}?op=incr", headers=headers, timeout=6)
 
 
@@ -77,11 +91,18 @@ class Writer(threading.Thread):
             self.at += 1
             node = self.nodes[self.at % len(self.nodes)]
             try:
-                response = node.put(self.key, self.value(number), timeout=6) if self.is_large \
+                response = (
+                    node.put(self.key, self.value(number), timeout=6)
+                    if self.is_large
                     else increment(node, self.key, f"{self.key}/{number}")
+                )
                 if response.status < 500:
                     self.slowest = max(self.slowest, time.monotonic() - begin)
-                    if response.status >= 300 or not self.is_large and response.json()["value"] != number:
+                    if (
+                        response.status >= 300
+                        or not self.is_large
+                        and response.json()["value"] != number
+                    ):
                         self.wrong.append((number, node.address, response))
                     return
             except (OSError, http.client.HTTPException):
@@ -113,7 +134,9 @@ def check_equal_increments(nodes, key):
 
 def check_old_record(node):
     response = increment(node, "once", "before-the-upgrade")
-    assert response.headers["Trilith-Replayed"] == "true" and node.get("once").body == b"1", response
+    assert (
+        response.headers["Trilith-Replayed"] == "true" and node.get("once").body == b"1"
+    ), response
 
 
 # ---- querying the state of the cluster ----
@@ -129,6 +152,7 @@ def is_connected(node):
 
 # ---- the stages of an upgrade ----
 
+
 def check_mixed(c, upgraded):
     """Checks a cluster in which only some nodes are upgraded, and returns the number of leader changes within MIXED_S
     seconds."""
@@ -138,9 +162,18 @@ def check_mixed(c, upgraded):
         wait_for(lambda: is_connected(node), 10, "the connections")
         assert "upgrade" not in status_text([node])
         other = old if node is new else new
-        wait_for(lambda: run_trilith([node], "members", "can-stop", other.address).returncode == 0, 10, "can-stop")
-        wait_for(lambda: all(each["reachable"] for each in node.request("GET", "/v1/overview").json()["nodes"]), 10,
-                 "the reports of all members")
+        wait_for(
+            lambda: run_trilith([node], "members", "can-stop", other.address).returncode == 0,
+            10,
+            "can-stop",
+        )
+        wait_for(
+            lambda: all(
+                each["reachable"] for each in node.request("GET", "/v1/overview").json()["nodes"]
+            ),
+            10,
+            "the reports of all members",
+        )
         check_equal_increments([node], f"mixed/{node.port}")
         check_old_record(node)
         check_attempts(node)
@@ -151,7 +184,9 @@ def check_mixed(c, upgraded):
     expect(1, "runs an older one (old_version", [new], "upgrade", "finish")
     time.sleep(max(0, end - time.monotonic()))
     changes = {group: term - before[group] for group, term in terms_of(c.nodes).items()}
-    assert max(changes.values()) <= LEADER_CHANGES_MAX, f"leader changes of each group while versions are mixed: {changes}"
+    assert (
+        max(changes.values()) <= LEADER_CHANGES_MAX
+    ), f"leader changes of each group while versions are mixed: {changes}"
     return sum(changes.values())
 
 
@@ -180,12 +215,25 @@ def check_key_in_query(old, new):
 
 def long_key_errors(node):
     """Sends requests with a long key or bound, and returns the set of their error codes."""
-    txn = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone", LONG_KEY)]})
-    requests = [("PUT", f"/v1/kv/{LONG_KEY}", "1"), ("GET", f"/v1/kv/{LONG_KEY}"), ("POST", "/v1/txn", txn),
-                ("GET", f"/v1/kv?keys_only&after={LONG_KEY}"), ("DELETE", f"/v1/kv?start={SHORT_KEY}&end={LONG_KEY}")]
+    txn = json.dumps(
+        {"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone", LONG_KEY)]}
+    )
+    requests = [
+        ("PUT", f"/v1/kv/{LONG_KEY}", "1"),
+        ("GET", f"/v1/kv/{LONG_KEY}"),
+        ("POST", "/v1/txn", txn),
+        ("GET", f"/v1/kv?keys_only&after={LONG_KEY}"),
+        ("DELETE", f"/v1/kv?start={SHORT_KEY}&end={LONG_KEY}"),
+    ]
     responses = [node.request(*request, repeats=False) for request in requests]
     with Watch(node, f"key={LONG_KEY}") as watch:
-        return {watch.error, *(response.json()["error"]["code"] if response.status >= 300 else None for response in responses)}
+        return {
+            watch.error,
+            *(
+                response.json()["error"]["code"] if response.status >= 300 else None
+                for response in responses
+            ),
+        }
 
 
 def check_short_keys_only(node, is_sharded):
@@ -195,20 +243,29 @@ def check_short_keys_only(node, is_sharded):
     for key in keys:
         with Watch(node, f"key={key}") as watch:
             assert node.put(key, "v" * 2000).status == 201 and watch.events()[0]["key"] == key
-    assert [item["key"] for item in node.request("GET", "/v1/kv?prefix=kk&limit=7").json()["items"]] == keys[:7]
+    assert [
+        item["key"] for item in node.request("GET", "/v1/kv?prefix=kk&limit=7").json()["items"]
+    ] == keys[:7]
     if is_sharded:
         return
     etcd = Gateway(node)
-    for name, request in (("put", {"key": LONG_KEY.encode()}), ("lock", {"name": SHORT_KEY.encode()})):
+    for name, request in (
+        ("put", {"key": LONG_KEY.encode()}),
+        ("lock", {"name": SHORT_KEY.encode()}),
+    ):
         assert "upgrade finish" in str(etcd.call(name, **request))
     assert "kvs" not in etcd.must("range", key=LONG_KEY.encode())
     assert [etcd.must("delete", key=keys[0].encode()).get("deleted") for _ in range(2)] == [1, None]
     ops = [{"request_delete_range": {"key": key.encode(), "prev_kv": True}} for key in keys[:2]]
-    absent, present = (each["response_delete_range"] for each in etcd.must("txn", success=ops)["responses"])
+    absent, present = (
+        each["response_delete_range"] for each in etcd.must("txn", success=ops)["responses"]
+    )
     assert "deleted" not in absent and present["deleted"] == len(present["prev_kvs"]) == 1
     etcd.close()
     assert node.request("PUT", f"/v1/kv/{SHORT_KEY}?ttl=2", "holder").status == 201
-    expect(0, "", [node], "lock", SHORT_KEY, "--", "true")     # waits without an entry in the lock's queue
+    expect(
+        0, "", [node], "lock", SHORT_KEY, "--", "true"
+    )  # waits without an entry in the lock's queue
 
 
 def check_shallow_txns_only(node):
@@ -223,11 +280,15 @@ def check_shallow_txns_only(node):
 def check_unfinished(c, versions):
     """Checks that `upgrade finish` is refused while a member is down, and that a rollback remains possible."""
     first, last = c.nodes[0], c.nodes[-1]
-    wait_for(lambda: "The upgrade is not finished" in status_text(c.nodes), 10, "status to report the unfinished upgrade")
+    wait_for(
+        lambda: "The upgrade is not finished" in status_text(c.nodes),
+        10,
+        "status to report the unfinished upgrade",
+    )
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not is_connected(first), 10, "the loss of the connection")
     expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
-    replace(c, [last], versions["old"])     # A refused `upgrade finish` must not prevent a rollback.
+    replace(c, [last], versions["old"])  # A refused `upgrade finish` must not prevent a rollback.
     replace(c, [last], versions["new"])
     assert formats_of(c.nodes) == {OLD_FORMAT}
     expect(0, "Saved", c.nodes, "backup", "/dev/null")
@@ -236,14 +297,20 @@ def check_unfinished(c, versions):
 def check_finished(c, versions):
     wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
     assert long_key_errors(c.nodes[0]) == {"not_enabled"}
-    with Watch(c.nodes[0], f"key={SHORT_KEY}") as watch:    # must not see the longer keys that begin with its key
+    with Watch(
+        c.nodes[0], f"key={SHORT_KEY}"
+    ) as watch:  # must not see the longer keys that begin with its key
         expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
         wait_for(lambda: long_key_errors(c.nodes[0]) == {None}, 10, "long keys to be accepted")
-        assert c.nodes[0].put(SHORT_KEY, "1").status == 201 and watch.events()[0]["key"] == SHORT_KEY
+        assert (
+            c.nodes[0].put(SHORT_KEY, "1").status == 201 and watch.events()[0]["key"] == SHORT_KEY
+        )
     expect(0, '"changed": false', c.nodes[1:], "-o", "json", "upgrade", "finish")
     wait_for(lambda: formats_of(c.nodes) == {NEW_FORMAT}, 10, "the mark in every group")
     assert "upgrade" not in status_text(c.nodes)
-    responses = [increment(node, "session", "s", sequence) for node, sequence in zip(c.nodes, (1, 2, 2))]
+    responses = [
+        increment(node, "session", "s", sequence) for node, sequence in zip(c.nodes, (1, 2, 2))
+    ]
     assert [response.json().get("value") for response in responses] == [1, 2, 2], responses
     assert increment(c.nodes[0], "session", "s", 1).json()["error"]["code"] == "stale_sequence"
     check_equal_increments(c.nodes, "finished")
@@ -259,14 +326,23 @@ def check_finished(c, versions):
     joiner = c.add(c.nodes[0])
     joiner.program = versions["old"]
     c.drop(joiner.start())
-    wait_for(lambda: "event=member_refused" in c.nodes[0].log_text(), 10, "the refusal of an old node", joiner)
+    wait_for(
+        lambda: "event=member_refused" in c.nodes[0].log_text(),
+        10,
+        "the refusal of an old node",
+        joiner,
+    )
     assert len(c.nodes[0].members()[0]) == len(c.nodes)
 
 
 def check_restore(path, is_sharded):
-    with Cluster(1, ["--await-restore", *(["--shards", "1"] if is_sharded else [])], start=False) as c:
+    with Cluster(
+        1, ["--await-restore", *(["--shards", "1"] if is_sharded else [])], start=False
+    ) as c:
         node = c.nodes[0].start()
-        wait_for(lambda: "restor" in status_text(c.nodes), 30, "a node that waits for a restore", node)
+        wait_for(
+            lambda: "restor" in status_text(c.nodes), 30, "a node that waits for a restore", node
+        )
         expect(0, '{"key":"old","value":"3"', c.nodes, "export", "--backup", path)
         expect(0, "Restored 2 keys.", c.nodes, "restore", path)
         assert (node.get("once").body, node.get("old").body) == (b"1", b"3")
@@ -315,14 +391,19 @@ def upgrade(kind, old, rounds):
         check_finished(c, versions)
         wait_equal(c)
         for node in c.nodes:
-            refusals = set(re.findall(r"event=peer_connection_refused .*reason=(\S+)", node.log_text()))
+            refusals = set(
+                re.findall(r"event=peer_connection_refused .*reason=(\S+)", node.log_text())
+            )
             assert refusals <= {"no_cluster_here_yet", "silent"}, (node.address, refusals)
             for writer in writers:
                 writer.check(node)
         check_restore(backup, kind == "sharded")
     slowest = max(writer.slowest for writer in writers)
-    print(f"upgrade: {kind}: {sum(writer.count for writer in writers)} writes, none lost or repeated, the slowest in "
-          f"{slowest:.2f} s; {changes} leader changes in {MIXED_S} s with mixed versions", flush=True)
+    print(
+        f"upgrade: {kind}: {sum(writer.count for writer in writers)} writes, none lost or repeated, the slowest in "
+        f"{slowest:.2f} s; {changes} leader changes in {MIXED_S} s with mixed versions",
+        flush=True,
+    )
     at_most(f"rolling upgrade, {kind}: slowest write", slowest, OUTAGE_S, " s")
 
 
@@ -332,7 +413,11 @@ def upgrade_tokens(old):
         root = ("--secret-file", c.keys.secret_file)
 
         def statuses(*tokens):
-            return {ask(node, bearer(token), "GET", "/v1/status").status for node in c.nodes for token in tokens}
+            return {
+                ask(node, bearer(token), "GET", "/v1/status").status
+                for node in c.nodes
+                for token in tokens
+            }
 
         for node in c.nodes:
             node.program = os.path.join(old, "trilithd")
@@ -345,18 +430,27 @@ def upgrade_tokens(old):
         replace(c, [second], cluster.program("trilithd"))
         wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
         expect(0, "The upgrade is finished", c.nodes, *root, "upgrade", "finish")
-        rotated = expect(0, "", [second], *root, "token", "rotate", "old", "--overlap", "1h", "--expires", "2h").strip()
+        rotated = expect(
+            0, "", [second], *root, "token", "rotate", "old", "--overlap", "1h", "--expires", "2h"
+        ).strip()
         wait_for(lambda: statuses(by_old, by_new, rotated) == {200}, 10, "all texts to be valid")
     print("upgrade: tokens: ok", flush=True)
 
 
 def upgrade_schedules(old):
     def back_up(node, message, age):
-        for words in (("claim", "a", "--interval", "1h"), ("record", f"/near/{age}", "--bytes", "1", "--duration", age), ("release", "a")):
+        for words in (
+            ("claim", "a", "--interval", "1h"),
+            ("record", f"/near/{age}", "--bytes", "1", "--duration", age),
+            ("release", "a"),
+        ):
             expect(0, message, [node], "schedule", *words, "--name", "near")
 
     def listed(node):
-        return [(each["name"], each["overdue"]) for each in node.request("GET", "/v1/cluster").json()["backups"]]
+        return [
+            (each["name"], each["overdue"])
+            for each in node.request("GET", "/v1/cluster").json()["backups"]
+        ]
 
     with Cluster(2, start=False) as c:
         first, second = c.nodes
@@ -366,14 +460,20 @@ def upgrade_schedules(old):
         c.wait_ready()
         back_up(first, "until the node is upgraded", "9d")
         expect(0, "in /near/9d", [first], "status")
-        expect(1, "no log archive", [first], "schedule", "claim", "a", "--archive", "--name", "near")
+        expect(
+            1, "no log archive", [first], "schedule", "claim", "a", "--archive", "--name", "near"
+        )
         expect(3, "no log archive", [first], "schedule", "archived", "1", "--name", "near")
         replace(c, [first], cluster.program("trilithd"))
         wait_for(lambda: listed(first) == [("", True)], 10, "the old record")
         back_up(first, "", "1s")
         back_up(second, "until the node is upgraded", "8d")
         replace(c, [second], cluster.program("trilithd"))
-        wait_for(lambda: listed(first) == listed(second) == [("near", False)], 10, "the name to replace the old record")
+        wait_for(
+            lambda: listed(first) == listed(second) == [("near", False)],
+            10,
+            "the name to replace the old record",
+        )
         wait_equal(c)
     print("upgrade: schedules: ok", flush=True)
 
@@ -384,7 +484,8 @@ def inspect(node):
 
 def kill_before_flush(c):
     """Forms a cluster of one node, writes a key, and kills the node before its first flush. On a busy machine the
-    flush, due after five seconds, may come first; the function then empties the directory and returns False."""
+    flush, due after five seconds, may come first; the function then empties the directory and returns False.
+    """
     node = c.nodes[0].start()
     c.wait_ready()
     assert node.put("logged", "1").status == 201
@@ -405,7 +506,9 @@ def upgrade_directories(old):
         joiner = c.add(first)
         joiner.program = first.program
         joiner.start()
-        wait_for(lambda: joiner.address in status_text([joiner]), 30, "a node that waits to join", joiner)
+        wait_for(
+            lambda: joiner.address in status_text([joiner]), 30, "a node that waits to join", joiner
+        )
         joiner.kill()
         assert [inspect(node)["format"] for node in c.nodes] == [OLD_FORMAT, 0]
         for node in c.nodes:
@@ -419,21 +522,32 @@ def upgrade_directories(old):
 
 
 def main():
-    parts = {"tokens": upgrade_tokens, "directories": upgrade_directories, "schedules": upgrade_schedules}
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parts = {
+        "tokens": upgrade_tokens,
+        "directories": upgrade_directories,
+        "schedules": upgrade_schedules,
+    }
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--old", help="directory of the old trilithd and trilith")
     parser.add_argument("--revision", default=REVISION)
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--only", choices=[*KINDS, *parts])
-    parser.add_argument("--build-only", action="store_true", help="build the old version, and start no node")
+    parser.add_argument(
+        "--build-only", action="store_true", help="build the old version, and start no node"
+    )
     args = parser.parse_args()
     old = args.old or build_old(args.revision)
     if args.build_only:
         return
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda kind: upgrade(kind, old, args.rounds) if kind in KINDS else parts[kind](old),
-                      [args.only] if args.only else [*KINDS, *parts]))
+        list(
+            pool.map(
+                lambda kind: upgrade(kind, old, args.rounds) if kind in KINDS else parts[kind](old),
+                [args.only] if args.only else [*KINDS, *parts],
+            )
+        )
 
 
 if __name__ == "__main__":

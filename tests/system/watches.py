@@ -28,7 +28,9 @@ from lib.watches import MIB, NETWORK_ERRORS, Watch, write
 def put_many(cluster, keys, **fields):
     keys = list(keys)
     for at in range(0, len(keys), 128):
-        operations = [{"op": "put", "key": key, "value": "", **fields} for key in keys[at:at + 128]]
+        operations = [
+            {"op": "put", "key": key, "value": "", **fields} for key in keys[at : at + 128]
+        ]
         write(cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
 
 
@@ -60,13 +62,24 @@ class Follower:
             self.position = watch.line()["position"]
 
     def take(self, line):
-        before, after = ([int(n) for n in position.split(".")] for position in (self.position, line["position"]))
-        assert len(before) == len(after) and all(a <= b for a, b in zip(before, after)), (self.position, line)
+        before, after = (
+            [int(n) for n in position.split(".")] for position in (self.position, line["position"])
+        )
+        assert len(before) == len(after) and all(a <= b for a, b in zip(before, after)), (
+            self.position,
+            line,
+        )
         events = line["events"]
-        assert len(events) in (0, TRANSACTION_KEYS) and len({event["revision"] for event in events}) <= 1, line
+        assert (
+            len(events) in (0, TRANSACTION_KEYS)
+            and len({event["revision"] for event in events}) <= 1
+        ), line
         for event in events:
             self.values[event["key"]] += 1
-            assert int(event["value"]) == event["version"] == self.values[event["key"]], (event, self.values[event["key"]])
+            assert int(event["value"]) == event["version"] == self.values[event["key"]], (
+                event,
+                self.values[event["key"]],
+            )
         self.changes += len(events)
         self.position = line["position"]
 
@@ -78,7 +91,11 @@ class Follower:
                 self.node = random.choice(self.cluster.nodes)
                 with Watch(self.node, f"prefix={{&since={self.position}") as watch:
                     self.resumes += watch.error is None
-                    while watch.error is None and self.changes < changes and "error" not in (line := watch.line()):
+                    while (
+                        watch.error is None
+                        and self.changes < changes
+                        and "error" not in (line := watch.line())
+                    ):
                         self.take(line)
                         progress = time.monotonic() if line["events"] else progress
             except NETWORK_ERRORS:
@@ -95,14 +112,21 @@ def follow_while(cluster, changes, faults):
         while (number := next(numbers)) < total:
             part = number * (len(faults) + 1) // total
             assert part < 2 or begun[part - 2].wait(300)
-            operations = [{"op": "incr", "key": f"{{{number % 97}}}{k}"} for k in range(TRANSACTION_KEYS)]
+            operations = [
+                {"op": "incr", "key": f"{{{number % 97}}}{k}"} for k in range(TRANSACTION_KEYS)
+            ]
             write(cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
 
     with concurrent.futures.ThreadPoolExecutor(5) as pool:
         tasks = [pool.submit(follower.run, changes), *(pool.submit(increment) for _ in range(4))]
         try:
             for at, fault in enumerate(faults):
-                wait_for(lambda: follower.changes >= changes * (at + 0.5) / (len(faults) + 1) or tasks[0].done(), 100, "changes")
+                wait_for(
+                    lambda: follower.changes >= changes * (at + 0.5) / (len(faults) + 1)
+                    or tasks[0].done(),
+                    100,
+                    "changes",
+                )
                 begun[at].set()
                 fault(follower.node)
         finally:
@@ -121,11 +145,14 @@ def kill_and_restart(cluster, node):
 
 def changes(args):
     with Cluster(3) as cluster:
-        return follow_while(cluster, args.changes, 8 * [lambda _: kill_and_restart(cluster, cluster.leader())])
+        return follow_while(
+            cluster, args.changes, 8 * [lambda _: kill_and_restart(cluster, cluster.leader())]
+        )
 
 
 def changes_with_shards(args):
     with Cluster(6, ["--shards", "1"]) as cluster:
+
         def reshard(_):
             done = run_trilith(cluster.nodes, "reshard", "2", timeout=300)
             assert done.returncode == 0, done
@@ -135,10 +162,15 @@ def changes_with_shards(args):
                 kill_and_restart(cluster, node)
 
         result = follow_while(cluster, args.changes, [kill, reshard, kill, kill])
-        for node in cluster.nodes:        # A watch must also work on the nodes that have no replica of the key.
+        for (
+            node
+        ) in cluster.nodes:  # A watch must also work on the nodes that have no replica of the key.
             with Watch(node, "key=one") as watch:
                 assert "." not in watch.line()["position"]
-                assert write(cluster, "PUT", "/v1/kv/one?ttl=100", "x")["revision"] == watch.events()[0]["revision"]
+                assert (
+                    write(cluster, "PUT", "/v1/kv/one?ttl=100", "x")["revision"]
+                    == watch.events()[0]["revision"]
+                )
             assert 90 <= int(node.get("one").headers["Trilith-TTL"]) <= 100
             assert 90 <= next(node.rows("one"))["ttl"] <= 100
         assert Watch(node, "prefix=a&since=1").error == "bad_request"
@@ -148,34 +180,53 @@ def changes_with_shards(args):
 
 # ---- the forms and limits of watches ----
 
+
 def forms(node):
     value = os.urandom(MIB)
-    with Watch(node, "prefix=f/&previous") as watch, Watch(node, "start=f/b&end=f/c&keys_only&previous") as keys:
+    with Watch(node, "prefix=f/&previous") as watch, Watch(
+        node, "start=f/b&end=f/c&keys_only&previous"
+    ) as keys:
         for body in (value, "\1" * MIB):
             node.put("f/a%FF", body)
         assert base64.b64decode(watch.events()[0]["value"]) == value
         [event] = watch.events()
-        assert event["key_encoding"] == event["previous"]["encoding"] == "base64" and event["value"] == "\1" * MIB
+        assert (
+            event["key_encoding"] == event["previous"]["encoding"] == "base64"
+            and event["value"] == "\1" * MIB
+        )
         assert base64.b64decode(event["previous"]["value"]) == value
         revision = node.put("f/b", "x").revision
         node.request("DELETE", "/v1/kv/f/b")
         assert keys.events() == [{"op": "put", "key": "f/b", "revision": revision, "version": 1}]
-        assert keys.events() == [{"op": "delete", "key": "f/b", "revision": revision + 1,
-                                  "previous": {"revision": revision, "version": 1}}]
+        assert keys.events() == [
+            {
+                "op": "delete",
+                "key": "f/b",
+                "revision": revision + 1,
+                "previous": {"revision": revision, "version": 1},
+            }
+        ]
         revision = node.put("other", "").revision
         assert keys.line() == {"position": str(revision), "events": []}
-    with Watch(node, "key=other&since=0", {"Accept": "text/event-stream", "Last-Event-ID": str(revision)}) as watch:
+    with Watch(
+        node, "key=other&since=0", {"Accept": "text/event-stream", "Last-Event-ID": str(revision)}
+    ) as watch:
         assert watch.response.headers["Content-Type"] == "text/event-stream"
         assert [watch.response.readline() for _ in range(3)] == [
-            b"id: %d@%s\n" % (revision, node.request("GET", "/v1/status").json()["cluster_id"][:16].encode()),
-            b'data: {"position":"%d","events":[]}\n' % revision, b"\n"]
+            b"id: %d@%s\n"
+            % (revision, node.request("GET", "/v1/status").json()["cluster_id"][:16].encode()),
+            b'data: {"position":"%d","events":[]}\n' % revision,
+            b"\n",
+        ]
         assert watch.response.headers["Trilith-Progress-Interval"] == "30"
     with Watch(node, "key=other", {"Trilith-Progress-Interval": "1"}) as watch:
         began = time.monotonic()
         assert watch.response.headers["Trilith-Progress-Interval"] == "1"
         assert watch.line() == watch.line() and time.monotonic() - began < 25
     for interval in ("", "0", "31", "-1", "1.5", "9" * 30):
-        assert Watch(node, "key=other", {"Trilith-Progress-Interval": interval}).error == "bad_request", interval
+        assert (
+            Watch(node, "key=other", {"Trilith-Progress-Interval": interval}).error == "bad_request"
+        ), interval
     assert Watch(node, f"since={revision + 1}").error == "position_ahead"
     other = "0123456789abcdef"
     for position in (f"1@{other}", ".".join("1" * 24) + f"@{other}"):
@@ -227,7 +278,10 @@ def unread_watches(node):
         while node.get("large").status != 200:
             time.sleep(0.1)
         try:
-            while isinstance(events := slow.events(), list) and events[0]["revision"] < node.get("large").revision:
+            while (
+                isinstance(events := slow.events(), list)
+                and events[0]["revision"] < node.get("large").revision
+            ):
                 first += 1
                 assert events[0]["revision"] == first
             assert isinstance(events, list) or events in ("compacted", "overloaded"), events
@@ -263,10 +317,22 @@ def idle_ranges(_):
                 write(cluster, "PUT", "/v1/kv/{a}large", os.urandom(MIB))
             restart_all(cluster, signal.SIGTERM)
             with contextlib.ExitStack() as stack:
-                watches = [stack.enter_context(Watch(node, f"prefix={{a}}same/&since={position}")) for node in cluster.nodes]
+                watches = [
+                    stack.enter_context(Watch(node, f"prefix={{a}}same/&since={position}"))
+                    for node in cluster.nodes
+                ]
                 for node, name in itertools.product(cluster.nodes, ("put", "deleted")):
-                    assert Watch(node, f"prefix={{a}}{name}/&since={position}").error == "compacted", name
-                wait_for(lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes) >= count, 30, "proofs")
+                    assert (
+                        Watch(node, f"prefix={{a}}{name}/&since={position}").error == "compacted"
+                    ), name
+                wait_for(
+                    lambda: sum(
+                        node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes
+                    )
+                    >= count,
+                    30,
+                    "proofs",
+                )
                 write(cluster, "PUT", "/v1/kv/{a}same/2", "")
                 assert [watch.events()[0]["key"] for watch in watches] == ["{a}same/2"] * count
     return "resumed below the history, without and with shards"
@@ -286,9 +352,14 @@ def ends(_):
         shop = {"Authorization": f"Bearer {token}"}
         assert Watch(b, "prefix=sho", shop).error == "forbidden"
         assert b.request("DELETE", "/v1/kv?prefix=sho", headers=shop).status == 403
-        foreign, own = (b.request("POST", "/v1/leases?ttl=100", headers=h).json()["lease"] for h in ({}, shop))
+        foreign, own = (
+            b.request("POST", "/v1/leases?ttl=100", headers=h).json()["lease"] for h in ({}, shop)
+        )
         for lease, status in ((foreign, 403), (own, 200)):
-            assert b.request("PUT", f"/v1/kv/shop/l?lease={lease}", "", shop).status // 100 == status // 100
+            assert (
+                b.request("PUT", f"/v1/kv/shop/l?lease={lease}", "", shop).status // 100
+                == status // 100
+            )
             for method in ("GET", "POST", "DELETE"):
                 assert b.request(method, f"/v1/leases/{lease}", headers=shop).status == status
         with Watch(b, "prefix=shop/", shop) as watch:
@@ -297,7 +368,9 @@ def ends(_):
             assert watch.events() == "unauthenticated"
         # After a clean restart, past events must be read from the table instead of memory.
         restart_all(cluster, signal.SIGTERM)
-        with Watch(a, f"prefix=shop/&since={revision - 1}") as cut_off, Watch(b, "key=x") as stopping:
+        with Watch(a, f"prefix=shop/&since={revision - 1}") as cut_off, Watch(
+            b, "key=x"
+        ) as stopping:
             assert cut_off.events()[0]["revision"] == revision
             b.kill(signal.SIGTERM)
             assert stopping.events() == "stopping"
@@ -307,6 +380,7 @@ def ends(_):
 
 
 # ---- keys with a TTL ----
+
 
 def expires(cluster):
     with Watch(cluster.followers()[0], "prefix=e/") as watch:
@@ -318,7 +392,9 @@ def expires(cluster):
         expired = []
         while len(expired) < 3:
             events = watch.events()
-            expired += [(event["key"], event["expired"], time.monotonic() - began) for event in events]
+            expired += [
+                (event["key"], event["expired"], time.monotonic() - began) for event in events
+            ]
         for key, is_expired, seconds in expired:
             ttl = 1 if key == "e/c" else 2
             assert is_expired and seconds >= ttl, expired
@@ -332,8 +408,12 @@ def expires_across_restarts(cluster):
     for restarts in range(1, 9):
         restart_all(cluster, signal.SIGKILL)
         leader = cluster.leader()
-        wait_for(lambda: any(n.metrics()["trilith_expiry_ticks_total"] for n in cluster.nodes) or leader.get("long").status == 404,
-                 20, "a tick")
+        wait_for(
+            lambda: any(n.metrics()["trilith_expiry_ticks_total"] for n in cluster.nodes)
+            or leader.get("long").status == 404,
+            20,
+            "a tick",
+        )
         if write(cluster, "POST", "/v1/txn", '{"if":[{"key":"long","exists":false}]}')["succeeded"]:
             assert time.monotonic() - began >= 4
             return restarts
@@ -380,7 +460,9 @@ def restores(cluster):
         assert b"r/2999" not in file.read(), "the backup contains a deleted key"
     with Cluster(2, ["--replicas", "1"]) as sharded, Cluster(1) as new:
         done = run_trilith(sharded.nodes, "restore", backup)
-        assert done.returncode == 1 and b"has no tag" in done.stderr and sharded.nodes[0].ready(), done
+        assert (
+            done.returncode == 1 and b"has no tag" in done.stderr and sharded.nodes[0].ready()
+        ), done
         [node] = new.nodes
         done = run_trilith([node], "restore", backup)
         assert done.returncode == 0, done
@@ -388,7 +470,9 @@ def restores(cluster):
         assert 280 <= rows["b/timed"]["ttl"] <= 300 and 480 <= rows["b/leased"]["ttl"] <= 500, rows
         assert Watch(node, f"prefix=b/&since={position}").error == "compacted"
         assert Watch(node, f"key=absent&since={position}").error == "compacted"
-        assert position < node.put("new", "").revision < 10**10, "a restore adds only the microseconds since the backup"
+        assert (
+            position < node.put("new", "").revision < 10**10
+        ), "a restore adds only the microseconds since the backup"
         wait_for(lambda: node.get("b/brief").status == 404, 20, "a restored key to expire")
         assert node.request("DELETE", f"/v1/leases/{lease}").json()["deleted"] == 1
 
@@ -407,6 +491,7 @@ def expiry(_):
 
 
 # ---- leases with shards ----
+
 
 def read(node, path):
     """Repeats a GET while the status is 5xx, and returns the response."""
@@ -434,7 +519,9 @@ def expect_leases(cluster, leases):
             page = read(node, f"/v1/leases/{lease}?after={urllib.parse.quote(page['next'])}").json()
             keys += page["keys"]
         assert keys == [{"key": f"{{{tag}}}{n:04}"} for n in range(keys_count)], (tag, len(keys))
-        assert page["next"] is None and page["ttl"] == 1000 and 500 < page["remaining"] <= 1000, page
+        assert (
+            page["next"] is None and page["ttl"] == 1000 and 500 < page["remaining"] <= 1000
+        ), page
 
 
 def save(cluster):
@@ -457,20 +544,31 @@ def check_owners(cluster):
     shop, foreign = {"Authorization": f"Bearer {token}"}, tagged_lease(cluster, "shop", 0)
     for node in cluster.nodes:
         own = node.request("POST", "/v1/leases?ttl=1000&tag=shop", headers=shop).json()["lease"]
-        for (lease, status), method in itertools.product(((foreign, 403), (own, 200)), ("GET", "POST", "DELETE")):
+        for (lease, status), method in itertools.product(
+            ((foreign, 403), (own, 200)), ("GET", "POST", "DELETE")
+        ):
             assert node.request(method, f"/v1/leases/{lease}", headers=shop).status == status
         assert read(node, f"/v1/leases/{own}").json()["error"]["code"] == "no_lease"
 
 
 def leases_with_shards(_):
     # With --replicas 1, each lease is stored on only one of the two nodes, so the other node must forward requests.
-    with Cluster(2, ["--replicas", "1"], secured=True) as first, Cluster(1) as plain, Cluster(2, ["--replicas", "1"]) as second:
-        leases = {f"w{n}": (tagged_lease(first, f"w{n}", keys_count), keys_count) for n, keys_count in enumerate((0, 1, 2, 3, 1001))}
+    with Cluster(2, ["--replicas", "1"], secured=True) as first, Cluster(1) as plain, Cluster(
+        2, ["--replicas", "1"]
+    ) as second:
+        leases = {
+            f"w{n}": (tagged_lease(first, f"w{n}", keys_count), keys_count)
+            for n, keys_count in enumerate((0, 1, 2, 3, 1001))
+        }
         expect_leases(first, leases)
         check_owners(first)
         restore_leases(first, plain, leases)
         brief = tagged_lease(first, "brief", 0, ttl=1)
-        wait_for(lambda: read(first.nodes[0], f"/v1/leases/{brief}").status == 404, 30, "a lease to expire")
+        wait_for(
+            lambda: read(first.nodes[0], f"/v1/leases/{brief}").status == 404,
+            30,
+            "a lease to expire",
+        )
 
         # With shards, a lease is limited to keys with one {tag}. An unsharded cluster accepts the tag, but lets any key
         # use the lease.
@@ -478,7 +576,10 @@ def leases_with_shards(_):
         write(plain, "PUT", f"/v1/kv/stray?lease={lease}", "")
         backup, content = save(plain)
         done = run_trilith(second.nodes, "restore", backup)
-        assert done.returncode == 1 and f"lease {lease} has a key without its tag".encode() in done.stderr, done
+        assert (
+            done.returncode == 1
+            and f"lease {lease} has a key without its tag".encode() in done.stderr
+        ), done
         with Cluster(1, ["--replicas", "1"]) as third:
             done = run_trilith(third.nodes, "restore", "-", input=content)
             assert done.returncode == 1 and b"has a key without its tag" in done.stderr, done
@@ -486,19 +587,39 @@ def leases_with_shards(_):
         restore_leases(plain, second, leases)
 
         # Leases must survive when the removal of a node moves their data to another node.
-        done = run_trilith(second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300)
+        done = run_trilith(
+            second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300
+        )
         assert done.returncode == 0, done
-        wait_for(lambda: len(read(second.nodes[0], "/v1/cluster").json()["members"]) == 1, 60, "the end of the removal")
+        wait_for(
+            lambda: len(read(second.nodes[0], "/v1/cluster").json()["members"]) == 1,
+            60,
+            "the end of the removal",
+        )
         second.nodes.pop().kill()
         expect_leases(second, leases)
         write(second, "PUT", "/v1/kv/%7Bw1%7Dlate", "")
         write(second, "POST", f"/v1/kv/%7Bw1%7Dlate?op=touch&lease={leases['w1'][0]}")
-        assert [write(second, "DELETE", f"/v1/leases/{lease}")["deleted"] for lease, _ in leases.values()] == [0, 2, 2, 3, 1001, 2]
+        assert [
+            write(second, "DELETE", f"/v1/leases/{lease}")["deleted"]
+            for lease, _ in leases.values()
+        ] == [0, 2, 2, 3, 1001, 2]
     return "leases on nodes with and without their tablet, through restores into both kinds of cluster, and after a move"
 
 
 def main():
-    parts = {part.__name__: part for part in (changes, changes_with_shards, limits, idle_ranges, ends, expiry, leases_with_shards)}
+    parts = {
+        part.__name__: part
+        for part in (
+            changes,
+            changes_with_shards,
+            limits,
+            idle_ranges,
+            ends,
+            expiry,
+            leases_with_shards,
+        )
+    }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--changes", type=int, default=100000)
     parser.add_argument("--seed", type=int, default=int(time.time()))
@@ -509,7 +630,9 @@ def main():
     resource.setrlimit(resource.RLIMIT_NOFILE, 2 * resource.getrlimit(resource.RLIMIT_NOFILE)[1:])
     for name in [args.only] if args.only else parts:
         began = time.monotonic()
-        print(f"watches: {name}: {parts[name](args)} ({time.monotonic() - began:.0f} s)", flush=True)
+        print(
+            f"watches: {name}: {parts[name](args)} ({time.monotonic() - began:.0f} s)", flush=True
+        )
 
 
 if __name__ == "__main__":

@@ -22,7 +22,11 @@ if directory := os.environ.get("BROKER_DIRECTORY"):
     import celery
 
     app = celery.Celery(broker="filesystem://")
-    app.conf.broker_transport_options = {"data_folder_in": directory, "data_folder_out": directory,
-                                         "control_folder": f"{directory}/control", "polling_interval": 0.1}
+    app.conf.broker_transport_options = {
+        "data_folder_in": directory,
+        "data_folder_out": directory,
+        "control_folder": f"{directory}/control",
+        "polling_interval": 0.1,
+    }
     for _ in range(4):
         app.task(count, name="count").delay(directory)

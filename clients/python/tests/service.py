@@ -27,7 +27,7 @@ def lead():
                     break
                 report(f"held {lock.fence} {moment}")
                 time.sleep(0.2)
-        gc.collect()                    # Garbage must not count as growth.
+        gc.collect()  # Garbage must not count as growth.
         report(f"heap {sys.getallocatedblocks()}")
 
 
@@ -51,7 +51,7 @@ def fail(arguments):
     os._exit(1)
 
 
-gc.freeze()                             # Collections are cheap without the imported modules.
+gc.freeze()  # Collections are cheap without the imported modules.
 threading.excepthook = fail
 mirror = db.mirror(prefix="bank/")
 for function in (lead, transfer):

@@ -17,8 +17,21 @@ from unittest import mock
 import trilith
 from trilith import _store, txn
 
-ODD_KEYS = sorted([b".", b"..", b"a/../b", b"a//b", b"/", b"%2e", b"a+b c", b"?#&", b"\0\xff", "größe".encode(),
-                   b"\xfe" * 4096])
+ODD_KEYS = sorted(
+    [
+        b".",
+        b"..",
+        b"a/../b",
+        b"a//b",
+        b"/",
+        b"%2e",
+        b"a+b c",
+        b"?#&",
+        b"\0\xff",
+        "größe".encode(),
+        b"\xfe" * 4096,
+    ]
+)
 ALL_BYTES = bytes(range(256))
 # Without this variable the tests fail, so that they cannot empty the cluster in a developer's TRILITH_ENDPOINTS.
 ENDPOINTS = os.environ["TRILITH_TEST_ENDPOINTS"]
@@ -41,7 +54,9 @@ class Keys(Base):
             self.db.put(key, key + ALL_BYTES)
         expected = {key: key + ALL_BYTES for key in ODD_KEYS}
         self.assertEqual({key: self.db.get(key) for key in ODD_KEYS}, expected)
-        self.assertEqual({r.key: r.value for r in self.db.txn(then=map(txn.get, ODD_KEYS)).results}, expected)
+        self.assertEqual(
+            {r.key: r.value for r in self.db.txn(then=map(txn.get, ODD_KEYS)).results}, expected
+        )
         self.assertEqual({change.key: change.value for _, change in zip(ODD_KEYS, watch)}, expected)
         with mock.patch.object(_store, "PAGE_ITEMS", 1):
             self.assertEqual(self.stored(), expected)
@@ -53,38 +68,61 @@ class Keys(Base):
             self.db.put("k", value)
             self.assertTrue(self.db.get("k") == next(watch).value == value)
         self.assertRaisesRegex(trilith.TrilithError, "value_too_large", self.db.append, "k", "x")
-        self.assertRaisesRegex(trilith.TrilithError, "body_too_large", self.db.put, "k", bytes(5 << 20))
+        self.assertRaisesRegex(
+            trilith.TrilithError, "body_too_large", self.db.put, "k", bytes(5 << 20)
+        )
 
     def test_conditions(self):
         self.assertRaises(trilith.ConditionFailed, self.db.put, "k", 1, if_exists=True)
         revision = self.db.put("k", 1, if_revision=0)
         for write in (self.db.put, self.db.append, self.db.incr):
-            for condition in ({"if_exists": False}, {"if_revision": 0}, {"if_revision": revision + 1}):
+            for condition in (
+                {"if_exists": False},
+                {"if_revision": 0},
+                {"if_revision": revision + 1},
+            ):
                 with self.assertRaises(trilith.ConditionFailed) as caught:
                     write("k", 1, **condition)
                 self.assertEqual(caught.exception.revision, revision)
-        self.assertEqual([self.db.delete("k", if_revision=revision), self.db.delete("k"), self.db.touch("k", 1)],
-                         [True, False, False])
+        self.assertEqual(
+            [self.db.delete("k", if_revision=revision), self.db.delete("k"), self.db.touch("k", 1)],
+            [True, False, False],
+        )
 
     def test_append_incr_and_metadata(self):
-        self.assertEqual([self.db.append("a", "xy"), self.db.incr("n", 0), self.db.incr("n", -2**63)], [2, 0, -2**63])
+        self.assertEqual(
+            [self.db.append("a", "xy"), self.db.incr("n", 0), self.db.incr("n", -(2**63))],
+            [2, 0, -(2**63)],
+        )
         self.assertRaisesRegex(trilith.TrilithError, "not_integer", self.db.incr, "a")
         self.db.put("list", "[1]", content_type="application/json", ttl=1000)
         self.db.append("list", 2, content_type="application/json")
-        self.assertEqual([(item.key, item.is_folder) for item in self.db.scan(prefix="li", delimiter="s")],
-                         [(b"lis", True)])
+        self.assertEqual(
+            [(item.key, item.is_folder) for item in self.db.scan(prefix="li", delimiter="s")],
+            [(b"lis", True)],
+        )
         for item in (self.db.get_item("list"), *self.db.scan(prefix="list")):
-            self.assertEqual((item.value, item.content_type, item.ttl > 500), (b"[1,2]", "application/json", True))
+            self.assertEqual(
+                (item.value, item.content_type, item.ttl > 500),
+                (b"[1,2]", "application/json", True),
+            )
 
     def test_ranges_and_checkpoints(self):
         self.db.txn(then=[txn.put(key, 1) for key in "abcd"])
         position = self.db.checkpoint()
         self.assertEqual(self.db.delete_range(start="b", end="d"), 2)
-        self.assertEqual([self.db.count(), self.db.count(at=position), self.db.get("b", at=position)], [2, 4, b"1"])
-        self.assertEqual(self.stored(start="c", at=position, keys_only=True), {b"c": b"", b"d": b""})
+        self.assertEqual(
+            [self.db.count(), self.db.count(at=position), self.db.get("b", at=position)],
+            [2, 4, b"1"],
+        )
+        self.assertEqual(
+            self.stored(start="c", at=position, keys_only=True), {b"c": b"", b"d": b""}
+        )
         self.assertEqual(next(self.db.watch(prefix="b", since=position)).op, "delete")
         self.assertIsNone(self.db.get("never written", local=True))
-        self.assertRaises(trilith.Compacted, self.db.watch, since=position.partition("@")[0] + "@" + "1" * 16)
+        self.assertRaises(
+            trilith.Compacted, self.db.watch, since=position.partition("@")[0] + "@" + "1" * 16
+        )
 
     def test_expiry(self):
         self.db.put("k", "v")
@@ -102,19 +140,37 @@ class Keys(Base):
         self.assertRaisesRegex(TypeError, "ttl must be", self.db.put, "k", "", ttl=0.5)
         for call in (self.db.get, self.db.delete, self.db.watch):
             self.assertRaisesRegex(trilith.TrilithError, "bad_request", call, "")
-        for options in ({"token": "a\nb"}, {"timeout": 0}, {"ca": os.devnull}, {"token": "a", "token_file": "b"},
-                        {"endpoints": "http://a:1", "ca": os.environ["TRILITH_CA"]}):
+        for options in (
+            {"token": "a\nb"},
+            {"timeout": 0},
+            {"ca": os.devnull},
+            {"token": "a", "token_file": "b"},
+            {"endpoints": "http://a:1", "ca": os.environ["TRILITH_CA"]},
+        ):
             self.assertRaises(ValueError, trilith.connect, **options)
 
 
 class Transactions(Base):
     def test_both_branches(self):
-        branches = {"then": [txn.incr("n", 5), txn.append("a", "xy"), txn.delete("k")], "otherwise": [txn.get("k")]}
-        when = [txn.exists("k"), txn.absent("n"), txn.has_value("k", b"\xff"), txn.has_version("k", 1)]
+        branches = {
+            "then": [txn.incr("n", 5), txn.append("a", "xy"), txn.delete("k")],
+            "otherwise": [txn.get("k")],
+        }
+        when = [
+            txn.exists("k"),
+            txn.absent("n"),
+            txn.has_value("k", b"\xff"),
+            txn.has_version("k", 1),
+        ]
         self.db.put("k", b"\xff")
-        for succeeded, results in ((True, [(False, 5), (False, 2), (True, None)]), (False, [(False, None)])):
+        for succeeded, results in (
+            (True, [(False, 5), (False, 2), (True, None)]),
+            (False, [(False, None)]),
+        ):
             result = self.db.txn(when=when, **branches)
-            self.assertEqual((bool(result), [(r.existed, r.value) for r in result.results]), (succeeded, results))
+            self.assertEqual(
+                (bool(result), [(r.existed, r.value) for r in result.results]), (succeeded, results)
+            )
 
     def test_own_writes_are_read_and_merged(self):
         def function(t):
@@ -140,9 +196,26 @@ class Transactions(Base):
                 return error.code
             return self.db.get("k")
 
-        for text in ("", "-", "-0", "007", "+1", " 1", "1\n", "1_0", "0" * 20, "0" * 21, 2**63 - 1, 2**63, -2**63):
-            self.assertEqual(outcome(lambda: self.db.transact(lambda t: (t.put("k", text), t.incr("k")))),
-                             outcome(lambda: (self.db.put("k", text), self.db.incr("k"))), text)
+        for text in (
+            "",
+            "-",
+            "-0",
+            "007",
+            "+1",
+            " 1",
+            "1\n",
+            "1_0",
+            "0" * 20,
+            "0" * 21,
+            2**63 - 1,
+            2**63,
+            -(2**63),
+        ):
+            self.assertEqual(
+                outcome(lambda: self.db.transact(lambda t: (t.put("k", text), t.incr("k")))),
+                outcome(lambda: (self.db.put("k", text), self.db.incr("k"))),
+                text,
+            )
 
     @mock.patch("trilith._transact.CHECK_SECONDS", 3600)
     def test_an_inconsistent_run_is_repeated(self):
@@ -161,7 +234,11 @@ class Transactions(Base):
         self.assertEqual(self.db.get("n"), b"1")
 
     def test_an_exception_aborts(self):
-        self.assertRaises(ZeroDivisionError, self.db.transact, lambda t: (t.get("a"), t.get("b"), t.put("a", 1), 1 / 0))
+        self.assertRaises(
+            ZeroDivisionError,
+            self.db.transact,
+            lambda t: (t.get("a"), t.get("b"), t.put("a", 1), 1 / 0),
+        )
         self.assertEqual(self.stored(), {})
 
     def test_an_unfinished_function_commits_nothing(self):
@@ -175,7 +252,11 @@ class Transactions(Base):
             async with trilith.aio.connect(timeout=60) as db:
                 await db.transact(forgets_await)
 
-        for function in (credit, lambda t: credit(t.incr("a", -1)), lambda t: (t.incr(key) for key in "ab")):
+        for function in (
+            credit,
+            lambda t: credit(t.incr("a", -1)),
+            lambda t: (t.incr(key) for key in "ab"),
+        ):
             self.assertRaises(TypeError, self.db.transact, function)
         self.assertRaises(TypeError, asyncio.run, main())
         self.assertEqual(self.stored(), {})
@@ -186,7 +267,9 @@ class Transactions(Base):
             clock.return_value = 30 * self.db.incr("a")
             t.put("b", 1)
 
-        with mock.patch("trilith._transact.now", return_value=0) as clock, self.assertRaises(trilith.Conflict):
+        with mock.patch("trilith._transact.now", return_value=0) as clock, self.assertRaises(
+            trilith.Conflict
+        ):
             self.db.transact(function)
         self.assertEqual(self.stored(), {b"a": b"2"})
 
@@ -218,11 +301,27 @@ class Locks(Base):
         self.assertEqual((self.stored(), fences), ({b"n": b"12"}, sorted(set(fences))))
 
     def test_the_command_line_shares_locks(self):
-        command = ["trilith", "lock", "k", "--ttl", "10", "--", "sh", "-c", "echo $TRILITH_FENCE; cat"]
+        command = [
+            "trilith",
+            "lock",
+            "k",
+            "--ttl",
+            "10",
+            "--",
+            "sh",
+            "-c",
+            "echo $TRILITH_FENCE; cat",
+        ]
         with self.db.lock("k", ttl=60) as first:
-            refused = subprocess.run(["trilith", "--timeout", "1", *command[1:]], input=b"", capture_output=True)
-            self.assertIn(refused.returncode, (4, 5, 6), refused)       # held, or no response within the second
-            other = self.enterContext(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+            refused = subprocess.run(
+                ["trilith", "--timeout", "1", *command[1:]], input=b"", capture_output=True
+            )
+            self.assertIn(
+                refused.returncode, (4, 5, 6), refused
+            )  # held, or no response within the second
+            other = self.enterContext(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            )
         fence = int(other.stdout.readline())
         for wait in (0, 0.1):
             self.assertRaises(trilith.Conflict, self.db.lock, "k", wait=wait)
@@ -248,7 +347,9 @@ class Locks(Base):
             clock = self.db.watch("clock")
             self.db.put("clock", "", ttl=9)
             self.assertEqual([next(clock).op, next(clock).op], ["put", "delete"])
-            self.assertEqual([lock.wait_lost(0), lease.is_lost, deleted.wait_lost()], [False, False, True])
+            self.assertEqual(
+                [lock.wait_lost(0), lease.is_lost, deleted.wait_lost()], [False, False, True]
+            )
             self.assertEqual(self.db.get_item("{t}").lease, lease.id)
         self.assertEqual(self.stored(), {})
         self.assertRaises(trilith.NotFound, self.db.put, "{t}", "", lease=lease.id)
@@ -256,8 +357,12 @@ class Locks(Base):
 
 class Processes(Base):
     def run_script(self, text):
-        done = subprocess.run([sys.executable, "-Wignore::DeprecationWarning", "-c", textwrap.dedent(text)],
-                              capture_output=True, text=True, timeout=180)
+        done = subprocess.run(
+            [sys.executable, "-Wignore::DeprecationWarning", "-c", textwrap.dedent(text)],
+            capture_output=True,
+            text=True,
+            timeout=180,
+        )
         self.assertEqual((done.returncode, done.stderr), (0, ""))
 
     def test_credentials(self):
@@ -272,13 +377,18 @@ class Processes(Base):
 
     def test_close_ends_everything(self):
         def resources():
-            return len(os.listdir("/proc/self/fd")), [t.name for t in threading.enumerate()].count("trilith")
+            return len(os.listdir("/proc/self/fd")), [t.name for t in threading.enumerate()].count(
+                "trilith"
+            )
 
         before = resources()
         with trilith.connect(timeout=60) as db:
             lock, mirror = db.lock("k", ttl=60), db.mirror()
             queue = db.watch(prefix="k~waiter~")
-            waiters = [self.pool.submit(next, db.watch("unchanged")), self.pool.submit(db.lock, "k")]
+            waiters = [
+                self.pool.submit(next, db.watch("unchanged")),
+                self.pool.submit(db.lock, "k"),
+            ]
             next(queue)
             self.assertEqual(mirror.get("k"), db.get("k"))
         self.assertEqual([waiter.exception().code for waiter in waiters], ["closed"] * 2)
@@ -317,7 +427,8 @@ class Processes(Base):
         self.assertEqual(next(watch).key, b"first")
 
     def test_a_child_has_its_own_sessions_and_leaves_the_lock(self):
-        self.run_script("""
+        self.run_script(
+            """
             import os, sys, trilith
             db = trilith.connect(timeout=60)
             with db.lock("k", ttl=60) as lock, db.watch("n") as watch:
@@ -327,4 +438,5 @@ class Processes(Base):
                 assert os.wait()[1] == 0 and db.incr("n") == 3
                 assert [next(watch).value for _ in range(3)] == [b"1", b"2", b"3"]
             db.mirror()                 # The process must end without close().
-            """)
+            """
+        )

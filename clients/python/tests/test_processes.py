@@ -14,7 +14,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import trilith
 
-os.environ["TRILITH_ENDPOINTS"] = os.environ["TRILITH_TEST_ENDPOINTS"].replace("127.0.0.1", "localhost")
+os.environ["TRILITH_ENDPOINTS"] = os.environ["TRILITH_TEST_ENDPOINTS"].replace(
+    "127.0.0.1", "localhost"
+)
 PATIENCE = 180
 
 
@@ -26,23 +28,35 @@ class Base(unittest.TestCase):
 
 class Scripts(Base):
     def check_count(self, count, script):
-        done = subprocess.run([sys.executable, "-c", textwrap.dedent(script)], capture_output=True, text=True,
-                              timeout=PATIENCE)
+        done = subprocess.run(
+            [sys.executable, "-c", textwrap.dedent(script)],
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE,
+        )
         # greenlet 3 prints this warning when the interpreter ends a daemon thread.
-        errors = [line for line in done.stderr.splitlines()
-                  if not line.startswith("greenlet: WARNING: Interpreter is finalizing")]
+        errors = [
+            line
+            for line in done.stderr.splitlines()
+            if not line.startswith("greenlet: WARNING: Interpreter is finalizing")
+        ]
         self.assertEqual((done.returncode, errors, self.db.get("n")), (0, [], b"%d" % count))
 
     def test_a_name_is_resolved_after_the_main_thread_has_returned(self):
-        self.check_count(2, """
+        self.check_count(
+            2,
+            """
             import atexit, threading, trilith
             first, second = trilith.connect(timeout=60), trilith.connect(timeout=60)
             threading.Thread(target=lambda: threading.main_thread().join() or first.incr("n")).start()
             atexit.register(second.incr, "n")
-            """)
+            """,
+        )
 
     def test_greenlets_use_several_clients_and_run_while_others_wait(self):
-        self.check_count(21, """
+        self.check_count(
+            21,
+            """
             from gevent import monkey; monkey.patch_all()
             import atexit, gevent, os, trilith
             first, second = trilith.connect(timeout=60), trilith.connect(timeout=60)
@@ -56,10 +70,13 @@ class Scripts(Base):
                     db.get("n")
             assert len(os.listdir("/proc/self/fd")) < before + 5
             atexit.register(first.incr, "n")
-            """)
+            """,
+        )
 
     def test_a_program_with_gevent_exits_while_the_thread_of_its_client_wakes_up(self):
-        self.check_count(1, """
+        self.check_count(
+            1,
+            """
             from gevent import monkey; monkey.patch_all()
             import sys, trilith
             db = trilith.connect(timeout=60)
@@ -70,20 +87,26 @@ class Scripts(Base):
             class SlowExit:
                 def __del__(self, sleep=monkey.get_original("time", "sleep")): sleep(0.1)
             sys.slow_exit = SlowExit()
-            """)
+            """,
+        )
 
     def test_a_client_from_before_the_patch_of_gevent_verifies_certificates(self):
-        self.check_count(1, """
+        self.check_count(
+            1,
+            """
             import os, trilith, unittest, warnings
             db, wary = trilith.connect(timeout=60), trilith.connect(ca=os.environ["TRILITH_TEST_CERTIFICATE"].split(":")[0])
             warnings.simplefilter("ignore")
             from gevent import monkey; monkey.patch_all()
             db.incr("n")
             unittest.TestCase().assertRaisesRegex(trilith.Unavailable, "tls_failed", wary.incr, "n")
-            """)
+            """,
+        )
 
     def test_copies_of_a_process_share_no_session(self):
-        self.check_count(3, """
+        self.check_count(
+            3,
+            """
             import asyncio, gc, os, selectors, socket, trilith
             run = asyncio.SelectorEventLoop(selectors.PollSelector()).run_until_complete
             db = trilith.aio.connect(os.environ["TRILITH_TEST_ENDPOINTS"], timeout=60)
@@ -99,14 +122,16 @@ class Scripts(Base):
                     os._exit(0)
                 os.wait()
             os._exit(0)
-            """)
+            """,
+        )
 
 
 class Workers(Base):
     @contextlib.contextmanager
     def server(self, *words, **options):
-        with tempfile.TemporaryFile("w+") as log, \
-                subprocess.Popen([sys.executable, "-m", *words], stdout=log, stderr=log, **options) as process:
+        with tempfile.TemporaryFile("w+") as log, subprocess.Popen(
+            [sys.executable, "-m", *words], stdout=log, stderr=log, **options
+        ) as process:
             try:
                 yield process
             except Exception as error:
@@ -118,21 +143,47 @@ class Workers(Base):
 
     def test_gunicorn(self):
         def get(path):
-            with contextlib.closing(http.client.HTTPConnection(*listener.getsockname(), timeout=PATIENCE)) as connection:
+            with contextlib.closing(
+                http.client.HTTPConnection(*listener.getsockname(), timeout=PATIENCE)
+            ) as connection:
                 connection.request("GET", path)
                 return int(connection.getresponse().read())
 
-        for words in (("sync", "--preload"), ("gthread", "--threads=4"), ("gevent",), ("gevent", "--preload")):
-            with self.subTest(words), socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(4) as pool, \
-                    self.server("gunicorn", "--bind", f"fd://{listener.fileno()}", "--workers=2", f"--timeout={PATIENCE}",
-                                "--worker-class", *words, "application:web", pass_fds=[listener.fileno()]):
-                self.assertEqual(sorted(pool.map(get, ["/" + "".join(words)] * 8)), list(range(1, 9)))
+        for words in (
+            ("sync", "--preload"),
+            ("gthread", "--threads=4"),
+            ("gevent",),
+            ("gevent", "--preload"),
+        ):
+            with self.subTest(words), socket.create_server(
+                ("127.0.0.1", 0)
+            ) as listener, ThreadPoolExecutor(4) as pool, self.server(
+                "gunicorn",
+                "--bind",
+                f"fd://{listener.fileno()}",
+                "--workers=2",
+                f"--timeout={PATIENCE}",
+                "--worker-class",
+                *words,
+                "application:web",
+                pass_fds=[listener.fileno()],
+            ):
+                self.assertEqual(
+                    sorted(pool.map(get, ["/" + "".join(words)] * 8)), list(range(1, 9))
+                )
 
     def test_celery(self):
         for pool in ("prefork", "threads", "gevent"):
-            with self.subTest(pool), tempfile.TemporaryDirectory() as directory, \
-                    self.server("celery", "--app", "application", "worker", "--pool", pool, "--concurrency=2",
-                                env={**os.environ, "BROKER_DIRECTORY": directory}) as worker:
+            with self.subTest(pool), tempfile.TemporaryDirectory() as directory, self.server(
+                "celery",
+                "--app",
+                "application",
+                "worker",
+                "--pool",
+                pool,
+                "--concurrency=2",
+                env={**os.environ, "BROKER_DIRECTORY": directory},
+            ) as worker:
                 deadline = time.monotonic() + PATIENCE
                 while self.db.get(directory) != b"4":
                     self.assertTrue(worker.poll() is None and time.monotonic() < deadline)

@@ -16,7 +16,19 @@ from types import SimpleNamespace
 from unittest import mock
 
 import trilith
-from trilith import _data, _http, _leases, _queue, _renewals, _routes, _runtime, _transport, _watches, aio, txn
+from trilith import (
+    _data,
+    _http,
+    _leases,
+    _queue,
+    _renewals,
+    _routes,
+    _runtime,
+    _transport,
+    _watches,
+    aio,
+    txn,
+)
 
 CASES = json.loads((pathlib.Path(__file__).parents[2] / "cases.json").read_bytes())
 OK = CASES["responses"]["ok"]
@@ -37,7 +49,10 @@ def success(**body):
 
 
 def line(position, *keys):
-    return {"position": str(position), "events": [{"op": "put", "key": key, "revision": position} for key in keys]}
+    return {
+        "position": str(position),
+        "events": [{"op": "put", "key": key, "revision": position} for key in keys],
+    }
 
 
 def stream(*lines, tail="", closes=False):
@@ -53,14 +68,20 @@ class Server:
         self.has_request, self.has_disconnected = asyncio.Event(), asyncio.Event()
 
     async def serve(self, reader, writer):
-        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
+        with contextlib.closing(writer), contextlib.suppress(
+            OSError, EOFError, asyncio.CancelledError
+        ):
             while True:
                 first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
                 headers = dict(text.split(": ", 1) for text in lines)
                 await reader.readexactly(int(headers.get("Content-Length", 0)))
-                self.requests.append(SimpleNamespace(target=first.split()[1], headers=headers, connection=writer))
+                self.requests.append(
+                    SimpleNamespace(target=first.split()[1], headers=headers, connection=writer)
+                )
                 self.has_request.set()
-                if not self.respond(writer, self.responses.pop(0) if self.responses else "bad_request"):
+                if not self.respond(
+                    writer, self.responses.pop(0) if self.responses else "bad_request"
+                ):
                     break
         self.has_disconnected.set()
 
@@ -72,7 +93,11 @@ class Server:
         if "raw" in response:
             writer.write(response["raw"])
         elif response["status"]:
-            body = response["body"] if isinstance(response["body"], str) else json.dumps(response["body"])
+            body = (
+                response["body"]
+                if isinstance(response["body"], str)
+                else json.dumps(response["body"])
+            )
             headers = {"Content-Length": len(body), **response.get("headers", {})}
             head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
             writer.write(f"HTTP/1.1 {response['status']} X\r\n{head}\r\n{body}".encode())
@@ -111,18 +136,29 @@ class Base(unittest.IsolatedAsyncioTestCase):
         """Returns a server for each list of responses, and a name that resolves to the addresses in its `ips`."""
         servers, ips = [], [f"127.0.0.{i + 2}" for i in range(len(scripts))]
         for ip, responses in zip(ips, scripts):
-            servers.append(await self.server(*responses, host=ip, port=servers[0].port if servers else 0))
+            servers.append(
+                await self.server(*responses, host=ip, port=servers[0].port if servers else 0)
+            )
         name = SimpleNamespace(address=f"db.test:{servers[0].port}", ips=ips)
-        self.patch(socket, "getaddrinfo", lambda host, port, *_, **__: [
-            (socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, port)) for ip in name.ips])
+        self.patch(
+            socket,
+            "getaddrinfo",
+            lambda host, port, *_, **__: [
+                (socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, port)) for ip in name.ips
+            ],
+        )
         return servers, name
 
     def token_file(self):
-        os.environ["TRILITH_TOKEN_FILE"] = f"{self.enterContext(tempfile.TemporaryDirectory())}/token"
+        os.environ[
+            "TRILITH_TOKEN_FILE"
+        ] = f"{self.enterContext(tempfile.TemporaryDirectory())}/token"
         return pathlib.Path(os.environ["TRILITH_TOKEN_FILE"])
 
     def client(self, *servers, timeout=300, **options):
-        db = aio.connect([f"http://{server.address}" for server in servers], timeout=timeout, **options)
+        db = aio.connect(
+            [f"http://{server.address}" for server in servers], timeout=timeout, **options
+        )
         self.addAsyncCleanup(db.close)
         return db
 
@@ -135,11 +171,16 @@ class SharedCases(Base):
     def test_queues(self):
         for case in CASES["queues"]:
             key = bytes_of(case["key"]) + b"x" * case["padding"]
-            self.assertEqual(_queue.queue_prefix(key, case["shards"]), case["suffix"] and key + case["suffix"].encode())
+            self.assertEqual(
+                _queue.queue_prefix(key, case["shards"]),
+                case["suffix"] and key + case["suffix"].encode(),
+            )
 
     def test_positions(self):
         for case in CASES["positions"]:
-            self.assertEqual(_watches.has_reached(case["position"], case["goal"]), case["reached"], case)
+            self.assertEqual(
+                _watches.has_reached(case["position"], case["goal"]), case["reached"], case
+            )
 
     async def test_escapes(self):
         for case in CASES["escapes"]:
@@ -148,28 +189,41 @@ class SharedCases(Base):
             await db.get(bytes_of(case["bytes"]))
             await db.delete_range(prefix=bytes_of(case["bytes"]))
             prefix = "/v1/kv/?key=" if case.get("in_query") else "/v1/kv/"
-            self.assertEqual(server.targets(), [prefix + case["escaped"], f"/v1/kv?prefix={case['escaped']}"])
+            self.assertEqual(
+                server.targets(), [prefix + case["escaped"], f"/v1/kv?prefix={case['escaped']}"]
+            )
 
     def test_json(self):
         for case in CASES["json"]:
             data = bytes_of(case["bytes"])
             self.assertEqual(txn.put(data, data).json, {"op": "put", **case["members"]})
-            self.assertEqual([_data.decode(name, case["members"]) for name in ("key", "value")], [data, data])
+            self.assertEqual(
+                [_data.decode(name, case["members"]) for name in ("key", "value")], [data, data]
+            )
 
     def test_etags(self):
         for case in CASES["etags"]:
-            self.assertEqual(_data.item_of_response(b"k", {"ETag": case["etag"]}, b"").revision, int(case["revision"]))
+            self.assertEqual(
+                _data.item_of_response(b"k", {"ETag": case["etag"]}, b"").revision,
+                int(case["revision"]),
+            )
 
     def test_endpoints(self):
         for case in CASES["endpoints"]:
-            with self.subTest(case), contextlib.nullcontext() if case["urls"] else self.assertRaises(ValueError):
-                self.assertEqual(",".join(aio.connect(case["text"]).settings.endpoints), case["urls"])
+            with self.subTest(case), contextlib.nullcontext() if case[
+                "urls"
+            ] else self.assertRaises(ValueError):
+                self.assertEqual(
+                    ",".join(aio.connect(case["text"]).settings.endpoints), case["urls"]
+                )
 
     async def test_addresses(self):
         for case in CASES["addresses"]:
             servers, name = await self.named_servers(*([response] for response in case["servers"]))
             await self.client(name).get("k")
-            self.assertEqual([server.header("Host") for server in servers], [[name.address]] * len(servers), case)
+            self.assertEqual(
+                [server.header("Host") for server in servers], [[name.address]] * len(servers), case
+            )
 
     async def test_tokens(self):
         path = self.token_file()
@@ -181,8 +235,11 @@ class SharedCases(Base):
                 await db.get("k")
             path.write_text(token_of(case["file"]))
             await db.get("k")
-            self.assertEqual(server.header("Authorization")[len(case["responses"]) - 1:],
-                             [f"Bearer {token_of(case['token'])}"], case)
+            self.assertEqual(
+                server.header("Authorization")[len(case["responses"]) - 1 :],
+                [f"Bearer {token_of(case['token'])}"],
+                case,
+            )
 
     async def test_retries(self):
         for case in CASES["retries"]:
@@ -192,16 +249,26 @@ class SharedCases(Base):
                 await (db.put("k", "v") if case["call"] == "put" else db.get("k"))
             except trilith.TrilithError as error:
                 result = error.outcome
-            self.assertEqual((result, len(server.requests)), (case["result"], len(case["responses"])), case)
-            self.assertEqual([bool(key) for key in set(server.header("Idempotency-Key"))], [case["call"] == "put"])
+            self.assertEqual(
+                (result, len(server.requests)), (case["result"], len(case["responses"])), case
+            )
+            self.assertEqual(
+                [bool(key) for key in set(server.header("Idempotency-Key"))],
+                [case["call"] == "put"],
+            )
 
     async def test_fallbacks(self):
         for case in CASES["fallbacks"]:
             server = await self.server(*case["responses"])
-            with contextlib.nullcontext() if "ok" in case["responses"] else self.assertRaises(trilith.TrilithError):
+            with contextlib.nullcontext() if "ok" in case["responses"] else self.assertRaises(
+                trilith.TrilithError
+            ):
                 await self.client(server).put(case["key"], "v", ttl=5)
             self.assertEqual(server.targets(), case["targets"])
-            self.assertEqual(len(set(zip(server.header("Idempotency-Key"), server.header("Trilith-Sequence")))), 1)
+            self.assertEqual(
+                len(set(zip(server.header("Idempotency-Key"), server.header("Trilith-Sequence")))),
+                1,
+            )
 
     async def test_sessions(self):
         for case in CASES["sessions"]:
@@ -210,8 +277,12 @@ class SharedCases(Base):
             for _ in range(case["puts"]):
                 with contextlib.suppress(trilith.TrilithError):
                     await db.put("k", "v")
-            sent = [letters.setdefault(key, chr(ord("a") + len(letters))) + sequence
-                    for key, sequence in zip(server.header("Idempotency-Key"), server.header("Trilith-Sequence"))]
+            sent = [
+                letters.setdefault(key, chr(ord("a") + len(letters))) + sequence
+                for key, sequence in zip(
+                    server.header("Idempotency-Key"), server.header("Trilith-Sequence")
+                )
+            ]
             self.assertEqual(sent, case["requests"], case)
 
 
@@ -225,7 +296,9 @@ class Requests(Base):
     async def test_an_error_that_is_not_recorded_leaves_the_outcome_unknown(self):
         error = {"code": "no_route", "message": "test", "outcome": "not_executed"}
         with self.assertRaises(trilith.OutcomeUnknown):
-            await self.client(await self.server("lost", {"status": 404, "body": {"error": error}})).put("k", "v")
+            await self.client(
+                await self.server("lost", {"status": 404, "body": {"error": error}})
+            ).put("k", "v")
 
     async def test_a_refused_connection_is_not_executed(self):
         with self.assertRaises(trilith.Unavailable):
@@ -253,7 +326,9 @@ class Requests(Base):
         self.assertTrue(first is second is not third)
 
     async def test_no_retry_outlives_the_record(self):
-        server = await self.server("lost", lambda: self.skip_time(_transport, 30) or "no_leader", "ok")
+        server = await self.server(
+            "lost", lambda: self.skip_time(_transport, 30) or "no_leader", "ok"
+        )
         with self.assertRaises(trilith.OutcomeUnknown):
             await self.client(server).put("k", "v")
 
@@ -269,13 +344,17 @@ class Requests(Base):
         server = await self.server("ok", "ok")
         db = self.client(server)
         await db.put("k", "v")
-        server.requests[0].connection.write_eof()       # The event loop does not run before the next write.
+        server.requests[
+            0
+        ].connection.write_eof()  # The event loop does not run before the next write.
         await db.put("k", "v")
         self.assertEqual(server.header("Trilith-Sequence"), ["1", "1"])
 
     async def test_a_closed_connection_does_not_keep_its_socket(self):
         server = await self.server("ok")
-        connection = _http.Connection(_http.Endpoint(f"http://{server.address}"), SimpleNamespace(tls=None, token=None))
+        connection = _http.Connection(
+            _http.Endpoint(f"http://{server.address}"), SimpleNamespace(tls=None, token=None)
+        )
         await connection.request("GET", "/", {}, None, 300)
         transport = weakref.ref(connection._connector.socket)
         await connection.close()
@@ -307,7 +386,9 @@ class Requests(Base):
         server = await self.server(*["ok"] * 200)
         db = self.client(server)
         await asyncio.gather(*(db.put("k", "v") for _ in range(200)))
-        self.assertEqual(len({request.connection for request in server.requests}), _transport.CONCURRENCY_MAX)
+        self.assertEqual(
+            len({request.connection for request in server.requests}), _transport.CONCURRENCY_MAX
+        )
 
     async def test_closing_makes_a_sent_write_unknown(self):
         server = await self.server(SILENT)
@@ -320,13 +401,27 @@ class Requests(Base):
 
     async def test_hostile_responses_are_errors_without_the_token(self):
         self.patch(_http, "BODY_BYTES_MAX", 200000)
-        bodies = (TOKEN, "[]", "[" * 100000, '{"revision":null}', '{"revision":1e999}', '{"revision":1}' + " " * 200000)
-        for response in ({"raw": f"{TOKEN}\r\n\r\n".encode()}, *({"status": 200, "body": body} for body in bodies)):
+        bodies = (
+            TOKEN,
+            "[]",
+            "[" * 100000,
+            '{"revision":null}',
+            '{"revision":1e999}',
+            '{"revision":1}' + " " * 200000,
+        )
+        for response in (
+            {"raw": f"{TOKEN}\r\n\r\n".encode()},
+            *({"status": 200, "body": body} for body in bodies),
+        ):
             self.skip_time(_transport, 0)
-            db = self.client(await self.server(lambda: self.skip_time(_transport, 300) or response), token=TOKEN)
+            db = self.client(
+                await self.server(lambda: self.skip_time(_transport, 300) or response), token=TOKEN
+            )
             with self.assertRaises(trilith.OutcomeUnknown) as caught:
                 await db.put("k", "v")
-            self.assertNotIn(TOKEN, repr([db.settings, traceback.format_exception(caught.exception)]))
+            self.assertNotIn(
+                TOKEN, repr([db.settings, traceback.format_exception(caught.exception)])
+            )
 
     async def test_errors_can_be_pickled(self):
         with self.assertRaises(trilith.ConditionFailed) as caught:
@@ -335,11 +430,15 @@ class Requests(Base):
 
     async def test_results_may_be_null(self):
         server = await self.server(success(succeeded=True, revision=3, results=None))
-        self.assertEqual(await self.client(server).txn(then=[txn.incr("k")]), txn.Result(True, 3, None))
+        self.assertEqual(
+            await self.client(server).txn(then=[txn.incr("k")]), txn.Result(True, 3, None)
+        )
 
     async def test_scans_and_counts_continue_after_an_empty_page(self):
-        pages = (success(items=[], count=0, next="/w==", next_encoding="base64"),
-                 success(items=[{"key": "k", "revision": 1}], count=1, next=None))
+        pages = (
+            success(items=[], count=0, next="/w==", next_encoding="base64"),
+            success(items=[{"key": "k", "revision": 1}], count=1, next=None),
+        )
         server = await self.server(*pages, *pages)
         db = self.client(server)
         self.assertEqual(([item.key async for item in db.scan()], await db.count()), ([b"k"], 1))
@@ -349,8 +448,9 @@ class Requests(Base):
 class Routing(Base):
     async def put_after_hops(self, leader, count, *responses, **options):
         """Lets an endpoint name the leader, makes further puts, and returns the endpoint."""
-        endpoint = await self.server(*[{**OK, "headers": {"Trilith-Leader": leader.address}}] * _routes.HOPS_MIN,
-                                     *responses)
+        endpoint = await self.server(
+            *[{**OK, "headers": {"Trilith-Leader": leader.address}}] * _routes.HOPS_MIN, *responses
+        )
         db = self.client(endpoint, **options)
         for _ in range(_routes.HOPS_MIN + count):
             await db.put("k", "v")
@@ -366,7 +466,9 @@ class Routing(Base):
         for failure in ("lost", "unauthenticated", "no_leader"):
             leader = await self.server(success(cluster_id="a"), failure)
             endpoint = await self.put_after_hops(leader, 1, success(cluster_id="a"), "ok")
-            self.assertEqual(leader.header("Idempotency-Key")[1], endpoint.header("Idempotency-Key")[-1])
+            self.assertEqual(
+                leader.header("Idempotency-Key")[1], endpoint.header("Idempotency-Key")[-1]
+            )
 
     async def test_no_routing_with_a_plain_token_or_when_disabled(self):
         for options in ({"token": TOKEN}, {"routing": False}):
@@ -383,13 +485,20 @@ class Watches(Base):
 
     async def test_resumes_after_a_broken_line_an_error_and_silence(self):
         self.patch(_watches, "SILENCE_SECONDS", 0.05)
-        server = await self.server(stream(line(1), line(2, "a", "b"), tail=json.dumps(line(3, "c")), closes=True),
-                                   stream(line(2), line(3, "c"), CASES["responses"]["no_leader"]["body"]),
-                                   stream(line(3), line(4)), stream(line(4), line(5, "d")))
+        server = await self.server(
+            stream(line(1), line(2, "a", "b"), tail=json.dumps(line(3, "c")), closes=True),
+            stream(line(2), line(3, "c"), CASES["responses"]["no_leader"]["body"]),
+            stream(line(3), line(4)),
+            stream(line(4), line(5, "d")),
+        )
         watch = self.client(server).watch()
-        self.assertEqual([((await anext(watch)).key, watch.position) for _ in range(4)],
-                         [(b"a", "1"), (b"b", "2"), (b"c", "3"), (b"d", "5")])
-        self.assertEqual([target.partition("since=")[2] for target in server.targets()], ["", "2", "3", "4"])
+        self.assertEqual(
+            [((await anext(watch)).key, watch.position) for _ in range(4)],
+            [(b"a", "1"), (b"b", "2"), (b"c", "3"), (b"d", "5")],
+        )
+        self.assertEqual(
+            [target.partition("since=")[2] for target in server.targets()], ["", "2", "3", "4"]
+        )
 
     async def test_compacted_is_raised_after_all_endpoints(self):
         for response in ({"status": 410, "body": self.COMPACTED}, stream(line(1), self.COMPACTED)):
@@ -399,7 +508,9 @@ class Watches(Base):
             self.assertEqual([len(server.requests) for server in servers], [1, 1])
 
     async def test_a_lost_watch_ends_the_sessions(self):
-        server = await self.server("ok", stream(line(1), closes=True), stream(line(1), line(2, "a")), "ok")
+        server = await self.server(
+            "ok", stream(line(1), closes=True), stream(line(1), line(2, "a")), "ok"
+        )
         db = self.client(server)
         await db.put("k", "v")
         await anext(db.watch())
@@ -416,8 +527,13 @@ class Watches(Base):
         def page(key):
             return success(items=[{"key": key, "revision": 1}], count=1, next=None)
 
-        server = await self.server(stream(line(1), self.COMPACTED), page("old"),
-                                   stream(line(9), closes=True), page("new"), "forbidden")
+        server = await self.server(
+            stream(line(1), self.COMPACTED),
+            page("old"),
+            stream(line(9), closes=True),
+            page("new"),
+            "forbidden",
+        )
         mirror, seen = await self.client(server).mirror(), []
         with self.assertRaises(trilith.AccessDenied):
             async for snapshot in mirror.snapshots():
@@ -432,8 +548,13 @@ class Transactions(Base):
             seen.append([await t.get("a"), await t.get("b")])
 
         def run(succeeded):
-            return (success(position="7"), "ok", {"status": 410, "body": Watches.COMPACTED}, "ok",
-                    success(succeeded=succeeded, revision=9, results=[]))
+            return (
+                success(position="7"),
+                "ok",
+                {"status": 410, "body": Watches.COMPACTED},
+                "ok",
+                success(succeeded=succeeded, revision=9, results=[]),
+            )
 
         seen, server = [], await self.server(success(tablets=[]), *run(False), *run(True))
         await self.client(server).transact(function)
@@ -445,7 +566,7 @@ class Renewals(Base):
         def respond():
             if server.requests[-1].target == "/v1/leases/8":
                 return SILENT
-            self.skip_time(_leases, 600)        # A late grant is renewed at once.
+            self.skip_time(_leases, 600)  # A late grant is renewed at once.
             return success(lease="8")
 
         server = await self.server(*[respond] * 400)
@@ -480,8 +601,13 @@ class Locks(Base):
     EMPTY_QUEUE = success(tablets=[]), success(items=[], count=0, next=None)
 
     async def test_a_lock_whose_response_was_lost_is_recognized_and_renewed(self):
-        server = await self.server(*self.EMPTY_QUEUE, lambda: self.skip_time(_transport, 300) or "lost",
-                                   "condition_failed", lambda: {**OK, "body": lock._value.decode()}, "ok")
+        server = await self.server(
+            *self.EMPTY_QUEUE,
+            lambda: self.skip_time(_transport, 300) or "lost",
+            "condition_failed",
+            lambda: {**OK, "body": lock._value.decode()},
+            "ok",
+        )
         lock = self.client(server).lock("k", ttl=1000)
         self.assertEqual(((await lock).fence, server.header("If-Match")[-1]), (7, '"7"'))
 
@@ -491,18 +617,28 @@ class Locks(Base):
             self.skip_time(_transport, 300)
             return "no_leader"
 
-        values, lock = [], self.client(await self.server(*self.EMPTY_QUEUE, refuse, "ok")).lock("k", ttl=1000)
+        values, lock = [], self.client(await self.server(*self.EMPTY_QUEUE, refuse, "ok")).lock(
+            "k", ttl=1000
+        )
         self.assertNotEqual([(await lock)._value], values)
 
     async def test_a_lock_that_is_lost_while_it_leaves_the_queue_is_acquired_again(self):
-        self.patch(_queue.Waiter, "leave", mock.AsyncMock(side_effect=lambda: self.skip_time(_leases, 1000)))
+        self.patch(
+            _queue.Waiter,
+            "leave",
+            mock.AsyncMock(side_effect=lambda: self.skip_time(_leases, 1000)),
+        )
         self.patch(_queue.Waiter, "wait_for_turn", mock.AsyncMock())
-        lock = await self.client(await self.server(*self.EMPTY_QUEUE, "ok", success(revision=9))).lock("k", ttl=1000)
+        lock = await self.client(
+            await self.server(*self.EMPTY_QUEUE, "ok", success(revision=9))
+        ).lock("k", ttl=1000)
         self.assertEqual((lock.fence, lock.is_lost), (9, False))
 
     async def test_an_outage_ends_a_limited_wait(self):
         with self.assertRaises(trilith.Unavailable):
-            await self.client(SimpleNamespace(address="127.0.0.1:1"), timeout=0.1).lock("k", wait=0.3)
+            await self.client(SimpleNamespace(address="127.0.0.1:1"), timeout=0.1).lock(
+                "k", wait=0.3
+            )
 
     async def test_the_ttl_counts_from_the_request(self):
         server = await self.server(*self.EMPTY_QUEUE, lambda: self.skip_time(_leases, 300) or "ok")
@@ -513,10 +649,13 @@ class Locks(Base):
         self.assertRaises(TypeError, bool, lock.held)
 
     async def test_a_lock_that_has_expired_before_its_response_is_acquired_again(self):
-        server = await self.server(lambda: self.skip_time(_leases, 1000) or "ok", "condition_failed",
-                                   success(revision=9))
+        server = await self.server(
+            lambda: self.skip_time(_leases, 1000) or "ok", "condition_failed", success(revision=9)
+        )
         self.assertEqual((await self.client(server).lock("k", ttl=1000, wait=0)).fence, 9)
-        self.assertEqual((server.header("If-Match")[1], server.header("Idempotency-Key")[1]), ('"7"', ""))
+        self.assertEqual(
+            (server.header("If-Match")[1], server.header("Idempotency-Key")[1]), ('"7"', "")
+        )
 
     async def test_silence_loses_a_lock(self):
         server = await self.server(*["ok"] * 20)

@@ -3,9 +3,41 @@
 from . import aio, txn
 from ._blocking import Client, Lease, Lock, Mirror, Transaction, Watch, connect
 from ._data import Change, Item, Key, Value
-from ._errors import (AccessDenied, Closed, Compacted, ConditionFailed, Conflict, Lost, NotFound, OutcomeUnknown,
-                      TrilithError, Unavailable)
+from ._errors import (
+    AccessDenied,
+    Closed,
+    Compacted,
+    ConditionFailed,
+    Conflict,
+    Lost,
+    NotFound,
+    OutcomeUnknown,
+    TrilithError,
+    Unavailable,
+)
 
-__all__ = ["AccessDenied", "Change", "Client", "Closed", "Compacted", "ConditionFailed", "Conflict", "Item", "Key",
-           "Lease", "Lock", "Lost", "Mirror", "NotFound", "OutcomeUnknown", "Transaction", "TrilithError",
-           "Unavailable", "Value", "Watch", "aio", "connect", "txn"]
+__all__ = [
+    "AccessDenied",
+    "Change",
+    "Client",
+    "Closed",
+    "Compacted",
+    "ConditionFailed",
+    "Conflict",
+    "Item",
+    "Key",
+    "Lease",
+    "Lock",
+    "Lost",
+    "Mirror",
+    "NotFound",
+    "OutcomeUnknown",
+    "Transaction",
+    "TrilithError",
+    "Unavailable",
+    "Value",
+    "Watch",
+    "aio",
+    "connect",
+    "txn",
+]

@@ -26,12 +26,12 @@ RenewedT = TypeVar("RenewedT", bound=Renewed)
 
 class _Resource(Generic[ResourceT]):
     def __init__(self, client: "Client", inner: ResourceT) -> None:
-        self._client = client           # a reference that keeps the client's thread running
+        self._client = client  # a reference that keeps the client's thread running
         self._thread, self._inner = client._thread, inner
         self._was_entered = False
         try:
             self._thread.run(inner.__aenter__)
-        except BaseException:           # An interruption may come just after a lock was acquired.
+        except BaseException:  # An interruption may come just after a lock was acquired.
             self.close()
             raise
 
@@ -42,7 +42,9 @@ class _Resource(Generic[ResourceT]):
 
     def __enter__(self) -> Self:
         if self._was_entered:
-            raise RuntimeError(f"a {type(self).__name__} serves only one `with` block; get a new one from the client")
+            raise RuntimeError(
+                f"a {type(self).__name__} serves only one `with` block; get a new one from the client"
+            )
         self._was_entered = True
         return self
 
@@ -151,8 +153,11 @@ def _items(client: "Client", scan: Scan) -> Iterator[Item]:
         yield from page
 
 
-def _awaiting(method: Callable[Concatenate[aio.Client, P], Awaitable[T]]) -> Callable[Concatenate["Client", P], T]:
+def _awaiting(
+    method: Callable[Concatenate[aio.Client, P], Awaitable[T]]
+) -> Callable[Concatenate["Client", P], T]:
     """Returns a method with the same parameters that waits for the result."""
+
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         thread = self._thread
         return thread.run(lambda: method(thread.client, *args, **kwargs))
@@ -161,9 +166,11 @@ def _awaiting(method: Callable[Concatenate[aio.Client, P], Awaitable[T]]) -> Cal
     return call
 
 
-def _wrapping(method: Callable[Concatenate[aio.Client, P], InnerT],
-              wrap: Callable[["Client", InnerT], T]) -> Callable[Concatenate["Client", P], T]:
+def _wrapping(
+    method: Callable[Concatenate[aio.Client, P], InnerT], wrap: Callable[["Client", InnerT], T]
+) -> Callable[Concatenate["Client", P], T]:
     """Returns a method with the same parameters that gives the resulting object a blocking interface."""
+
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return wrap(self, method(self._thread.client, *args, **kwargs))
 
@@ -176,7 +183,7 @@ class Client:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._threads: dict[int, ClientThread] = {}     # by process id
+        self._threads: dict[int, ClientThread] = {}  # by process id
 
     @property
     def _thread(self) -> ClientThread:
@@ -186,7 +193,7 @@ class Client:
             thread = ClientThread(aio.Client(self._settings))
             if self._threads.setdefault(pid, thread) is thread:
                 weakref.finalize(self, thread.stop).atexit = False
-            else:                       # A concurrent call was faster.
+            else:  # A concurrent call was faster.
                 thread.close()
         return self._threads[pid]
 
@@ -235,6 +242,7 @@ class Client:
 
 def _blocking(function: Callable[P, aio.Client]) -> Callable[P, Client]:
     """Returns a function with the same parameters that creates a blocking client."""
+
     @functools.wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> Client:
         return Client(function(*args, **kwargs).settings)

@@ -35,14 +35,32 @@ class Client(Store):
                 if await runs.finish(has_raised=False):
                     return result
 
-    def watch(self, key: Key | None = None, *, prefix: Key | None = None, start: Key | None = None,
-              end: Key | None = None, since: str | None = None, previous: bool = False,
-              keys_only: bool = False) -> Watch:
+    def watch(
+        self,
+        key: Key | None = None,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        since: str | None = None,
+        previous: bool = False,
+        keys_only: bool = False
+    ) -> Watch:
         """Watches a key or a range, from now on or after the position `since`."""
-        return Watch(self._transport, since, key=key, prefix=prefix, start=start, end=end, previous=previous,
-                     keys_only=keys_only)
+        return Watch(
+            self._transport,
+            since,
+            key=key,
+            prefix=prefix,
+            start=start,
+            end=end,
+            previous=previous,
+            keys_only=keys_only,
+        )
 
-    def mirror(self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None) -> Mirror:
+    def mirror(
+        self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None
+    ) -> Mirror:
         """Loads a range into memory, and keeps the copy current."""
         return Mirror(self._transport, prefix=prefix, start=start, end=end)
 
@@ -65,12 +83,22 @@ class Client(Store):
         await self.close()
 
 
-def connect(endpoints: str | Sequence[str] | None = None, *, token: str | None = None, token_file: Path | None = None,
-            ca: Path | None = None, client_cert: Path | None = None, client_key: Path | None = None,
-            timeout: float = 10, routing: bool = True) -> Client:
+def connect(
+    endpoints: str | Sequence[str] | None = None,
+    *,
+    token: str | None = None,
+    token_file: Path | None = None,
+    ca: Path | None = None,
+    client_cert: Path | None = None,
+    client_key: Path | None = None,
+    timeout: float = 10,
+    routing: bool = True
+) -> Client:
     """Returns a client for the nodes at "HOST:PORT,HOST:PORT". It opens connections when it needs them.
 
     The defaults come from TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_CLIENT_CERT and
     TRILITH_CLIENT_KEY. `timeout` limits each request with all its retries, in seconds.
     """
-    return Client(make_settings(endpoints, token, token_file, ca, client_cert, client_key, timeout, routing))
+    return Client(
+        make_settings(endpoints, token, token_file, ca, client_cert, client_key, timeout, routing)
+    )

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from ._runtime import now
 
-CHECK_SECONDS = 1.0                     # the time after which the files are read again
-GRACE_SECONDS = 3.0                     # the time for which refusals are retried
+CHECK_SECONDS = 1.0  # the time after which the files are read again
+GRACE_SECONDS = 3.0  # the time for which refusals are retried
 
 
 class Files(NamedTuple):
@@ -44,7 +44,9 @@ def _tls_context(files: Files) -> ssl.SSLContext:
         if files.cert is not None:
             context.load_cert_chain(files.cert, files.key, password="")
     except OSError as error:
-        raise ValueError(f"ca, client_cert and client_key must name readable PEM files: {error}") from error
+        raise ValueError(
+            f"ca, client_cert and client_key must name readable PEM files: {error}"
+        ) from error
     return context
 
 
@@ -60,10 +62,16 @@ class Credentials:
     def __init__(self, token: str | None, files: Files, uses_tls: bool) -> None:
         self._files = files
         self._tls_contents = _contents(files.ca, files.cert, files.key)
-        self.token = _read_token(files.token) if files.token else None if token is None else _checked_token(token)
+        self.token = (
+            _read_token(files.token)
+            if files.token
+            else None
+            if token is None
+            else _checked_token(token)
+        )
         self.tls = _tls_context(files) if uses_tls else None
         self._checked_at = now()
-        self._grace_end = -math.inf     # infinite if the next refusal begins a grace period
+        self._grace_end = -math.inf  # infinite if the next refusal begins a grace period
 
     def refresh(self) -> None:
         """Reads the files again if that is due."""
@@ -75,7 +83,8 @@ class Credentials:
 
     def may_retry(self, is_tls_failure: bool) -> bool:
         """Reads the files after a 401 response or a TLS failure, and returns whether to retry. The files and the nodes
-        do not change at the same moment, so credentials that are new or have worked get a grace period."""
+        do not change at the same moment, so credentials that are new or have worked get a grace period.
+        """
         if not (self._files.cert or (self._files.ca if is_tls_failure else self._files.token)):
             return False
         self._reload()
@@ -89,7 +98,10 @@ class Credentials:
             if files.token and files.token.is_file():
                 self.token = _read_token(files.token)
         with contextlib.suppress(ValueError):
-            if self.tls and (contents := _contents(files.ca, files.cert, files.key)) not in (None, self._tls_contents):
+            if self.tls and (contents := _contents(files.ca, files.cert, files.key)) not in (
+                None,
+                self._tls_contents,
+            ):
                 self.tls, self._tls_contents = _tls_context(files), contents
         if (self.token, self.tls) != before:
             self._grace_end = math.inf

@@ -61,13 +61,23 @@ def _parameter(name: str, value: Value) -> str:
     try:
         return f"{name}={1 if value is True else quote_from_bytes(value_bytes(value))}"
     except TypeError:
-        expected = {"ttl": "a whole number of seconds", "limit": "an int", "lease": "the id of a lease"}
-        raise TypeError(f"{name} must be {expected.get(name, 'str or bytes')}, not {type(value).__name__}") from None
+        expected = {
+            "ttl": "a whole number of seconds",
+            "limit": "an int",
+            "lease": "the id of a lease",
+        }
+        raise TypeError(
+            f"{name} must be {expected.get(name, 'str or bytes')}, not {type(value).__name__}"
+        ) from None
 
 
 def target(path: str, key: bytes = b"", /, **parameters: Value | None) -> str:
     """Returns the path, followed by the key and by a query with the parameters that are not None or False."""
-    query = [_parameter(name, value) for name, value in parameters.items() if value is not None and value is not False]
+    query = [
+        _parameter(name, value)
+        for name, value in parameters.items()
+        if value is not None and value is not False
+    ]
     return path + quote_from_bytes(key) + ("?" + "&".join(query) if query else "")
 
 
@@ -89,22 +99,43 @@ def encode(name: str, data: bytes) -> Json:
 def decode(name: str, members: Json) -> bytes:
     """Returns the bytes that a JSON object has under this name. They are empty if the member is missing."""
     text: str = members.get(name, "")
-    return base64.b64decode(text, validate=True) if members.get(_MARKERS[name]) == "base64" else text.encode()
+    return (
+        base64.b64decode(text, validate=True)
+        if members.get(_MARKERS[name]) == "base64"
+        else text.encode()
+    )
 
 
 def item_of_json(key: bytes, members: Json) -> Item:
-    return Item(key, decode("value", members), int(members["revision"]), members.get("content_type"),
-                members.get("ttl"), members.get("lease"), members.get("folder", False))
+    return Item(
+        key,
+        decode("value", members),
+        int(members["revision"]),
+        members.get("content_type"),
+        members.get("ttl"),
+        members.get("lease"),
+        members.get("folder", False),
+    )
 
 
 def item_of_response(key: bytes, headers: Mapping[str, str], body: bytes) -> Item:
-    [revision] = re.findall(r'^(?:W/)?"(\d+)(?:-\w+)?"$', headers["ETag"])     # Proxies that compress change the tag.
+    [revision] = re.findall(
+        r'^(?:W/)?"(\d+)(?:-\w+)?"$', headers["ETag"]
+    )  # Proxies that compress change the tag.
     ttl = int(headers["Trilith-TTL"]) if "Trilith-TTL" in headers else None
-    return Item(key, body, int(revision), headers.get("Content-Type"), ttl, headers.get("Trilith-Lease"))
+    return Item(
+        key, body, int(revision), headers.get("Content-Type"), ttl, headers.get("Trilith-Lease")
+    )
 
 
 def change_of_json(members: Json) -> Change:
     key = decode("key", members)
     previous = item_of_json(key, members["previous"]) if "previous" in members else None
-    return Change(members["op"], key, decode("value", members), int(members["revision"]),
-                  members.get("expired", False), previous)
+    return Change(
+        members["op"],
+        key,
+        decode("value", members),
+        int(members["revision"]),
+        members.get("expired", False),
+        previous,
+    )

@@ -12,14 +12,14 @@ from ._errors import Unavailable
 from ._native import original, start_thread
 from ._runtime import now
 
-_FRESH_SECONDS = 60.0                   # the time after which a name is resolved again
-LOOKUP_PAUSE_SECONDS = 1.0              # the same time after a failure
-_ADDRESSES_MAX = 128                    # the largest number of members of a cluster
+_FRESH_SECONDS = 60.0  # the time after which a name is resolved again
+LOOKUP_PAUSE_SECONDS = 1.0  # the same time after a failure
+_ADDRESSES_MAX = 128  # the largest number of members of a cluster
 
 
 class Endpoint(NamedTuple):
-    origin: str                         # the scheme, the host for which the certificate must be valid, and the port
-    ip: str | None = None               # None if the host is an IP address, or is not resolved yet
+    origin: str  # the scheme, the host for which the certificate must be valid, and the port
+    ip: str | None = None  # None if the host is an IP address, or is not resolved yet
 
 
 class Name:
@@ -56,21 +56,28 @@ class Name:
         def look_up() -> None:
             ips = []
             with contextlib.suppress(OSError, UnicodeError):
-                ips = [info[4][0] for info in original(socket, "getaddrinfo")(self._host, 0, type=socket.SOCK_STREAM)]
-            with contextlib.suppress(RuntimeError):     # The event loop may be closed.
+                ips = [
+                    info[4][0]
+                    for info in original(socket, "getaddrinfo")(
+                        self._host, 0, type=socket.SOCK_STREAM
+                    )
+                ]
+            with contextlib.suppress(RuntimeError):  # The event loop may be closed.
                 loop.call_soon_threadsafe(self._accept, ips)
 
         # The executor of asyncio refuses work once the main thread has returned.
         try:
             start_thread(look_up, "trilith-lookup")
-        except RuntimeError:            # Python 3.12 starts no threads while it exits.
+        except RuntimeError:  # Python 3.12 starts no threads while it exits.
             look_up()
 
     def _accept(self, ips: list[str]) -> None:
         assert self._lookup is not None
         if found := [Endpoint(self._origin, ip) for ip in ips[:_ADDRESSES_MAX]]:
             # Name servers shuffle the addresses, but a round of attempts needs a stable order.
-            self.endpoints = list(dict.fromkeys([known for known in self.endpoints if known in found] + found))
+            self.endpoints = list(
+                dict.fromkeys([known for known in self.endpoints if known in found] + found)
+            )
         self._lookup.set_result(None)
         self._lookup, self._looked_up_at = None, now()
 
@@ -94,7 +101,9 @@ class Endpoints:
 
     def after(self, endpoint: Endpoint) -> Endpoint:
         known = self.all()
-        return known[(known.index(endpoint) + 1) % len(known)] if endpoint in known else self.preferred
+        return (
+            known[(known.index(endpoint) + 1) % len(known)] if endpoint in known else self.preferred
+        )
 
     async def resolve(self, endpoint: Endpoint, deadline: float) -> Endpoint:
         """Completes an endpoint, or the origin of a leader, with an address. Raises Unavailable on failure."""

@@ -60,21 +60,43 @@ class Closed(TrilithError):
     """The client, or the object that it has returned, is closed."""
 
 
-_BY_STATUS = {401: AccessDenied, 403: AccessDenied, 429: Unavailable, 503: Unavailable, 507: Unavailable}
-_BY_CODE = {"not_found": NotFound, "no_lease": NotFound, "condition_failed": ConditionFailed,
-            "compacted": Compacted, "wrong_cluster": Compacted, "position_ahead": Compacted}
+_BY_STATUS = {
+    401: AccessDenied,
+    403: AccessDenied,
+    429: Unavailable,
+    503: Unavailable,
+    507: Unavailable,
+}
+_BY_CODE = {
+    "not_found": NotFound,
+    "no_lease": NotFound,
+    "condition_failed": ConditionFailed,
+    "compacted": Compacted,
+    "wrong_cluster": Compacted,
+    "position_ahead": Compacted,
+}
 
 
 def error_of(status: int, body: bytes) -> TrilithError:
     """Returns the error that one response reports."""
     try:
         fields = json.loads(body)["error"]
-        code, message, is_unknown = str(fields["code"]), str(fields["message"]), fields["outcome"] != "not_executed"
+        code, message, is_unknown = (
+            str(fields["code"]),
+            str(fields["message"]),
+            fields["outcome"] != "not_executed",
+        )
     except MALFORMED:
         # A proxy may have passed the request on. Its page is not quoted, because the page could repeat the token.
-        fields, code, message = {}, "bad_response", f"the response with status {status} is not in Trilith's format"
+        fields, code, message = (
+            {},
+            "bad_response",
+            f"the response with status {status} is not in Trilith's format",
+        )
         is_unknown = not 300 <= status < 500
-    kind = OutcomeUnknown if is_unknown else _BY_CODE.get(code, _BY_STATUS.get(status, TrilithError))
+    kind = (
+        OutcomeUnknown if is_unknown else _BY_CODE.get(code, _BY_STATUS.get(status, TrilithError))
+    )
     error = kind(code, message, status)
     if isinstance(error, ConditionFailed):
         error.revision = fields.get("revision")

@@ -18,15 +18,15 @@ from ._endpoints import Endpoint
 from ._errors import OutcomeUnknown, TrilithError, Unavailable
 from ._native import original
 
-BODY_BYTES_MAX = 256 << 20              # the limit of a response, and of one line of a stream
-_KEEPALIVE_SECONDS = 60                 # less than the time after which a node closes an idle connection
+BODY_BYTES_MAX = 256 << 20  # the limit of a response, and of one line of a stream
+_KEEPALIVE_SECONDS = 60  # less than the time after which a node closes an idle connection
 _FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 
 
 class Response(NamedTuple):
     status: int
     headers: Mapping[str, str]
-    body: bytes                         # for a stream, the first line
+    body: bytes  # for a stream, the first line
     connection: "Connection"
 
 
@@ -37,7 +37,16 @@ class _Resolver(aiohttp.abc.AbstractResolver):
         self._ip = ip
 
     async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[Any]:
-        return [{"hostname": host, "host": self._ip or host, "port": port, "family": family, "proto": 0, "flags": 0}]
+        return [
+            {
+                "hostname": host,
+                "host": self._ip or host,
+                "port": port,
+                "family": family,
+                "proto": 0,
+                "flags": 0,
+            }
+        ]
 
     async def close(self) -> None:
         pass
@@ -71,16 +80,25 @@ class Connection:
             # gevent replaces the class with a subclass, possibly after the context was created. aiohttp would then
             # ignore the context, and verify no certificate.
             self._tls.__class__ = ssl.SSLContext
-        self.is_verified = False        # true if the node is known to be in the endpoints' cluster
+        self.is_verified = False  # true if the node is known to be in the endpoints' cluster
         headers = {"Accept-Encoding": "identity", "Trilith-Tie-Positions": "true"}
-        self._connector = _Connector(ssl=self._tls or True, keepalive_timeout=_KEEPALIVE_SECONDS,
-                                     resolver=_Resolver(endpoint.ip), use_dns_cache=False)
+        self._connector = _Connector(
+            ssl=self._tls or True,
+            keepalive_timeout=_KEEPALIVE_SECONDS,
+            resolver=_Resolver(endpoint.ip),
+            use_dns_cache=False,
+        )
         self._session = aiohttp.ClientSession(
-            connector=self._connector, headers=headers, skip_auto_headers=("Accept", "Content-Type", "User-Agent"),
-            cookie_jar=aiohttp.DummyCookieJar(), timeout=aiohttp.ClientTimeout(), auto_decompress=False)
+            connector=self._connector,
+            headers=headers,
+            skip_auto_headers=("Accept", "Content-Type", "User-Agent"),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            timeout=aiohttp.ClientTimeout(),
+            auto_decompress=False,
+        )
         self._response: aiohttp.ClientResponse | None = None
         self._received = bytearray()
-        self._timeout: asyncio.Timeout | None = None    # the timeout of the request in progress
+        self._timeout: asyncio.Timeout | None = None  # the timeout of the request in progress
 
     @property
     def is_reusable(self) -> bool:
@@ -100,10 +118,20 @@ class Connection:
     @property
     def is_finished(self) -> bool:
         """True if the last response has announced the end of the connection."""
-        return self._response is not None and "close" in self._response.headers.get("Connection", "").lower()
+        return (
+            self._response is not None
+            and "close" in self._response.headers.get("Connection", "").lower()
+        )
 
-    async def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes | None, seconds: float,
-                      is_stream: bool = False) -> Response:
+    async def request(
+        self,
+        method: str,
+        target: str,
+        headers: Mapping[str, str],
+        body: bytes | None,
+        seconds: float,
+        is_stream: bool = False,
+    ) -> Response:
         """Sends a request once. Without a response it raises Unavailable if nothing was sent, or OutcomeUnknown."""
         self._connector.has_sent = False
         if token := self._credentials.token:
@@ -112,15 +140,21 @@ class Connection:
             async with asyncio.timeout(seconds) as self._timeout:
                 # An encoded URL is not normalized, so keys such as `a/../b` stay as they are.
                 self._response = response = await self._session.request(
-                    method, yarl.URL(self.origin + target, encoded=True), headers=headers, data=body,
-                    allow_redirects=False)
-                body = await (self._read_line() if is_stream and response.status == 200 else self._read_all())
+                    method,
+                    yarl.URL(self.origin + target, encoded=True),
+                    headers=headers,
+                    data=body,
+                    allow_redirects=False,
+                )
+                body = await (
+                    self._read_line() if is_stream and response.status == 200 else self._read_all()
+                )
                 return Response(response.status, response.headers, body, self)
         except _FAILURES as failure:
             error = self._error_of(failure)
         finally:
             self._timeout = None
-        raise error                     # The exceptions of aiohttp may contain the token, so they are not chained.
+        raise error  # The exceptions of aiohttp may contain the token, so they are not chained.
 
     async def next_line(self, seconds: float) -> bytes | None:
         """Returns the next line of a stream, or None if the stream has ended or has been silent for this time."""
@@ -160,12 +194,16 @@ class Connection:
         if isinstance(failure, TimeoutError):
             return kind("no_response", f"{self.origin} has not responded in time")
         code = "tls_failed" if isinstance(failure, ssl.SSLError) else "connection_failed"
-        reason = failure if isinstance(failure, OSError) else "the response is missing, incomplete or not HTTP"
+        reason = (
+            failure
+            if isinstance(failure, OSError)
+            else "the response is missing, incomplete or not HTTP"
+        )
         return kind(code, f"{self.origin}: {reason}")
 
     async def close(self) -> None:
         if self._timeout is not None and not self._timeout.expired():
-            self._timeout.reschedule(0)         # This also interrupts a request that has no socket yet.
+            self._timeout.reschedule(0)  # This also interrupts a request that has no socket yet.
         if self._connector.socket is not None:
             # An orderly end of TLS would wait for a silent node. Some versions of asyncio raise AttributeError
             # for a TLS socket that is closed already.
@@ -183,7 +221,7 @@ class Pool:
 
     def __init__(self, credentials: Credentials, on_loss: Callable[[], None]) -> None:
         self._credentials = credentials
-        self._on_loss = on_loss         # the function to call when an idle connection has ended
+        self._on_loss = on_loss  # the function to call when an idle connection has ended
         self._all: set[Connection] = set()
         self._idle: dict[Endpoint, list[Connection]] = {}
         self._closing: set[asyncio.Task[None]] = set()

@@ -11,7 +11,15 @@ from typing import TypeVar
 
 from . import txn
 from ._data import Key, key_bytes, key_target, value_bytes
-from ._errors import ConditionFailed, Conflict, Lost, NotFound, OutcomeUnknown, TrilithError, Unavailable
+from ._errors import (
+    ConditionFailed,
+    Conflict,
+    Lost,
+    NotFound,
+    OutcomeUnknown,
+    TrilithError,
+    Unavailable,
+)
 from ._queue import PAUSE_SECONDS, Waiter
 from ._routes import tablet_of
 from ._runtime import Resource, now, pauses
@@ -38,10 +46,12 @@ class Renewed(Resource):
         self._was_lost = False
 
     @abc.abstractmethod
-    async def _grant(self) -> None: ...
+    async def _grant(self) -> None:
+        ...
 
     @abc.abstractmethod
-    def _renewal(self) -> Request[int]: ...
+    def _renewal(self) -> Request[int]:
+        ...
 
     @abc.abstractmethod
     async def _release(self) -> None:
@@ -78,7 +88,9 @@ class Renewed(Resource):
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         await self.close()
         if self._was_lost and kind is None:
-            raise Lost("lost", f"the {type(self).__name__.lower()} was lost before the end of the block")
+            raise Lost(
+                "lost", f"the {type(self).__name__.lower()} was lost before the end of the block"
+            )
 
     async def _acquire(self) -> None:
         """Obtains a grant of which at least half the TTL is left, and begins the renewals."""
@@ -87,7 +99,9 @@ class Renewed(Resource):
         deadline = now() + self._transport.settings.timeout
         while now() - sent_at > self._ttl / 2:
             if (sent_at := now()) > deadline:
-                raise Unavailable("no_response", f"the cluster responds too slowly for a ttl of {self._ttl} s")
+                raise Unavailable(
+                    "no_response", f"the cluster responds too slowly for a ttl of {self._ttl} s"
+                )
             try:
                 await self._renew()
             except (NotFound, ConditionFailed):
@@ -97,7 +111,9 @@ class Renewed(Resource):
 
     async def _renew(self) -> float:
         """Renews once, and returns the time from which the new TTL counts."""
-        return await self._transport.renew(self._renewal(), self._ttl, self._tablet, self._renewed_at + self._ttl)
+        return await self._transport.renew(
+            self._renewal(), self._ttl, self._tablet, self._renewed_at + self._ttl
+        )
 
     async def _renew_until_lost(self) -> None:
         backoff = pauses()
@@ -110,7 +126,9 @@ class Renewed(Resource):
                 return
             except TrilithError:
                 continue
-            if not self.is_lost:        # A late response must not revoke a loss that the holder may have seen.
+            if (
+                not self.is_lost
+            ):  # A late response must not revoke a loss that the holder may have seen.
                 self._renewed_at = sent_at
 
 
@@ -139,14 +157,14 @@ class Lease(Renewed):
 class Lock(Renewed):
     """A key that only one client at a time can create."""
 
-    fence: int                          # the fencing token, which rises with each holder
-    held: txn.Condition                 # the condition that this holder still has the lock
+    fence: int  # the fencing token, which rises with each holder
+    held: txn.Condition  # the condition that this holder still has the lock
 
     def __init__(self, transport: Transport, key: Key, ttl: int, wait: float | None) -> None:
         self._store, self._key, self._wait = Store(transport), key_bytes(key), wait
         super().__init__(transport, ttl, tablet_of(self._key))
-        self._value = b""               # the value of the latest attempt
-        self._may_exist = False         # true if an earlier attempt may have created the key
+        self._value = b""  # the value of the latest attempt
+        self._may_exist = False  # true if an earlier attempt may have created the key
         self._has_reached_cluster = False
         self._waiter = Waiter(transport, self._key, ttl, _lock_value())
 
@@ -193,7 +211,7 @@ class Lock(Renewed):
             await self._acquire()
         except (ConditionFailed, NotFound):
             return False
-        await self._waiter.leave()      # This can take longer than the lock's TTL.
+        await self._waiter.leave()  # This can take longer than the lock's TTL.
         if self._renewer and self.is_lost:
             self._renewer.cancel()
             self._renewer = None
@@ -204,8 +222,10 @@ class Lock(Renewed):
         if not self._may_exist:
             self._value = _lock_value()
         try:
-            self.fence = await self._store.put(self._key, self._value, ttl=self._ttl, if_exists=False)
-            self._may_exist = True      # A renewal may still fail before the lock is acquired.
+            self.fence = await self._store.put(
+                self._key, self._value, ttl=self._ttl, if_exists=False
+            )
+            self._may_exist = True  # A renewal may still fail before the lock is acquired.
         except OutcomeUnknown:
             self._may_exist = True
             raise
@@ -218,8 +238,13 @@ class Lock(Renewed):
         self.held = txn.has_revision(self._key, self.fence)
 
     def _renewal(self) -> Request[int]:
-        return Request("renewal", "POST", key_target(self._key, op="touch", ttl=self._ttl),
-                       member("revision", int), headers={"If-Match": f'"{self.fence}"'})
+        return Request(
+            "renewal",
+            "POST",
+            key_target(self._key, op="touch", ttl=self._ttl),
+            member("revision", int),
+            headers={"If-Match": f'"{self.fence}"'},
+        )
 
     async def _release(self) -> None:
         await self._store.delete(self._key, if_revision=self.fence)

@@ -60,7 +60,7 @@ def start_thread(function: Callable[[], None], name: str) -> Callable[[], None]:
     def run() -> None:
         try:
             function()
-            gevent.get_hub().destroy(destroy_loop=True)     # The thread's hub has file descriptors.
+            gevent.get_hub().destroy(destroy_loop=True)  # The thread's hub has file descriptors.
         finally:
             ended.put(None)
 

@@ -13,11 +13,11 @@ from ._store import Scan, Store, lease_grant, lease_renewal, lease_revocation
 from ._transport import Transport
 from ._watches import Watch
 
-PAUSE_SECONDS = 0.2                     # the pause after a failure
-_PREFIX_BYTES_MAX = 4076                # the longest key without the 20 digits of a lease
-_TAGS_COUNT = 1000                      # the numbers that are tried as a tag; one in 24 fits
-_TTL_MIN, _TTL_MAX = 3, 60              # the bounds of the time for which a dead waiter delays the others
-_LEAVE_SECONDS = 2.0                    # the time for which a caller waits for the removal of its entry
+PAUSE_SECONDS = 0.2  # the pause after a failure
+_PREFIX_BYTES_MAX = 4076  # the longest key without the 20 digits of a lease
+_TAGS_COUNT = 1000  # the numbers that are tried as a tag; one in 24 fits
+_TTL_MIN, _TTL_MAX = 3, 60  # the bounds of the time for which a dead waiter delays the others
+_LEAVE_SECONDS = 2.0  # the time for which a caller waits for the removal of its entry
 
 
 def queue_prefix(key: bytes, has_shards: bool) -> bytes | None:
@@ -33,10 +33,15 @@ class Waiter:
     """A place in the queue of a lock. A call that has failed can be repeated without a loss of the place."""
 
     def __init__(self, transport: Transport, key: bytes, ttl: int, value: bytes) -> None:
-        self._transport, self._store, self._key, self._value = transport, Store(transport), key, value
+        self._transport, self._store, self._key, self._value = (
+            transport,
+            Store(transport),
+            key,
+            value,
+        )
         self._ttl = min(max(ttl, _TTL_MIN), _TTL_MAX)
-        self._prefix: bytes | None = None       # None if the waiters have no order
-        self._group: int | None = None          # the lock's tablet; None without shards
+        self._prefix: bytes | None = None  # None if the waiters have no order
+        self._group: int | None = None  # the lock's tablet; None without shards
         self._lease: str | None = None
         self._has_entry = False
         self._renewer: asyncio.Task[None] | None = None
@@ -82,7 +87,12 @@ class Waiter:
 
     def _handle_refusal(self, error: TrilithError) -> None:
         """Continues without order if the cluster does not support this queue, and raises any other error."""
-        if not self._prefix or error.code not in ("sharded", "no_group", "not_enabled", "key_too_long"):
+        if not self._prefix or error.code not in (
+            "sharded",
+            "no_group",
+            "not_enabled",
+            "key_too_long",
+        ):
             raise error
         self._transport.forget_shards()
         self._prefix = None
@@ -90,19 +100,27 @@ class Waiter:
     async def _entries(self, prefix: bytes) -> list[bytes]:
         """Returns the keys of the entries in their order. Other keys do not end with the id of their own lease."""
         scan = Scan(self._transport, None, prefix=prefix, keys_only=True, group=self._group)
-        items = [item async for item in scan if item.lease and item.key == prefix + item.lease.encode()]
+        items = [
+            item async for item in scan if item.lease and item.key == prefix + item.lease.encode()
+        ]
         return [item.key for item in sorted(items, key=lambda item: item.revision)]
 
     async def _find_predecessor(self, prefix: bytes) -> bytes | None:
         """Joins the queue if necessary, and returns the preceding entry. Raises NotFound if the place is lost."""
         if self._lease is None:
-            self._lease = await self._transport.call(lease_grant(self._ttl, tag_of(prefix) if self._group else None))
+            self._lease = await self._transport.call(
+                lease_grant(self._ttl, tag_of(prefix) if self._group else None)
+            )
             self._has_entry = False
             self._renewer = self._transport.tasks.start(self._renew_until_expired(self._lease))
         own = prefix + self._lease.encode()
         if not self._has_entry:
-            with contextlib.suppress(ConditionFailed):      # The response to an earlier request may have been lost.
-                await self._store.put(own, self._value, lease=self._lease, content_type="text/plain", if_exists=False)
+            with contextlib.suppress(
+                ConditionFailed
+            ):  # The response to an earlier request may have been lost.
+                await self._store.put(
+                    own, self._value, lease=self._lease, content_type="text/plain", if_exists=False
+                )
             self._has_entry = True
         entries = await self._entries(prefix)
         if own not in entries:
@@ -113,7 +131,7 @@ class Waiter:
         """Returns True when the key is absent, or False if the waiter's lease expires first."""
         self._watch = Watch(self._transport, None, self._ttl, key=key, keys_only=True)
         async with self._watch as watch:
-            if await self._store.get(key) is None:          # The deletion may have preceded the watch.
+            if await self._store.get(key) is None:  # The deletion may have preceded the watch.
                 return True
             async for change in watch:
                 if change.op == "delete":
@@ -126,7 +144,9 @@ class Waiter:
         while True:
             await asyncio.sleep(pause)
             try:
-                await self._transport.renew(lease_renewal(lease), self._ttl, self._group or 0, now() + self._ttl)
+                await self._transport.renew(
+                    lease_renewal(lease), self._ttl, self._group or 0, now() + self._ttl
+                )
                 pause = self._ttl / 3
             except NotFound:
                 break
@@ -136,5 +156,5 @@ class Waiter:
             await self._watch.close()
 
     async def _revoke(self, lease: str) -> None:
-        with contextlib.suppress(TrilithError):             # The lease expires anyway.
+        with contextlib.suppress(TrilithError):  # The lease expires anyway.
             await self._transport.call(lease_revocation(lease))

@@ -16,14 +16,18 @@ class Renewals:
     """Admits waiting renewals in the order of their deadlines."""
 
     def __init__(self) -> None:
-        self._running: collections.Counter[int] = collections.Counter()                 # by tablet
-        self._waiting: dict[int, list[tuple[float, int, asyncio.Future[None]]]] = {}    # a heap for each tablet
+        self._running: collections.Counter[int] = collections.Counter()  # by tablet
+        self._waiting: dict[
+            int, list[tuple[float, int, asyncio.Future[None]]]
+        ] = {}  # a heap for each tablet
         self._arrivals = itertools.count()
 
     @contextlib.asynccontextmanager
     async def turn(self, tablet: int, deadline: float) -> AsyncIterator[None]:
         admission: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        heapq.heappush(self._waiting.setdefault(tablet, []), (deadline, next(self._arrivals), admission))
+        heapq.heappush(
+            self._waiting.setdefault(tablet, []), (deadline, next(self._arrivals), admission)
+        )
         self._admit()
         try:
             await admission
@@ -37,8 +41,11 @@ class Renewals:
         return self._running[tablet] < RESERVED_PER_TABLET or self._running.total() < RENEWALS_MAX
 
     def _admit(self) -> None:
-        while heads := [(heap[0], tablet) for tablet, heap in self._waiting.items()
-                        if heap and self._has_capacity(tablet)]:
+        while heads := [
+            (heap[0], tablet)
+            for tablet, heap in self._waiting.items()
+            if heap and self._has_capacity(tablet)
+        ]:
             _, tablet = min(heads)
             _, _, admission = heapq.heappop(self._waiting[tablet])
             if not admission.cancelled():

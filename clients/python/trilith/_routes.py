@@ -6,7 +6,7 @@ from ._runtime import now
 from ._settings import is_address
 
 _TABLETS_COUNT = 24
-HOPS_MIN = 8                            # the number of forwarded requests that justify further connections
+HOPS_MIN = 8  # the number of forwarded requests that justify further connections
 
 
 def tag_of(key: bytes) -> bytes | None:
@@ -33,7 +33,9 @@ class Routes:
             return None
         leader = self._leaders.get(tablet_of(key))
         if self._avoided_until:
-            self._avoided_until = {origin: end for origin, end in self._avoided_until.items() if end > now()}
+            self._avoided_until = {
+                origin: end for origin, end in self._avoided_until.items() if end > now()
+            }
             # If the first leader was unreachable, the cluster is probably behind a proxy.
             if leader in self._avoided_until or not self._has_reached_any:
                 return None
@@ -50,4 +52,6 @@ class Routes:
     def record_failure(self, leader: str, lost_seconds: float) -> None:
         """Avoids the leader for so long that its failures cost about a thousandth of the client's time."""
         self._avoided_until[leader] = now() + min(max(1000 * lost_seconds, 1), 600)
-        self._leaders = {tablet: origin for tablet, origin in self._leaders.items() if origin != leader}
+        self._leaders = {
+            tablet: origin for tablet, origin in self._leaders.items() if origin != leader
+        }

@@ -41,7 +41,9 @@ class Tasks:
             raise Closed("closed", "the client is closed")
         if self._loop is not asyncio.get_running_loop():
             if self._loop is not None:
-                raise RuntimeError("the client belongs to another event loop; create a client for each loop")
+                raise RuntimeError(
+                    "the client belongs to another event loop; create a client for each loop"
+                )
             self._loop = asyncio.get_running_loop()
 
     def start(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -65,10 +67,12 @@ class Resource(abc.ABC):
     _was_opened = False
 
     @abc.abstractmethod
-    async def _open(self) -> None: ...
+    async def _open(self) -> None:
+        ...
 
     @abc.abstractmethod
-    async def close(self) -> None: ...
+    async def close(self) -> None:
+        ...
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()
@@ -76,7 +80,9 @@ class Resource(abc.ABC):
     async def __aenter__(self) -> Self:
         # A second task that shares a lock object must not conclude that it holds the lock.
         if self._was_opened:
-            raise RuntimeError(f"a {type(self).__name__} can be opened only once; get a new one from the client")
+            raise RuntimeError(
+                f"a {type(self).__name__} can be opened only once; get a new one from the client"
+            )
         self._was_opened = True
         await self._open()
         return self

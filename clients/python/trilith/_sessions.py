@@ -12,7 +12,7 @@ from dataclasses import dataclass
 class WriteId:
     key: str
     sequence: int
-    epoch: int                          # the number of times that sessions were abandoned before this session began
+    epoch: int  # the number of times that sessions were abandoned before this session began
 
     def headers(self) -> dict[str, str]:
         return {"Idempotency-Key": self.key, "Trilith-Sequence": str(self.sequence)}

@@ -12,14 +12,18 @@ from ._credentials import Credentials, Files
 
 Path: TypeAlias = str | os.PathLike[str]
 
-_ADDRESS = re.compile(r"(?:(?:[\w-]{1,63}\.){0,126}[\w-]{1,63}\.?|\[([\w:.%-]+)\]):(\d{1,5})", re.ASCII)
-_ENDPOINT = re.compile(r"(?:(https?)://)?(.*?)(?::0*(\d+))?/?", re.ASCII | re.IGNORECASE | re.DOTALL)
+_ADDRESS = re.compile(
+    r"(?:(?:[\w-]{1,63}\.){0,126}[\w-]{1,63}\.?|\[([\w:.%-]+)\]):(\d{1,5})", re.ASCII
+)
+_ENDPOINT = re.compile(
+    r"(?:(https?)://)?(.*?)(?::0*(\d+))?/?", re.ASCII | re.IGNORECASE | re.DOTALL
+)
 _DEFAULT_PORTS = {"http": "80", "https": "443"}
 
 
 @dataclass(frozen=True)
 class Settings:
-    endpoints: list[str]                # origins, such as https://a:8080
+    endpoints: list[str]  # origins, such as https://a:8080
     credentials: Credentials
     timeout: float
     routing: bool
@@ -46,12 +50,22 @@ def _origin_of(endpoint: str, default_scheme: str) -> str:
     scheme = (match[1] or "").lower()
     address = f"{match[2]}:{match[3] or _DEFAULT_PORTS.get(scheme, '')}"
     if not is_address(address):
-        raise ValueError("each endpoint must be HOST:PORT, http://HOST[:PORT] or https://HOST[:PORT]")
+        raise ValueError(
+            "each endpoint must be HOST:PORT, http://HOST[:PORT] or https://HOST[:PORT]"
+        )
     return f"{scheme or default_scheme}://{address}"
 
 
-def make_settings(endpoints: str | Sequence[str] | None, token: str | None, token_file: Path | None, ca: Path | None,
-                  cert: Path | None, key: Path | None, timeout: float, routing: bool) -> Settings:
+def make_settings(
+    endpoints: str | Sequence[str] | None,
+    token: str | None,
+    token_file: Path | None,
+    ca: Path | None,
+    cert: Path | None,
+    key: Path | None,
+    timeout: float,
+    routing: bool,
+) -> Settings:
     if token is None and token_file is None and cert is None:
         cert, key = _variable("TRILITH_CLIENT_CERT"), key or _variable("TRILITH_CLIENT_KEY")
         token_file = _variable("TRILITH_TOKEN_FILE")
@@ -71,14 +85,22 @@ def make_settings(endpoints: str | Sequence[str] | None, token: str | None, toke
         raise ValueError("the timeout must be a positive number of seconds")
 
     has_token = token is not None or token_file is not None
-    origins = [_origin_of(endpoint, "https" if has_token or ca or cert else "http") for endpoint in endpoints]
+    origins = [
+        _origin_of(endpoint, "https" if has_token or ca or cert else "http")
+        for endpoint in endpoints
+    ]
     if not origins:
         raise ValueError("at least one endpoint is required")
     has_tls = [origin.startswith("https:") for origin in origins]
     if needs_tls and not any(has_tls):
         raise ValueError("ca and client_cert need TLS, but all endpoints begin with http://")
     # The paths must stay valid if the program changes its directory.
-    files = Files(*(None if path is None else pathlib.Path(path).absolute() for path in (token_file, ca, cert, key)))
+    files = Files(
+        *(
+            None if path is None else pathlib.Path(path).absolute()
+            for path in (token_file, ca, cert, key)
+        )
+    )
     credentials = Credentials(token, files, any(has_tls))
     # An address that was received without TLS may be forged, and must not get the token.
     return Settings(origins, credentials, timeout, routing and (not has_token or all(has_tls)))

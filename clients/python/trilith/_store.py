@@ -4,7 +4,18 @@ import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
-from ._data import Item, Key, Value, decode, item_of_json, item_of_response, key_bytes, key_target, target, value_bytes
+from ._data import (
+    Item,
+    Key,
+    Value,
+    decode,
+    item_of_json,
+    item_of_response,
+    key_bytes,
+    key_target,
+    target,
+    value_bytes,
+)
 from ._errors import NotFound
 from ._http import Response
 from ._transport import Request, Transport, member
@@ -13,7 +24,7 @@ from .txn import Condition, Operation, Result
 T = TypeVar("T")
 
 PAGE_ITEMS = 1000
-_RANGE_SECONDS = 6.0                    # more than the time for which a node works on a count before it responds
+_RANGE_SECONDS = 6.0  # more than the time for which a node works on a count before it responds
 _REVISION = member("revision", int)
 
 
@@ -50,8 +61,12 @@ class Scan(AsyncIterator[Item]):
         items: list[Item] = []
         while not items and self._left != 0:
             limit = min(self._left or PAGE_ITEMS, PAGE_ITEMS)
-            url = target("/v1/kv", limit=limit, after=self._after, content_types=True, **self._parameters)
-            items, _, self._after = await self._transport.call(Request("read", "GET", url, _decode_page))
+            url = target(
+                "/v1/kv", limit=limit, after=self._after, content_types=True, **self._parameters
+            )
+            items, _, self._after = await self._transport.call(
+                Request("read", "GET", url, _decode_page)
+            )
             if self._after is None:
                 self._left = 0
             elif self._left:
@@ -76,35 +91,94 @@ class Store:
         item = await self.get_item(key, at=at, local=local)
         return item.value if item else None
 
-    async def get_item(self, key: Key, *, at: str | None = None, local: bool = False) -> Item | None:
+    async def get_item(
+        self, key: Key, *, at: str | None = None, local: bool = False
+    ) -> Item | None:
         """Returns the value with its metadata, or None if the key is absent."""
         name = key_bytes(key)
-        request = Request("read", "GET", key_target(name, at=at, consistency=local and "local"),
-                          lambda response: item_of_response(name, response.headers, response.body), key=name)
+        request = Request(
+            "read",
+            "GET",
+            key_target(name, at=at, consistency=local and "local"),
+            lambda response: item_of_response(name, response.headers, response.body),
+            key=name,
+        )
         try:
             return await self._transport.call(request)
         except NotFound:
             return None
 
-    async def put(self, key: Key, value: Value, *, ttl: int | None = None, lease: str | None = None,
-                  content_type: str | None = None, if_revision: int | None = None,
-                  if_exists: bool | None = None) -> int:
+    async def put(
+        self,
+        key: Key,
+        value: Value,
+        *,
+        ttl: int | None = None,
+        lease: str | None = None,
+        content_type: str | None = None,
+        if_revision: int | None = None,
+        if_exists: bool | None = None,
+    ) -> int:
         """Stores the value, and returns the key's new revision."""
-        return await self._write("PUT", key, _REVISION, if_revision, if_exists, value_bytes(value), content_type,
-                                 ttl=ttl, lease=lease)
+        return await self._write(
+            "PUT",
+            key,
+            _REVISION,
+            if_revision,
+            if_exists,
+            value_bytes(value),
+            content_type,
+            ttl=ttl,
+            lease=lease,
+        )
 
-    async def append(self, key: Key, value: Value, *, ttl: int | None = None, lease: str | None = None,
-                     content_type: str | None = None, if_revision: int | None = None,
-                     if_exists: bool | None = None) -> int:
+    async def append(
+        self,
+        key: Key,
+        value: Value,
+        *,
+        ttl: int | None = None,
+        lease: str | None = None,
+        content_type: str | None = None,
+        if_revision: int | None = None,
+        if_exists: bool | None = None,
+    ) -> int:
         """Appends bytes to the value, or an element to a JSON array, and returns the new length."""
-        return await self._write("POST", key, member("length", int), if_revision, if_exists, value_bytes(value),
-                                 content_type, op="append", ttl=ttl, lease=lease)
+        return await self._write(
+            "POST",
+            key,
+            member("length", int),
+            if_revision,
+            if_exists,
+            value_bytes(value),
+            content_type,
+            op="append",
+            ttl=ttl,
+            lease=lease,
+        )
 
-    async def incr(self, key: Key, by: int = 1, *, ttl: int | None = None, lease: str | None = None,
-                   if_revision: int | None = None, if_exists: bool | None = None) -> int:
+    async def incr(
+        self,
+        key: Key,
+        by: int = 1,
+        *,
+        ttl: int | None = None,
+        lease: str | None = None,
+        if_revision: int | None = None,
+        if_exists: bool | None = None,
+    ) -> int:
         """Adds to an integer value, and returns the sum. An absent key counts as 0."""
-        return await self._write("POST", key, member("value", int), if_revision, if_exists,
-                                 op="incr", by=value_bytes(by), ttl=ttl, lease=lease)
+        return await self._write(
+            "POST",
+            key,
+            member("value", int),
+            if_revision,
+            if_exists,
+            op="incr",
+            by=value_bytes(by),
+            ttl=ttl,
+            lease=lease,
+        )
 
     async def touch(self, key: Key, ttl: int, *, if_revision: int | None = None) -> bool:
         """Makes the key expire after `ttl` seconds, and returns whether the key exists."""
@@ -121,9 +195,18 @@ class Store:
         except NotFound:
             return False
 
-    def _write(self, method: str, key: Key, decode: Callable[[Response], T], if_revision: int | None,
-               if_exists: bool | None = None, body: bytes | None = None, content_type: str | None = None, /,
-               **parameters: Value | None) -> Coroutine[Any, Any, T]:
+    def _write(
+        self,
+        method: str,
+        key: Key,
+        decode: Callable[[Response], T],
+        if_revision: int | None,
+        if_exists: bool | None = None,
+        body: bytes | None = None,
+        content_type: str | None = None,
+        /,
+        **parameters: Value | None,
+    ) -> Coroutine[Any, Any, T]:
         if if_revision is not None and if_exists is not None:
             raise ValueError("a write may have if_revision or if_exists, but not both")
         headers = {} if content_type is None else {"Content-Type": content_type}
@@ -135,47 +218,108 @@ class Store:
         url = key_target(name, **parameters)
         return self._transport.call(Request("write", method, url, decode, body, headers, name))
 
-    def scan(self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None,
-             limit: int | None = None, reverse: bool = False, keys_only: bool = False, at: str | None = None,
-             local: bool = False, delimiter: Key | None = None) -> Scan:
+    def scan(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        at: str | None = None,
+        local: bool = False,
+        delimiter: Key | None = None,
+    ) -> Scan:
         """Iterates over a range in the order of its keys. With `keys_only` the values are empty. With a `delimiter`,
         each folder below the prefix is one item."""
-        return Scan(self._transport, limit, prefix=prefix, start=start, end=end, reverse=reverse, keys_only=keys_only,
-                    at=at, consistency=local and "local", delimiter=delimiter)
+        return Scan(
+            self._transport,
+            limit,
+            prefix=prefix,
+            start=start,
+            end=end,
+            reverse=reverse,
+            keys_only=keys_only,
+            at=at,
+            consistency=local and "local",
+            delimiter=delimiter,
+        )
 
-    async def count(self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None,
-                    at: str | None = None) -> int:
+    async def count(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        at: str | None = None,
+    ) -> int:
         """Returns the number of keys in a range."""
         total, after = 0, None
         while True:
-            url = target("/v1/kv", prefix=prefix, start=start, end=end, at=at, after=after, count_only=True)
+            url = target(
+                "/v1/kv", prefix=prefix, start=start, end=end, at=at, after=after, count_only=True
+            )
             _, count, after = await self._transport.call(
-                Request("read", "GET", url, _decode_page, attempt_seconds=_RANGE_SECONDS))
+                Request("read", "GET", url, _decode_page, attempt_seconds=_RANGE_SECONDS)
+            )
             total += count
             if after is None:
                 return total
 
-    async def delete_range(self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None,
-                           all_keys: bool = False) -> int:
+    async def delete_range(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        all_keys: bool = False,
+    ) -> int:
         """Deletes the keys of a range, not necessarily in one step, and returns their number."""
         if bool(prefix or start or end) == all_keys:
-            raise ValueError("delete_range needs either a prefix, start or end that is not empty, or all_keys=True")
+            raise ValueError(
+                "delete_range needs either a prefix, start or end that is not empty, or all_keys=True"
+            )
         url = target("/v1/kv", prefix=prefix, start=start, end=end, all=all_keys)
         return await self._transport.call(
-            Request("write", "DELETE", url, member("deleted", int), attempt_seconds=_RANGE_SECONDS))
+            Request("write", "DELETE", url, member("deleted", int), attempt_seconds=_RANGE_SECONDS)
+        )
 
     async def checkpoint(self) -> str:
         """Returns the position of the present moment, for use as `at` in reads and as `since` in watches."""
-        return await self._transport.call(Request("read", "POST", "/v1/checkpoints", member("position", str)))
+        return await self._transport.call(
+            Request("read", "POST", "/v1/checkpoints", member("position", str))
+        )
 
-    async def txn(self, *, when: Iterable[Condition] = (), then: Iterable[Operation] = (),
-                  otherwise: Iterable[Operation] = ()) -> Result:
+    async def txn(
+        self,
+        *,
+        when: Iterable[Condition] = (),
+        then: Iterable[Operation] = (),
+        otherwise: Iterable[Operation] = (),
+    ) -> Result:
         """Atomically executes `then` if all conditions in `when` hold, and `otherwise` if not."""
-        parts: dict[str, list[Condition | Operation]] = {"if": [*when], "then": [*then], "else": [*otherwise]}
+        parts: dict[str, list[Condition | Operation]] = {
+            "if": [*when],
+            "then": [*then],
+            "else": [*otherwise],
+        }
         clauses = [clause for part in parts.values() for clause in part]
-        body = json.dumps({name: [clause.json for clause in part] for name, part in parts.items()}, ensure_ascii=False)
-        is_write = any(isinstance(clause, Operation) and clause.json["op"] != "get" for clause in clauses)
-        return await self._transport.call(Request(
-            "write" if is_write else "read", "POST", "/v1/txn",
-            lambda response: Result.of_json(json.loads(response.body)), body.encode(),
-            {"Content-Type": "application/json"}, clauses[0].key if clauses else None))
+        body = json.dumps(
+            {name: [clause.json for clause in part] for name, part in parts.items()},
+            ensure_ascii=False,
+        )
+        is_write = any(
+            isinstance(clause, Operation) and clause.json["op"] != "get" for clause in clauses
+        )
+        return await self._transport.call(
+            Request(
+                "write" if is_write else "read",
+                "POST",
+                "/v1/txn",
+                lambda response: Result.of_json(json.loads(response.body)),
+                body.encode(),
+                {"Content-Type": "application/json"},
+                clauses[0].key if clauses else None,
+            )
+        )

@@ -21,17 +21,21 @@ class ClientThread:
         self.client = client
         self._pid = os.getpid()
         self._stopping = asyncio.Event()
-        self._mutex = new_mutex()               # reentrant, because a signal handler may call close()
+        self._mutex = new_mutex()  # reentrant, because a signal handler may call close()
         self._is_closed = False
         self._calls: dict[object, asyncio.Future[Any]] = {}
-        self._join: Callable[[], None] | None = None    # None if there is no thread, and the callers run the loop
-        created: queue.SimpleQueue[asyncio.AbstractEventLoop | Exception] = original(queue, "SimpleQueue")()
+        self._join: Callable[
+            [], None
+        ] | None = None  # None if there is no thread, and the callers run the loop
+        created: queue.SimpleQueue[asyncio.AbstractEventLoop | Exception] = original(
+            queue, "SimpleQueue"
+        )()
         try:
             self._join = start_thread(lambda: self._run_loop(created.put), "trilith")
         except RuntimeError as error:
             if "shutdown" not in str(error):
                 raise
-            created.put(asyncio.new_event_loop())       # Python 3.12 starts no threads while it exits.
+            created.put(asyncio.new_event_loop())  # Python 3.12 starts no threads while it exits.
         if isinstance(loop := created.get(), Exception):
             raise loop
         self._loop: asyncio.AbstractEventLoop = loop
@@ -43,7 +47,9 @@ class ClientThread:
 
     def check_process(self) -> None:
         if self.is_inherited:
-            raise Closed("closed", "the object belongs to the parent process; get a new one from the client")
+            raise Closed(
+                "closed", "the object belongs to the parent process; get a new one from the client"
+            )
 
     def run(self, begin: Callable[[], Awaitable[T]]) -> T:
         """Awaits begin() in the event loop, and returns the result. An interruption, as by Ctrl-C, cancels the call."""
@@ -66,8 +72,10 @@ class ClientThread:
                 self._loop.call_soon_threadsafe(start)
             task = done.get()
         except BaseException:
-            with contextlib.suppress(RuntimeError):     # The event loop may be closed.
-                self._loop.call_soon_threadsafe(lambda: done in self._calls and self._calls[done].cancel())
+            with contextlib.suppress(RuntimeError):  # The event loop may be closed.
+                self._loop.call_soon_threadsafe(
+                    lambda: done in self._calls and self._calls[done].cancel()
+                )
             raise
         return task.result()
 
@@ -90,7 +98,9 @@ class ClientThread:
 
     def _run_loop(self, report: Callable[[asyncio.AbstractEventLoop | Exception], None]) -> None:
         try:
-            loop = new_event_loop()     # Under gevent, a loop works only in the thread that has created it.
+            loop = (
+                new_event_loop()
+            )  # Under gevent, a loop works only in the thread that has created it.
         except Exception as error:
             report(error)
             return

@@ -13,15 +13,17 @@ from ._runtime import now, pauses
 from ._store import Store
 from ._transport import Transport
 
-CHECK_SECONDS = 0.1                     # the time until a run's reads are first checked, which doubles with each check
+CHECK_SECONDS = 0.1  # the time until a run's reads are first checked, which doubles with each check
 
 
 def _add(value: bytes | None, by: int) -> bytes:
     """Returns the result of an increment, or raises the error that a node would report."""
-    if value is not None and not (re.fullmatch(rb"[-+]\d{1,19}|\d{1,20}", value) and -2**63 <= int(value) < 2**63):
+    if value is not None and not (
+        re.fullmatch(rb"[-+]\d{1,19}|\d{1,20}", value) and -(2**63) <= int(value) < 2**63
+    ):
         raise TrilithError("not_integer", "the value is not a 64-bit integer")
     total = int(value or 0) + by
-    if not -2**63 <= total < 2**63:
+    if not -(2**63) <= total < 2**63:
         raise TrilithError("overflow", "the sum does not fit into 64 bits")
     return b"%d" % total
 
@@ -30,7 +32,9 @@ def check_finished(result: object) -> None:
     """Raises TypeError if a transaction's function has returned code that has not run, whose writes would be lost."""
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError("the transaction's function has returned a coroutine; async code needs trilith.aio and await")
+        raise TypeError(
+            "the transaction's function has returned a coroutine; async code needs trilith.aio and await"
+        )
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError("the transaction's function has returned a generator; use a loop or a list")
 
@@ -47,12 +51,12 @@ class Draft:
         self._transport, self._deadline = transport, deadline
         self._beginning = asyncio.Lock()
         self._has_begun = False
-        self._position: str | None = None       # the checkpoint of all reads so far
+        self._position: str | None = None  # the checkpoint of all reads so far
         self._has_lost_position = False
-        self._checked_count = 1                 # the number of reads that are known to be consistent
+        self._checked_count = 1  # the number of reads that are known to be consistent
         self._check_seconds = CHECK_SECONDS
         self._check_at = now() + CHECK_SECONDS
-        self.failure: Conflict | None = None    # the reason why the run was aborted
+        self.failure: Conflict | None = None  # the reason why the run was aborted
         self.reads: dict[bytes, Item | None] = {}
         self.writes: dict[bytes, txn.Operation] = {}
         self.required: list[txn.Condition] = []
@@ -71,9 +75,11 @@ class Draft:
         name = key_bytes(key)
         write = self.writes.get(name)
         if name in self.reads or (write and write.json["op"] != "incr") or self.failure:
-            await asyncio.sleep(0)      # A loop over cached values must not block other tasks.
+            await asyncio.sleep(0)  # A loop over cached values must not block other tasks.
         else:
-            self.reads.setdefault(name, await self._read(name))     # A concurrent read may finish first.
+            self.reads.setdefault(
+                name, await self._read(name)
+            )  # A concurrent read may finish first.
         await self._check_run()
         if write and write.json["op"] != "incr":
             return decode("value", write.json) if write.json["op"] == "put" else None
@@ -85,7 +91,7 @@ class Draft:
         async with self._beginning:
             if not self._has_begun and not await self._transport.has_shards():
                 self._position = await self.store.checkpoint()
-                if "." in self._position:       # Only a position with shards has several parts.
+                if "." in self._position:  # Only a position with shards has several parts.
                     self._transport.forget_shards()
             self._has_begun = True
         try:
@@ -103,12 +109,16 @@ class Draft:
             self._check_seconds *= 2
             self._check_at = now() + self._check_seconds
             if not await self.is_consistent():
-                self.failure = Conflict("conflict", "another client has changed a key that the transaction has read")
+                self.failure = Conflict(
+                    "conflict", "another client has changed a key that the transaction has read"
+                )
         if self.failure:
             raise self.failure.with_traceback(None)
 
     def read_conditions(self) -> list[txn.Condition]:
-        return [txn.has_revision(key, item.revision if item else 0) for key, item in self.reads.items()]
+        return [
+            txn.has_revision(key, item.revision if item else 0) for key, item in self.reads.items()
+        ]
 
     async def is_consistent(self) -> bool:
         """Returns whether all values that were read have existed at the same moment."""
@@ -127,11 +137,18 @@ class Draft:
         """Executes the writes, or returns False if a key has changed since it was read."""
         if not self.writes and not self.required:
             return await self.is_consistent()
-        if await self.store.txn(when=self.read_conditions() + self.required, then=self.writes.values()):
+        if await self.store.txn(
+            when=self.read_conditions() + self.required, then=self.writes.values()
+        ):
             return True
-        if (self.required and not await self.store.txn(when=self.required)
-                and (len(self.reads) <= 1 or await self._is_current())):
-            raise ConditionFailed("condition_failed", "a required condition of the transaction does not hold")
+        if (
+            self.required
+            and not await self.store.txn(when=self.required)
+            and (len(self.reads) <= 1 or await self._is_current())
+        ):
+            raise ConditionFailed(
+                "condition_failed", "a required condition of the transaction does not hold"
+            )
         return False
 
 
@@ -146,11 +163,14 @@ class Runs:
     async def finish(self, has_raised: bool) -> bool:
         """Returns whether the function's result or exception stands. Otherwise it prepares the next run."""
         self.draft.has_ended = True
-        if not self.draft.failure and await (self.draft.is_consistent() if has_raised else self.draft.commit()):
+        if not self.draft.failure and await (
+            self.draft.is_consistent() if has_raised else self.draft.commit()
+        ):
             return True
         if now() >= self._deadline:
             raise self.draft.failure or Conflict(
-                "conflict", "other clients have kept changing the keys that the transaction reads")
+                "conflict", "other clients have kept changing the keys that the transaction reads"
+            )
         await asyncio.sleep(next(self._pauses))
         self.draft = Draft(self._transport, self._deadline)
         return False
@@ -162,8 +182,15 @@ class Writer:
     def __init__(self, draft: Draft) -> None:
         self._draft = draft
 
-    def put(self, key: Key, value: Value, *, ttl: int | None = None, lease: str | None = None,
-            content_type: str | None = None) -> Self:
+    def put(
+        self,
+        key: Key,
+        value: Value,
+        *,
+        ttl: int | None = None,
+        lease: str | None = None,
+        content_type: str | None = None
+    ) -> Self:
         """Stores the value at the commit."""
         self._draft.write(txn.put(key, value, ttl=ttl, lease=lease, content_type=content_type))
         return self
@@ -181,7 +208,9 @@ class Writer:
             self._draft.write(txn.incr(key, earlier["by"] + by))
         else:
             value = _add(decode("value", earlier) if earlier["op"] == "put" else None, by)
-            self.put(key, value, **{name: earlier.get(name) for name in ("ttl", "lease", "content_type")})
+            self.put(
+                key, value, **{name: earlier.get(name) for name in ("ttl", "lease", "content_type")}
+            )
         return self
 
     def require(self, condition: txn.Condition) -> Self:

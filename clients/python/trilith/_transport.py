@@ -18,13 +18,13 @@ from ._settings import Settings
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-CONCURRENCY_MAX = 64                    # the number of concurrent reads and writes; further ones wait
-RECORD_SECONDS = 30.0                   # the least real time for which a cluster keeps an idempotency record
-ATTEMPT_SECONDS = 3.0                   # the time for a first attempt, which doubles whenever a node is silent
-_REQUEST_BYTES_MAX = 2 << 20            # the largest --max-value-size
-_LEADER_SECONDS = 2.0                   # the time for an attempt at a leader
-_RENEWAL_SECONDS_MIN = 0.5              # the least time for one attempt to renew
-_RETRY_SECONDS_MIN = 0.5                # the time that must be left for a retry
+CONCURRENCY_MAX = 64  # the number of concurrent reads and writes; further ones wait
+RECORD_SECONDS = 30.0  # the least real time for which a cluster keeps an idempotency record
+ATTEMPT_SECONDS = 3.0  # the time for a first attempt, which doubles whenever a node is silent
+_REQUEST_BYTES_MAX = 2 << 20  # the largest --max-value-size
+_LEADER_SECONDS = 2.0  # the time for an attempt at a leader
+_RENEWAL_SECONDS_MIN = 0.5  # the least time for one attempt to renew
+_RETRY_SECONDS_MIN = 0.5  # the time that must be left for a retry
 # Another node may not have these errors, but waiting does not help.
 _ONCE_PER_ENDPOINT = ("tls_failed", "not_enabled", "compacted")
 # These errors are stored in the idempotency record, and therefore hold for all attempts of a write.
@@ -40,7 +40,7 @@ class Request(Generic[T_co]):
     decode: Callable[[Response], T_co]
     body: bytes | None = None
     headers: dict[str, str] = field(default_factory=dict)
-    key: bytes | None = None            # the key whose leader is tried first
+    key: bytes | None = None  # the key whose leader is tried first
     attempt_seconds: float | None = None
 
 
@@ -59,7 +59,11 @@ def _is_transient(error: TrilithError) -> bool:
 def _fallback_target(target: str, error: TrilithError) -> str | None:
     """Returns the target with its key in the path, if the error shows that the node is too old for a key in the query."""
     rest = target.removeprefix("/v1/kv/?key=")
-    if rest != target and error.code == "bad_request" and error.message.startswith("the query parameter key is unknown"):
+    if (
+        rest != target
+        and error.code == "bad_request"
+        and error.message.startswith("the query parameter key is unknown")
+    ):
         return "/v1/kv/" + rest.replace("&", "?", 1)
     return None
 
@@ -82,7 +86,9 @@ class Transport:
     async def has_shards(self) -> bool:
         """Returns whether the cluster has shards. The result is cached."""
         if self._has_shards is None:
-            self._has_shards = await self.call(Request("read", "GET", "/v1/tablets", member("tablets", bool)))
+            self._has_shards = await self.call(
+                Request("read", "GET", "/v1/tablets", member("tablets", bool))
+            )
         return self._has_shards
 
     def forget_shards(self) -> None:
@@ -102,13 +108,17 @@ class Transport:
         self.tasks.check_usable()
         # A node may close the connection during the upload, which would leave the outcome unknown.
         if request.body and len(request.body) > _REQUEST_BYTES_MAX:
-            raise TrilithError("body_too_large", f"the request has more than {_REQUEST_BYTES_MAX} bytes")
+            raise TrilithError(
+                "body_too_large", f"the request has more than {_REQUEST_BYTES_MAX} bytes"
+            )
         deadline = now() + self.settings.timeout
         if request.kind in ("renewal", "stream"):
             return await _Call(self, request, deadline).run()
         async with self._slots:
             if now() >= deadline:
-                raise Unavailable("overloaded", "the timeout has passed while earlier requests of this client ran")
+                raise Unavailable(
+                    "overloaded", "the timeout has passed while earlier requests of this client ran"
+                )
             return await _Call(self, request, deadline).run()
 
     def take_connection(self, endpoint: Endpoint) -> Connection:
@@ -117,7 +127,9 @@ class Transport:
         self.settings.credentials.refresh()
         return self.pool.take(endpoint)
 
-    async def attempt(self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float) -> T:
+    async def attempt(
+        self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float
+    ) -> T:
         """Sends the request once."""
         try:
             if not connection.is_verified and connection.origin not in self.settings.endpoints:
@@ -141,11 +153,23 @@ class Transport:
             self.pool.release(connection)
         return result
 
-    async def _exchange(self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float) -> T:
+    async def _exchange(
+        self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float
+    ) -> T:
         headers = request.headers | write.headers() if write else request.headers
-        response = await connection.request(request.method, request.target, headers, request.body, deadline - now(),
-                                            request.kind == "stream")
-        if request.key and self.settings.routing and (leader := response.headers.get("Trilith-Leader")):
+        response = await connection.request(
+            request.method,
+            request.target,
+            headers,
+            request.body,
+            deadline - now(),
+            request.kind == "stream",
+        )
+        if (
+            request.key
+            and self.settings.routing
+            and (leader := response.headers.get("Trilith-Leader"))
+        ):
             self.routes.learn(request.key, leader)
         if response.status < 500 and response.status != 401:
             self.settings.credentials.record_success()
@@ -160,9 +184,13 @@ class Transport:
         """Checks that a leader's address leads to the endpoints' cluster, which it may not in the client's network."""
         try:
             if not (expected := self._cluster_id):
-                own = self.take_connection(await self.endpoints.resolve(self.endpoints.preferred, deadline))
+                own = self.take_connection(
+                    await self.endpoints.resolve(self.endpoints.preferred, deadline)
+                )
                 self._cluster_id = expected = await self.attempt(own, _CLUSTER_ID, None, deadline)
-            connection.is_verified = await self._exchange(connection, _CLUSTER_ID, None, deadline) == expected
+            connection.is_verified = (
+                await self._exchange(connection, _CLUSTER_ID, None, deadline) == expected
+            )
         except TrilithError as error:
             raise Unavailable(error.code, error.message) from None
         self.tasks.check_usable()
@@ -180,7 +208,7 @@ class _Call(Generic[T]):
 
     def __init__(self, transport: Transport, request: Request[T], deadline: float) -> None:
         self._transport, self._request, self._deadline = transport, request, deadline
-        self._endpoint = transport.endpoints.preferred      # the destination of the latest attempt
+        self._endpoint = transport.endpoints.preferred  # the destination of the latest attempt
         self._write: WriteId | None = None
         self._may_be_executed = False
 
@@ -201,12 +229,16 @@ class _Call(Generic[T]):
 
     async def _attempt(self, endpoint: Endpoint, seconds: float) -> T:
         transport, began, self._endpoint = self._transport, now(), endpoint
-        self._endpoint = await transport.endpoints.resolve(endpoint, min(began + seconds, self._deadline))
-        connection = transport.take_connection(self._endpoint)      # This may abandon the sessions.
+        self._endpoint = await transport.endpoints.resolve(
+            endpoint, min(began + seconds, self._deadline)
+        )
+        connection = transport.take_connection(self._endpoint)  # This may abandon the sessions.
         if self._request.kind == "write" and not self._may_be_executed:
             self._write = transport.sessions.begin_write(self._write)
         try:
-            return await transport.attempt(connection, self._request, self._write, min(now() + seconds, self._deadline))
+            return await transport.attempt(
+                connection, self._request, self._write, min(now() + seconds, self._deadline)
+            )
         except OutcomeUnknown:
             if self._write:
                 self._may_be_executed = True
@@ -223,12 +255,16 @@ class _Call(Generic[T]):
         if self._request.key and (leader := routes.find(self._request.key)):
             began = now()
             try:
-                result = await self._attempt(Endpoint(leader), min(_LEADER_SECONDS, (self._deadline - began) / 2))
+                result = await self._attempt(
+                    Endpoint(leader), min(_LEADER_SECONDS, (self._deadline - began) / 2)
+                )
                 routes.record_success()
                 return result
             except TrilithError as error:
                 # A leader may not know a new token yet, or the name by which the client has reached it.
-                if not (_is_transient(error) or isinstance(error, AccessDenied) or error.status == 421):
+                if not (
+                    _is_transient(error) or isinstance(error, AccessDenied) or error.status == 421
+                ):
                     raise
                 routes.record_failure(leader, 0 if error.status else now() - began)
                 self._transport.endpoints.avoid(self._endpoint)
@@ -241,8 +277,10 @@ class _Call(Generic[T]):
         endpoints, timeout = transport.endpoints, transport.settings.timeout
         seconds = self._request.attempt_seconds or min(ATTEMPT_SECONDS, timeout / 3)
         endpoint, tried, backoff = endpoints.preferred, 0, pauses()
-        codes: dict[Endpoint, str] = {}         # the latest error of each endpoint
-        reason: TrilithError | None = None      # the latest error that says more than that a node is down
+        codes: dict[Endpoint, str] = {}  # the latest error of each endpoint
+        reason: TrilithError | None = (
+            None  # the latest error that says more than that a node is down
+        )
         while True:
             began = now()
             tried += 1
@@ -260,7 +298,9 @@ class _Call(Generic[T]):
                 elif error.code != "connection_failed":
                     reason = error
                 # A retry that the deadline interrupts would turn a refusal into an unknown outcome.
-                needed = min(_RETRY_SECONDS_MIN, timeout / 4) + (now() - began if error.status == 503 else 0)
+                needed = min(_RETRY_SECONDS_MIN, timeout / 4) + (
+                    now() - began if error.status == 503 else 0
+                )
                 if tried % len(endpoints.all()) == 0:
                     await asyncio.sleep(min(next(backoff), self._deadline - now()))
                 if now() + needed >= self._deadline:
@@ -269,7 +309,9 @@ class _Call(Generic[T]):
     def _may_retry(self, error: TrilithError, codes: dict[Endpoint, str]) -> bool:
         """Returns whether another attempt may succeed. `codes` has the latest error of each endpoint."""
         is_tls_failure = error.code == "tls_failed"
-        if (is_tls_failure or error.status == 401) and self._transport.settings.credentials.may_retry(is_tls_failure):
+        if (
+            is_tls_failure or error.status == 401
+        ) and self._transport.settings.credentials.may_retry(is_tls_failure):
             return True
         if error.code not in _ONCE_PER_ENDPOINT:
             return _is_transient(error)
@@ -278,5 +320,8 @@ class _Call(Generic[T]):
             return any(endpoint not in codes for endpoint in endpoints)
         # A node that is down may still have a valid certificate, but a name may have addresses that no node uses.
         refused = {endpoint.origin for endpoint, code in codes.items() if code == "tls_failed"}
-        return not all(endpoint.origin in refused and codes.get(endpoint) in ("tls_failed", "connection_failed")
-                       for endpoint in endpoints)
+        return not all(
+            endpoint.origin in refused
+            and codes.get(endpoint) in ("tls_failed", "connection_failed")
+            for endpoint in endpoints
+        )

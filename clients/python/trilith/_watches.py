@@ -17,8 +17,8 @@ from ._runtime import Resource, pauses
 from ._store import Scan
 from ._transport import Request, Transport
 
-SILENCE_SECONDS = 40.0                  # more than the longest interval between two lines from a healthy node
-PROGRESS_SILENCE_SECONDS = 6.0          # the same limit for a node that has confirmed the shorter interval
+SILENCE_SECONDS = 40.0  # more than the longest interval between two lines from a healthy node
+PROGRESS_SILENCE_SECONDS = 6.0  # the same limit for a node that has confirmed the shorter interval
 _PROGRESS_HEADER, _PROGRESS_INTERVAL = "Trilith-Progress-Interval", "2"
 _RELOAD_PAUSE_SECONDS = 0.5
 
@@ -32,6 +32,7 @@ def _decode_line(line: bytes) -> _Line:
 
 def has_reached(position: str, goal: str) -> bool:
     """Returns whether the position is in the cluster of the goal, and at or after the goal in every tablet."""
+
     def parse(text: str) -> tuple[list[int], str]:
         revisions, _, cluster = text.partition("@")
         if not re.fullmatch(r"\d{1,20}(\.\d{1,20})*", revisions):
@@ -39,7 +40,11 @@ def has_reached(position: str, goal: str) -> bool:
         return [int(revision) for revision in revisions.split(".")], cluster
 
     (own, own_cluster), (other, other_cluster) = parse(position), parse(goal)
-    return own_cluster == other_cluster and len(own) == len(other) and all(a >= b for a, b in zip(own, other))
+    return (
+        own_cluster == other_cluster
+        and len(own) == len(other)
+        and all(a >= b for a, b in zip(own, other))
+    )
 
 
 def _apply(values: dict[bytes, bytes], changes: Iterable[Change]) -> None:
@@ -59,12 +64,20 @@ def _discard_soon(loop: asyncio.AbstractEventLoop, pool: Pool, connection: Conne
 class Watch(Resource, AsyncIterator[Change]):
     """Yields each change of a key or a range once, in order. After Unavailable, the iteration can be continued."""
 
-    def __init__(self, transport: Transport, since: str | None, silence: float | None = None, /,
-                 **parameters: Value | None) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        since: str | None,
+        silence: float | None = None,
+        /,
+        **parameters: Value | None,
+    ) -> None:
         self._transport, self._parameters = transport, parameters
         self._silence = self._silence_max = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
         self._before_line = self._after_line = since
-        self._unread: collections.deque[Change] = collections.deque()   # the remainder of the latest line
+        self._unread: collections.deque[
+            Change
+        ] = collections.deque()  # the remainder of the latest line
         self._connection: Connection | None = None
         self._discard_connection: Callable[[], object] = lambda: None
         self._reading = asyncio.Lock()
@@ -86,7 +99,11 @@ class Watch(Resource, AsyncIterator[Change]):
 
     async def _next_revision_before(self, goal: str | None) -> list[Change]:
         """Returns the changes of the next revision, or an empty list once the watch has reached the goal."""
-        return [self._unread.popleft() for _ in range(len(self._unread))] if await self._fill(goal) else []
+        return (
+            [self._unread.popleft() for _ in range(len(self._unread))]
+            if await self._fill(goal)
+            else []
+        )
 
     async def close(self) -> None:
         """Ends the watch, and any iteration over it."""
@@ -96,14 +113,23 @@ class Watch(Resource, AsyncIterator[Change]):
     async def _open(self) -> None:
         url = target("/v1/watch", since=self._after_line, **self._parameters)
         line, response = await self._transport.call(
-            Request("stream", "GET", url, lambda response: (_decode_line(response.body), response),
-                    headers={_PROGRESS_HEADER: _PROGRESS_INTERVAL}))
+            Request(
+                "stream",
+                "GET",
+                url,
+                lambda response: (_decode_line(response.body), response),
+                headers={_PROGRESS_HEADER: _PROGRESS_INTERVAL},
+            )
+        )
         self._connection = connection = response.connection
         is_confirmed = response.headers.get(_PROGRESS_HEADER) == _PROGRESS_INTERVAL
-        self._silence = min(self._silence_max, PROGRESS_SILENCE_SECONDS if is_confirmed else SILENCE_SECONDS)
+        self._silence = min(
+            self._silence_max, PROGRESS_SILENCE_SECONDS if is_confirmed else SILENCE_SECONDS
+        )
         # A loop over the watch may end with `break`, after which nobody can call close().
-        self._discard_connection = weakref.finalize(self, _discard_soon, asyncio.get_running_loop(),
-                                                    self._transport.pool, connection)
+        self._discard_connection = weakref.finalize(
+            self, _discard_soon, asyncio.get_running_loop(), self._transport.pool, connection
+        )
         self._accept(line)
         if self._is_closed:
             self._disconnect()
@@ -152,11 +178,15 @@ class Mirror(Resource):
     def __init__(self, transport: Transport, **bounds: Key | None) -> None:
         self._transport, self._bounds = transport, bounds
         self._values: dict[bytes, bytes] = {}
-        self._watch: Watch | None = None        # the source of the changes after the copy; None during a load
+        self._watch: Watch | None = (
+            None  # the source of the changes after the copy; None during a load
+        )
         self._mutex = new_mutex()
-        self._changed = asyncio.Event()         # replaced after each change
+        self._changed = asyncio.Event()  # replaced after each change
         self._follower: asyncio.Task[None] | None = None
-        self._failure: TrilithError | None = Closed("closed", "the mirror is not open; use `async with` or `await`")
+        self._failure: TrilithError | None = Closed(
+            "closed", "the mirror is not open; use `async with` or `await`"
+        )
 
     @property
     def is_stale(self) -> bool:
@@ -218,7 +248,10 @@ class Mirror(Resource):
         return watch
 
     async def _scan(self, position: str | None) -> dict[bytes, bytes]:
-        return {item.key: item.value async for item in Scan(self._transport, None, at=position, **self._bounds)}
+        return {
+            item.key: item.value
+            async for item in Scan(self._transport, None, at=position, **self._bounds)
+        }
 
     async def _scan_present(self, watch: Watch) -> dict[bytes, bytes]:
         """Advances the watch, and returns the range at its new position, without depending on the history.
@@ -239,7 +272,7 @@ class Mirror(Resource):
                 goal = later.position
         finally:
             reader.cancel()
-            await asyncio.gather(reader, return_exceptions=True)    # A lasting error recurs below.
+            await asyncio.gather(reader, return_exceptions=True)  # A lasting error recurs below.
         await buffer(goal)
         _apply(values, latest.values())
         return values

@@ -4,8 +4,22 @@ from dataclasses import dataclass
 
 from ._data import Json, Key, Value, decode, encode, key_bytes, value_bytes
 
-__all__ = ["Condition", "Operation", "OperationResult", "Result", "absent", "append", "delete", "exists", "get",
-           "has_revision", "has_value", "has_version", "incr", "put"]
+__all__ = [
+    "Condition",
+    "Operation",
+    "OperationResult",
+    "Result",
+    "absent",
+    "append",
+    "delete",
+    "exists",
+    "get",
+    "has_revision",
+    "has_value",
+    "has_version",
+    "incr",
+    "put",
+]
 
 
 class _Clause:
@@ -33,16 +47,22 @@ class Operation(_Clause):
 @dataclass(frozen=True, slots=True)
 class OperationResult:
     key: bytes
-    existed: bool                       # true if the key existed before the transaction
-    value: bytes | int | None           # the value from a get, the sum from an incr, or the length from an append
+    existed: bool  # true if the key existed before the transaction
+    value: bytes | int | None  # the value from a get, the sum from an incr, or the length from an append
     revision: int | None
     version: int | None
 
     @staticmethod
     def of_json(members: Json) -> "OperationResult":
         existed = any(members.get(name) for name in ("exists", "replaced", "deleted"))
-        value = decode("value", members) if members.get("exists") else members.get("value", members.get("length"))
-        return OperationResult(decode("key", members), existed, value, members.get("revision"), members.get("version"))
+        value = (
+            decode("value", members)
+            if members.get("exists")
+            else members.get("value", members.get("length"))
+        )
+        return OperationResult(
+            decode("key", members), existed, value, members.get("revision"), members.get("version")
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,15 +70,21 @@ class Result:
     """The result of a transaction. It counts as true if the conditions held."""
 
     succeeded: bool
-    revision: int                       # 0 for a transaction across tablets
-    results: list[OperationResult] | None       # None if the cluster has not kept them, as after some retries
+    revision: int  # 0 for a transaction across tablets
+    results: list[
+        OperationResult
+    ] | None  # None if the cluster has not kept them, as after some retries
 
     def __bool__(self) -> bool:
         return self.succeeded
 
     @staticmethod
     def of_json(members: Json) -> "Result":
-        results = None if members["results"] is None else list(map(OperationResult.of_json, members["results"]))
+        results = (
+            None
+            if members["results"] is None
+            else list(map(OperationResult.of_json, members["results"]))
+        )
         return Result(members["succeeded"], int(members["revision"]), results)
 
 
@@ -86,16 +112,40 @@ def get(key: Key) -> Operation:
     return Operation(key, op="get")
 
 
-def put(key: Key, value: Value, *, ttl: int | None = None, lease: str | None = None,
-        content_type: str | None = None) -> Operation:
-    return Operation(key, op="put", ttl=ttl, lease=lease, content_type=content_type,
-                     **encode("value", value_bytes(value)))
+def put(
+    key: Key,
+    value: Value,
+    *,
+    ttl: int | None = None,
+    lease: str | None = None,
+    content_type: str | None = None,
+) -> Operation:
+    return Operation(
+        key,
+        op="put",
+        ttl=ttl,
+        lease=lease,
+        content_type=content_type,
+        **encode("value", value_bytes(value)),
+    )
 
 
-def append(key: Key, value: Value, *, ttl: int | None = None, lease: str | None = None,
-           content_type: str | None = None) -> Operation:
-    return Operation(key, op="append", ttl=ttl, lease=lease, content_type=content_type,
-                     **encode("value", value_bytes(value)))
+def append(
+    key: Key,
+    value: Value,
+    *,
+    ttl: int | None = None,
+    lease: str | None = None,
+    content_type: str | None = None,
+) -> Operation:
+    return Operation(
+        key,
+        op="append",
+        ttl=ttl,
+        lease=lease,
+        content_type=content_type,
+        **encode("value", value_bytes(value)),
+    )
 
 
 def incr(key: Key, by: int = 1, *, ttl: int | None = None, lease: str | None = None) -> Operation:

@@ -11,13 +11,19 @@ import tempfile
 from lib.cluster import ROOT
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
-STEP = "2m"                         # the interval between two samples of a time series
-STEPS = 50                          # enough samples to cover the range and the `for` duration of every alert rule
+STEP = "2m"  # the interval between two samples of a time series
+STEPS = 50  # enough samples to cover the range and the `for` duration of every alert rule
 
 
 def run(promtool, *arguments, text_in=None):
-    done = subprocess.run([promtool, *arguments], input=text_in, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, timeout=300)
+    done = subprocess.run(
+        [promtool, *arguments],
+        input=text_in,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=300,
+    )
     if done.returncode != 0:
         sys.exit(f"promtool {' '.join(arguments)}:\n{done.stdout}")
 
@@ -35,13 +41,24 @@ def case(name, series, causes, alerts, metrics):
         assert found, f"{name}: no node has a series {pattern}"
         values.update({s: changed for s in found})
     samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in sorted(alerts)]
-    return {"name": name, "interval": STEP, "input_series": [{"series": s, "values": v} for s, v in values.items()],
-            "promql_expr_test": [{"expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
-                                  "eval_time": "100m", "exp_samples": samples}]}
+    return {
+        "name": name,
+        "interval": STEP,
+        "input_series": [{"series": s, "values": v} for s, v in values.items()],
+        "promql_expr_test": [
+            {
+                "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
+                "eval_time": "100m",
+                "exp_samples": samples,
+            }
+        ],
+    }
 
 
 def test_rules(promtool, directory, rules, cases):
-    path = os.path.join(directory, "tests.json")      # promtool expects YAML, of which JSON is a subset.
+    path = os.path.join(
+        directory, "tests.json"
+    )  # promtool expects YAML, of which JSON is a subset.
     with open(path, "w") as file:
         json.dump({"rule_files": [rules], "evaluation_interval": STEP, "tests": cases}, file)
     run(promtool, "test", "rules", path)
@@ -49,9 +66,14 @@ def test_rules(promtool, directory, rules, cases):
 
 def expect_alert(metrics, is_firing, alert="TrilithBackupOverdue"):
     """Evaluates the alert rules on a node's metrics about backups, or about log archives for TrilithArchiveOverdue."""
-    prefix = {"TrilithBackupOverdue": "trilith_backup_", "TrilithArchiveOverdue": "trilith_archive_"}[alert]
+    prefix = {
+        "TrilithBackupOverdue": "trilith_backup_",
+        "TrilithArchiveOverdue": "trilith_archive_",
+    }[alert]
     series = {name: value for name, value in metrics.items() if name.startswith(prefix)}
-    overdue = case(alert, series, {}, [alert] if is_firing else [], {name.split("{")[0] for name in series})
+    overdue = case(
+        alert, series, {}, [alert] if is_firing else [], {name.split("{")[0] for name in series}
+    )
     with tempfile.TemporaryDirectory() as directory:
         test_rules("promtool", directory, RULES, [overdue])
 

@@ -16,17 +16,29 @@ TIMEOUT = 180
 KEEP_NOTHING = {f"BACKUP_KEEP_{period}": "0" for period in ("HOURLY", "DAILY", "WEEKLY")}
 # An injected fault is (program, pattern for its arguments, shell commands that replace the call). In the commands,
 # `real` runs the original program.
-NOTE_HOLDER = ("trilith", "schedule\\ claim*", 'file=holder; [[ $* != *--archive* ]] || file=archive-holder; echo -n "$3" >$file; real')
+NOTE_HOLDER = (
+    "trilith",
+    "schedule\\ claim*",
+    'file=holder; [[ $* != *--archive* ]] || file=archive-holder; echo -n "$3" >$file; real',
+)
 IN_STORE = "*the\\ backups*"
 # A destination that refuses deletions and renames. An attempt creates the file `refused`.
-WRITE_ONCE = [(*call, "touch refused; false") for call in (("rm", IN_STORE), ("mv", IN_STORE), ("rclone", "delete*|move*"))]
+WRITE_ONCE = [
+    (*call, "touch refused; false")
+    for call in (("rm", IN_STORE), ("mv", IN_STORE), ("rclone", "delete*|move*"))
+]
 
 
 def finish(process, code=0, message=""):
     """Checks the exit code and the error message of a command, and returns its output. Sets `process.errors`."""
     output, errors = process.communicate(timeout=TIMEOUT)
     process.errors = errors.decode()
-    assert process.returncode == code and message in process.errors, (process.args, process.returncode, output[:500], process.errors)
+    assert process.returncode == code and message in process.errors, (
+        process.args,
+        process.returncode,
+        output[:500],
+        process.errors,
+    )
     assert b"hunter2" not in errors, errors
     return output
 
@@ -38,6 +50,7 @@ def manifest_of(path):
 @contextlib.contextmanager
 def replaced(contents):
     """Gives files these contents, by their paths, during the `with` block. None stands for a missing file."""
+
     def swap(path, content):
         before = path.read_bytes() if path.exists() else None
         path.unlink(missing_ok=True)
@@ -59,14 +72,22 @@ class Site:
         self.store = self.dir / "the backups"
         self.store.mkdir()
         (self.dir / "token").write_bytes(self.trilith("token", "add", "saver", "--backup"))
-        (self.dir / "backup.conf").write_text(f"# A comment\n\nBACKUP_DESTINATION={self.store}\nBACKUP_TOKEN_FILE=token\n"
-                                              f"BACKUP_INTERVAL=8760h\nTRILITH_CA={cluster.keys.ca_file}")
+        (self.dir / "backup.conf").write_text(
+            f"# A comment\n\nBACKUP_DESTINATION={self.store}\nBACKUP_TOKEN_FILE=token\n"
+            f"BACKUP_INTERVAL=8760h\nTRILITH_CA={cluster.keys.ca_file}"
+        )
         (self.dir / "rclone.conf").write_text("[disk]\ntype = local\n")
-        self.remote = {"BACKUP_DESTINATION": f"disk:{self.store}", "BACKUP_NAME": self.store, "RCLONE_CONFIG": "rclone.conf"}
+        self.remote = {
+            "BACKUP_DESTINATION": f"disk:{self.store}",
+            "BACKUP_NAME": self.store,
+            "RCLONE_CONFIG": "rclone.conf",
+        }
         self.settings = {"TMPDIR": self.dir, "TRILITH_ENDPOINTS": cluster.view}
 
     def trilith(self, *words, **options):
-        done = run_trilith(self.cluster.nodes, "--secret-file", self.cluster.keys.secret_file, *words, **options)
+        done = run_trilith(
+            self.cluster.nodes, "--secret-file", self.cluster.keys.secret_file, *words, **options
+        )
         assert done.returncode == 0, done
         return done.stdout
 
@@ -78,12 +99,17 @@ class Site:
         scripts = Path(tempfile.mkdtemp(dir=self.dir))
         path = f"{os.path.abspath(BUILD)}:{os.environ['PATH']}"
         for name, pattern, commands in faults:
-            (scripts / name).write_text(f'#!/bin/bash\nPATH="{path}" words=("$@")\nreal() {{ {name} "${{words[@]}}"; }}\n'
-                                        f'case "$*" in {pattern}) {commands} ;; *) exec {name} "$@" ;; esac\n')
+            (scripts / name).write_text(
+                f'#!/bin/bash\nPATH="{path}" words=("$@")\nreal() {{ {name} "${{words[@]}}"; }}\n'
+                f'case "$*" in {pattern}) {commands} ;; *) exec {name} "$@" ;; esac\n'
+            )
             (scripts / name).chmod(0o755)
-        return subprocess.Popen([f"{ROOT}/scripts/trilith-backup", "--config", "backup.conf", *words], cwd=self.dir,
-                                env={"PATH": f"{scripts}:{path}", **self.settings, **settings},
-                                **options or {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE})
+        return subprocess.Popen(
+            [f"{ROOT}/scripts/trilith-backup", "--config", "backup.conf", *words],
+            cwd=self.dir,
+            env={"PATH": f"{scripts}:{path}", **self.settings, **settings},
+            **options or {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE},
+        )
 
     def files(self):
         return {path.name for path in self.store.iterdir()}
@@ -98,13 +124,19 @@ class Site:
         finish(self.start("run", "--force", **options), 0, message)
         destination, size, _ = after = self.last_backup()
         path = Path(destination.removeprefix("disk:"))
-        assert after != before and path.stat().st_size == size and path.stat().st_mode & 0o777 == 0o600
+        assert (
+            after != before and path.stat().st_size == size and path.stat().st_mode & 0o777 == 0o600
+        )
         return path
 
     def create_signing_key(self, name):
         """Creates NAME.key and NAME.pub, and returns the setting that signs with this key."""
-        subprocess.run(f"openssl genpkey -algorithm ed25519 -out {name}.key && openssl pkey -pubout -in {name}.key -out {name}.pub",
-                       shell=True, check=True, cwd=self.dir)
+        subprocess.run(
+            f"openssl genpkey -algorithm ed25519 -out {name}.key && openssl pkey -pubout -in {name}.key -out {name}.pub",
+            shell=True,
+            check=True,
+            cwd=self.dir,
+        )
         return {"BACKUP_SIGNING_KEY": f"{name}.key"}
 
     def control_clock(self):
@@ -118,9 +150,16 @@ class Site:
     @contextlib.contextmanager
     def new_node(self, *options):
         """Yields the node of a new cluster, and a function that starts `trilith-backup restore` for that cluster."""
+
         def restore(*words, **settings):
-            return self.start("restore", *words, TRILITH_ENDPOINTS=new.view, TRILITH_CA=new.keys.ca_file,
-                              TRILITH_TOKEN_FILE=new.keys.token_file, **settings)
+            return self.start(
+                "restore",
+                *words,
+                TRILITH_ENDPOINTS=new.view,
+                TRILITH_CA=new.keys.ca_file,
+                TRILITH_TOKEN_FILE=new.keys.token_file,
+                **settings,
+            )
 
         with Cluster(1, ["--await-restore", *options], start=False, secured=True) as new:
             node = new.nodes[0].start()

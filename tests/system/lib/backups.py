@@ -34,7 +34,11 @@ def expect(code, text, nodes, *words, **options):
     """Runs `trilith` against the nodes, and checks that it exits with `code` and prints `text` on stdout or stderr."""
     done = subprocess.run(command(nodes, *words), capture_output=True, timeout=300, **options)
     assert done.returncode == code and text.encode() in done.stdout + done.stderr, (
-        words, done.returncode, done.stdout[:300], done.stderr)
+        words,
+        done.returncode,
+        done.stdout[:300],
+        done.stderr,
+    )
     return done
 
 
@@ -63,14 +67,21 @@ def is_closed(node):
         response = node.request_once("GET", "/v1/kv/any", None, None, 10)
     except OSError:
         return False
-    return response.status == 503 and response.json()["error"]["code"] == "restoring" and not node.ready()
+    return (
+        response.status == 503
+        and response.json()["error"]["code"] == "restoring"
+        and not node.ready()
+    )
 
 
 @contextlib.contextmanager
 def filled_cluster(count, rows, *options):
     with Cluster(count, options) as cluster:
-        subprocess.run([program("trilith-bench"), "-t", cluster.view, "--fill", "--keys", str(rows)], check=True,
-                       stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [program("trilith-bench"), "-t", cluster.view, "--fill", "--keys", str(rows)],
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
         yield cluster
 
 
@@ -102,14 +113,23 @@ class Proxy:
                 if effect == "plain":
                     body = json.dumps({"group": json.loads(body)["group"]})
                 with contextlib.suppress(OSError, http.client.HTTPException):
-                    response = node.request_once(self.command, self.path, body or None,
-                                                 {"Content-Type": self.headers["Content-Type"]}, 30)
+                    response = node.request_once(
+                        self.command,
+                        self.path,
+                        body or None,
+                        {"Content-Type": self.headers["Content-Type"]},
+                        30,
+                    )
                     if effect != "drop":
                         self.send_response(response.status)
                         self.send_header("Trilith-Node", response.headers["Trilith-Node"])
                         self.send_header("Content-Length", str(len(response.body)))
                         self.end_headers()
-                        self.wfile.write(flip(response.body, len(response.body) // 2) if effect == "flip" else response.body)
+                        self.wfile.write(
+                            flip(response.body, len(response.body) // 2)
+                            if effect == "flip"
+                            else response.body
+                        )
 
             do_GET = do_POST = do_DELETE = serve
 
@@ -133,7 +153,7 @@ class Proxy:
 
 
 def flip(data, at):
-    return data[:at] + bytes([data[at] ^ 4]) + data[at + 1:]
+    return data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
 
 
 def rows_of_file(path, groups=range(1, 25)):
@@ -146,7 +166,7 @@ def rows_of_file(path, groups=range(1, 25)):
             digest.update(data := file.read(4))
             return int.from_bytes(data, "little")
 
-        if head[8] == 2:                    # A partial backup lists its missing data after the header.
+        if head[8] == 2:  # A partial backup lists its missing data after the header.
             number()
             for _ in range(25):
                 for _ in range(2 * number()):
@@ -159,12 +179,15 @@ def rows_of_file(path, groups=range(1, 25)):
             at = 64
             for _ in range(items_count if group in groups else 0):
                 key_bytes, row_bytes = struct.unpack_from("<HI", chunk, at)
-                key, row = chunk[at + 6:at + 6 + key_bytes], chunk[at + 6 + key_bytes:at + 6 + key_bytes + row_bytes]
+                key, row = (
+                    chunk[at + 6 : at + 6 + key_bytes],
+                    chunk[at + 6 + key_bytes : at + 6 + key_bytes + row_bytes],
+                )
                 at += 6 + key_bytes + row_bytes
                 if key[:1] == b"r":
                     type_bytes, revision, version = struct.unpack_from("<2xH28xQQ", row)
-                    content_type = row[96:96 + type_bytes].decode() or UNTYPED
-                    yield key[1:], row[96 + type_bytes:], content_type, revision, version
+                    content_type = row[96 : 96 + type_bytes].decode() or UNTYPED
+                    yield key[1:], row[96 + type_bytes :], content_type, revision, version
         assert file.read() == digest.digest()
 
 
@@ -177,8 +200,13 @@ def rows_of_node(node, query=""):
     while after is not None:
         page = node.request("GET", f"/v1/kv?limit=1000&content_types=1{query}{after}").json()
         for item in page["items"]:
-            yield (decode(item, "key", "key_encoding"), decode(item, "value", "encoding"), item.get("content_type") or UNTYPED,
-                   item["revision"], item["version"])
+            yield (
+                decode(item, "key", "key_encoding"),
+                decode(item, "value", "encoding"),
+                item.get("content_type") or UNTYPED,
+                item["revision"],
+                item["version"],
+            )
         after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"), safe="")
 
 
@@ -192,22 +220,36 @@ def rows_of_export(text):
 def files_of(directory):
     """Returns the hash of each file in a data directory, except the lock file, to which every program writes its
     pid."""
-    return {path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
-            for path in glob.glob(directory + "/**", recursive=True) if path != directory + "/lock"}
+    return {
+        path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
+        for path in glob.glob(directory + "/**", recursive=True)
+        if path != directory + "/lock"
+    }
 
 
 def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
     """Runs `trilith backup --dir` on the node's data directory, and returns the path of the backup."""
     temporary, files = node.dir + ".tmp", files_of(node.dir)
     os.makedirs(temporary, exist_ok=True)
-    expect(code, text, [], "backup", "--dir", node.dir, node.dir + suffix, env={**os.environ, "TMPDIR": temporary})
+    expect(
+        code,
+        text,
+        [],
+        "backup",
+        "--dir",
+        node.dir,
+        node.dir + suffix,
+        env={**os.environ, "TMPDIR": temporary},
+    )
     assert files_of(node.dir) == files and not os.listdir(temporary)
     return node.dir + suffix
 
 
 def flush(node, group):
     """Makes the node flush a Raft group's LMDB table to disk, by requesting a snapshot."""
-    response = node.request("POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"})
+    response = node.request(
+        "POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"}
+    )
     path = "/v1/snapshots/" + response.json()["id"]
     assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200
 
@@ -233,10 +275,14 @@ def items_of(data, number=None):
     page = PAGE * (number or root_of(data))
     flags, lower = struct.unpack_from("<HH", data, page + 10)
     items = {}
-    for (offset,) in struct.iter_unpack("<H", data[page + 16:page + lower]):
+    for (offset,) in struct.iter_unpack("<H", data[page + 16 : page + lower]):
         child, key_bytes = struct.unpack_from("<I2xH", data, page + offset)
         at = page + offset + 8
-        items |= items_of(data, child) if flags == 1 else {data[at:at + key_bytes]: Item(page, at, at + key_bytes)}
+        items |= (
+            items_of(data, child)
+            if flags == 1
+            else {data[at : at + key_bytes]: Item(page, at, at + key_bytes)}
+        )
     return items
 
 
@@ -244,15 +290,20 @@ def flip_value(key):
     def how(data):
         at = items_of(data)[b"r" + key.encode()].value_at
         return flip(data, at + ROW_HEADER_BYTES + struct.unpack_from("<H", data, at + 2)[0])
+
     return how
 
 
 def flip_items(prefix, count=1):
     """Returns a function that damages the values of the first `count` items of a table whose keys have the prefix."""
+
     def how(data):
-        for item in [item for key, item in items_of(data).items() if key.startswith(prefix)][:count]:
+        for item in [item for key, item in items_of(data).items() if key.startswith(prefix)][
+            :count
+        ]:
             data = flip(data, item.value_at + 20)
         return data
+
     return how
 
 

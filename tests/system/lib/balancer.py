@@ -18,7 +18,7 @@ class Connection:
     def __init__(self, client):
         self.client, self.upstreams = client, {}
         self.node, self.is_open = None, True
-        self.sent = b""                   # the first 64 KiB that the client has sent
+        self.sent = b""  # the first 64 KiB that the client has sent
 
 
 class Balancer:
@@ -34,8 +34,10 @@ class Balancer:
 
     def __init__(self, nodes, per_request=False):
         self.nodes, self.per_request = list(nodes), per_request
-        self.connections = []             # all accepted connections, oldest first
-        self.requests = []  # (node, method, target) of each request, oldest first; recorded only with per_request
+        self.connections = []  # all accepted connections, oldest first
+        self.requests = (
+            []
+        )  # (node, method, target) of each request, oldest first; recorded only with per_request
         self.turn, self.lock = 0, threading.Lock()
         self.host, [self.port] = "127.0.0.1", free_ports(1)
         self.address = f"{self.host}:{self.port}"
@@ -76,7 +78,7 @@ class Balancer:
         while True:
             try:
                 client, _ = self.listener.accept()
-            except OSError:               # The listening socket was closed to stop the balancer.
+            except OSError:  # The listening socket was closed to stop the balancer.
                 return
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self.connections.append(Connection(client))
@@ -89,7 +91,9 @@ class Balancer:
                 node = self.nodes[self.turn % len(self.nodes)]
                 self.turn += 1
             if node not in connection.upstreams:
-                host, port = (node.host, node.port) if hasattr(node, "host") else node.address.rsplit(":", 1)
+                host, port = (
+                    (node.host, node.port) if hasattr(node, "host") else node.address.rsplit(":", 1)
+                )
                 try:
                     connection.upstreams[node] = socket.create_connection((host, int(port)))
                 except OSError:
@@ -102,7 +106,7 @@ class Balancer:
     def _serve(self, connection):
         try:
             self._relay(connection)
-        except OSError:                   # The client or the node has reset its connection.
+        except OSError:  # The client or the node has reset its connection.
             pass
         finally:
             connection.is_open = False
@@ -111,7 +115,10 @@ class Balancer:
 
     def _relay(self, connection):
         """Copies bytes in both directions until the client or its current node closes the connection."""
-        pending, remaining = b"", 0  # the bytes not yet forwarded, and the number of bytes left in the current request
+        pending, remaining = (
+            b"",
+            0,
+        )  # the bytes not yet forwarded, and the number of bytes left in the current request
         if not self.per_request:
             self._choose(connection)
         while True:
@@ -119,7 +126,7 @@ class Balancer:
             source = select.select([*nodes, connection.client], [], [])[0][0]
             data = source.recv(1 << 18)
             if source is connection.client and data:
-                connection.sent += data[:(1 << 16) - len(connection.sent)]
+                connection.sent += data[: (1 << 16) - len(connection.sent)]
                 pending += data
                 if not self.per_request:
                     remaining = len(pending)
@@ -127,7 +134,7 @@ class Balancer:
                     remaining = self._begin_request(connection, pending.partition(b"\r\n\r\n")[0])
                 if part := pending[:remaining]:
                     connection.upstreams[connection.node].sendall(part)
-                    pending, remaining = pending[len(part):], remaining - len(part)
+                    pending, remaining = pending[len(part) :], remaining - len(part)
             elif data:
                 connection.client.sendall(data)
             elif source is connection.client or nodes[source] is connection.node:
@@ -139,7 +146,9 @@ class Balancer:
 
     def _begin_request(self, connection, head):
         """Chooses a node for the request with these headers, and returns the size of the request including its body."""
-        assert not re.search(rb"(?im)^transfer-encoding:", head), "chunked requests are not supported"
+        assert not re.search(
+            rb"(?im)^transfer-encoding:", head
+        ), "chunked requests are not supported"
         self._choose(connection)
         self.requests.append((connection.node, *head.decode("latin-1").split()[:2]))
         length = re.search(rb"(?im)^content-length: *(\d+)", head)

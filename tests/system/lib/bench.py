@@ -8,12 +8,31 @@ from lib.cluster import program
 
 def bench_puts(cluster, connections, seconds, *options):
     """Runs trilith-bench with puts, each sent to the leader for its key, and returns the parsed result."""
-    return json.loads(subprocess.check_output([program("trilith-bench"), "--targets", cluster.nodes[0].address, "--mode", "put",
-                                               "--connections", str(connections), "--seconds", str(seconds), *options]))
+    return json.loads(
+        subprocess.check_output(
+            [
+                program("trilith-bench"),
+                "--targets",
+                cluster.nodes[0].address,
+                "--mode",
+                "put",
+                "--connections",
+                str(connections),
+                "--seconds",
+                str(seconds),
+                *options,
+            ]
+        )
+    )
 
 
 def run_bench(cluster, *arguments):
-    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in cluster.nodes), *map(str, arguments)]
+    command = [
+        program("trilith-bench"),
+        "--targets",
+        ",".join(n.address for n in cluster.nodes),
+        *map(str, arguments),
+    ]
     result = json.loads(subprocess.check_output(command))
     assert result["failed"] == 0, result
     cluster.wait_flushed()
@@ -25,9 +44,22 @@ class Load:
 
     def __init__(self, nodes, rows, seconds=600):
         self.process = subprocess.Popen(
-            [program("trilith-bench"), "--targets", ",".join(n.address for n in nodes), "--keys",
-             str(rows), "--value-bytes", "256", "--connections", "32", "--seconds", str(seconds)],
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            [
+                program("trilith-bench"),
+                "--targets",
+                ",".join(n.address for n in nodes),
+                "--keys",
+                str(rows),
+                "--value-bytes",
+                "256",
+                "--connections",
+                "32",
+                "--seconds",
+                str(seconds),
+            ],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
 
     def __enter__(self):
         return self
@@ -38,6 +70,18 @@ class Load:
 
 
 def fill(leader, rows, connections=64):
-    out = subprocess.check_output([program("trilith-bench"), "--targets", leader.address, "--fill",
-                                   "--keys", str(rows), "--value-bytes", "256", "--connections", str(connections)])
+    out = subprocess.check_output(
+        [
+            program("trilith-bench"),
+            "--targets",
+            leader.address,
+            "--fill",
+            "--keys",
+            str(rows),
+            "--value-bytes",
+            "256",
+            "--connections",
+            str(connections),
+        ]
+    )
     assert json.loads(out)["ok"] == rows, out

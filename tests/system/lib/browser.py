@@ -13,10 +13,20 @@ import time
 from lib.cluster import BUILD, base_directory, free_ports, wait_for
 
 # These options keep Chromium from connecting to anything but loopback.
-OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-           "--disable-component-update", "--disable-sync", "--no-proxy-server", "--disable-dev-shm-usage",
-           "--hide-scrollbars", "--host-resolver-rules=MAP hostile.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
-ENTER, HOME = "\ue007", "\ue011"    # WebDriver's codes for the Enter and Home keys
+OPTIONS = (
+    "--headless",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--no-proxy-server",
+    "--disable-dev-shm-usage",
+    "--hide-scrollbars",
+    "--host-resolver-rules=MAP hostile.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+)
+ENTER, HOME = "\ue007", "\ue011"  # WebDriver's codes for the Enter and Home keys
 DESKTOP, PHONE = (1200, 900), (375, 740)
 AXE_VERSION = "4.10.3"
 AXE_SHA256 = "0f2b4d7dcdf7d1219df8d1959ad68e565f51d14c3f0d88bb71cd59abeb956292"
@@ -29,13 +39,26 @@ def fetch_axe():
     if not os.path.exists(path):
         with tempfile.TemporaryDirectory(dir=BUILD) as directory:
             try:
-                subprocess.run(["npm", "pack", "--ignore-scripts", "--fetch-retries=1", f"axe-core@{AXE_VERSION}"],
-                               cwd=directory, capture_output=True, check=True, timeout=120)
+                subprocess.run(
+                    [
+                        "npm",
+                        "pack",
+                        "--ignore-scripts",
+                        "--fetch-retries=1",
+                        f"axe-core@{AXE_VERSION}",
+                    ],
+                    cwd=directory,
+                    capture_output=True,
+                    check=True,
+                    timeout=120,
+                )
             except (OSError, subprocess.SubprocessError):
                 return None
             os.rename(os.path.join(directory, name), path)
     with open(path, "rb") as file:
-        assert hashlib.file_digest(file, "sha256").hexdigest() == AXE_SHA256, f"{path} has the wrong checksum"
+        assert (
+            hashlib.file_digest(file, "sha256").hexdigest() == AXE_SHA256
+        ), f"{path} has the wrong checksum"
     with tarfile.open(path) as archive:
         return archive.extractfile("package/axe.min.js").read().decode()
 
@@ -48,16 +71,32 @@ class Browser:
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
         # The test chooses chromedriver's port, because without IPv6 chromedriver does not report a port that it chose
         # itself.
-        self.port, = free_ports(1)
-        self.process = subprocess.Popen([driver, f"--port={self.port}"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-                                        text=True)
+        (self.port,) = free_ports(1)
+        self.process = subprocess.Popen(
+            [driver, f"--port={self.port}"],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+        )
         self.path = "/session"
         try:
-            assert any("started successfully" in line for line in self.process.stdout), "chromedriver has exited"
-            arguments = [*OPTIONS, f"--user-data-dir={self.dir}", *["--no-sandbox"] * (os.geteuid() == 0)]
-            options = {"goog:chromeOptions": {"binary": chromium, "args": arguments}, "acceptInsecureCerts": True,
-                       "goog:loggingPrefs": {"browser": "SEVERE"}, "timeouts": {"script": 120000}}
-            self.path += "/" + self.call("", {"capabilities": {"alwaysMatch": options}})["sessionId"]
+            assert any(
+                "started successfully" in line for line in self.process.stdout
+            ), "chromedriver has exited"
+            arguments = [
+                *OPTIONS,
+                f"--user-data-dir={self.dir}",
+                *["--no-sandbox"] * (os.geteuid() == 0),
+            ]
+            options = {
+                "goog:chromeOptions": {"binary": chromium, "args": arguments},
+                "acceptInsecureCerts": True,
+                "goog:loggingPrefs": {"browser": "SEVERE"},
+                "timeouts": {"script": 120000},
+            }
+            self.path += (
+                "/" + self.call("", {"capabilities": {"alwaysMatch": options}})["sessionId"]
+            )
             self.resize(*DESKTOP)
         except BaseException:
             self.__exit__()
@@ -76,7 +115,9 @@ class Browser:
     def call(self, command, body=None, method="POST"):
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=180)
         try:
-            connection.request(method, self.path + command, json.dumps(body or {}) if method == "POST" else None)
+            connection.request(
+                method, self.path + command, json.dumps(body or {}) if method == "POST" else None
+            )
             response = connection.getresponse()
             value = json.loads(response.read())["value"]
         finally:
@@ -106,10 +147,19 @@ class Browser:
         return self.call("/goog/cdp/execute", {"cmd": command, "params": parameters})
 
     def resize(self, width, height):
-        self.devtools("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+        self.devtools(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=height,
+            deviceScaleFactor=1,
+            mobile=False,
+        )
 
     def set_scheme(self, scheme):
-        self.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+        self.devtools(
+            "Emulation.setEmulatedMedia",
+            features=[{"name": "prefers-color-scheme", "value": scheme}],
+        )
 
     def console_errors(self):
         """Returns the errors that the browser's console has logged since the previous call."""
@@ -117,16 +167,28 @@ class Browser:
 
     def photograph(self, path, bottom="body"):
         """Saves the page, down to the end of an element, as a PNG file."""
-        width, height = self.run("return [innerWidth, document.querySelector(arguments[0]).getBoundingClientRect().bottom"
-                                 " + scrollY + 10]", bottom)
+        width, height = self.run(
+            "return [innerWidth, document.querySelector(arguments[0]).getBoundingClientRect().bottom"
+            " + scrollY + 10]",
+            bottom,
+        )
         clip = {"x": 0, "y": 0, "width": width, "height": int(height), "scale": 1}
         with open(path, "wb") as file:
-            file.write(base64.b64decode(self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)["data"]))
+            file.write(
+                base64.b64decode(
+                    self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)[
+                        "data"
+                    ]
+                )
+            )
 
     def texts(self, selector):
         """Returns the texts of the visible elements that match the CSS selector."""
-        return self.run("return [...document.querySelectorAll(arguments[0])].filter(e => e.checkVisibility())"
-                        ".map(e => e.textContent)", selector)
+        return self.run(
+            "return [...document.querySelectorAll(arguments[0])].filter(e => e.checkVisibility())"
+            ".map(e => e.textContent)",
+            selector,
+        )
 
     def text(self, selector):
         return "\n".join(self.texts(selector))
@@ -146,13 +208,17 @@ class Browser:
         try:
             wait_for(is_shown, 20, f"{what} in {selector}")
         except AssertionError as error:
-            raise AssertionError(f"{error}: {seen}; the summary: {self.text('#summary').split()}; "
-                                 f"the console: {self.console_errors()}") from None
+            raise AssertionError(
+                f"{error}: {seen}; the summary: {self.text('#summary').split()}; "
+                f"the console: {self.console_errors()}"
+            ) from None
         return seen
 
     def wait(self, selector, *parts):
         """Waits until each string in `parts` appears in the elements that match the selector."""
-        return self.wait_until(selector, lambda texts: texts and all(p in "\n".join(texts) for p in parts), parts)
+        return self.wait_until(
+            selector, lambda texts: texts and all(p in "\n".join(texts) for p in parts), parts
+        )
 
     def wait_count(self, selector, count):
         return self.wait_until(selector, lambda texts: len(texts) == count, f"{count} elements")

@@ -36,7 +36,7 @@ from lib.cluster import Cluster, free_ports, run_trilith, wait_for
 EXAMPLES = ("bank", "job_queue", "discovery")
 EXAMPLE_LINES_MAX = 40
 ACCOUNTS, BALANCE = ("ann", "bob", "cy", "dee", "eve"), 100
-PATIENCE = 60                           # Seconds after which a lack of progress counts as a hang.
+PATIENCE = 60  # Seconds after which a lack of progress counts as a hang.
 
 
 def check_examples(path_of):
@@ -45,7 +45,9 @@ def check_examples(path_of):
     for path in map(path_of, EXAMPLES):
         with open(path) as file:
             text = file.read()
-        assert len(text.splitlines()) <= EXAMPLE_LINES_MAX, f"{path} has more than {EXAMPLE_LINES_MAX} lines"
+        assert (
+            len(text.splitlines()) <= EXAMPLE_LINES_MAX
+        ), f"{path} has more than {EXAMPLE_LINES_MAX} lines"
         assert not re.search(r"\b(except|suppress|catch)\b", text), f"{path} handles a failure"
 
 
@@ -62,7 +64,9 @@ class Program:
     """A process that gets lines of input, and whose lines of output are collected."""
 
     def __init__(self, command, env):
-        self.process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen(
+            command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
         self.sent, self.lines = [], []
         self.reader = threading.Thread(target=self._read, daemon=True)
         self.reader.start()
@@ -102,16 +106,21 @@ class Workload(contextlib.ExitStack):
 
     def wait_for(self, condition, what):
         """Waits for the condition, and fails at once if an example program exits with an error."""
+
         def holds():
             for program in self.programs:
-                assert not program.process.poll(), f"{program.process.args} ended with {program.process.returncode}"
+                assert (
+                    not program.process.poll()
+                ), f"{program.process.args} ended with {program.process.returncode}"
             return condition()
 
         wait_for(holds, PATIENCE, what)
 
     def put(self, node, key, value):
         headers = {"Idempotency-Key": uuid.uuid4().hex}
-        self.wait_for(lambda: node.put(key, value, headers, timeout=PATIENCE).status < 300, f"a put of {key}")
+        self.wait_for(
+            lambda: node.put(key, value, headers, timeout=PATIENCE).status < 300, f"a put of {key}"
+        )
 
     def stored(self, prefix):
         return {row["key"]: row["value"] for row in self.cluster.nodes[0].rows(prefix)}
@@ -127,7 +136,9 @@ class Workload(contextlib.ExitStack):
         self.workers = [self.start("job_queue", "work") for _ in range(2)]
         self.service = self.start("discovery", "register", "web", "10.0.0.1:80")
         self.follower = self.start("discovery", "follow")
-        self.wait_for(lambda: self.service.lines == ["registered"] and self.follower.lines, "the registration")
+        self.wait_for(
+            lambda: self.service.lines == ["registered"] and self.follower.lines, "the registration"
+        )
 
     def feed(self):
         """Sends more input to the example programs bank and job_queue, and waits until the first bank transfer has
@@ -135,7 +146,11 @@ class Workload(contextlib.ExitStack):
         before = len(self.tellers[0].lines)
         for teller in self.tellers:
             for _ in range(10):
-                teller.send("{} {} {}".format(*self.chance.sample(ACCOUNTS, 2), self.chance.randint(1, BALANCE // 2)))
+                teller.send(
+                    "{} {} {}".format(
+                        *self.chance.sample(ACCOUNTS, 2), self.chance.randint(1, BALANCE // 2)
+                    )
+                )
         self.tellers[0].send("total")
         for _ in range(8):
             self.adder.send(f"job{len(self.adder.sent)}")
@@ -145,7 +160,10 @@ class Workload(contextlib.ExitStack):
         """Writes a key for the example program discovery to find, and waits until the examples bank and job_queue have
         processed their input."""
         self.put(node, f"services/static{self.chance.getrandbits(32)}", node.address)
-        self.wait_for(lambda: all(len(p.lines) == len(p.sent) for p in (*self.tellers, self.adder)), "the programs")
+        self.wait_for(
+            lambda: all(len(p.lines) == len(p.sent) for p in (*self.tellers, self.adder)),
+            "the programs",
+        )
 
     def check_bank(self):
         balances = dict.fromkeys((f"bank/{account}" for account in ACCOUNTS), BALANCE)
@@ -159,9 +177,14 @@ class Workload(contextlib.ExitStack):
                     balances[f"bank/{source}"] -= int(amount)
                     balances[f"bank/{target}"] += int(amount)
                 else:
-                    assert response == (str(BALANCE * len(ACCOUNTS)) if request == "total" else "refused"), (request, response)
+                    assert response == (
+                        str(BALANCE * len(ACCOUNTS)) if request == "total" else "refused"
+                    ), (request, response)
         stored = {key: int(value) for key, value in self.stored("bank/").items()}
-        assert stored == balances and min(stored.values()) >= 0 and outcomes["moved"], (stored, balances)
+        assert stored == balances and min(stored.values()) >= 0 and outcomes["moved"], (
+            stored,
+            balances,
+        )
         return f"{outcomes['moved']} transfers"
 
     def check_jobs(self):
@@ -170,16 +193,22 @@ class Workload(contextlib.ExitStack):
         assert self.adder.lines == [f"added {job}" for job in jobs], self.adder.lines
         self.wait_for(lambda: len(self.done()) >= len(jobs), "all jobs")
         assert sorted(self.done()) == sorted(jobs), self.done()
-        assert self.stored("done/") == {f"done/{job}": "1" for job in jobs} and not self.stored("jobs/")
+        assert self.stored("done/") == {f"done/{job}": "1" for job in jobs} and not self.stored(
+            "jobs/"
+        )
         return f"{len(jobs)} jobs"
 
     def check_discovery(self):
         stored = self.stored("services/")
-        self.wait_for(lambda: json.loads(self.follower.lines[-1]) == stored, "the copy to equal the store")
+        self.wait_for(
+            lambda: json.loads(self.follower.lines[-1]) == stored, "the copy to equal the store"
+        )
         assert stored.pop("services/{web}") == "10.0.0.1:80"
         self.service.finish()
         assert self.stored("services/") == stored
-        self.wait_for(lambda: json.loads(self.follower.lines[-1]) == stored, "the copy to lose the service")
+        self.wait_for(
+            lambda: json.loads(self.follower.lines[-1]) == stored, "the copy to lose the service"
+        )
         return f"{len(self.follower.lines)} states of the copy"
 
     def check(self):
@@ -189,10 +218,15 @@ class Workload(contextlib.ExitStack):
 
 # ---- failures of nodes ----
 
+
 def leaders_of(cluster):
     """Returns the nodes that lead a tablet, in the order of the endpoints."""
     tablets = cluster.nodes[0].request("GET", "/v1/tablets", timeout=PATIENCE).json()["tablets"]
-    return [node for node in cluster.nodes if any(tablet["leader"] == node.address for tablet in tablets)]
+    return [
+        node
+        for node in cluster.nodes
+        if any(tablet["leader"] == node.address for tablet in tablets)
+    ]
 
 
 @contextlib.contextmanager
@@ -213,7 +247,9 @@ def reshard(cluster, work, count):
     """Changes the number of shards, and keeps sending input to the example programs until all data has moved."""
     results = []
     words = ("--secret-file", cluster.keys.secret_file, "reshard", str(count))
-    mover = threading.Thread(target=lambda: results.append(run_trilith(cluster.nodes, *words, timeout=600)), daemon=True)
+    mover = threading.Thread(
+        target=lambda: results.append(run_trilith(cluster.nodes, *words, timeout=600)), daemon=True
+    )
     mover.start()
     while mover.is_alive():
         work.feed()
@@ -226,8 +262,9 @@ def run_under_faults(command, seed, rounds=1):
     """Runs the example programs while, in each round, a leader is killed, a leader is paused, and the number of shards
     changes."""
     chance = random.Random(seed)
-    with Cluster(6, ["--shards", "2"], secured=True) as cluster, \
-            Workload(cluster, command, client_environment(cluster), chance) as work:
+    with Cluster(6, ["--shards", "2"], secured=True) as cluster, Workload(
+        cluster, command, client_environment(cluster), chance
+    ) as work:
         work.begin()
         for shards in itertools.islice(itertools.cycle((1, 2)), rounds):
             for fault in (kill, pause):
@@ -237,7 +274,9 @@ def run_under_faults(command, seed, rounds=1):
                 work.feed()
                 with fault(victim):
                     work.feed()
-                    work.drain(chance.choice([node for node in cluster.nodes if node is not victim]))
+                    work.drain(
+                        chance.choice([node for node in cluster.nodes if node is not victim])
+                    )
                 cluster.wait_ready()
             reshard(cluster, work, shards)
         print(f"faults: {rounds} rounds, {work.check()}", flush=True)
@@ -246,14 +285,20 @@ def run_under_faults(command, seed, rounds=1):
 def run_behind_balancer(command, seed):
     """Runs the example programs through a load balancer while a node is killed. The members' own addresses accept
     connections but never respond."""
-    with Cluster(3, ["--shards", "1"], secured=True, start=False) as cluster, contextlib.ExitStack() as stack:
+    with Cluster(
+        3, ["--shards", "1"], secured=True, start=False
+    ) as cluster, contextlib.ExitStack() as stack:
         for node, port in zip(cluster.nodes, free_ports(3)):
             stack.enter_context(socket.create_server((node.host, node.port)))
             node.port = port
             node.start(["--listen", f"{node.host}:{port}"])
         cluster.wait_ready()
         balancer = stack.enter_context(Balancer(cluster.nodes))
-        work = stack.enter_context(Workload(cluster, command, client_environment(cluster, balancer.address), random.Random(seed)))
+        work = stack.enter_context(
+            Workload(
+                cluster, command, client_environment(cluster, balancer.address), random.Random(seed)
+            )
+        )
         work.begin()
         work.feed()
         cluster.nodes[-1].kill()
@@ -263,6 +308,7 @@ def run_behind_balancer(command, seed):
 
 
 # ---- lost responses ----
+
 
 class LossyProxy:
     """A proxy for plain HTTP/1.1 that loses some responses after the node has sent them. It then closes the connection,
@@ -283,7 +329,9 @@ class LossyProxy:
     async def serve(self, from_client, to_client):
         node = next(self.nodes)
         from_node, to_node = await asyncio.open_connection(node.host, node.port)
-        with contextlib.closing(to_client), contextlib.closing(to_node), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
+        with contextlib.closing(to_client), contextlib.closing(to_node), contextlib.suppress(
+            OSError, EOFError, asyncio.CancelledError
+        ):
             while True:
                 to_node.write(await self.read_message(from_client))
                 response = await self.read_message(from_node)
@@ -291,20 +339,30 @@ class LossyProxy:
                     break
                 to_client.write(response)
             self.lost_count += 1
-            to_client.write(self.chance.choice((b"", response[:-3], self.PAGE % self.chance.choice((502, 503, 504)))))
+            to_client.write(
+                self.chance.choice(
+                    (b"", response[:-3], self.PAGE % self.chance.choice((502, 503, 504)))
+                )
+            )
 
 
 def run_with_lost_responses(command, seed, count=10000):
     """Checks that each increment takes effect once and returns its own value, although one response in twenty is
     lost."""
+
     async def run_client():
         async with await asyncio.start_server(proxy.serve, "127.0.0.1", 0) as server:
             env = client_environment(cluster, f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
-            return await asyncio.to_thread(subprocess.check_output, [*command("increments"), str(count)], env=env, timeout=900)
+            return await asyncio.to_thread(
+                subprocess.check_output, [*command("increments"), str(count)], env=env, timeout=900
+            )
 
     with Cluster(3) as cluster:
         proxy = LossyProxy(cluster.nodes, random.Random(seed), 0.05)
         values = sorted(map(int, asyncio.run(run_client()).split()))
         stored = int(cluster.nodes[0].get("counter").body)
-        assert stored == count and values == list(range(1, count + 1)) and proxy.lost_count > 0, (stored, len(values))
+        assert stored == count and values == list(range(1, count + 1)) and proxy.lost_count > 0, (
+            stored,
+            len(values),
+        )
         print(f"lost responses: {count} increments, {proxy.lost_count} responses lost", flush=True)

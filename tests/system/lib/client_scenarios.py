@@ -35,13 +35,19 @@ class Scene(contextlib.ExitStack):
         self.node = self.cluster.nodes[0]
 
     def start(self, *words, command=None, endpoints=None):
-        self.programs.append(Program([*(command or self.command), *words], client_environment(self.cluster, endpoints)))
+        self.programs.append(
+            Program(
+                [*(command or self.command), *words], client_environment(self.cluster, endpoints)
+            )
+        )
         self.callback(self.programs[-1].kill)
         return self.programs[-1]
 
     def wait_for(self, condition, what, timeout=20):
         def holds():
-            assert not any(each.process.poll() for each in self.programs), f"a program has failed before {what}"
+            assert not any(
+                each.process.poll() for each in self.programs
+            ), f"a program has failed before {what}"
             return condition()
 
         wait_for(holds, timeout, what)
@@ -61,35 +67,54 @@ def check_walk(command, options):
 def check_queue(command, options, outage_s=2):
     """Checks that waiters share the queue of `trilith lock`, keep their places in an outage, and do not overtake."""
     with Scene(command, options) as scene:
+
         def entries():
             return sorted(scene.node.rows("leader~waiter~"), key=lambda row: row["revision"])
 
         def wait_for_order(*waiters):
             pids = [waiter.process.pid for waiter in waiters]
-            scene.wait_for(lambda: [int(row["value"].split()[1]) for row in entries()] == pids, "the entries of the queue")
+            scene.wait_for(
+                lambda: [int(row["value"].split()[1]) for row in entries()] == pids,
+                "the entries of the queue",
+            )
 
         scene.txn([{"op": "put", "key": "leader", "value": "a holder without a queue"}])
         wait_for_order(last := scene.start("wait", "leader", "15"))
         wait_for_order(last, first := scene.start("wait", "leader", "15"))
-        wait_for_order(last, first, second := scene.start("lock", "leader", "--ttl", "15", "--", "printenv", "TRILITH_FENCE",
-                                                          command=[program("trilith")]))
+        wait_for_order(
+            last,
+            first,
+            second := scene.start(
+                "lock",
+                "leader",
+                "--ttl",
+                "15",
+                "--",
+                "printenv",
+                "TRILITH_FENCE",
+                command=[program("trilith")],
+            ),
+        )
         write(scene.cluster, "DELETE", f"/v1/leases/{entries()[0]['lease']}")
         wait_for_order(first, second, last)
         scene.node.kill()
-        time.sleep(outage_s)            # The outage has to outlast the timeout of the requests.
+        time.sleep(outage_s)  # The outage has to outlast the timeout of the requests.
         scene.node.start()
         scene.cluster.wait_ready()
         write(scene.cluster, "DELETE", "/v1/kv/leader")
         for waiter in scene.programs:
             waiter.finish()
-        fences = [int(line) for line in (first.lines[0], second.lines[0], last.lines[0], first.lines[1])]
+        fences = [
+            int(line) for line in (first.lines[0], second.lines[0], last.lines[0], first.lines[1])
+        ]
         assert fences == sorted(fences), fences
         scene.wait_for(lambda: not entries(), "an empty queue")
 
 
 class Meddler(Balancer):
     """A proxy that changes keys of the first and the last page before each page of a scan, and keeps the number and the sum of
-    the values. For a scan at a position it then overflows the history, so that the earlier values are lost."""
+    the values. For a scan at a position it then overflows the history, so that the earlier values are lost.
+    """
 
     def __init__(self, scene):
         super().__init__([scene.node], per_request=True)
@@ -100,13 +125,23 @@ class Meddler(Balancer):
         if b"&at=" in target:
             if target not in self.positions:
                 self.positions.add(target)
-                self.scene.txn([{"op": "incr", "key": "{m}0000", "by": -1}, {"op": "incr", "key": "{m}1099", "by": 1}])
+                self.scene.txn(
+                    [
+                        {"op": "incr", "key": "{m}0000", "by": -1},
+                        {"op": "incr", "key": "{m}1099", "by": 1},
+                    ]
+                )
                 for _ in range(20):
                     write(self.scene.cluster, "PUT", "/v1/kv/filler{m}", bytes(1000000))
         elif target.startswith(b"/v1/kv?"):
             self.pages_count += 1
-            self.scene.txn([{"op": "incr", "key": "{m}0000", "by": -1}, {"op": "delete", "key": f"{{m}}{self.pages_count:04}"},
-                            {"op": "put", "key": f"{{m}}new{self.pages_count}", "value": "2"}])
+            self.scene.txn(
+                [
+                    {"op": "incr", "key": "{m}0000", "by": -1},
+                    {"op": "delete", "key": f"{{m}}{self.pages_count:04}"},
+                    {"op": "put", "key": f"{{m}}new{self.pages_count}", "value": "2"},
+                ]
+            )
         return super()._begin_request(connection, head)
 
 
@@ -114,10 +149,18 @@ def check_mirror(command, options, is_compacted=True):
     """Checks that a mirror loads a consistent copy although the history loses its position, and notices a silent node."""
     with Scene(command, [*options, "--history", "16MiB"]) as scene, Meddler(scene) as proxy:
         for first in range(0, 1100, 100):
-            scene.txn([{"op": "put", "key": f"{{m}}{i:04}", "value": "1"} for i in range(first, first + 100)])
+            scene.txn(
+                [
+                    {"op": "put", "key": f"{{m}}{i:04}", "value": "1"}
+                    for i in range(first, first + 100)
+                ]
+            )
         mirror = scene.start("mirror", endpoints=is_compacted and proxy.address)
         scene.wait_for(lambda: mirror.lines, "the first copy")
-        assert mirror.lines[0] == "1100 1100" and (proxy.pages_count > 1) == is_compacted, (mirror.lines, proxy.pages_count)
+        assert mirror.lines[0] == "1100 1100" and (proxy.pages_count > 1) == is_compacted, (
+            mirror.lines,
+            proxy.pages_count,
+        )
         scene.node.pause()
         began = time.monotonic()
         scene.wait_for(lambda: "stale" in mirror.lines, "the mirror to notice the silence", 8)
@@ -134,9 +177,11 @@ def check_leases(command, options, count=1200, ttl=10):
     with Scene(command, options, 3) as scene:
         victim = scene.node if options else scene.cluster.leader()
         nodes = sorted(scene.cluster.nodes, key=lambda node: node is not victim)
-        holder = scene.start("leases", str(count), str(ttl), endpoints=",".join(node.address for node in nodes))
+        holder = scene.start(
+            "leases", str(count), str(ttl), endpoints=",".join(node.address for node in nodes)
+        )
         scene.wait_for(lambda: holder.lines, "the leases")
-        time.sleep(ttl / 5)             # The election then coincides with the first renewals.
+        time.sleep(ttl / 5)  # The election then coincides with the first renewals.
         victim.pause()
         most, end = 0, time.monotonic() + 1.5 * ttl
         while time.monotonic() < end:
@@ -144,14 +189,21 @@ def check_leases(command, options, count=1200, ttl=10):
             time.sleep(0.1)
         holder.finish()
         victim.resume()
-        print(f"leases: {holder.lines[1]} of {count} lost, at most {most} file descriptors", flush=True)
+        print(
+            f"leases: {holder.lines[1]} of {count} lost, at most {most} file descriptors",
+            flush=True,
+        )
         assert holder.lines[1] == "0" and most < 400
 
 
 def run(command):
     """Runs the short scenarios with and without shards. They mostly wait, so they run concurrently."""
     with ThreadPoolExecutor(4) as pool:
-        runs = [pool.submit(check, command, options) for check in (check_mirror, check_queue, check_walk) for options in ([], SHARDS)]
+        runs = [
+            pool.submit(check, command, options)
+            for check in (check_mirror, check_queue, check_walk)
+            for options in ([], SHARDS)
+        ]
     for each in runs:
         each.result()
 

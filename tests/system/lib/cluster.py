@@ -30,7 +30,9 @@ ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)),
 TIMING = "TRILITH_TEST_TIMING"
 IS_STRICT = os.environ.get(TIMING) == "strict"
 PATIENCE_S = 90 if os.environ.get(TIMING) == "long" else 0
-os.umask(os.umask(0) | 0o022)  # The umask is restricted, because a node refuses group-writable credential files.
+os.umask(
+    os.umask(0) | 0o022
+)  # The umask is restricted, because a node refuses group-writable credential files.
 
 
 def program(name):
@@ -49,20 +51,27 @@ def h2o_directory():
 
 def run_trilith(nodes, *words, timeout=120, **options):
     """Runs trilith with these nodes as its endpoints, and returns the CompletedProcess."""
-    return subprocess.run([program("trilith"), "-e", ",".join(n.address for n in nodes), *words], capture_output=True,
-                          timeout=timeout, **options)
+    return subprocess.run(
+        [program("trilith"), "-e", ",".join(n.address for n in nodes), *words],
+        capture_output=True,
+        timeout=timeout,
+        **options,
+    )
 
 
 def wait_output(nodes, words, code, *texts, absent=()):
     """Repeats a command until it exits with `code` and prints all `texts` and none of `absent`, and returns the output.
-    A command asks the nodes in turn, so a single run can miss a leader that is being transferred."""
+    A command asks the nodes in turn, so a single run can miss a leader that is being transferred.
+    """
     got = output = None
 
     def is_expected():
         nonlocal got, output
         done = run_trilith(nodes, "-o", "table", *words, text=True)
         got, output = done.returncode, done.stdout + done.stderr
-        return got == code and all(t in output for t in texts) and not any(t in output for t in absent)
+        return (
+            got == code and all(t in output for t in texts) and not any(t in output for t in absent)
+        )
 
     try:
         wait_for(is_expected, 30, f"{words} to exit with {code} and to print {texts}")
@@ -85,7 +94,7 @@ def run_on_terminal(command, timeout=120):
         try:
             while data := os.read(ours, 4096):
                 shown.append(data)
-        except OSError:                   # Reading a pseudoterminal fails once the child process has closed it.
+        except OSError:  # Reading a pseudoterminal fails once the child process has closed it.
             pass
 
     reader = threading.Thread(target=read)
@@ -121,7 +130,7 @@ def cpu_us(pids):
             try:
                 with open(f"/proc/{pid}/task/{thread}/schedstat") as file:
                     total += int(file.read().split()[0])
-            except FileNotFoundError:         # The thread exited after /proc was listed.
+            except FileNotFoundError:  # The thread exited after /proc was listed.
                 pass
     return total / 1000
 
@@ -158,7 +167,9 @@ class Keys:
     the server."""
 
     def __init__(self, path):
-        subprocess.run([program("trilith"), "init", path], check=True, capture_output=True, timeout=120)
+        subprocess.run(
+            [program("trilith"), "init", path], check=True, capture_output=True, timeout=120
+        )
         self.secret_file, self.ca_file = os.path.join(path, "secret"), os.path.join(path, "ca.pem")
         self.token_file = os.path.join(path, "root.token")
         with open(self.secret_file) as file:
@@ -192,7 +203,10 @@ class Response:
     def is_not_executed(self):
         """Returns whether the request was certainly not executed, which /v1 states in the body and the older APIs in a
         header."""
-        return b'"outcome":"not_executed"' in self.body or self.headers.get("Trilith-Outcome") == "not_executed"
+        return (
+            b'"outcome":"not_executed"' in self.body
+            or self.headers.get("Trilith-Outcome") == "not_executed"
+        )
 
     def __repr__(self):
         return f"<{self.status} {self.body[:200]!r}>"
@@ -207,20 +221,34 @@ class Node:
         self.log = os.path.join(cluster.dir, f"{name}.log")
         self.program = program("trilithd")
         self.process = None
-        self.env = {}                     # additional environment variables for each start of the node
-        self.wrapper = []                 # a command prefix that execs trilithd, for example in a namespace
-        self.join = None                  # the node to name in --join, or None to start with --view
-        self.patience = PATIENCE_S        # seconds for which a request is repeated while it gets 503 and is not executed
+        self.env = {}  # additional environment variables for each start of the node
+        self.wrapper = []  # a command prefix that execs trilithd, for example in a namespace
+        self.join = None  # the node to name in --join, or None to start with --view
+        self.patience = PATIENCE_S  # seconds for which a request is repeated while it gets 503 and is not executed
 
     def start(self, options=(), env=None, view=None):
         assert self.process is None or self.process.poll() is not None
-        where = ["--join", self.join.address] if self.join else ["--view", view or self.cluster.view]
-        command = [*self.wrapper, self.program, "--address", self.address, *where,
-                   "--data-dir", self.dir, *self.cluster.options, *options]
+        where = (
+            ["--join", self.join.address] if self.join else ["--view", view or self.cluster.view]
+        )
+        command = [
+            *self.wrapper,
+            self.program,
+            "--address",
+            self.address,
+            *where,
+            "--data-dir",
+            self.dir,
+            *self.cluster.options,
+            *options,
+        ]
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, stderr=log, stdin=subprocess.DEVNULL,
-                                            env={**os.environ, **self.cluster.env, **self.env,
-                                                 **(env or {})})
+            self.process = subprocess.Popen(
+                command,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env={**os.environ, **self.cluster.env, **self.env, **(env or {})},
+            )
         return self
 
     def kill(self, sig=signal.SIGKILL):
@@ -254,13 +282,17 @@ class Node:
 
     def connection(self, timeout):
         if self.cluster.tls:
-            return http.client.HTTPSConnection(self.host, self.port, timeout=timeout, context=self.cluster.tls)
+            return http.client.HTTPSConnection(
+                self.host, self.port, timeout=timeout, context=self.cluster.tls
+            )
         return http.client.HTTPConnection(self.host, self.port, timeout=timeout)
 
     def request_once(self, method, path, body, headers, timeout):
         connection = self.connection(timeout)
         try:
-            connection.request(method, path, body=body, headers={**self.cluster.headers, **(headers or {})})
+            connection.request(
+                method, path, body=body, headers={**self.cluster.headers, **(headers or {})}
+            )
             r = connection.getresponse()
             return Response(r.status, r.headers, r.read())
         finally:
@@ -274,8 +306,10 @@ class Node:
         learners and outgoing voters, and the placement's epoch."""
         cluster = self.request("GET", "/v1/cluster", timeout=2).json()
         roles = [(m["address"], m["role"]) for m in cluster["members"]]
-        confs = [(sorted(g["voters"], key=str), g["learners"], g.get("outgoing", []))
-                 for g in cluster["groups"]]
+        confs = [
+            (sorted(g["voters"], key=str), g["learners"], g.get("outgoing", []))
+            for g in cluster["groups"]
+        ]
         return roles, confs, cluster["placement_epoch"]
 
     def empty(self):
@@ -288,7 +322,9 @@ class Node:
         """Yields all rows whose keys have the prefix, reading as many pages as necessary."""
         after = ""
         while after is not None:
-            page = self.request("GET", f"/v1/kv?prefix={prefix}{after and '&after=' + quote(after)}").json()
+            page = self.request(
+                "GET", f"/v1/kv?prefix={prefix}{after and '&after=' + quote(after)}"
+            ).json()
             yield from page["items"]
             after = page["next"]
 
@@ -339,7 +375,9 @@ class Fake:
                     return
                 status, document = result if isinstance(result, tuple) else (200, result)
                 self.send_response(status)
-                self.send_header("Trilith-Node", self.headers.get("Trilith-Intended-Node", node.address))
+                self.send_header(
+                    "Trilith-Node", self.headers.get("Trilith-Intended-Node", node.address)
+                )
                 self.end_headers()
                 self.wfile.write(json.dumps(document).encode())
 
@@ -361,7 +399,11 @@ class Cluster:
     """A context manager that starts a cluster and waits until it is ready. Requests to a secured cluster use TLS and
     the root token."""
 
-    keys, tls, headers = None, None, {}   # the cluster's credentials, and the TLS context and headers for requests
+    keys, tls, headers = (
+        None,
+        None,
+        {},
+    )  # the cluster's credentials, and the TLS context and headers for requests
 
     def __init__(self, count=3, options=(), env=None, start=True, secured=False):
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
@@ -369,7 +411,9 @@ class Cluster:
         if secured:
             self.keys = Keys(os.path.join(self.dir, "keys"))
             self.env = {"TRILITH_SECRET_FILE": self.keys.secret_file, **self.env}
-            self.tls, self.headers = trusting(self.keys.ca_file), {"Authorization": f"Bearer {self.keys.root}"}
+            self.tls, self.headers = trusting(self.keys.ca_file), {
+                "Authorization": f"Bearer {self.keys.root}"
+            }
         self.nodes = self.make_nodes(count)
         self.view = ",".join(n.address for n in self.nodes)
         self.removed = []
@@ -411,10 +455,18 @@ class Cluster:
         seen = []
 
         def is_final(roles, confs):
-            voters, non_voters = (sorted(a for a, role in roles if role == name) for name in ("voter", "non_voter"))
-            return sorted(a for a, _ in roles) == sorted(voters + non_voters) == wanted and confs and all(
-                (voting, sorted(learners, key=str), outgoing) in ((wanted, [], []), (voters, non_voters, []))
-                for voting, learners, outgoing in confs)
+            voters, non_voters = (
+                sorted(a for a, role in roles if role == name) for name in ("voter", "non_voter")
+            )
+            return (
+                sorted(a for a, _ in roles) == sorted(voters + non_voters) == wanted
+                and confs
+                and all(
+                    (voting, sorted(learners, key=str), outgoing)
+                    in ((wanted, [], []), (voters, non_voters, []))
+                    for voting, learners, outgoing in confs
+                )
+            )
 
         def settled():
             seen.clear()
@@ -422,7 +474,9 @@ class Cluster:
                 seen.extend((n.address, *n.members()) for n in nodes)
             except (OSError, http.client.HTTPException):
                 return False
-            return len({epoch for *_, epoch in seen}) == 1 and all(is_final(roles, confs) for _, roles, confs, _ in seen)
+            return len({epoch for *_, epoch in seen}) == 1 and all(
+                is_final(roles, confs) for _, roles, confs, _ in seen
+            )
 
         try:
             wait_for(settled, timeout, "the members")
@@ -436,7 +490,9 @@ class Cluster:
                     node.start()
                 self.wait_ready()
             except BaseException as error:
-                self.__exit__(type(error), error, None)     # Python does not call __exit__() when __enter__() fails.
+                self.__exit__(
+                    type(error), error, None
+                )  # Python does not call __exit__() when __enter__() fails.
                 raise
         return self
 
@@ -481,12 +537,16 @@ class Cluster:
     def wait_preferred_leaders(self, timeout=60):
         """Waits until every node reports that each shard's first member leads all of that shard's tablets (Raft
         groups)."""
+
         def has_them(node):
             shards = node.request("GET", "/v1/cluster").json()["shards"]
-            return all(s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}] for s in shards)
+            return all(
+                s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}]
+                for s in shards
+            )
 
         def have_them():
-            time.sleep(0.2)     # Polling is slowed down, because /v1/cluster costs the nodes CPU time.
+            time.sleep(0.2)  # Polling is slowed down, because /v1/cluster costs the nodes CPU time.
             return all(map(has_them, self.nodes))
 
         wait_for(have_them, timeout, "the preferred leaders")
@@ -494,9 +554,12 @@ class Cluster:
     def wait_flushed(self, timeout=60):
         """Waits until every node has flushed all applied writes to its key/value tables, which happens up to 30 s after
         the last write."""
+
         def is_flushed():
             time.sleep(0.5)
-            groups = (g for node in self.nodes for g in node.request("GET", "/v1/status").json()["groups"])
+            groups = (
+                g for node in self.nodes for g in node.request("GET", "/v1/status").json()["groups"]
+            )
             return all(g["flushed"] == g["applied"] for g in groups if g["group"] > 0)
 
         wait_for(is_flushed, timeout, "the tables to be flushed")
@@ -518,8 +581,15 @@ class Cluster:
             for node in self.nodes:
                 if node.running:
                     g = self.data_group(node)
-                    seen.append((g["applied"], g["commit"], g["rows"], g["rows_digest"],
-                                 g["records_digest"]))
+                    seen.append(
+                        (
+                            g["applied"],
+                            g["commit"],
+                            g["rows"],
+                            g["rows_digest"],
+                            g["records_digest"],
+                        )
+                    )
             return len({(s[0], *s[2:]) for s in seen}) == 1 and all(s[0] == s[1] for s in seen)
 
         try:
@@ -538,8 +608,10 @@ def wait_for(condition, timeout, what, *nodes):
         if condition():
             return
         for node in (node for node in nodes if not node.running):
-            raise AssertionError(f"{node.address} ended with {node.process.returncode}:\n"
-                                 + "\n".join(node.log_text().splitlines()[-10:]))
+            raise AssertionError(
+                f"{node.address} ended with {node.process.returncode}:\n"
+                + "\n".join(node.log_text().splitlines()[-10:])
+            )
         if time.monotonic() > deadline:
             raise AssertionError(f"waited {timeout} s for {what}")
         time.sleep(0.02)

@@ -10,8 +10,13 @@ from lib.terminal import Terminal
 
 def offline(*words, code=0):
     """Runs trilith with an endpoint at which no node listens, and returns its output or error message."""
-    done = subprocess.run([program("trilith"), "-e", "127.0.0.1:1", *words], stdin=subprocess.DEVNULL, capture_output=True,
-                          text=True, timeout=60)
+    done = subprocess.run(
+        [program("trilith"), "-e", "127.0.0.1:1", *words],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
     assert done.returncode == code and (code == 0 or done.stdout == ""), done
     return done.stdout if code == 0 else done.stderr
 
@@ -23,8 +28,12 @@ def online(node, *words, code=0):
 
 
 def test_get(node):
-    for value, shown in ((b"granite", "granite\n"), (b"a\nb\n", "a\nb\n"), (b"", "\n"),
-                         (b"\0\1", "(2 bytes that are not text; -o raw prints them)\n")):
+    for value, shown in (
+        (b"granite", "granite\n"),
+        (b"a\nb\n", "a\nb\n"),
+        (b"", "\n"),
+        (b"\0\1", "(2 bytes that are not text; -o raw prints them)\n"),
+    ):
         node.put("value", value)
         assert online(node, "-o", "table", "get", "value") == shown
         assert online(node, "get", "value") == value.decode()
@@ -41,37 +50,80 @@ def test_formats(node, member=None):
     """Checks that trilith writes JSON to a pipe only with -o json, and otherwise the bare result or a table."""
     member = member or node.address
     lease = online(node, "lease", "grant", "--ttl", "600").strip()
-    for words in (["put", "n", "1", "--lease", lease], ["incr", "n"], ["get", "n"], ["scan", "n"], ["lease", "show", lease],
-                  ["lease", "renew", lease], ["delete", "--prefix", "absent"]):
+    for words in (
+        ["put", "n", "1", "--lease", lease],
+        ["incr", "n"],
+        ["get", "n"],
+        ["scan", "n"],
+        ["lease", "show", lease],
+        ["lease", "renew", lease],
+        ["delete", "--prefix", "absent"],
+    ):
         assert is_json(online(node, "-o", "json", *words)), words
         assert re.fullmatch(r"(n\t)?\d+\n?|n\n", online(node, *words)), words
-    for words in (["status"], ["members"], ["shards"], ["log", "show"], ["log", "verify"], ["log", "verify", "--cluster"],
-                  ["txn", "{}"], ["leader", "transfer", member], ["members", "keep", member, "--dry-run"], ["scrub"],
-                  ["upgrade", "finish"], ["fault", "slowDisk", "0"], ["events"]):
+    for words in (
+        ["status"],
+        ["members"],
+        ["shards"],
+        ["log", "show"],
+        ["log", "verify"],
+        ["log", "verify", "--cluster"],
+        ["txn", "{}"],
+        ["leader", "transfer", member],
+        ["members", "keep", member, "--dry-run"],
+        ["scrub"],
+        ["upgrade", "finish"],
+        ["fault", "slowDisk", "0"],
+        ["events"],
+    ):
         assert is_json(online(node, "-o", "json", *words)), words
         piped = online(node, *words)
-        assert not is_json(piped) and piped.split()[0] == online(node, "-o", "table", *words).split()[0], (words, piped)
+        assert (
+            not is_json(piped)
+            and piped.split()[0] == online(node, "-o", "table", *words).split()[0]
+        ), (words, piped)
 
 
 def test_scan_prefix(node):
     for key in ("p/1", "p/2", "q"):
         node.put(key, "v")
-    assert online(node, "scan", "--prefix", "p/") == online(node, "scan", "p/") == "p/1\tv\np/2\tv\n"
-    assert online(node, "scan", "--prefix", "p/", "--start", "p/2") == online(node, "scan", "p/", "--start", "p/2") == "p/2\tv\n"
-    assert run_trilith([node], "shell", input="scan --prefix p/\n", text=True).stdout == "'p/1'\n'p/2'\n"
+    assert (
+        online(node, "scan", "--prefix", "p/") == online(node, "scan", "p/") == "p/1\tv\np/2\tv\n"
+    )
+    assert (
+        online(node, "scan", "--prefix", "p/", "--start", "p/2")
+        == online(node, "scan", "p/", "--start", "p/2")
+        == "p/2\tv\n"
+    )
+    assert (
+        run_trilith([node], "shell", input="scan --prefix p/\n", text=True).stdout
+        == "'p/1'\n'p/2'\n"
+    )
     assert "exclude each other" in offline("scan", "p", "--prefix", "q", code=2)
 
 
 def test_delete_all(node):
     question = rf"Delete all keys of the cluster at {node.address}\? \[y/N\] "
-    for reply, code in (("\n", 1), ("n\n", 1), ("yesterday\n", 1), ("\4", 1), ("y\n", 0), ("YES\n", 0)):
+    for reply, code in (
+        ("\n", 1),
+        ("n\n", 1),
+        ("yesterday\n", 1),
+        ("\4", 1),
+        ("y\n", 0),
+        ("YES\n", 0),
+    ):
         node.put("doomed", "v")
         terminal = Terminal("", "-e", node.address, "delete", "--all")
         terminal.expect(question)
         terminal.type(reply)
-        assert terminal.wait() == code and node.get("doomed").status == (200 if code else 404), reply
+        assert terminal.wait() == code and node.get("doomed").status == (
+            200 if code else 404
+        ), reply
     node.put("doomed", "v")
-    assert Terminal("", "-e", node.address, "delete", "--all", "--yes").wait() == 0 and node.get("doomed").status == 404
+    assert (
+        Terminal("", "-e", node.address, "delete", "--all", "--yes").wait() == 0
+        and node.get("doomed").status == 404
+    )
     node.put("doomed", "v")
     assert online(node, "delete", "--all") == "1\n"
     assert "--yes requires --all" in offline("delete", "k", "--yes", code=2)

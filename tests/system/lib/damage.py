@@ -20,24 +20,28 @@ Item = collections.namedtuple("Item", "at key data_at data_bytes")
 
 def read_tree(data):
     """Returns the items of the live leaf pages and of the live branch pages of an LMDB 0.9 file."""
-    page_bytes, = struct.unpack_from("<I", data, 40)
-    _, root = max((struct.unpack_from("<Q", data, meta + 144), struct.unpack_from("<Q", data, meta + 128))
-                  for meta in (0, page_bytes))
+    (page_bytes,) = struct.unpack_from("<I", data, 40)
+    _, root = max(
+        (struct.unpack_from("<Q", data, meta + 144), struct.unpack_from("<Q", data, meta + 128))
+        for meta in (0, page_bytes)
+    )
     leaves, branches, pages = [], [], list(root)
     while pages:
         page = pages.pop() * page_bytes
         page_flags, lower = struct.unpack_from("<HH", data, page + 10)
-        for offset, in struct.iter_unpack("<H", data[page + PAGE_HEADER_BYTES:page + lower]):
+        for (offset,) in struct.iter_unpack("<H", data[page + PAGE_HEADER_BYTES : page + lower]):
             at = page + offset
             number, flags, key_bytes = struct.unpack_from("<IHH", data, at)
             data_at = at + NODE_HEADER_BYTES + key_bytes
-            key = data[at + NODE_HEADER_BYTES:data_at]
-            if page_flags & 1:                      # LMDB's flag P_BRANCH marks a page that points to other pages.
+            key = data[at + NODE_HEADER_BYTES : data_at]
+            if page_flags & 1:  # LMDB's flag P_BRANCH marks a page that points to other pages.
                 pages.append(number | flags << 32)
                 branches.append(Item(at, key, None, 0))
                 continue
             if flags & 1:  # LMDB's flag F_BIGDATA means that the value is stored in overflow pages.
-                data_at = struct.unpack_from("<Q", data, data_at)[0] * page_bytes + PAGE_HEADER_BYTES
+                data_at = (
+                    struct.unpack_from("<Q", data, data_at)[0] * page_bytes + PAGE_HEADER_BYTES
+                )
             leaves.append(Item(at, key, data_at, number))
     return leaves, branches
 
@@ -61,7 +65,9 @@ def table_dirs(node, group):
 def flip(node, group, part, chance, keys, place=None):
     """Flips a bit in the named part of a stored row that has one of the keys. The bit is random unless `place` gives
     the byte and bit. Returns the key and a description."""
-    wait_for(lambda: len(table_dirs(node, group)) == 1, 10, "the deletion of a replaced table", node)
+    wait_for(
+        lambda: len(table_dirs(node, group)) == 1, 10, "the deletion of a replaced table", node
+    )
     wanted = {b"r" + key.encode() for key in keys}
     with open(os.path.join(table_dirs(node, group)[0], "data.mdb"), "r+b", buffering=0) as file:
         node.pause()  # The node is paused, so that no flush reuses pages while the test reads the file.
@@ -69,7 +75,9 @@ def flip(node, group, part, chance, keys, place=None):
             os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
             data = file.read()
             leaves, branches = read_tree(data)
-            item = chance.choice([i for i in (branches if part.startswith("branch") else leaves) if i.key in wanted])
+            item = chance.choice(
+                [i for i in (branches if part.startswith("branch") else leaves) if i.key in wanted]
+            )
             span = span_of(item, part)
             byte, bit = place or (chance.randrange(len(span)), chance.randrange(8))
             at = span[byte]
@@ -105,8 +113,14 @@ def put_all(cluster, rows):
 
 def await_equal(cluster):
     def are_equal():
-        states = {tuple((g["applied"], g["commit"], g["rows_digest"], g["records_digest"], g["table"])
-                        for g in data_groups(node).values()) for node in cluster.nodes if node.running}
+        states = {
+            tuple(
+                (g["applied"], g["commit"], g["rows_digest"], g["records_digest"], g["table"])
+                for g in data_groups(node).values()
+            )
+            for node in cluster.nodes
+            if node.running
+        }
         return len(states) == 1 and all(s[0] == s[1] and s[-1] == "ok" for s in states.pop())
 
     wait_for(are_equal, 30, "healthy tables with equal digests")

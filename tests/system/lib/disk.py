@@ -20,9 +20,9 @@ import time
 
 from lib.cluster import Cluster
 
-SHUTDOWN = 0x8004587D                     # the number of the ioctl EXT4_IOC_SHUTDOWN
+SHUTDOWN = 0x8004587D  # the number of the ioctl EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2
-FIBMAP = 1                                # the ioctl that maps a block of a file to a block of the device
+FIBMAP = 1  # the ioctl that maps a block of a file to a block of the device
 MAP_LOCKED = 0x2000
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
@@ -52,7 +52,9 @@ def enter():
 class Disk:
     def __init__(self, image, mount):
         self.image, self.mount_point, self.is_mounted = image, mount, False
-        self.pinned = {}  # locked mappings that keep the intact copy of each damaged file in the page cache
+        self.pinned = (
+            {}
+        )  # locked mappings that keep the intact copy of each damaged file in the page cache
         os.makedirs(mount, exist_ok=True)
         self.format()
 
@@ -60,7 +62,16 @@ class Disk:
         """Creates and mounts an empty file system."""
         with open(self.image, "wb") as f:
             f.truncate(IMAGE_BYTES)
-        run("mkfs.ext4", "-q", "-F", "-J", "size=8", "-E", "nodiscard,lazy_itable_init=1", self.image)
+        run(
+            "mkfs.ext4",
+            "-q",
+            "-F",
+            "-J",
+            "size=8",
+            "-E",
+            "nodiscard,lazy_itable_init=1",
+            self.image,
+        )
         self.mount()
 
     def mount(self):
@@ -87,7 +98,7 @@ class Disk:
             except OSError:
                 if time.monotonic() > deadline:
                     raise
-                time.sleep(0.02)          # A killed process may briefly keep the file system busy.
+                time.sleep(0.02)  # A killed process may briefly keep the file system busy.
 
     def restore(self):
         """Remounts the disk after a power cut, which discards all unflushed data."""
@@ -97,11 +108,16 @@ class Disk:
     def overwrite(self, path, offset, change):
         """Changes a block of a file on the device, without the knowledge of the page cache. `change` gets the block's bytes
         and the position of `offset` in them, and returns new bytes. Returns False if the file has no block there.
-        The intact copy stays in the cache until the disk is unmounted, also on a machine that evicts idle pages."""
+        The intact copy stays in the cache until the disk is unmounted, also on a machine that evicts idle pages.
+        """
         block_bytes = os.statvfs(self.mount_point).f_bsize
         with open(path, "rb") as file:
-            block, = struct.unpack("=I", fcntl.ioctl(file, FIBMAP, struct.pack("=I", offset // block_bytes)))
-            self.pinned[path] = mmap.mmap(file.fileno(), 0, mmap.MAP_SHARED | MAP_LOCKED, mmap.PROT_READ)
+            (block,) = struct.unpack(
+                "=I", fcntl.ioctl(file, FIBMAP, struct.pack("=I", offset // block_bytes))
+            )
+            self.pinned[path] = mmap.mmap(
+                file.fileno(), 0, mmap.MAP_SHARED | MAP_LOCKED, mmap.PROT_READ
+            )
         if block == 0:
             return False
         with open(self.image, "r+b", buffering=0) as image:
@@ -118,7 +134,9 @@ class Image:
     """A separate ext4 file system on a loop device, whose free space a test can control."""
 
     def __init__(self, base, number, size):
-        self.file, self.dir = os.path.join(base, f"image{number}"), os.path.join(base, f"disk{number}")
+        self.file, self.dir = os.path.join(base, f"image{number}"), os.path.join(
+            base, f"disk{number}"
+        )
         self.ballast = os.path.join(self.dir, "ballast")
         with open(self.file, "wb") as f:
             f.truncate(size)
@@ -150,7 +168,10 @@ class Image:
 
     def close(self):
         for _ in range(50):
-            if subprocess.run(["umount", self.dir], capture_output=True, check=False).returncode == 0:
+            if (
+                subprocess.run(["umount", self.dir], capture_output=True, check=False).returncode
+                == 0
+            ):
                 return
             time.sleep(0.1)
         raise AssertionError(f"{self.dir} is busy")

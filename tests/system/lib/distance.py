@@ -18,7 +18,11 @@ from collections import deque
 from lib.namespaces import Network, run
 
 TUN = "/dev/net/tun"
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # These constants are from linux/if_tun.h.
+TUNSETIFF, IFF_TUN, IFF_NO_PI = (
+    0x400454CA,
+    0x0001,
+    0x1000,
+)  # These constants are from linux/if_tun.h.
 # A large MTU keeps the process that simulates network latency from becoming the bottleneck.
 MTU = 16000
 
@@ -28,17 +32,31 @@ def open_device(network, i):
     device = os.open(TUN, os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", IFF_TUN | IFF_NO_PI))
     run("ip", "link", "set", "far", "netns", str(network.holders[i].pid))
-    run(*network.inside(i), "ip", "link", "set", "far", "mtu", str(MTU), "txqueuelen", "10000", "up")
+    run(
+        *network.inside(i), "ip", "link", "set", "far", "mtu", str(MTU), "txqueuelen", "10000", "up"
+    )
     for host in network.hosts:
         if host != network.hosts[i]:
-            run(*network.inside(i), "ip", "route", "add", host, "dev", "far", "src", network.hosts[i])
+            run(
+                *network.inside(i),
+                "ip",
+                "route",
+                "add",
+                host,
+                "dev",
+                "far",
+                "src",
+                network.hosts[i]
+            )
     return device
 
 
 def delay_packets(devices, delay, parent):
     """Passes each IPv4 packet to the device of its destination after `delay` seconds, until the parent process has ended."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)        # The nodes need their network while the parent stops them.
-    queue = deque()             # The queue of packets needs no limit, because TCP's windows bound its length.
+    signal.signal(
+        signal.SIGINT, signal.SIG_IGN
+    )  # The nodes need their network while the parent stops them.
+    queue = deque()  # The queue of packets needs no limit, because TCP's windows bound its length.
     while os.getppid() == parent:
         timeout = max(0, queue[0][0] - time.monotonic()) if queue else 1
         for device in select.select(devices.values(), [], [], timeout)[0]:
@@ -53,9 +71,12 @@ def delay_packets(devices, delay, parent):
 class DistantNetwork(Network):
     def __init__(self, count, round_trip_ms):
         super().__init__(count)
-        devices = {socket.inet_aton(host): open_device(self, i) for i, host in enumerate(self.hosts)}
-        self.router = multiprocessing.get_context("fork").Process(target=delay_packets, daemon=True,
-                                                                  args=(devices, round_trip_ms / 2000, os.getpid()))
+        devices = {
+            socket.inet_aton(host): open_device(self, i) for i, host in enumerate(self.hosts)
+        }
+        self.router = multiprocessing.get_context("fork").Process(
+            target=delay_packets, daemon=True, args=(devices, round_trip_ms / 2000, os.getpid())
+        )
         self.router.start()
 
     def close(self):

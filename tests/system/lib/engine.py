@@ -13,15 +13,21 @@ from lib.cluster import ROOT
 
 
 def docker(*arguments, timeout=300, **options):
-    done = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=timeout, **options)
-    assert done.returncode == 0, f"docker {' '.join(arguments)}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
+    done = subprocess.run(
+        ["docker", *arguments], capture_output=True, text=True, timeout=timeout, **options
+    )
+    assert (
+        done.returncode == 0
+    ), f"docker {' '.join(arguments)}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
     return done.stdout.strip()
 
 
 def blocks_of(page):
     """Returns the blocks of shell commands under each heading that has some. The page's path is relative to docs/operations."""
     with open(os.path.join(ROOT, "docs", "operations", page)) as file:
-        parts = re.findall(r"^#+ ([^\n]*)$|^ *```(\w*)\n(.*?)^ *```$", file.read(), re.DOTALL | re.MULTILINE)
+        parts = re.findall(
+            r"^#+ ([^\n]*)$|^ *```(\w*)\n(.*?)^ *```$", file.read(), re.DOTALL | re.MULTILINE
+        )
     blocks, heading = {}, None
     for title, kind, block in parts:
         heading = title or heading

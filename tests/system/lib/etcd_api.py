@@ -15,8 +15,17 @@ from lib.cluster import ROOT
 from lib.http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
 from lib.secured import MIB, PATIENCE, TIMEOUT
 
-INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION, OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = (
-    3, 5, 7, 8, 9, 11, 12, 14, 16)
+(
+    INVALID,
+    NOT_FOUND,
+    DENIED,
+    EXHAUSTED,
+    PRECONDITION,
+    OUT_OF_RANGE,
+    UNIMPLEMENTED,
+    UNAVAILABLE,
+    UNAUTHENTICATED,
+) = (3, 5, 7, 8, 9, 11, 12, 14, 16)
 NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
 
 # For each etcd call: its gRPC path, its gateway path, and its request and response types.
@@ -28,20 +37,65 @@ CALLS = {
     "compact": ("/etcdserverpb.KV/Compact", "kv/compaction", "CompactRequest", "HeaderResponse"),
     "watch": ("/etcdserverpb.Watch/Watch", "watch", "WatchRequest", "WatchResponse"),
     "grant": ("/etcdserverpb.Lease/LeaseGrant", "lease/grant", "GrantRequest", "LeaseResponse"),
-    "keepalive": ("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", "LeaseId", "LeaseResponse"),
+    "keepalive": (
+        "/etcdserverpb.Lease/LeaseKeepAlive",
+        "lease/keepalive",
+        "LeaseId",
+        "LeaseResponse",
+    ),
     "revoke": ("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", "LeaseId", "HeaderResponse"),
-    "timetolive": ("/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", "TimeToLiveRequest", "TimeToLiveResponse"),
+    "timetolive": (
+        "/etcdserverpb.Lease/LeaseTimeToLive",
+        "lease/timetolive",
+        "TimeToLiveRequest",
+        "TimeToLiveResponse",
+    ),
     "leases": ("/etcdserverpb.Lease/LeaseLeases", "lease/leases", "Empty", "LeasesResponse"),
-    "members": ("/etcdserverpb.Cluster/MemberList", "cluster/member/list", "Empty", "MembersResponse"),
+    "members": (
+        "/etcdserverpb.Cluster/MemberList",
+        "cluster/member/list",
+        "Empty",
+        "MembersResponse",
+    ),
     "status": ("/etcdserverpb.Maintenance/Status", "maintenance/status", "Empty", "StatusResponse"),
-    "authenticate": ("/etcdserverpb.Auth/Authenticate", "auth/authenticate", "AuthenticateRequest", "AuthenticateResponse"),
+    "authenticate": (
+        "/etcdserverpb.Auth/Authenticate",
+        "auth/authenticate",
+        "AuthenticateRequest",
+        "AuthenticateResponse",
+    ),
     "lock": ("/v3lockpb.Lock/Lock", "lock/lock", "LockRequest", "LockResponse"),
     "unlock": ("/v3lockpb.Lock/Unlock", "lock/unlock", "UnlockRequest", "HeaderResponse"),
-    "campaign": ("/v3electionpb.Election/Campaign", "election/campaign", "CampaignRequest", "CampaignResponse"),
-    "proclaim": ("/v3electionpb.Election/Proclaim", "election/proclaim", "ProclaimRequest", "HeaderResponse"),
-    "leader": ("/v3electionpb.Election/Leader", "election/leader", "LeaderRequest", "LeaderResponse"),
-    "observe": ("/v3electionpb.Election/Observe", "election/observe", "LeaderRequest", "LeaderResponse"),
-    "resign": ("/v3electionpb.Election/Resign", "election/resign", "ResignRequest", "HeaderResponse"),
+    "campaign": (
+        "/v3electionpb.Election/Campaign",
+        "election/campaign",
+        "CampaignRequest",
+        "CampaignResponse",
+    ),
+    "proclaim": (
+        "/v3electionpb.Election/Proclaim",
+        "election/proclaim",
+        "ProclaimRequest",
+        "HeaderResponse",
+    ),
+    "leader": (
+        "/v3electionpb.Election/Leader",
+        "election/leader",
+        "LeaderRequest",
+        "LeaderResponse",
+    ),
+    "observe": (
+        "/v3electionpb.Election/Observe",
+        "election/observe",
+        "LeaderRequest",
+        "LeaderResponse",
+    ),
+    "resign": (
+        "/v3electionpb.Election/Resign",
+        "election/resign",
+        "ResignRequest",
+        "HeaderResponse",
+    ),
 }
 STREAMS = ("watch", "keepalive")
 
@@ -51,11 +105,18 @@ def read_schema():
     fields."""
     with open(os.path.join(ROOT, "src/http/etcd/etcd.proto")) as file:
         text = file.read()
-    enums = {name: re.findall(r"(\w+) = \d+", body) for name, body in re.findall(r"enum (\w+) \{(.*)\}", text)}
+    enums = {
+        name: re.findall(r"(\w+) = \d+", body)
+        for name, body in re.findall(r"enum (\w+) \{(.*)\}", text)
+    }
     messages = {}
     for part in re.sub(r"enum .*|//.*", "", text).split("message ")[1:]:
-        messages[part.split()[0]] = {name: (kind, int(number), bool(repeated)) for repeated, kind, name, number
-                                     in re.findall(r"(repeated )?(\w+) (\w+) = (\d+);", part)}
+        messages[part.split()[0]] = {
+            name: (kind, int(number), bool(repeated))
+            for repeated, kind, name, number in re.findall(
+                r"(repeated )?(\w+) (\w+) = (\d+);", part
+            )
+        }
     return enums, messages
 
 
@@ -69,10 +130,11 @@ def prefix(key):
 
 # ---- encoding and decoding protobuf ----
 
+
 def varint(number):
     number, data = number % 2**64, bytearray()
     while number >= 0x80:
-        data.append(number & 0x7f | 0x80)
+        data.append(number & 0x7F | 0x80)
         number >>= 7
     return bytes(data) + bytes([number])
 
@@ -90,14 +152,18 @@ def encode(kind, message):
                 value = ENUMS[field_kind].index(value)
             elif isinstance(value, (dict, str)):
                 value = encode(field_kind, value) if isinstance(value, dict) else value.encode()
-            parts.append(delimited(number, value) if isinstance(value, bytes) else varint(number << 3) + varint(value))
+            parts.append(
+                delimited(number, value)
+                if isinstance(value, bytes)
+                else varint(number << 3) + varint(value)
+            )
     return b"".join(parts)
 
 
 def take_varint(data, at):
     number = shift = 0
     while True:
-        number, shift, at = number | (data[at] & 0x7f) << shift, shift + 7, at + 1
+        number, shift, at = number | (data[at] & 0x7F) << shift, shift + 7, at + 1
         if data[at - 1] < 0x80:
             return number, at
 
@@ -105,14 +171,17 @@ def take_varint(data, at):
 def decode(kind, data):
     """Decodes a protobuf message into a dict, ordered by field number. Raises KeyError for a field that etcd.proto
     lacks."""
-    fields = {number: (name, field_kind, is_repeated) for name, (field_kind, number, is_repeated) in MESSAGES[kind].items()}
+    fields = {
+        number: (name, field_kind, is_repeated)
+        for name, (field_kind, number, is_repeated) in MESSAGES[kind].items()
+    }
     message, at = {}, 0
     while at < len(data):
         tag, at = take_varint(data, at)
         value, at = take_varint(data, at)
         name, field_kind, is_repeated = fields[tag >> 3]
         if tag & 7 == 2:
-            value, at = data[at:at + value], at + value
+            value, at = data[at : at + value], at + value
             assert at <= len(data)
             if field_kind != "bytes":
                 value = value.decode() if field_kind == "string" else decode(field_kind, value)
@@ -140,6 +209,7 @@ def message_of(name, request):
 
 # ---- encoding and decoding the gateway's JSON ----
 
+
 def to_json(request):
     return json.dumps(request, default=lambda data: base64.b64encode(data).decode()).encode()
 
@@ -157,6 +227,7 @@ def from_json(kind, value):
 
 
 # ---- the gRPC and gateway clients ----
+
 
 def error_of(code, text):
     return {"code": code, "error": text}
@@ -176,7 +247,9 @@ class Calls:
         """Makes an etcd call and returns the response, retrying while an election keeps the call from being
         executed."""
         end = time.monotonic() + PATIENCE
-        while (response := self.call_once(name, request)).get("error") in NOT_EXECUTED and time.monotonic() < end:
+        while (response := self.call_once(name, request)).get(
+            "error"
+        ) in NOT_EXECUTED and time.monotonic() < end:
             time.sleep(0.05)
         return response
 
@@ -195,7 +268,12 @@ class Calls:
 
 class GrpcStream:
     def __init__(self, client, name, number):
-        self.client, self.name, self.number, self.response = client, name, number, client.responses[number]
+        self.client, self.name, self.number, self.response = (
+            client,
+            name,
+            number,
+            client.responses[number],
+        )
 
     def send(self, request):
         self.client.send_data(self.number, message_of(self.name, request))
@@ -210,7 +288,10 @@ class GrpcStream:
         self.client.read_until(lambda: self.has_message() or response.has_ended)
         if not self.has_message():
             assert not response.body and "grpc-status" in response.headers, response
-            return error_of(int(response.headers["grpc-status"]), urllib.parse.unquote(response.headers.get("grpc-message", "")))
+            return error_of(
+                int(response.headers["grpc-status"]),
+                urllib.parse.unquote(response.headers.get("grpc-message", "")),
+            )
         end = 5 + int.from_bytes(response.body[1:5], "big")
         data = bytes(response.body[5:end])
         del response.body[:end]
@@ -232,29 +313,45 @@ class Grpc(Calls, Client):
         self.sock.close()
 
     def fields(self, name):
-        return fields_of("POST", CALLS[name][0], ("content-type", "application/grpc"), ("te", "trailers"),
-                         *self.metadata)
+        return fields_of(
+            "POST",
+            CALLS[name][0],
+            ("content-type", "application/grpc"),
+            ("te", "trailers"),
+            *self.metadata,
+        )
 
     def send_data(self, number, data):
-        return self.send(b"".join(frame(DATA, 0, number, data[at:at + FRAME_BYTES]) for at in range(0, len(data), FRAME_BYTES)))
+        return self.send(
+            b"".join(
+                frame(DATA, 0, number, data[at : at + FRAME_BYTES])
+                for at in range(0, len(data), FRAME_BYTES)
+            )
+        )
 
     def start(self, name, data, is_complete=True):
         """Starts a gRPC call with arbitrary bytes as its body, and returns the stream. A large body is sent in steps to
         respect flow control."""
         step = 16 * FRAME_BYTES
-        stream = GrpcStream(self, name, self.begin(self.fields(name), data[:step], is_complete and len(data) <= step))
+        stream = GrpcStream(
+            self,
+            name,
+            self.begin(self.fields(name), data[:step], is_complete and len(data) <= step),
+        )
         if len(data) > step:
             for at in range(step, len(data), step):
                 self.sync()
                 if stream.response.has_ended:
                     return stream
-                self.send_data(stream.number, data[at:at + step])
+                self.send_data(stream.number, data[at : at + step])
             if is_complete:
                 self.send(frame(DATA, END_STREAM, stream.number))
         return stream
 
     def open(self, name, *requests):
-        return self.start(name, b"".join(message_of(name, request) for request in requests), is_complete=False)
+        return self.start(
+            name, b"".join(message_of(name, request) for request in requests), is_complete=False
+        )
 
     def call_once(self, name, request):
         return self.start(name, message_of(name, request)).result()
@@ -272,7 +369,11 @@ class GatewayStream:
         if "result" in document:
             return from_json(CALLS[self.name][3], document["result"])
         error = document["error"]
-        return error_of(document["code"], error) if "code" in document else error_of(error["grpc_code"], error["message"])
+        return (
+            error_of(document["code"], error)
+            if "code" in document
+            else error_of(error["grpc_code"], error["message"])
+        )
 
 
 class Gateway(Calls):
@@ -285,7 +386,10 @@ class Gateway(Calls):
             connection.close()
 
     def error_in(self, document):
-        assert list(document) == ["error", "message", "code"] and document["error"] == document["message"], document
+        assert (
+            list(document) == ["error", "message", "code"]
+            and document["error"] == document["message"]
+        ), document
         return error_of(document["code"], document["error"])
 
     def post(self, name, body):
@@ -320,7 +424,11 @@ class Gateway(Calls):
 
 
 def expect_error(response, code, text=""):
-    assert response.get("code") == code and text in response["error"], (str(response)[:500], code, text)
+    assert response.get("code") == code and text in response["error"], (
+        str(response)[:500],
+        code,
+        text,
+    )
 
 
 class EtcdGateway(Gateway):
@@ -338,7 +446,10 @@ class EtcdGateway(Gateway):
 def put_all(client, keys, value=b""):
     keys, step = list(keys), min(128, MIB // (len(value) + 1))
     for at in range(0, len(keys), step):
-        client.must("txn", success=[{"request_put": {"key": key, "value": value}} for key in keys[at:at + step]])
+        client.must(
+            "txn",
+            success=[{"request_put": {"key": key, "value": value}} for key in keys[at : at + step]],
+        )
 
 
 def nested_txn(depth, *ops):

@@ -21,8 +21,14 @@ METHODS = {
 
 class GrpcioStream:
     def __init__(self, client, path, request_kind, response_kind):
-        self.requests, self.request_kind, self.response_kind = queue.SimpleQueue(), request_kind, response_kind
-        self.responses = client.channel.stream_stream(path)(iter(self.requests.get, None), TIMEOUT, client.metadata)
+        self.requests, self.request_kind, self.response_kind = (
+            queue.SimpleQueue(),
+            request_kind,
+            response_kind,
+        )
+        self.responses = client.channel.stream_stream(path)(
+            iter(self.requests.get, None), TIMEOUT, client.metadata
+        )
 
     def send(self, request):
         self.requests.put(encode(self.request_kind, request))
@@ -46,7 +52,9 @@ class Grpcio(Calls):
         self.metadata, self.streams = [("token", token)] if token else [], []
         if node.cluster.tls and not is_plain:
             with open(node.cluster.keys.ca_file, "rb") as file:
-                self.channel = grpc.secure_channel(node.address, grpc.ssl_channel_credentials(file.read()), options)
+                self.channel = grpc.secure_channel(
+                    node.address, grpc.ssl_channel_credentials(file.read()), options
+                )
         else:
             self.channel = grpc.insecure_channel(node.address, options)
 
@@ -68,6 +76,11 @@ class Grpcio(Calls):
     def call_once(self, name, request):
         path, request_kind, response_kind = METHODS[name]
         try:
-            return decode(response_kind, self.channel.unary_unary(path)(encode(request_kind, request), TIMEOUT, self.metadata))
+            return decode(
+                response_kind,
+                self.channel.unary_unary(path)(
+                    encode(request_kind, request), TIMEOUT, self.metadata
+                ),
+            )
         except grpc.RpcError as error:
             return error_of(error.code().value[0], error.details())

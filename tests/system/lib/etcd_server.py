@@ -20,14 +20,32 @@ def running_etcd(cluster, *options, more_urls=()):
     serves clients at `more_urls`."""
     etcd = Node(cluster, free_ports(1)[0])
     client_url, peer_url = f"http://{etcd.address}", f"http://127.0.0.1:{etcd.port + 10000}"
-    environment = {name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")}
+    environment = {
+        name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")
+    }
     with open(etcd.log, "wb") as log:
         etcd.process = subprocess.Popen(
-            ["etcd", "--data-dir", etcd.dir, "--listen-client-urls", ",".join([client_url, *more_urls]),
-             "--advertise-client-urls", client_url,
-             "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"default={peer_url}",
-             *options],
-            stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+            [
+                "etcd",
+                "--data-dir",
+                etcd.dir,
+                "--listen-client-urls",
+                ",".join([client_url, *more_urls]),
+                "--advertise-client-urls",
+                client_url,
+                "--listen-peer-urls",
+                peer_url,
+                "--initial-advertise-peer-urls",
+                peer_url,
+                "--initial-cluster",
+                f"default={peer_url}",
+                *options,
+            ],
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            env=environment,
+        )
     try:
         wait_for(lambda: is_healthy(etcd), 30, "etcd", etcd)
         yield etcd

@@ -9,24 +9,44 @@ import threading
 
 from lib.secured import TIMEOUT
 
-ENVIRONMENT = {name: value for name, value in os.environ.items()
-               if not name.upper().endswith("_PROXY") and not name.startswith("ETCDCTL_")}
+ENVIRONMENT = {
+    name: value
+    for name, value in os.environ.items()
+    if not name.upper().endswith("_PROXY") and not name.startswith("ETCDCTL_")
+}
 
 
 def without_retries(text):
-    return "\n".join(line for line in text.splitlines() if "retrying of unary invoker" not in line)[-1000:]
+    return "\n".join(line for line in text.splitlines() if "retrying of unary invoker" not in line)[
+        -1000:
+    ]
 
 
 class Etcdctl:
     def __init__(self, nodes, *options):
         cluster = nodes[0].cluster
-        endpoints = ",".join(f"{'https' if cluster.tls else 'http'}://{node.address}" for node in nodes)
-        self.command = ["etcdctl", "--endpoints", endpoints, f"--dial-timeout={TIMEOUT}s", f"--command-timeout={TIMEOUT}s",
-                        *(["--cacert", cluster.keys.ca_file] if cluster.tls else []), *options]
+        endpoints = ",".join(
+            f"{'https' if cluster.tls else 'http'}://{node.address}" for node in nodes
+        )
+        self.command = [
+            "etcdctl",
+            "--endpoints",
+            endpoints,
+            f"--dial-timeout={TIMEOUT}s",
+            f"--command-timeout={TIMEOUT}s",
+            *(["--cacert", cluster.keys.ca_file] if cluster.tls else []),
+            *options,
+        ]
 
     def run(self, *words, text=""):
-        return subprocess.run([*self.command, *words], input=text, capture_output=True, text=True, env=ENVIRONMENT,
-                              timeout=3 * TIMEOUT)
+        return subprocess.run(
+            [*self.command, *words],
+            input=text,
+            capture_output=True,
+            text=True,
+            env=ENVIRONMENT,
+            timeout=3 * TIMEOUT,
+        )
 
     def __call__(self, *words, text=""):
         """Runs an etcdctl command that must succeed, and returns its output split into words."""
@@ -39,7 +59,11 @@ class Etcdctl:
 
     def fails(self, error, *words, text=""):
         done = self.run(*words, text=text)
-        assert done.returncode != 0 and error in done.stderr, (words, done.stdout, without_retries(done.stderr))
+        assert done.returncode != 0 and error in done.stderr, (
+            words,
+            done.stdout,
+            without_retries(done.stderr),
+        )
 
     def revision(self):
         return self.json("get", "any")["header"]["revision"]
@@ -53,8 +77,14 @@ class Running:
 
     def __init__(self, command):
         self.errors, self.lines = tempfile.TemporaryFile("w+"), queue.Queue()
-        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=self.errors, text=True,
-                                        env=ENVIRONMENT)
+        self.process = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=self.errors,
+            text=True,
+            env=ENVIRONMENT,
+        )
         threading.Thread(target=self.read, daemon=True).start()
 
     def read(self):
@@ -68,7 +98,9 @@ class Running:
             lines.append(self.lines.get(timeout=TIMEOUT))
             if lines[-1] is None:
                 self.errors.seek(0)
-                raise AssertionError(f"{self.process.args} has ended after {lines}: {without_retries(self.errors.read())}")
+                raise AssertionError(
+                    f"{self.process.args} has ended after {lines}: {without_retries(self.errors.read())}"
+                )
         return lines
 
     def __enter__(self):

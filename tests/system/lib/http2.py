@@ -10,14 +10,16 @@ from lib.cluster import Cluster, wait_for
 from lib.secured import MIB, connect, stop
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)
+DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(
+    10
+)
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
 NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 7, 8, 11
 MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
 FRAME_BYTES = 16384
-LARGEST = 2**31 - 1                      # the largest flow-control window and the largest stream id in HTTP/2
+LARGEST = 2**31 - 1  # the largest flow-control window and the largest stream id in HTTP/2
 CLIENT_MEMORY = 32 * MIB
-MALLOC_KEEPS = 32 * MIB                  # an allowance for freed memory that malloc() does not return to the system
+MALLOC_KEEPS = 32 * MIB  # an allowance for freed memory that malloc() does not return to the system
 HELD = "trilith_http_held_bytes"
 # An allowance for the /metrics response itself, when a test checks how much memory a node holds for its clients.
 METRICS_BYTES = 128 * 1024
@@ -33,12 +35,24 @@ def u32(number):
 
 
 def fields_of(method, path, *more):
-    return [(":method", method), (":scheme", "http"), (":path", path), (":authority", "localhost"), *more]
+    return [
+        (":method", method),
+        (":scheme", "http"),
+        (":path", path),
+        (":authority", "localhost"),
+        *more,
+    ]
 
 
 class Response:
     def __init__(self):
-        self.headers, self.body, self.has_ended, self.reset, self.frames = {}, bytearray(), False, None, []
+        self.headers, self.body, self.has_ended, self.reset, self.frames = (
+            {},
+            bytearray(),
+            False,
+            None,
+            [],
+        )
 
     @property
     def status(self):
@@ -58,8 +72,11 @@ class Client:
         self.responses, self.ended = collections.defaultdict(Response), []
         self.settings, self.goaways, self.pings_count, self.is_closed = {}, [], 0, False
         self.input, self.next_id = bytearray(), 1
-        self.send(preface + frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, window))
-                  + frame(WINDOW_UPDATE, payload=u32(LARGEST - 65535)))
+        self.send(
+            preface
+            + frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, window))
+            + frame(WINDOW_UPDATE, payload=u32(LARGEST - 65535))
+        )
 
     def __enter__(self):
         return self
@@ -79,16 +96,30 @@ class Client:
         """Returns the id of a new stream, and the frames that open it."""
         stream, self.next_id = self.next_id, self.next_id + 2
         block = self.encoder.encode(fields, huffman=False)
-        parts = [block[at:at + FRAME_BYTES] for at in range(0, max(len(block), 1), FRAME_BYTES)]
-        return stream, b"".join(frame(CONTINUATION if i else HEADERS, (0 if i else flags) | END_HEADERS * (i == len(parts) - 1),
-                                      stream, part) for i, part in enumerate(parts))
+        parts = [block[at : at + FRAME_BYTES] for at in range(0, max(len(block), 1), FRAME_BYTES)]
+        return stream, b"".join(
+            frame(
+                CONTINUATION if i else HEADERS,
+                (0 if i else flags) | END_HEADERS * (i == len(parts) - 1),
+                stream,
+                part,
+            )
+            for i, part in enumerate(parts)
+        )
 
     def begin(self, fields, body=None, is_complete=True):
         """Starts a request and returns its stream id. The body must fit into the node's flow-control window."""
         stream, data = self.head(fields, END_STREAM if body is None and is_complete else 0)
         if body is not None:
-            data += b"".join(frame(DATA, END_STREAM * (is_complete and at + FRAME_BYTES >= len(body)), stream,
-                                   body[at:at + FRAME_BYTES]) for at in range(0, max(len(body), 1), FRAME_BYTES))
+            data += b"".join(
+                frame(
+                    DATA,
+                    END_STREAM * (is_complete and at + FRAME_BYTES >= len(body)),
+                    stream,
+                    body[at : at + FRAME_BYTES],
+                )
+                for at in range(0, max(len(body), 1), FRAME_BYTES)
+            )
         self.send(data)
         return stream
 
@@ -100,7 +131,7 @@ class Client:
         elif kind == DATA:
             response.body += payload
         elif kind == RST_STREAM:
-            response.reset, = struct.unpack(">I", payload)
+            (response.reset,) = struct.unpack(">I", payload)
         elif kind == GOAWAY:
             self.goaways.append(struct.unpack(">II", payload[:8]))
         elif kind == PING and flags & ACK:
@@ -110,7 +141,9 @@ class Client:
         elif kind == SETTINGS and not flags & ACK:
             self.settings.update(struct.iter_unpack(">HI", payload))
             self.send(frame(SETTINGS, ACK))
-        if not response.has_ended and (kind == RST_STREAM or kind in (HEADERS, DATA) and flags & END_STREAM):
+        if not response.has_ended and (
+            kind == RST_STREAM or kind in (HEADERS, DATA) and flags & END_STREAM
+        ):
             response.has_ended = True
             self.ended.append(stream)
 
@@ -124,8 +157,10 @@ class Client:
             self.is_closed = not data
             self.input += data
             while len(self.input) >= 9 + (length := int.from_bytes(self.input[:3], "big")):
-                self.take(*struct.unpack(">BBI", self.input[3:9]), bytes(self.input[9:9 + length]))
-                del self.input[:9 + length]
+                self.take(
+                    *struct.unpack(">BBI", self.input[3:9]), bytes(self.input[9 : 9 + length])
+                )
+                del self.input[: 9 + length]
 
     def wait(self, stream):
         self.read_until(lambda: self.responses[stream].has_ended)
@@ -150,7 +185,9 @@ def single(*options, **more):
 
 def finish(node):
     """Checks that the node frees the memory of disconnected clients, and then exits without a leak report."""
-    wait_for(lambda: node.metrics()[HELD] <= METRICS_BYTES, 20, "the memory of clients to be freed", node)
+    wait_for(
+        lambda: node.metrics()[HELD] <= METRICS_BYTES, 20, "the memory of clients to be freed", node
+    )
     stop(node)
 
 

@@ -17,17 +17,24 @@ TOKEN = "administrator"
 CORE = "/api/v1/namespaces/default"
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 BROKEN = (OSError, http.client.HTTPException)
-IDLE_S = 30                             # the longest pause on one connection; the API server closes it after 90 s
+IDLE_S = 30  # the longest pause on one connection; the API server closes it after 90 s
 
 
 def environment_of(container, pod, namespace, labels):
     """Returns a container's environment variables as the kubelet sets them: $(NAME) stands for an earlier variable, and
     a missing label is empty."""
-    fields = {"metadata.name": pod, "metadata.namespace": namespace, f"metadata.labels['{ZONE}']": labels.get(ZONE, "")}
+    fields = {
+        "metadata.name": pod,
+        "metadata.namespace": namespace,
+        f"metadata.labels['{ZONE}']": labels.get(ZONE, ""),
+    }
     variables = {}
     for entry in container["env"]:
-        variables[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in entry \
+        variables[entry["name"]] = (
+            fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
+            if "valueFrom" in entry
             else re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], entry.get("value", ""))
+        )
     return variables
 
 
@@ -45,27 +52,57 @@ class ControlPlane(Programs):
         replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
         # kube-apiserver refuses to advertise a loopback address. Nothing connects to the address that it advertises
         # instead.
-        self.start("kube-apiserver", [
-            "kube-apiserver", f"--etcd-servers={','.join(urls)}", "--bind-address=127.0.0.1", f"--secure-port={self.port}",
-            "--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24", f"--tls-cert-file={serving.file}",
-            f"--tls-private-key-file={serving.key_file}", "--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
-            "--service-account-issuer=https://kubernetes.invalid", "--service-account-key-file=accounts.key",
-            "--service-account-signing-key-file=accounts.key", *options])
+        self.start(
+            "kube-apiserver",
+            [
+                "kube-apiserver",
+                f"--etcd-servers={','.join(urls)}",
+                "--bind-address=127.0.0.1",
+                f"--secure-port={self.port}",
+                "--advertise-address=192.0.2.1",
+                "--service-cluster-ip-range=10.0.0.0/24",
+                f"--tls-cert-file={serving.file}",
+                f"--tls-private-key-file={serving.key_file}",
+                "--token-auth-file=tokens.csv",
+                "--authorization-mode=RBAC",
+                "--service-account-issuer=https://kubernetes.invalid",
+                "--service-account-key-file=accounts.key",
+                "--service-account-signing-key-file=accounts.key",
+                *options,
+            ],
+        )
         self.wait_status("/readyz", 200)
         self.wait_status(CORE, 200)
 
     def start_controllers(self, *common_options):
         server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": self.ca.file}
-        replace(os.path.join(self.dir, "config"), json.dumps({
-            "apiVersion": "v1", "kind": "Config", "current-context": "test", "clusters": [{"name": "test", "cluster": server}],
-            "users": [{"name": "test", "user": {"token": TOKEN}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
-        options = {"kube-controller-manager": [f"--flex-volume-plugin-dir={self.dir}/plugins"], "kube-scheduler": []}
+        replace(
+            os.path.join(self.dir, "config"),
+            json.dumps(
+                {
+                    "apiVersion": "v1",
+                    "kind": "Config",
+                    "current-context": "test",
+                    "clusters": [{"name": "test", "cluster": server}],
+                    "users": [{"name": "test", "user": {"token": TOKEN}}],
+                    "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+                }
+            ),
+        )
+        options = {
+            "kube-controller-manager": [f"--flex-volume-plugin-dir={self.dir}/plugins"],
+            "kube-scheduler": [],
+        }
         for name in CONTROLLERS:
-            self.start(name, [name, "--kubeconfig=config", "--secure-port=0", *options[name], *common_options])
+            self.start(
+                name,
+                [name, "--kubeconfig=config", "--secure-port=0", *options[name], *common_options],
+            )
 
     def connect(self):
-        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls)
+        return http.client.HTTPSConnection(
+            "127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls
+        )
 
     def request(self, method, path, document=None):
         """Sends a request to the Kubernetes API server on the calling thread's own connection, and returns the
@@ -77,7 +114,12 @@ class ControlPlane(Programs):
         self.local.used_at = time.monotonic()
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         try:
-            self.local.connection.request(method, path, document and json.dumps(document), {**bearer(TOKEN), "Content-Type": kind})
+            self.local.connection.request(
+                method,
+                path,
+                document and json.dumps(document),
+                {**bearer(TOKEN), "Content-Type": kind},
+            )
             response = self.local.connection.getresponse()
             return Response(response.status, response.headers, response.read())
         except BROKEN:
@@ -88,7 +130,9 @@ class ControlPlane(Programs):
         return expect(self.request("GET", path), 200).json()
 
     def create(self, path, name, **fields):
-        return expect(self.request("POST", path, {"metadata": {"name": name}, **fields}), 201).json()
+        return expect(
+            self.request("POST", path, {"metadata": {"name": name}, **fields}), 201
+        ).json()
 
     def wait_status(self, path, status):
         def has_status():
@@ -101,8 +145,14 @@ class ControlPlane(Programs):
 
     def metric(self, name, *labels):
         """Returns the sum of the API server's metric `name` over the series that have all of the labels."""
-        series = re.findall(rf"^{name}{{(.*)}} (\S+)$", expect(self.request("GET", "/metrics"), 200).body.decode(), re.MULTILINE)
-        return sum(float(value) for found, value in series if all(label in found for label in labels))
+        series = re.findall(
+            rf"^{name}{{(.*)}} (\S+)$",
+            expect(self.request("GET", "/metrics"), 200).body.decode(),
+            re.MULTILINE,
+        )
+        return sum(
+            float(value) for found, value in series if all(label in found for label in labels)
+        )
 
 
 def paced(condition):

@@ -15,11 +15,15 @@ BUCKET = 'trilith_loop_turn_cpu_seconds_bucket{le="'
 
 def report(name, value, limit, unit, is_within, relation):
     if not is_within:
-        print(f"beyond the limit of a quiet machine: {name}: {value:.4g}{unit}, {relation} {limit:g}{unit}",
-              flush=True)
+        print(
+            f"beyond the limit of a quiet machine: {name}: {value:.4g}{unit}, {relation} {limit:g}{unit}",
+            flush=True,
+        )
     if FIGURES in os.environ:
         with open(os.environ[FIGURES], "a") as file:
-            print(json.dumps([name, value, f"{relation} {limit:g}{unit}", unit, is_within]), file=file)
+            print(
+                json.dumps([name, value, f"{relation} {limit:g}{unit}", unit, is_within]), file=file
+            )
 
 
 def at_most(name, value, limit, unit=""):
@@ -37,8 +41,11 @@ def turns(node):
     # The timeout is long, because a test that floods the node may leave thousands of connections waiting to be
     # accepted.
     metrics = node.metrics(timeout=60)
-    return sorted((float(name[len(BUCKET):-2]), count) for name, count in metrics.items()
-                  if name.startswith(BUCKET))
+    return sorted(
+        (float(name[len(BUCKET) : -2]), count)
+        for name, count in metrics.items()
+        if name.startswith(BUCKET)
+    )
 
 
 def quantile(before, after, share):

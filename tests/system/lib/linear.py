@@ -31,18 +31,21 @@ NEVER = float("inf")
 
 # ---- the linearizability checker ----
 
+
 @dataclass
 class Operation:
-    kind: str                   # the type of the operation: "get", "put" or "delete"
+    kind: str  # the type of the operation: "get", "put" or "delete"
     key: str
-    begun: float                # the time at which the request was sent, from time.monotonic()
-    ended: float = NEVER        # the time of the response, or NEVER if the outcome is unknown
+    begun: float  # the time at which the request was sent, from time.monotonic()
+    ended: float = NEVER  # the time of the response, or NEVER if the outcome is unknown
     # The outcome is "done", "unmet" (412, or nothing to delete), "refused" (not executed) or "unknown".
     outcome: str = "unknown"
-    value: str = None           # the value that a put wrote or a get found, or None
-    match: int = None           # the revision in the If-Match header of a conditional put
-    revision: int = 0           # the key's revision that the operation wrote or found, or 0 if the key was absent
-    state: int = 0              # the Raft group's revision at which the operation was executed
+    value: str = None  # the value that a put wrote or a get found, or None
+    match: int = None  # the revision in the If-Match header of a conditional put
+    revision: int = (
+        0  # the key's revision that the operation wrote or found, or 0 if the key was absent
+    )
+    state: int = 0  # the Raft group's revision at which the operation was executed
 
     def __str__(self):
         what = f"{self.kind} {self.key} {self.value or ''} {self.outcome}"
@@ -65,7 +68,9 @@ class Judge:
         self.operations = [replace(o) for o in operations if o.outcome != "refused"]
         self.refused = {o.value for o in operations if o.kind == "put" and o.outcome == "refused"}
         self.by_revision = {}
-        self.by_key = defaultdict(list)     # each key's writes whose revision is known, in order of revision
+        self.by_key = defaultdict(
+            list
+        )  # each key's writes whose revision is known, in order of revision
 
     def judge(self):
         self.place_known()
@@ -146,26 +151,36 @@ class Judge:
     def check_condition(self, o):
         last = self.newest(o.key, o.revision - 1)
         is_next = last is None or last.revision <= o.match
-        if o.match >= o.revision or not is_next or (last and last.revision == o.match
-                                                      and last.kind == "delete"):
+        if (
+            o.match >= o.revision
+            or not is_next
+            or (last and last.revision == o.match and last.kind == "delete")
+        ):
             self.wrong.append(f"does not follow on If-Match {o.match}: {o} {last}")
 
     def check_absences(self):
         """Checks that each value that vanished without a known delete is explained by a separate delete with an unknown
         outcome. Such a delete may take effect at any later time, so it suffices that n of them began before the n-th
         disappearance."""
-        gone_at = {}            # for each put's revision, the earliest revision at which its key was found absent
+        gone_at = (
+            {}
+        )  # for each put's revision, the earliest revision at which its key was found absent
         for o in self.operations:
             last = self.newest(o.key, o.state) if o.looked and o.revision == 0 else None
             if last and last.kind == "put":
                 gone_at[last.revision] = min(o.state, gone_at.get(last.revision, o.state))
         for key in self.by_key:
-            deletes = sorted(self.floors[id(o)] for o in self.operations
-                             if o.key == key and o.kind == "delete" and o.outcome == "unknown")
+            deletes = sorted(
+                self.floors[id(o)]
+                for o in self.operations
+                if o.key == key and o.kind == "delete" and o.outcome == "unknown"
+            )
             gone = sorted((at, r) for r, at in gone_at.items() if self.by_revision[r].key == key)
             for count, (at, revision) in enumerate(gone, 1):
                 if at <= revision or sum(floor < at for floor in deletes) < count:
-                    self.wrong.append(f"gone at {at}, although no client deleted it: {self.by_revision[revision]}")
+                    self.wrong.append(
+                        f"gone at {at}, although no client deleted it: {self.by_revision[revision]}"
+                    )
                     break
 
 
@@ -175,6 +190,7 @@ def judge(operations):
 
 
 # ---- clients that record their operations ----
+
 
 class History:
     def __init__(self):
@@ -217,7 +233,7 @@ class Sharer(Caller):
 
     def __init__(self, cluster, number, seed, history, pause=0):
         super().__init__(cluster, 100 + number, seed)
-        self.pause = pause                # the pause between two operations, in seconds
+        self.pause = pause  # the pause between two operations, in seconds
         self.history, self.values = history, 0
 
     def do(self, kind, key, match=None):
@@ -236,7 +252,7 @@ class Sharer(Caller):
         while not self.stop_now.wait(self.pause):
             self.operations += 1
             if self.random.random() < 0.3:
-                self.hang_up()      # Reconnect to a random node, to test that switching nodes never returns older data.
+                self.hang_up()  # Reconnect to a random node, to test that switching nodes never returns older data.
             key = self.random.choice(KEYS)
             kind = self.random.choices(("get", "put", "swap", "delete"), (40, 25, 25, 10))[0]
             if kind != "swap":
@@ -291,5 +307,7 @@ class Load(load.Load):
         counts = defaultdict(int)
         for o in self.history.operations:
             counts[o.outcome] += 1
-        return (f"{len(self.history.operations)} operations on {len(KEYS)} shared keys linearizable "
-                f"({counts['unmet']} unmet, {counts['refused']} refused, {counts['unknown']} unknown)")
+        return (
+            f"{len(self.history.operations)} operations on {len(KEYS)} shared keys linearizable "
+            f"({counts['unmet']} unmet, {counts['refused']} refused, {counts['unknown']} unknown)"
+        )

@@ -40,7 +40,9 @@ class Caller(threading.Thread):
             self.fail()
             return NOT_SENT
         try:
-            self.connection.request(method, path, body=body, headers={**self.cluster.headers, **headers})
+            self.connection.request(
+                method, path, body=body, headers={**self.cluster.headers, **headers}
+            )
             r = self.connection.getresponse()
             response = Response(r.status, r.headers, r.read())
             if r.status >= 500 or r.status == 429:
@@ -64,13 +66,13 @@ class Caller(threading.Thread):
 class Client(Caller):
     def __init__(self, cluster, number, seed, pause=0):
         super().__init__(cluster, number, seed)
-        self.pause = pause                # the pause between two operations, in seconds
+        self.pause = pause  # the pause between two operations, in seconds
         # Clearing `may_go` pauses the client, which then sets `idle`.
         self.may_go, self.idle = threading.Event(), threading.Event()
-        self.acked = [0] * REGISTERS      # the highest number that was acknowledged for each key
-        self.tried = [0] * REGISTERS      # the highest number that was sent for each key
+        self.acked = [0] * REGISTERS  # the highest number that was acknowledged for each key
+        self.tried = [0] * REGISTERS  # the highest number that was sent for each key
         self.tokens_acked, self.tokens_tried = [], []
-        self.wrong = []                   # descriptions of the consistency violations that this client has seen
+        self.wrong = []  # descriptions of the consistency violations that this client has seen
         # The time of the client's last acknowledged write, and the longest interval between two such writes.
         self.acked_at, self.longest_gap = None, 0
 
@@ -110,8 +112,10 @@ class Client(Caller):
         response = self.request("GET", f"/v1/kv/register/{self.number}/{i}", None, {})
         if response.status == 200:
             if not least <= int(response.body) <= self.tried[i]:
-                self.wrong.append(f"register/{self.number}/{i}: read {response.body!r}, acked {least}, "
-                                  f"tried {self.tried[i]}")
+                self.wrong.append(
+                    f"register/{self.number}/{i}: read {response.body!r}, acked {least}, "
+                    f"tried {self.tried[i]}"
+                )
         elif response.status == 404 and least > 0:
             self.wrong.append(f"register/{self.number}/{i}: absent, acked {least}")
 
@@ -136,8 +140,10 @@ class Client(Caller):
             response = node.get(f"register/{self.number}/{i}")
             value = int(response.body) if response.status == 200 else 0
             if not self.acked[i] <= value <= self.tried[i]:
-                self.wrong.append(f"register/{self.number}/{i} at the end: {value}, acked "
-                                  f"{self.acked[i]}, tried {self.tried[i]}")
+                self.wrong.append(
+                    f"register/{self.number}/{i} at the end: {value}, acked "
+                    f"{self.acked[i]}, tried {self.tried[i]}"
+                )
         response = node.get(f"list/{self.number}")
         text = response.body.decode() if response.status == 200 else ""
         for token in self.tokens_tried:
@@ -180,7 +186,11 @@ class Load:
     def wait_progress(self):
         """Waits until every client has had another write acknowledged."""
         since = time.monotonic()
-        wait_for(lambda: all((client.acked_at or 0) > since for client in self.clients), 60, "a write of every client")
+        wait_for(
+            lambda: all((client.acked_at or 0) > since for client in self.clients),
+            60,
+            "a write of every client",
+        )
 
     def stop(self):
         for client in self.clients:

@@ -31,7 +31,9 @@ class Cgroup:
             self.__exit__()
             raise OSError("this machine does not allow a cgroup with a memory limit")
         for name, value in self.settings.items():
-            if os.path.exists(f"{self.path}/{name}"):  # A kernel without swap support has no file for the swap limit.
+            if os.path.exists(
+                f"{self.path}/{name}"
+            ):  # A kernel without swap support has no file for the swap limit.
                 with open(f"{self.path}/{name}", "w") as file:
                     file.write(str(value))
         return self
@@ -65,9 +67,12 @@ def stop_all(nodes):
 def wait_logs_verified(nodes):
     """Waits until the nodes have verified their logs after a start, so that those disk reads are not attributed to
     requests."""
+
     def has_verified(node):
         groups = len(node.request("GET", "/v1/status").json()["groups"])
-        return node.log_text().rsplit(" event=stopped ", 1)[-1].count(" event=log_verified ") >= groups
+        return (
+            node.log_text().rsplit(" event=stopped ", 1)[-1].count(" event=log_verified ") >= groups
+        )
 
     wait_for(lambda: all(map(has_verified, nodes)), 100, "the logs to be verified")
 

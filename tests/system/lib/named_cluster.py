@@ -11,7 +11,9 @@ from lib.needs import USER_NAMESPACE, has
 from lib.secured import add_token, bearer, read, replace
 
 NAME = "db.trilith.test"
-OTHER_NAME = "other.trilith.test"       # a name with the same addresses, which the certificates do not have
+OTHER_NAME = (
+    "other.trilith.test"  # a name with the same addresses, which the certificates do not have
+)
 HOSTS = ("127.0.0.11", "127.0.0.12", "127.0.0.13")
 
 
@@ -20,7 +22,9 @@ class NamedCluster(Cluster):
 
     def __init__(self, count, options=()):
         super().__init__(count, ["--alias", NAME, *options], secured=True)
-        self.token_file, self.ca_file, self.hosts_file = (f"{self.dir}/{name}" for name in ("token", "ca.pem", "hosts"))
+        self.token_file, self.ca_file, self.hosts_file = (
+            f"{self.dir}/{name}" for name in ("token", "ca.pem", "hosts")
+        )
         self.clients = []
         self.set_addresses(*HOSTS[-count:])
         replace(self.ca_file, read(self.keys.ca_file))
@@ -44,8 +48,16 @@ class NamedCluster(Cluster):
             replace(self.token_file, add_token(self.nodes[-1], "app", read=[""], write=[""]))
         env = client_environment(self, f"{name}:{self.port}")
         env.update(TRILITH_TOKEN_FILE=self.token_file, TRILITH_CA=self.ca_file, RESOLV_MULTI="on")
-        return ["unshare", "--mount", *(USER_NAMESPACE if os.geteuid() else ()), "sh", "-c",
-                'mount --bind "$0" /etc/hosts && exec "$@"', self.hosts_file, *command], env
+        return [
+            "unshare",
+            "--mount",
+            *(USER_NAMESPACE if os.geteuid() else ()),
+            "sh",
+            "-c",
+            'mount --bind "$0" /etc/hosts && exec "$@"',
+            self.hosts_file,
+            *command,
+        ], env
 
     def start_client(self, command):
         self.clients.append(Program(*self.prepare_client(command)))
@@ -53,7 +65,9 @@ class NamedCluster(Cluster):
 
     def check_clients(self):
         for client in self.clients:
-            assert client.process.poll() is None, f"{client.process.args[-3:]} ended with {client.process.returncode}"
+            assert (
+                client.process.poll() is None
+            ), f"{client.process.args[-3:]} ended with {client.process.returncode}"
 
     def wait_for(self, condition, what):
         """Waits for the condition, and fails at once if a client ends."""
@@ -61,7 +75,10 @@ class NamedCluster(Cluster):
 
     def put(self, key, value):
         headers = {"Idempotency-Key": uuid.uuid4().hex}
-        self.wait_for(lambda: self.nodes[-1].put(key, value, headers, timeout=PATIENCE).status < 300, f"a put of {key}")
+        self.wait_for(
+            lambda: self.nodes[-1].put(key, value, headers, timeout=PATIENCE).status < 300,
+            f"a put of {key}",
+        )
 
     def administer(self, *words):
         done = run_trilith(self.nodes, "--secret-file", self.keys.secret_file, *words, text=True)
@@ -70,13 +87,19 @@ class NamedCluster(Cluster):
 
     def rotate_token(self):
         """Replaces the clients' token. The old token ends just before the file has the new one."""
-        replace(self.token_file, self.administer("token", "rotate", "app", "--overlap", "0").strip())
+        replace(
+            self.token_file, self.administer("token", "rotate", "app", "--overlap", "0").strip()
+        )
 
     def replace_secret(self):
         """Replaces the secret in the three steps of docs/security.md."""
         old, new = read(self.keys.secret_file).strip(), Keys(f"{self.dir}/{uuid.uuid4().hex}")
         both = read(self.ca_file) + read(new.ca_file)
-        for secrets, cas in (((old, new.secret), both), ((new.secret, old), both), ((new.secret,), read(new.ca_file))):
+        for secrets, cas in (
+            ((old, new.secret), both),
+            ((new.secret, old), both),
+            ((new.secret,), read(new.ca_file)),
+        ):
             replace(f"{self.dir}/next", *secrets)
             os.chmod(f"{self.dir}/next", 0o600)
             os.replace(f"{self.dir}/next", self.keys.secret_file)
@@ -86,6 +109,7 @@ class NamedCluster(Cluster):
 
 
 # In the following checks, `command` runs a program that prints the values below services/ when they change.
+
 
 def expect_change(cluster, follower):
     """Changes a key until the follower, whose watch may not be open yet, prints the new value."""

@@ -44,12 +44,35 @@ class Network:
             self.add(i)
 
     def add(self, i):
-        holder = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "sh", "-c",
-                                   "echo; exec sleep 100000"], stdout=subprocess.PIPE)
+        holder = subprocess.Popen(
+            [
+                "setpriv",
+                "--pdeathsig",
+                "KILL",
+                "unshare",
+                "--net",
+                "sh",
+                "-c",
+                "echo; exec sleep 100000",
+            ],
+            stdout=subprocess.PIPE,
+        )
         self.holders.append(holder)
         self.hosts.append(self.HOST.format(11 + i))
-        holder.stdout.readline()    # The child prints a line once its network namespace exists.
-        run("ip", "link", "add", f"cable{i}", "type", "veth", "peer", "name", "eth0", "netns", str(holder.pid))
+        holder.stdout.readline()  # The child prints a line once its network namespace exists.
+        run(
+            "ip",
+            "link",
+            "add",
+            f"cable{i}",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "eth0",
+            "netns",
+            str(holder.pid),
+        )
         run("ip", "link", "set", f"cable{i}", "master", "bridge", "up")
         run(*self.inside(i), "ip", "address", "add", f"{self.hosts[i]}/24", "dev", "eth0")
         for device in ("lo", "eth0"):

@@ -10,7 +10,7 @@ from lib.cluster import BUILD, ROOT, program
 from lib.memory import Cgroup
 from lib.old_version import REVISION
 
-SKIPPED = 77                            # Automake and tests/run count this exit code as a skip.
+SKIPPED = 77  # Automake and tests/run count this exit code as a skip.
 # The environment variable in which run.py lists the test's optional requirements that this machine lacks.
 LACKING = "TRILITH_TEST_LACKING"
 MEMORY_DIRECTORY = "/dev/shm"
@@ -33,8 +33,13 @@ def skip(reason):
 
 def succeeds(*command):
     """Returns whether the command exists and exits with 0."""
-    return shutil.which(command[0]) is not None and subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode == 0
+    return (
+        shutil.which(command[0]) is not None
+        and subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, check=False
+        ).returncode
+        == 0
+    )
 
 
 def has_user_namespaces():
@@ -43,7 +48,9 @@ def has_user_namespaces():
 
 def wants_root(need):
     """Returns whether this requirement from tests.txt can be met only by running as root."""
-    return need in ("root", "loop", "cgroups") or (need == "namespaces" and not has_user_namespaces())
+    return need in ("root", "loop", "cgroups") or (
+        need == "namespaces" and not has_user_namespaces()
+    )
 
 
 def missing_programs(*names):
@@ -75,28 +82,50 @@ def check_cgroups():
 
 def check_disk():
     directory = os.environ.get("TRILITH_TEST_DIR", BUILD)
-    if succeeds(program("trilithd"), "--check-config", "--address", "127.0.0.1:1", "--allow-any-fs=false",
-                "--data-dir", os.path.join(directory, "absent")):
+    if succeeds(
+        program("trilithd"),
+        "--check-config",
+        "--address",
+        "127.0.0.1:1",
+        "--allow-any-fs=false",
+        "--data-dir",
+        os.path.join(directory, "absent"),
+    ):
         return None
     return f"{directory} is not on a real disk; TRILITH_TEST_DIR can name another directory"
 
 
 def check_memory(gib=1):
     status = os.statvfs(MEMORY_DIRECTORY) if os.access(MEMORY_DIRECTORY, os.W_OK) else None
-    if status and status.f_bavail * status.f_frsize >= gib << 30 and not status.f_flag & os.ST_NOEXEC:
+    if (
+        status
+        and status.f_bavail * status.f_frsize >= gib << 30
+        and not status.f_flag & os.ST_NOEXEC
+    ):
         return None
     return f"{MEMORY_DIRECTORY} has less than {gib} GiB of free space, or forbids programs"
 
 
 def check_npm():
-    version = subprocess.check_output(["node", "--version"], text=True) if shutil.which("node") else ""
+    version = (
+        subprocess.check_output(["node", "--version"], text=True) if shutil.which("node") else ""
+    )
     if tuple(map(int, re.findall(r"\d+", version))) >= NODE_VERSION_MIN and shutil.which("npm"):
         return None
     return "npm with Node {}.{} or later is not installed".format(*NODE_VERSION_MIN)
 
 
 def check_history():
-    if succeeds("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "cat-file", "-e", f"{REVISION}^{{commit}}"):
+    if succeeds(
+        "git",
+        "-c",
+        f"safe.directory={ROOT}",
+        "-C",
+        ROOT,
+        "cat-file",
+        "-e",
+        f"{REVISION}^{{commit}}",
+    ):
         return None
     return f"the git history lacks the commit {REVISION}"
 
@@ -114,7 +143,9 @@ CHECKS = {
     "memory": check_memory,
     "namespaces": check_namespaces,
     "npm": check_npm,
-    "tun": lambda: None if os.access("/dev/net/tun", os.R_OK | os.W_OK) else "/dev/net/tun cannot be opened",
+    "tun": lambda: None
+    if os.access("/dev/net/tun", os.R_OK | os.W_OK)
+    else "/dev/net/tun cannot be opened",
 }
 
 
@@ -130,8 +161,14 @@ def obstacle(need, test_program):
     if need.startswith("py:"):
         with open(test_program) as file:
             interpreter = file.readline().removeprefix("#!").split()
-        script = "import importlib.util, sys; sys.exit(importlib.util.find_spec(sys.argv[1]) is None)"
-        return None if succeeds(*interpreter, "-I", "-c", script, need[3:]) else f"the Python module {need[3:]} is not installed"
+        script = (
+            "import importlib.util, sys; sys.exit(importlib.util.find_spec(sys.argv[1]) is None)"
+        )
+        return (
+            None
+            if succeeds(*interpreter, "-I", "-c", script, need[3:])
+            else f"the Python module {need[3:]} is not installed"
+        )
     return missing_programs(need)
 
 

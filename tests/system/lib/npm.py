@@ -11,20 +11,38 @@ import tempfile
 from lib.cluster import BUILD, ROOT
 from lib.needs import skip
 
-DATE = "2026-12-01"                     # npm installs the versions of dependencies that were current on this date.
-INSTALL = ("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--prefer-offline", "--fetch-retries=1",
-           f"--before={DATE}", "--loglevel=error")
+DATE = "2026-12-01"  # npm installs the versions of dependencies that were current on this date.
+INSTALL = (
+    "npm",
+    "install",
+    "--prefix",
+    ".",
+    "--ignore-scripts",
+    "--no-audit",
+    "--prefer-offline",
+    "--fetch-retries=1",
+    f"--before={DATE}",
+    "--loglevel=error",
+)
 LIBRARY = pathlib.Path(ROOT, "clients/javascript")
 
 
 def install(*packages):
     """Returns the directory node_modules with the packages, which is kept in the build tree. Skips the test if npm cannot get them."""
-    path = pathlib.Path(BUILD, "npm-" + hashlib.sha256(repr((DATE, packages)).encode()).hexdigest()[:12]).absolute()
+    path = pathlib.Path(
+        BUILD, "npm-" + hashlib.sha256(repr((DATE, packages)).encode()).hexdigest()[:12]
+    ).absolute()
     modules = path / "node_modules"
     if not modules.exists():
         with tempfile.TemporaryDirectory(dir=BUILD) as directory:
             try:
-                subprocess.run([*INSTALL, *packages], cwd=directory, capture_output=True, check=True, timeout=300)
+                subprocess.run(
+                    [*INSTALL, *packages],
+                    cwd=directory,
+                    capture_output=True,
+                    check=True,
+                    timeout=300,
+                )
             except (OSError, subprocess.SubprocessError):
                 skip(f"npm could not get {', '.join(packages)}")
             path.mkdir(exist_ok=True)
@@ -44,7 +62,9 @@ def install_library(project):
     """Builds the JavaScript library's package and installs it in a new project. Returns the node_modules directory of
     the build tools."""
     manifest = json.loads((LIBRARY / "package.json").read_text())
-    tools = install(*map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items()))
+    tools = install(
+        *map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items())
+    )
     source = project / "source"
     copy_files(LIBRARY, source, "package.json", "tsconfig.json", "src/*")
     (source / "node_modules").symlink_to(tools)

@@ -8,7 +8,7 @@ import time
 from lib import cluster
 from lib.cluster import run_trilith, wait_for
 
-REVISION = "aa1c517f"           # the Git commit of the previous version; see "A release" in CONTRIBUTING.md
+REVISION = "aa1c517f"  # the Git commit of the previous version; see "A release" in CONTRIBUTING.md
 
 
 def run(*command, **more):
@@ -49,7 +49,9 @@ def groups_of(node):
 
 def terms_of(nodes):
     """Returns the highest term of each Raft group, from which tests count leader changes."""
-    return dict(sorted((group["group"], group["term"]) for node in nodes for group in groups_of(node)))
+    return dict(
+        sorted((group["group"], group["term"]) for node in nodes for group in groups_of(node))
+    )
 
 
 def steps_of(c):
@@ -58,13 +60,18 @@ def steps_of(c):
         return [[node] for node in c.nodes]
     nodes = {node.address: node for node in c.nodes}
     shards = c.nodes[0].request("GET", "/v1/cluster").json()["shards"]
-    return [[nodes[address] for address in step] for step in zip(*(shard["members"] for shard in shards))]
+    return [
+        [nodes[address] for address in step]
+        for step in zip(*(shard["members"] for shard in shards))
+    ]
 
 
 def replace(c, nodes, program):
     """Restarts the nodes with the trilithd executable `program`, to upgrade or downgrade them."""
     for node in nodes:
-        assert node.kill(signal.SIGTERM) == 0, f"{node.address} ended with {node.process.returncode}"
+        assert (
+            node.kill(signal.SIGTERM) == 0
+        ), f"{node.address} ended with {node.process.returncode}"
     for node in nodes:
         node.program = program
         node.start()
@@ -73,9 +80,14 @@ def replace(c, nodes, program):
 
 def wait_equal(c):
     """Waits until the replicas of each group have applied the same entries with the same result."""
+
     def is_equal():
         time.sleep(0.1)
-        states = {(g["group"], g["applied"], g["rows_digest"], g["records_digest"]) for n in c.nodes for g in groups_of(n)}
+        states = {
+            (g["group"], g["applied"], g["rows_digest"], g["records_digest"])
+            for n in c.nodes
+            for g in groups_of(n)
+        }
         return len(states) == len({state[0] for state in states})
 
     wait_for(is_equal, 30, "equal replicas")

@@ -38,16 +38,24 @@ class KvsMember(Node):
         if self.has_view:
             variables["VIEW"] = self.cluster.view
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([os.path.abspath(self.program)], cwd=self.dir, stderr=log,
-                                            stdin=subprocess.DEVNULL, env={**os.environ, **variables})
+            self.process = subprocess.Popen(
+                [os.path.abspath(self.program)],
+                cwd=self.dir,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env={**os.environ, **variables},
+            )
         return self
 
     def ask_once(self, method, path, headers=None, **fields):
         """Sends a /kvs request, and returns the status and the parsed JSON. A PUT has its fields in the body, other
         methods in the URL."""
         form = urlencode(fields)
-        response = (self.request(method, path, body=form, headers=headers, timeout=90, repeats=False) if method == "PUT"
-                  else self.request(method, f"{path}?{form}", headers=headers, timeout=90, repeats=False))
+        response = (
+            self.request(method, path, body=form, headers=headers, timeout=90, repeats=False)
+            if method == "PUT"
+            else self.request(method, f"{path}?{form}", headers=headers, timeout=90, repeats=False)
+        )
         return response.status, response.json()
 
     def ask(self, method, path, **fields):
@@ -73,7 +81,9 @@ class Store(Cluster):
     """A cluster whose nodes run in network namespaces and are configured only by the environment variables of the older
     APIs."""
 
-    def __init__(self, network, address_variable="SOCKET_ADDRESS", variables=None, count=3, start=True):
+    def __init__(
+        self, network, address_variable="SOCKET_ADDRESS", variables=None, count=3, start=True
+    ):
         self.network, self.address_variable = network, address_variable
         super().__init__(count, env=variables, start=start)
 
@@ -97,18 +107,30 @@ class Member(Node):
         variables = {self.cluster.address_variable: self.address, **self.cluster.env}
         if self.has_view:
             variables["VIEW"] = self.cluster.view
-        command = ["setpriv", "--pdeathsig", "KILL", *self.cluster.network.inside(self.i),
-                   os.path.abspath(self.program)]
+        command = [
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            *self.cluster.network.inside(self.i),
+            os.path.abspath(self.program),
+        ]
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, cwd=self.dir, stderr=log, stdin=subprocess.DEVNULL,
-                                            env={**os.environ, **variables})
+            self.process = subprocess.Popen(
+                command,
+                cwd=self.dir,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env={**os.environ, **variables},
+            )
         return self
 
     def ask(self, method, path, body=None, timeout=10):
         """Sends a JSON request. Returns the status and the parsed response, or (None, {}) if the node does not
         respond."""
         try:
-            response = self.request(method, path, body=None if body is None else json.dumps(body), timeout=timeout)
+            response = self.request(
+                method, path, body=None if body is None else json.dumps(body), timeout=timeout
+            )
         except (OSError, http.client.HTTPException):
             return None, {}
         return response.status, response.json()
@@ -119,6 +141,7 @@ class Member(Node):
 
 class FormMember(Member, KvsMember):
     """A node in a network namespace that is sent the form-encoded requests of /kvs."""
+
     ask = KvsMember.ask
 
 

@@ -18,7 +18,10 @@ SESSION_TOOLS = "python3 iproute2"
 OBJECT_STORAGE = "Encrypted backups in object storage"
 # The pages of the manual whose commands are tested. The excluded pages describe installations without the Debian
 # package.
-PAGES = sorted(set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations")) - {"containers.md", "kubernetes.md", "platforms.md"})
+PAGES = sorted(
+    set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations"))
+    - {"containers.md", "kubernetes.md", "platforms.md"}
+)
 
 
 def in_parallel(function, items):
@@ -27,7 +30,9 @@ def in_parallel(function, items):
 
 
 def field(package, name):
-    return subprocess.run(["dpkg-deb", "--field", package, name], check=True, capture_output=True, text=True).stdout.strip()
+    return subprocess.run(
+        ["dpkg-deb", "--field", package, name], check=True, capture_output=True, text=True
+    ).stdout.strip()
 
 
 def find_package(directory, name):
@@ -38,31 +43,64 @@ def find_package(directory, name):
 def build_image(stage, suite, depends=()):
     image = f"trilith-test-{stage}:{suite}"
     with open(os.path.join(ROOT, "tests", "system", "package.Dockerfile")) as file:
-        docker("build", "--tag", image, "--target", stage, "--build-arg", f"SUITE={suite}",
-               "--build-arg", f"DEPENDS={', '.join(sorted(depends))}", "-", stdin=file, timeout=1800)
+        docker(
+            "build",
+            "--tag",
+            image,
+            "--target",
+            stage,
+            "--build-arg",
+            f"SUITE={suite}",
+            "--build-arg",
+            f"DEPENDS={', '.join(sorted(depends))}",
+            "-",
+            stdin=file,
+            timeout=1800,
+        )
     return image
 
 
 def build_machine_image(suite, packages):
     """Builds a Docker image in which the given Debian packages, their recommended packages and the test's tools can be
     installed offline."""
-    depends = {entry for package in packages for name in ("Depends", "Recommends") for entry in field(package, name).split(", ")
-               if entry and "trilith" not in entry}
+    depends = {
+        entry
+        for package in packages
+        for name in ("Depends", "Recommends")
+        for entry in field(package, name).split(", ")
+        if entry and "trilith" not in entry
+    }
     return build_image("machine", suite, depends | {*COMPILER.split(), *SESSION_TOOLS.split()})
 
 
 def build_packages(suite, commands, directory):
     """Builds the Debian packages by running the commands in a fresh clone on a minimal system. Returns the directory of
     the packages."""
-    subprocess.run(["git", "-c", "advice.detachedHead=false", "clone", "-q", "--no-local", "--single-branch", ROOT,
-                    f"{directory}/trilith"], check=True)
-    builder = Container(docker("run", "--detach", "--init", build_image("minimal", suite), "sleep", "infinity"))
+    subprocess.run(
+        [
+            "git",
+            "-c",
+            "advice.detachedHead=false",
+            "clone",
+            "-q",
+            "--no-local",
+            "--single-branch",
+            ROOT,
+            f"{directory}/trilith",
+        ],
+        check=True,
+    )
+    builder = Container(
+        docker("run", "--detach", "--init", build_image("minimal", suite), "sleep", "infinity")
+    )
     try:
         builder.receive(f"{directory}/trilith")
         builder.run(f"cd trilith\n{commands}", timeout=3600)
         print("ok Building the packages", flush=True)
-        builder.run("cd trilith; scripts/install-packages --no-tests lintian; lintian --fail-on error,warning build/deb/*.changes",
-                    timeout=1800)
+        builder.run(
+            "cd trilith; scripts/install-packages --no-tests lintian; lintian --fail-on error,warning build/deb/*.changes",
+            timeout=1800,
+        )
         print("ok lintian", flush=True)
         docker("cp", f"{builder.id}:/home/admin/trilith/build/deb", directory)
     finally:
@@ -72,8 +110,14 @@ def build_packages(suite, commands, directory):
 
 class Manual:
     def __init__(self):
-        self.blocks = {(page, heading): blocks for page in PAGES for heading, blocks in blocks_of(page).items()}
-        self.unused = {(*section, number) for section, blocks in self.blocks.items() for number in range(1, len(blocks) + 1)}
+        self.blocks = {
+            (page, heading): blocks for page in PAGES for heading, blocks in blocks_of(page).items()
+        }
+        self.unused = {
+            (*section, number)
+            for section, blocks in self.blocks.items()
+            for number in range(1, len(blocks) + 1)
+        }
         self.settings = self.take("install.md", "Prepare your shell", 1)
         self.machines, self.cluster = {}, []
 
@@ -88,8 +132,12 @@ class Manual:
             block = self.take(page, heading, number)
             place = re.match(r"# On (each machine|db\d)\n", block)
             assert place, f"{page}: the first line does not say where to run the block:\n{block}"
-            machines = (each or self.cluster) if place[1] == "each machine" else [self.machines[place[1]]]
-            outputs = in_parallel(lambda machine, block=block: machine.run(settings + block), machines)
+            machines = (
+                (each or self.cluster) if place[1] == "each machine" else [self.machines[place[1]]]
+            )
+            outputs = in_parallel(
+                lambda machine, block=block: machine.run(settings + block), machines
+            )
         print(f"ok {page}: {heading}", *numbers, flush=True)
         return "\n".join(outputs)
 
@@ -113,7 +161,9 @@ class Manual:
 
     def wait_voters(self, *addresses):
         voters = "trilith members | awk '/^db/ { print $1, /voter/ }' | sort | xargs"
-        self.cluster[0].wait(f"test \"$({voters})\" = '{' '.join(f'{address} 1' for address in addresses)}'")
+        self.cluster[0].wait(
+            f"test \"$({voters})\" = '{' '.join(f'{address} 1' for address in addresses)}'"
+        )
 
 
 def choose_release(packages):
@@ -122,5 +172,7 @@ def choose_release(packages):
     if release not in SUITES:
         sys.exit(f"package: RELEASE is '{release}', but must be 12 or 13")
     if not packages and not os.path.exists(f"{ROOT}/.git"):
-        sys.exit("package: the packages are built from a clone, so the sources must be a Git checkout")
+        sys.exit(
+            "package: the packages are built from a clone, so the sources must be a Git checkout"
+        )
     return release

@@ -17,11 +17,28 @@ class Container:
         self.id = identity
 
     def run(self, commands, timeout=300):
-        return docker("exec", "--user", "admin", "--workdir", "/home/admin", self.id, "bash", "-eo", "pipefail", "-c", commands,
-                      timeout=timeout)
+        return docker(
+            "exec",
+            "--user",
+            "admin",
+            "--workdir",
+            "/home/admin",
+            self.id,
+            "bash",
+            "-eo",
+            "pipefail",
+            "-c",
+            commands,
+            timeout=timeout,
+        )
 
     def succeeds(self, command):
-        return subprocess.run(["docker", "exec", self.id, "bash", "-c", command], capture_output=True, timeout=300).returncode == 0
+        return (
+            subprocess.run(
+                ["docker", "exec", self.id, "bash", "-c", command], capture_output=True, timeout=300
+            ).returncode
+            == 0
+        )
 
     def receive(self, *paths):
         """Deletes the .deb files in the machine's home directory, and copies the given files or directories there."""
@@ -37,15 +54,41 @@ class Machine(Container):
         command = ("sh", "-ec", BOOT_WITH_CGROUPS_1) if needs_version_1 else ()
         # systemd needs SYS_ADMIN to mount file systems. The data is on a volume, because a node refuses the container's
         # own file system.
-        super().__init__(network.run(
-            "--hostname", name, "--network-alias", name, "--cap-add", "SYS_ADMIN", "--security-opt", "apparmor=unconfined",
-            "--cgroupns", "private", "--env", "container=docker", "--tmpfs", "/run", "--volume", "/var/lib/trilith",
-            "--volume", "/var/lib/trilithd", "--volume", "/srv", image, *command))
+        super().__init__(
+            network.run(
+                "--hostname",
+                name,
+                "--network-alias",
+                name,
+                "--cap-add",
+                "SYS_ADMIN",
+                "--security-opt",
+                "apparmor=unconfined",
+                "--cgroupns",
+                "private",
+                "--env",
+                "container=docker",
+                "--tmpfs",
+                "/run",
+                "--volume",
+                "/var/lib/trilith",
+                "--volume",
+                "/var/lib/trilithd",
+                "--volume",
+                "/srv",
+                image,
+                *command,
+            )
+        )
         self.name = name
 
     def wait(self, command, timeout=30):
         """Repeats the command as root until it succeeds."""
-        wait_for(lambda: self.succeeds(f"{command} || {{ sleep 0.5; false; }}"), timeout, f"`{command}` on {self.name}")
+        wait_for(
+            lambda: self.succeeds(f"{command} || {{ sleep 0.5; false; }}"),
+            timeout,
+            f"`{command}` on {self.name}",
+        )
 
     def wait_booted(self):
         self.wait("systemctl is-active --quiet multi-user.target")
@@ -60,4 +103,7 @@ class Machine(Container):
         return docker("exec", self.id, "journalctl", "--unit", "trilith", "--output", "cat")
 
     def wait_log(self, text, count=1, timeout=30):
-        self.wait(f"test $(journalctl --unit trilith --output cat | grep -cF '{text}') -ge {count}", timeout)
+        self.wait(
+            f"test $(journalctl --unit trilith --output cat | grep -cF '{text}') -ge {count}",
+            timeout,
+        )

@@ -13,7 +13,10 @@ DROP_IN = "/run/systemd/system/trilith.service.d"
 def configure(machine, **options):
     for name, value in options.items():
         name = name.replace("_", "-")
-        machine.run(f"sudo sed -i '/^{name} /d' {CONFIG}" + (f"; echo '{name} = {value}' | sudo tee -a {CONFIG}" if value else ""))
+        machine.run(
+            f"sudo sed -i '/^{name} /d' {CONFIG}"
+            + (f"; echo '{name} = {value}' | sudo tee -a {CONFIG}" if value else "")
+        )
 
 
 def prepare(machine):
@@ -43,7 +46,9 @@ def expect_no_restart(machine, code):
     machine.run("sudo systemctl restart --no-block trilith")
     machine.wait_log(f"Main process exited, code=exited, status={code}/")
     machine.wait_service("SubState", "failed")
-    assert machine.log().count(f"status={code}/") == 1 and machine.service("ExecMainStatus") == str(code)
+    assert machine.log().count(f"status={code}/") == 1 and machine.service("ExecMainStatus") == str(
+        code
+    )
     print(f"ok no restart after exit code {code}", flush=True)
 
 
@@ -61,9 +66,11 @@ def check_signals(machine):
 def check_storage_failures(machine):
     """Checks that systemd keeps restarting a node after storage failures, which a file size limit causes."""
     configure(machine, start_timeout="1s")
-    machine.run(f"""sudo mkdir {DROP_IN}
+    machine.run(
+        f"""sudo mkdir {DROP_IN}
         printf '%s\\n' [Service] LimitFSIZE=100000 | sudo tee {DROP_IN}/test.conf
-        sudo systemctl daemon-reload""")
+        sudo systemctl daemon-reload"""
+    )
     expect_restarts(machine, 4)
     assert int(machine.run("sudo stat -c %s /run/trilith/storage-failures")) >= MANY
     assert not machine.succeeds("test -e /var/lib/trilith/storage-failures")
@@ -73,7 +80,9 @@ def check_storage_failures(machine):
     assert machine.service("ActiveState") == "activating"
     machine.run("sudo systemctl restart trilith", timeout=120)
     expect_serving(machine)
-    assert machine.log().count("event=start_paused") == 1 and not machine.succeeds("test -e /run/trilith/storage-failures")
+    assert machine.log().count("event=start_paused") == 1 and not machine.succeeds(
+        "test -e /run/trilith/storage-failures"
+    )
     print("ok a pause after storage failures, which a restart ends", flush=True)
 
 

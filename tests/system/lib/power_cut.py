@@ -59,8 +59,10 @@ class PowerCluster(Cluster):
         while True:
             for node in self.nodes:
                 if not node.running and node.process is not None:
-                    raise Loss(f"{node.address} ended with {node.process.returncode}: "
-                               + node.log_text().splitlines()[-1])
+                    raise Loss(
+                        f"{node.address} ended with {node.process.returncode}: "
+                        + node.log_text().splitlines()[-1]
+                    )
             if all(node.ready() for node in self.nodes):
                 return
             if time.monotonic() > deadline:
@@ -70,7 +72,9 @@ class PowerCluster(Cluster):
     def inspect(self):
         """Checks the data directory of each stopped node with `trilith inspect`."""
         for node in self.nodes:
-            r = subprocess.run([program("trilith"), "inspect", node.dir], capture_output=True, text=True)
+            r = subprocess.run(
+                [program("trilith"), "inspect", node.dir], capture_output=True, text=True
+            )
             if r.returncode != 0:
                 raise Loss(f"{node.address}: {r.stdout}{r.stderr}")
 

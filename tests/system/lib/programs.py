@@ -23,7 +23,12 @@ class Programs:
         for name in list(self.processes):
             self.kill(name)
             if kind is not None and issubclass(kind, Exception):
-                print(f"--- {self.log(name)}", *(line[:300] for line in self.log_lines(name)[-15:]), sep="\n", flush=True)
+                print(
+                    f"--- {self.log(name)}",
+                    *(line[:300] for line in self.log_lines(name)[-15:]),
+                    sep="\n",
+                    flush=True,
+                )
 
     def log(self, name):
         return os.path.join(self.dir, f"{name}.log")
@@ -31,13 +36,18 @@ class Programs:
     def log_lines(self, name):
         """Returns the lines of a program's log, without the retry warnings of etcd's Go client."""
         with open(self.log(name), errors="replace") as file:
-            return [line.rstrip() for line in file if "retrying of unary invoker" not in line and "createTransport" not in line]
+            return [
+                line.rstrip()
+                for line in file
+                if "retrying of unary invoker" not in line and "createTransport" not in line
+            ]
 
     def start(self, name, command, **options):
         assert name not in self.processes
         with open(self.log(name), "ab") as log:
-            self.processes[name] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.dir,
-                                                    **options)
+            self.processes[name] = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.dir, **options
+            )
 
     def kill(self, name):
         process = self.processes.pop(name)

@@ -15,8 +15,8 @@ import time
 
 from lib.cluster import Response, wait_for
 
-TIMEOUT = 60                            # Seconds after which a missing response counts as a hang.
-PATIENCE = 30                           # Seconds for which a request is repeated during an election.
+TIMEOUT = 60  # Seconds after which a missing response counts as a hang.
+PATIENCE = 30  # Seconds for which a request is repeated during an election.
 MIB = 1 << 20
 SECRET_REFUSALS = 'trilith_peer_connections_refused_total{reason="secret"}'
 
@@ -47,12 +47,17 @@ def replace(path, *lines):
 
 # ---- HTTP clients with explicit credentials ----
 
+
 def connect(node, tls=None, name=None, port=None, source="127.0.0.1"):
     """Connects to the node, with TLS if a context is given, and returns the socket. Reads fail if the node closes TLS
     without close_notify."""
     sock = socket.create_connection((node.host, port or node.port), TIMEOUT, (source, 0))
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return tls.wrap_socket(sock, server_hostname=name or node.host, suppress_ragged_eofs=False) if tls else sock
+    return (
+        tls.wrap_socket(sock, server_hostname=name or node.host, suppress_ragged_eofs=False)
+        if tls
+        else sock
+    )
 
 
 def head(method, path, *lines):
@@ -66,7 +71,9 @@ def read_response(stream):
     line = stream.readline()
     assert line.startswith(b"HTTP/1."), line
     headers = http.client.parse_headers(stream)
-    return Response(int(line.split()[1]), headers, stream.read(int(headers.get("Content-Length", 0))))
+    return Response(
+        int(line.split()[1]), headers, stream.read(int(headers.get("Content-Length", 0)))
+    )
 
 
 def read_to_end(sock):
@@ -103,7 +110,11 @@ class Session:
         while True:
             self.sock.sendall(head(method, path, *lines, f"Content-Length: {len(body)}") + body)
             response = read_response(self.stream)
-            is_early = response.status == 503 and b'"outcome":"not_executed"' in response.body and b"starting" not in response.body
+            is_early = (
+                response.status == 503
+                and b'"outcome":"not_executed"' in response.body
+                and b"starting" not in response.body
+            )
             if not is_early or time.monotonic() > end:
                 return response
             time.sleep(0.05)
@@ -117,7 +128,11 @@ def ask(node, headers, method, path, body=b"", tls=True):
 
 
 def expect(response, status, code=None):
-    assert response.status == status and (code is None or f'"{code}"'.encode() in response.body), (response, status, code)
+    assert response.status == status and (code is None or f'"{code}"'.encode() in response.body), (
+        response,
+        status,
+        code,
+    )
     return response
 
 
@@ -125,13 +140,19 @@ def expect_denial(response, status, code):
     """Checks that a request was denied with this status and code, and that the headers reveal nothing about the
     cluster."""
     assert expect(response, status).json()["error"]["code"] == code, response
-    assert not [name for name in response.headers if name.lower().startswith("trilith-")], response.headers.items()
-    assert response.headers.get("WWW-Authenticate") == ("Bearer" if status == 401 else None), response.headers.items()
+    assert not [
+        name for name in response.headers if name.lower().startswith("trilith-")
+    ], response.headers.items()
+    assert response.headers.get("WWW-Authenticate") == (
+        "Bearer" if status == 401 else None
+    ), response.headers.items()
 
 
 def add_token(node, name, **fields):
     """Creates an access token, waits until every running node knows it, and returns the token string."""
-    made = expect(ask(node, node.cluster.headers, "POST", "/v1/tokens", {"name": name, **fields}), 201).json()
+    made = expect(
+        ask(node, node.cluster.headers, "POST", "/v1/tokens", {"name": name, **fields}), 201
+    ).json()
     for late in node.cluster.nodes:
         if late.address in made["lagging"] and late.running:
             wait_for(lambda: name in token_names(late), 20, f"the token {name}", late)
@@ -144,6 +165,7 @@ def token_names(node):
 
 # ---- waiting for nodes and stopping them ----
 
+
 def wait_live(node):
     def is_live():
         try:
@@ -155,7 +177,12 @@ def wait_live(node):
 
 
 def wait_logged(node, pattern, since=0):
-    wait_for(lambda: re.search(pattern, node.log_text()[since:]), 20, f"`{pattern}` in the log of {node.address}", node)
+    wait_for(
+        lambda: re.search(pattern, node.log_text()[since:]),
+        20,
+        f"`{pattern}` in the log of {node.address}",
+        node,
+    )
 
 
 def wait_metric(node, name, least):
@@ -167,8 +194,12 @@ def security_of(node):
 
 
 def elections_of(nodes):
-    return sum(value for node in nodes for name, value in node.metrics().items()
-               if name.startswith("trilith_raft_elections_started_total"))
+    return sum(
+        value
+        for node in nodes
+        for name, value in node.metrics().items()
+        if name.startswith("trilith_raft_elections_started_total")
+    )
 
 
 def stop(*nodes):
@@ -181,9 +212,16 @@ def stop(*nodes):
 
 # ---- creating certificates with openssl ----
 
+
 def openssl(*words):
     # The search for the primes of a large RSA key takes seconds of CPU time, and varies widely.
-    done = subprocess.run(["openssl", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=10 * TIMEOUT)
+    done = subprocess.run(
+        ["openssl", *words],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=10 * TIMEOUT,
+    )
     assert done.returncode == 0, done
 
 
@@ -197,47 +235,127 @@ P_256 = curve("P-256")
 class Certificate:
     """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired.
     `period` replaces `days` by the Unix times of the beginning and the end. `key_file` names an existing key.
-    `kind` has the arguments of -newkey, `signing` further options for the signature, and `extensions` further extensions."""
+    `kind` has the arguments of -newkey, `signing` further options for the signature, and `extensions` further extensions.
+    """
 
-    def __init__(self, directory, name, issuer=None, subject=None, days=30, usage="serverAuth,clientAuth",
-                 hosts=("127.0.0.1",), period=None, key_file=None, kind=P_256, signing=(), extensions=()):
-        self.file, self.key_file = (os.path.join(directory, name + ending) for ending in (".pem", ".key"))
+    def __init__(
+        self,
+        directory,
+        name,
+        issuer=None,
+        subject=None,
+        days=30,
+        usage="serverAuth,clientAuth",
+        hosts=("127.0.0.1",),
+        period=None,
+        key_file=None,
+        kind=P_256,
+        signing=(),
+        extensions=(),
+    ):
+        self.file, self.key_file = (
+            os.path.join(directory, name + ending) for ending in (".pem", ".key")
+        )
         key = ["-newkey", *kind, "-nodes", "-keyout", self.key_file]
-        request = ["req", *(["-new", "-key", key_file] if key_file else key), "-subj", subject or f"/CN={name}", "-out", self.file]
+        request = [
+            "req",
+            *(["-new", "-key", key_file] if key_file else key),
+            "-subj",
+            subject or f"/CN={name}",
+            "-out",
+            self.file,
+        ]
         request += [word for extension in extensions for word in ("-addext", extension)]
         if issuer is None:
             openssl(*request, "-x509", "-days", str(days))
             return
         names = ",".join(f"IP:{host}" for host in hosts)
-        openssl(*request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}")
-        if days < 0:  # An expired certificate needs explicit dates, because OpenSSL 3.5 rejects a negative -days.
+        openssl(
+            *request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}"
+        )
+        if (
+            days < 0
+        ):  # An expired certificate needs explicit dates, because OpenSSL 3.5 rejects a negative -days.
             period = (time.time() + (days - 1) * 86400, time.time() + days * 86400)
         if period:
-            self.sign_for(issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period))
+            self.sign_for(
+                issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period)
+            )
             return
-        openssl("x509", "-req", "-in", self.file, "-CA", issuer.file, "-CAkey", issuer.key_file, "-days", str(days),
-                "-copy_extensions", "copy", *signing, "-out", self.file)
+        openssl(
+            "x509",
+            "-req",
+            "-in",
+            self.file,
+            "-CA",
+            issuer.file,
+            "-CAkey",
+            issuer.key_file,
+            "-days",
+            str(days),
+            "-copy_extensions",
+            "copy",
+            *signing,
+            "-out",
+            self.file,
+        )
 
     def sign_for(self, issuer, begin, end):
         """Signs the certificate for the period from `begin` to `end`. This uses `openssl ca`, the only command in
         OpenSSL 3.0 that accepts dates."""
         with tempfile.TemporaryDirectory() as directory:
             replace(f"{directory}/index")
-            replace(f"{directory}/conf", "[ca]", "default_ca = own", "[own]", f"database = {directory}/index", "policy = names",
-                    f"serial = {directory}/serial", "copy_extensions = copy", "[names]", "commonName = supplied")
-            openssl("ca", "-batch", "-notext", "-config", f"{directory}/conf", "-outdir", directory, "-rand_serial", "-md", "sha256",
-                    "-cert", issuer.file, "-keyfile", issuer.key_file, "-startdate", begin, "-enddate", end,
-                    "-in", self.file, "-out", f"{directory}/signed")
+            replace(
+                f"{directory}/conf",
+                "[ca]",
+                "default_ca = own",
+                "[own]",
+                f"database = {directory}/index",
+                "policy = names",
+                f"serial = {directory}/serial",
+                "copy_extensions = copy",
+                "[names]",
+                "commonName = supplied",
+            )
+            openssl(
+                "ca",
+                "-batch",
+                "-notext",
+                "-config",
+                f"{directory}/conf",
+                "-outdir",
+                directory,
+                "-rand_serial",
+                "-md",
+                "sha256",
+                "-cert",
+                issuer.file,
+                "-keyfile",
+                issuer.key_file,
+                "-startdate",
+                begin,
+                "-enddate",
+                end,
+                "-in",
+                self.file,
+                "-out",
+                f"{directory}/signed",
+            )
             replace(self.file, read(f"{directory}/signed"))
 
 
 # ---- running the test cases ----
 
+
 def run(name, description, *rounds):
     """Runs groups of test cases one after the other. The cases within a group run concurrently, because they mostly
     wait."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("cases", nargs="*", choices=[[], *(case.__name__ for cases in rounds for case in cases)])
+    parser = argparse.ArgumentParser(
+        description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "cases", nargs="*", choices=[[], *(case.__name__ for cases in rounds for case in cases)]
+    )
     chosen = parser.parse_args().cases
 
     def run_case(case):
@@ -247,6 +365,10 @@ def run(name, description, *rounds):
 
     for cases in rounds:
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            for result in [pool.submit(run_case, case) for case in cases if not chosen or case.__name__ in chosen]:
+            for result in [
+                pool.submit(run_case, case)
+                for case in cases
+                if not chosen or case.__name__ in chosen
+            ]:
                 result.result()
     print(f"{name}: ok")

@@ -74,6 +74,10 @@ def heals(cluster, node):
     identity = read(path_of(node, "identity"))
     cluster.wait_ready([node.start()])
     assert re.search("event=set_aside .*tentative_writes_lost=0", node.log_text())
-    assert read(path_of(node, "set-aside", "identity")) == identity != read(path_of(node, "identity"))
-    assert not os.path.exists(path_of(node, "damaged")) and not os.path.exists(path_of(node, "set-aside", "lock"))
+    assert (
+        read(path_of(node, "set-aside", "identity")) == identity != read(path_of(node, "identity"))
+    )
+    assert not os.path.exists(path_of(node, "damaged")) and not os.path.exists(
+        path_of(node, "set-aside", "lock")
+    )
     check_keys(node)

@@ -13,7 +13,7 @@ KVS_KEYS = 60
 TABLETS = 24
 # Each tablet (Raft group) has three replicas. If its shard has only two nodes, a node of another shard holds the third.
 TABLET_REPLICAS = 3
-PROBES = [f"probe/{i}" for i in range(120)] # enough keys that every tablet stores at least one
+PROBES = [f"probe/{i}" for i in range(120)]  # enough keys that every tablet stores at least one
 CLIENTS, SHARERS = 24, 8
 
 
@@ -31,31 +31,50 @@ class Partitions(Store):
         super().__enter__()
         self.payload, self.values, self.keys = "", {}, defaultdict(list)
         for i in range(KVS_KEYS):
-            self.keys[self.put(self.nodes[i % len(self.nodes)], f"key_{i}", f"first {i}")].append(f"key_{i}")
+            self.keys[self.put(self.nodes[i % len(self.nodes)], f"key_{i}", f"first {i}")].append(
+                f"key_{i}"
+            )
         ids = self.nodes[0].ask("GET", "/kvs/get_all_partition_ids")[1]["partition_id_list"]
-        assert ids == sorted(self.keys) == list(range(len(self.nodes) // self.replicas)), (ids, self.keys)
+        assert ids == sorted(self.keys) == list(range(len(self.nodes) // self.replicas)), (
+            ids,
+            self.keys,
+        )
         self.partitions = [self.find_members(i) for i in ids]
         return self
 
     def find_members(self, partition):
-        status, response = self.nodes[0].ask("GET", "/kvs/get_partition_members", partition_id=partition)
+        status, response = self.nodes[0].ask(
+            "GET", "/kvs/get_partition_members", partition_id=partition
+        )
         assert status == 200, response
         members = [n for n in self.nodes if n.address in response["partition_members"]]
         assert len(members) == len(response["partition_members"]) == self.replicas, response
         for node in members:
-            assert node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"] == partition, (node.address, partition)
+            assert node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"] == partition, (
+                node.address,
+                partition,
+            )
         return members
 
     def put(self, node, key, value):
         """Writes a key through /kvs, and returns the key's partition."""
-        status, response = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=self.payload)
-        assert (status, response.get("replaced")) == ((200, 1) if key in self.values else (201, 0)), (key, status, response)
+        status, response = node.ask(
+            "PUT", "/kvs", key=key, value=value, causal_payload=self.payload
+        )
+        assert (status, response.get("replaced")) == (
+            (200, 1) if key in self.values else (201, 0)
+        ), (key, status, response)
         self.payload, self.values[key] = response["causal_payload"], value
         return response["partition_id"]
 
     def expect(self, node, key):
         status, response = node.ask("GET", "/kvs", key=key, causal_payload=self.payload)
-        assert (status, response.get("value")) == (200, self.values[key]), (node.address, key, status, response)
+        assert (status, response.get("value")) == (200, self.values[key]), (
+            node.address,
+            key,
+            status,
+            response,
+        )
 
 
 class Load(linear.Load):
@@ -105,8 +124,15 @@ def replicas(cluster):
     found = defaultdict(list)
     for node in cluster.nodes:
         for group in node.request("GET", "/v1/status").json()["groups"]:
-            found[group["group"]].append((group["applied"], group["commit"], group["rows"], group["rows_digest"],
-                                          group["records_digest"]))
+            found[group["group"]].append(
+                (
+                    group["applied"],
+                    group["commit"],
+                    group["rows"],
+                    group["rows_digest"],
+                    group["records_digest"],
+                )
+            )
     return found
 
 
@@ -123,9 +149,13 @@ def wait_equal(cluster, replicas_count=TABLET_REPLICAS):
     try:
         wait_for(is_equal, 30, "equal digests")
     except AssertionError as error:
-        raise AssertionError(f"{error}: { {g: r for g, r in found.items() if len(set(r)) > 1} }") from None
-    assert {g: len(r) for g, r in found.items()} == {0: len(cluster.nodes),
-                                                     **dict.fromkeys(range(1, TABLETS + 1), replicas_count)}, found
+        raise AssertionError(
+            f"{error}: { {g: r for g, r in found.items() if len(set(r)) > 1} }"
+        ) from None
+    assert {g: len(r) for g, r in found.items()} == {
+        0: len(cluster.nodes),
+        **dict.fromkeys(range(1, TABLETS + 1), replicas_count),
+    }, found
     rows = sum(group[0][2] for number, group in found.items() if number > 0)
     counts = [node.request("GET", "/v1/kv?count_only").json()["count"] for node in cluster.nodes]
     assert set(counts) == {rows}, (counts, rows)
@@ -136,7 +166,12 @@ def write_all(cluster, keys, value):
     running = [n for n in cluster.nodes if n.running]
     for i, key in enumerate(keys):
         node = running[i % len(running)]
-        wait_for(lambda: node.put(key, value).status in (200, 201), 30, f"{key} through {node.address}", node)
+        wait_for(
+            lambda: node.put(key, value).status in (200, 201),
+            30,
+            f"{key} through {node.address}",
+            node,
+        )
 
 
 def kill_each_second(cluster, chooser, all_victims):

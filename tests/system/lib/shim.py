@@ -7,7 +7,18 @@ import time
 
 from lib.cluster import program
 
-FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us", "page_full", "put_errors", "put_crashes")
+FIELDS = (
+    "commits",
+    "syncs",
+    "hold",
+    "delay_us",
+    "fail",
+    "lose",
+    "table_delay_us",
+    "page_full",
+    "put_errors",
+    "put_crashes",
+)
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
 
@@ -18,8 +29,11 @@ class Shim:
         fd = os.open(path, os.O_RDWR)
         self.map = mmap.mmap(fd, 8 * len(FIELDS))
         os.close(fd)
-        self.env = {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
-                    "TL_SHIM": path, **ALLOW_PRELOAD}
+        self.env = {
+            "LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
+            "TL_SHIM": path,
+            **ALLOW_PRELOAD,
+        }
 
     def get(self, name):
         return struct.unpack_from("=Q", self.map, 8 * FIELDS.index(name))[0]
@@ -30,7 +44,11 @@ class Shim:
 
 def failing_splits():
     """Returns the environment of a node whose flushes all have to build a new table."""
-    return {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")), "TL_SHIM_PAGE_FULL": "1", **ALLOW_PRELOAD}
+    return {
+        "LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
+        "TL_SHIM_PAGE_FULL": "1",
+        **ALLOW_PRELOAD,
+    }
 
 
 def read_clocks():
@@ -48,8 +66,11 @@ class Clock:
         fd = os.open(path, os.O_RDWR)
         self.map = mmap.mmap(fd, 40)
         os.close(fd)
-        self.env = {"LD_PRELOAD": os.path.abspath(shim or program("tests/system/clock_shim.so")), "TL_CLOCK": str(path),
-                    **ALLOW_PRELOAD}
+        self.env = {
+            "LD_PRELOAD": os.path.abspath(shim or program("tests/system/clock_shim.so")),
+            "TL_CLOCK": str(path),
+            **ALLOW_PRELOAD,
+        }
 
     def set(self, offset):
         """Shifts the wall clock by `offset` seconds, and restarts the clock if it was stopped."""

@@ -11,7 +11,7 @@ class Test(typing.NamedTuple):
     tier: str
     timing: str
     needs: list
-    command: list                       # the absolute path of the test program, and its arguments
+    command: list  # the absolute path of the test program, and its arguments
 
 
 def read_table():
@@ -24,7 +24,16 @@ def read_table():
             columns, _, command = line.partition(" : ")
             name, tier, timing, *needs = columns.split()
             program, *arguments = command.split() or [f"{name}.py"]
-            if name in tests or tier not in ("1", "2", "-") or timing not in ("long", "default", "strict") or " :" in columns:
-                raise SystemExit(f"tests.txt: {name} is listed twice, has an unknown tier or timing, or lacks a blank after its colon")
-            tests[name] = Test(name, tier, timing, needs, [os.path.join(DIRECTORY, program), *arguments])
+            if (
+                name in tests
+                or tier not in ("1", "2", "-")
+                or timing not in ("long", "default", "strict")
+                or " :" in columns
+            ):
+                raise SystemExit(
+                    f"tests.txt: {name} is listed twice, has an unknown tier or timing, or lacks a blank after its colon"
+                )
+            tests[name] = Test(
+                name, tier, timing, needs, [os.path.join(DIRECTORY, program), *arguments]
+            )
     return tests

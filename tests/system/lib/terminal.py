@@ -17,7 +17,12 @@ class Terminal:
     """A trilith process that runs on a pseudoterminal."""
 
     def __init__(self, history, *words):
-        environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_SHELL_HISTORY": history}
+        environment = {
+            **os.environ,
+            "TERM": "xterm",
+            "LC_ALL": "C",
+            "TRILITH_SHELL_HISTORY": history,
+        }
         self.shown = ""
         self.pid, self.fd = pty.fork()
         if self.pid == 0:
@@ -34,7 +39,7 @@ class Terminal:
                 self.shown += os.read(self.fd, 4096).decode(errors="replace")
             except OSError:
                 raise AssertionError(f"ended before {pattern!r}: {self.shown!r}") from None
-        self.shown = self.shown[found.end():]
+        self.shown = self.shown[found.end() :]
         return found.group()
 
     def complete(self, line, response):
@@ -72,10 +77,25 @@ class NodeTerminal:
     def __init__(self, node):
         self.node, self.text = node, ""
         self.fd, child = pty.openpty()
-        command = [node.program, "--address", node.address, "--view", node.cluster.view, "--data-dir", node.dir, *ENABLED]
+        command = [
+            node.program,
+            "--address",
+            node.address,
+            "--view",
+            node.cluster.view,
+            "--data-dir",
+            node.dir,
+            *ENABLED,
+        ]
         with open(node.log, "ab") as log:
-            node.process = subprocess.Popen(command, stdin=child, stdout=child, stderr=log, start_new_session=True,
-                                            env={**os.environ, **node.cluster.env})
+            node.process = subprocess.Popen(
+                command,
+                stdin=child,
+                stdout=child,
+                stderr=log,
+                start_new_session=True,
+                env={**os.environ, **node.cluster.env},
+            )
         os.close(child)
 
     def type(self, line, expected):

@@ -10,13 +10,17 @@ from lib.load import NOT_SENT, Caller
 
 # Accounts are grouped into banks, each small enough that one transaction can read all its accounts.
 BANKS, ACCOUNTS = 8, 125
-ITEMS = 10                                  # the number of items of each Renamer
+ITEMS = 10  # the number of items of each Renamer
 
 
 def tablet_of(node, key):
     """Returns the tablet that stores the key, which is found by temporarily writing the key."""
     assert node.put(key, "").status == 201
-    tablet = next(group for group in range(1, 25) if node.request("GET", f"/v1/kv?group={group}&prefix={key}").json()["items"])
+    tablet = next(
+        group
+        for group in range(1, 25)
+        if node.request("GET", f"/v1/kv?group={group}&prefix={key}").json()["items"]
+    )
     assert node.request("DELETE", f"/v1/kv/{key}").status in (200, 204)
     return tablet
 
@@ -25,23 +29,34 @@ def keys_on_two_nodes(cluster):
     """Returns two (key, leader) pairs in different shards for a distributed transaction: one in a participating Raft
     group, and one in the group that decides the outcome."""
     node = cluster.nodes[0]
-    tablets = {each["tablet"]: each for each in node.request("GET", "/v1/tablets").json()["tablets"]}
+    tablets = {
+        each["tablet"]: each for each in node.request("GET", "/v1/tablets").json()["tablets"]
+    }
     found = {}
     for key in (f"pair/{number}/" for number in itertools.count()):
         tablet = tablet_of(node, key)
         found[tablets[tablet]["shard"]] = tablet, key
         if len(found) == 2:
-            return [(key, next(n for n in cluster.nodes if n.address == tablets[tablet]["leader"]))
-                    for tablet, key in sorted(found.values())]
+            return [
+                (key, next(n for n in cluster.nodes if n.address == tablets[tablet]["leader"]))
+                for tablet, key in sorted(found.values())
+            ]
 
 
 def total(nodes, name):
-    return sum(group[name] for node in nodes for group in node.request("GET", "/v1/status").json()["groups"])
+    return sum(
+        group[name]
+        for node in nodes
+        for group in node.request("GET", "/v1/status").json()["groups"]
+    )
 
 
 def wait_without_attempts(cluster):
-    wait_for(lambda: total(cluster.nodes, "intents") + total(cluster.nodes, "commit_records") == 0, 30,
-             "the end of all intents and commit records")
+    wait_for(
+        lambda: total(cluster.nodes, "intents") + total(cluster.nodes, "commit_records") == 0,
+        30,
+        "the end of all intents and commit records",
+    )
 
 
 def increments(*pairs):
@@ -62,7 +77,12 @@ class Worker(Caller):
 
     def insist(self, method, path, body=None, headers=None):
         """Retries an idempotent request until its outcome is known, and returns the response."""
-        while (response := self.request(method, path, body, headers or {})).status in (None, 429, 503, 504):
+        while (response := self.request(method, path, body, headers or {})).status in (
+            None,
+            429,
+            503,
+            504,
+        ):
             pass
         return response
 
@@ -83,7 +103,11 @@ class Workers:
 
     def wait_progress(self, count):
         wanted = [worker.operations + count for worker in self.workers]
-        wait_for(lambda: self.check() or all(w.operations >= n for w, n in zip(self.workers, wanted)), 60, "every client's progress")
+        wait_for(
+            lambda: self.check() or all(w.operations >= n for w, n in zip(self.workers, wanted)),
+            60,
+            "every client's progress",
+        )
 
     def __exit__(self, kind, *_):
         for worker in self.workers:
@@ -102,7 +126,12 @@ class Transferrer(Worker):
     KEYS = [f"transfer/{number}" for number in range(100)]
 
     def step(self):
-        return self.request("POST", "/v1/txn", increments(*zip(self.random.sample(self.KEYS, 2), (1, -1))), {}).status == 200
+        return (
+            self.request(
+                "POST", "/v1/txn", increments(*zip(self.random.sample(self.KEYS, 2), (1, -1))), {}
+            ).status
+            == 200
+        )
 
 
 def account(bank, number):
@@ -117,12 +146,17 @@ class Teller(Worker):
         super().__init__(*arguments)
         # For each transfer, by the key that counts its executions: its balance changes, and the permitted counts.
         self.transfers = {}
-        self.times = {}                     # the wall clock before and after each transfer, by the same key
+        self.times = {}  # the wall clock before and after each transfer, by the same key
 
     def step(self):
-        receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(BANKS)
+        receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(
+            BANKS
+        )
         amount = self.random.randrange(1, 100)
-        changes = {account(bank, number): by for number, by in zip(self.random.sample(range(ACCOUNTS), 2), (amount, -amount))}
+        changes = {
+            account(bank, number): by
+            for number, by in zip(self.random.sample(range(ACCOUNTS), 2), (amount, -amount))
+        }
         body, began = increments(*changes.items(), (receipt, 1)), time.time()
         if self.number % 2 == 0:
             response = self.insist("POST", "/v1/txn", body, {"Idempotency-Key": receipt})
@@ -130,9 +164,11 @@ class Teller(Worker):
             response = self.request("POST", "/v1/txn", body, {})
         assert response.status in (200, None, 429, 503, 504), response
         is_refused = response is NOT_SENT or b'"outcome":"not_executed"' in response.body
-        self.transfers[receipt] = changes, {1} if response.status == 200 else {0} if is_refused else {0, 1}
+        self.transfers[receipt] = changes, {1} if response.status == 200 else {
+            0
+        } if is_refused else {0, 1}
         self.times[receipt] = began, time.time()
-        time.sleep(0.02)                    # The pause leaves CPU time for the other clients.
+        time.sleep(0.02)  # The pause leaves CPU time for the other clients.
         return response.status == 200
 
 
@@ -143,7 +179,12 @@ class Renamer(Worker):
         return f"bank/item/{self.number}-{item}/{name}"
 
     def create_items(self):
-        assert self.insist("POST", "/v1/txn", increments(*((self.key(item, 0), 0) for item in range(ITEMS)))).status == 200
+        assert (
+            self.insist(
+                "POST", "/v1/txn", increments(*((self.key(item, 0), 0) for item in range(ITEMS)))
+            ).status
+            == 200
+        )
 
     def step(self):
         name, item = divmod(self.operations, ITEMS)
@@ -165,7 +206,11 @@ def check_receipts(rows, tellers, is_final):
             count = rows.get(receipt, 0)
             assert count in possible or (count == 0 and not is_final), (receipt, count, possible)
             balances.update(changes if count == 1 else {})
-    wrong = [key for key in {*balances, *rows} if key.startswith("bank/account/") and balances[key] != rows.get(key, 0)]
+    wrong = [
+        key
+        for key in {*balances, *rows}
+        if key.startswith("bank/account/") and balances[key] != rows.get(key, 0)
+    ]
     assert not wrong, wrong
 
 
@@ -173,7 +218,9 @@ class Bank(Workers):
     """Clients that transfer money and rename items, and can afterwards check a restored state of any moment."""
 
     def __init__(self, cluster, seed):
-        self.tellers, self.renamers = ([kind(cluster, number, seed) for number in range(2)] for kind in (Teller, Renamer))
+        self.tellers, self.renamers = (
+            [kind(cluster, number, seed) for number in range(2)] for kind in (Teller, Renamer)
+        )
         super().__init__(self.tellers + self.renamers)
         for renamer in self.renamers:
             renamer.create_items()
@@ -190,4 +237,6 @@ class Bank(Workers):
                 if receipt in rows:
                     assert began <= latest, f"{receipt} began {began - latest:.3f} s after {latest}"
                 elif teller.transfers[receipt][1] == {1}:
-                    assert ended >= earliest, f"{receipt} is missing, but was acknowledged {earliest - ended:.3f} s before {earliest}"
+                    assert (
+                        ended >= earliest
+                    ), f"{receipt} is missing, but was acknowledged {earliest - ended:.3f} s before {earliest}"

@@ -12,9 +12,13 @@ BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
 PAGE = os.path.join(ROOT, "docs", "experiments.md")
 INDENT = "    "
 PATIENCE_S = 30
-CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # the terminal escape sequences that set colors or erase a line
-CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
-                     "|leader transfer|members (add|remove)|import|backup |restore|sleep")
+CODES = re.compile(
+    r"\x1b\[[0-9;]*[mK]"
+)  # the terminal escape sequences that set colors or erase a line
+CHANGES = re.compile(
+    r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
+    "|leader transfer|members (add|remove)|import|backup |restore|sleep"
+)
 VARYING = (
     (r"node\d", "NODE"),
     (r"@[0-9a-f]{16}", "@CLUSTER"),
@@ -32,10 +36,10 @@ def parse(text):
     parts, command = [], None
     for line in text.splitlines():
         if line.startswith(INDENT + "$ "):
-            command = [line[len(INDENT) + 2:], []]
+            command = [line[len(INDENT) + 2 :], []]
             parts.append(command)
         elif command is not None and line.startswith(INDENT):
-            command[1].append(line[len(INDENT):])
+            command[1].append(line[len(INDENT) :])
         else:
             command = None
             parts.append(line)
@@ -44,9 +48,17 @@ def parse(text):
 
 def run(command):
     """Runs a shell command on a pseudoterminal, and returns the lines that remain visible."""
-    terminal, inside = pty.openpty()            # On a terminal, programs format their output as the documents show it.
-    process = subprocess.Popen(["bash", "-c", command], env={**os.environ, "TRILITH_BUILD": BUILD},
-                               stdin=subprocess.DEVNULL, stdout=inside, stderr=inside)
+    (
+        terminal,
+        inside,
+    ) = pty.openpty()  # On a terminal, programs format their output as the documents show it.
+    process = subprocess.Popen(
+        ["bash", "-c", command],
+        env={**os.environ, "TRILITH_BUILD": BUILD},
+        stdin=subprocess.DEVNULL,
+        stdout=inside,
+        stderr=inside,
+    )
     os.close(inside)
     response = b""
     try:

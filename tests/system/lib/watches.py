@@ -15,9 +15,13 @@ class Watch:
 
     def __init__(self, node, query, headers=None):
         self.connection = node.connection(60)
-        self.connection.request("GET", f"/v1/watch?{query}", headers={**node.cluster.headers, **(headers or {})})
+        self.connection.request(
+            "GET", f"/v1/watch?{query}", headers={**node.cluster.headers, **(headers or {})}
+        )
         self.response = self.connection.getresponse()
-        self.error = None if self.response.status == 200 else json.load(self.response)["error"]["code"]
+        self.error = (
+            None if self.response.status == 200 else json.load(self.response)["error"]["code"]
+        )
 
     def line(self):
         line = self.response.readline()
