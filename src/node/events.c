@@ -38,6 +38,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
     histogram_add(&node->metrics.log_batch_entries, batch->entries_count);
     node_send_record_commit(node, spent_us);
     moving_average_add(&node->health.log_commit_ns, spent_us * 1000);
+
     for (uint32_t i = 0; i < batch->log.ops_count; i++) {
         const struct log_op *op = &batch->log.ops[i];
         if (batch->is_genesis) continue;
@@ -53,6 +54,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
             node_replica_written(node, op);
             continue;
         }
+
         struct node_group *group = node_find_group(node, op->group);
         TL_ASSERT(group != NULL); /* a replica is not destroyed before its log writes are done */
         struct raft *raft = node_group_input(group);
@@ -62,6 +64,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
         } else {
             raft_append_done(raft, batch->sequences[i]);
         }
+
         if (op->install != NULL) {
             node_install_done(group);
         } else if (op->out_has_base) {
@@ -150,6 +153,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         node_log_query_read_done(node, job, err, fault);
         return;
     }
+
     struct node_group *group = node_find_group(node, read->group);
     bool is_absorbed =
         err == TL_ERR_CORRUPT && !node->is_failed && node_group_absorb_log_damage(group, fault);
@@ -157,13 +161,15 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
     if (err != TL_OK && err != TL_ERR_COMPACTED && !is_absorbed) node_store_fail(node, err, fault);
     if (node->is_failed) return;
     TL_ASSERT(group != NULL); /* a replica is not destroyed before its log reads are done */
+
     switch (read->purpose) {
     case NODE_LOG_READ_PEER:
         peer_read_done(group, job, err);
         node_free_job(node, job);
         break;
     case NODE_LOG_READ_APPLY:
-        /* The entry before the read is damaged. The read is repeated until that is the base. */
+        /* The entry before the first one read is damaged. The read is repeated until the log has
+         * deleted that entry. */
         if (is_absorbed && !job->is_stale) {
             node_free_job(node, TL_TAKE(&group->apply.replay_ahead));
         } else {
@@ -233,6 +239,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     struct raft_message message;
     enum tl_err err = raft_message_decode(reader, &message);
     if (err != TL_OK) return err;
+
     struct node_group *group = node_find_group(node, message.group);
     bool is_included = node_store_of(node, message.from) == peer->id;
     if (is_included && !node_disk_state_admits(node, peer, incarnation)) {
@@ -245,17 +252,20 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         raft_message_clear(&message);
         return err;
     }
+
     bool has_commit = message.type == RAFT_APPEND || message.type == RAFT_HEARTBEAT;
     if (has_commit && message.to == group->replica.id &&
         message.term >= raft_current_term(group->raft)) {
         group->leader.has_sent = true;
     }
+
     if (message.type == RAFT_TIMEOUT_NOW &&
         (node->digests.is_diverged || group->repair.is_damaged)) {
         /* ignore the leadership transfer: this replica must not lead */
         raft_message_clear(&message);
         return TL_OK;
     }
+
     struct raft *raft = node_group_input(group);
     if (raft == NULL) {
         raft_message_clear(&message);
@@ -279,6 +289,7 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     struct raft_batch_head head;
     enum tl_err err = raft_batch_head_decode(&reader, &head);
     if (err != TL_OK) return err;
+
     peer->has_clock = true;
     peer->clock_us = head.clock_us;
     peer->clock_read_ns = node->now_ns;
@@ -287,6 +298,7 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     peer->log_commit_age_ms = head.log_commit_age_ms;
     if (head.log_commit_age_ms >= NODE_LOG_COMMIT_SLOW_NS / 1000000)
         peer->leadership.slow_ns = node->now_ns;
+
     bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {
         err = step_message(node, peer, head.incarnation, is_unfit, &reader);
@@ -409,6 +421,7 @@ void node_on_peer_down(struct node *node, raft_id id, enum peer_class class, boo
     TL_ASSERT(class < PEER_CLASSES_COUNT);
     struct node_peer *peer = node_find_peer(node, id);
     if (peer == NULL || node->is_failed) return;
+
     peer->is_up[class] = false;
     if (class == PEER_CLASS_RAFT) peer->up_since_ns = 0;
     if (class == PEER_CLASS_RAFT) node_pace_end_pause(node, peer);
@@ -416,10 +429,14 @@ void node_on_peer_down(struct node *node, raft_id id, enum peer_class class, boo
     peer->is_refusing = peer->is_refusing || is_refused;
     peer_check(node, peer);
     node_member_wake(node);
+
     if (class == PEER_CLASS_FORWARD) peer->forward_lost_ns = node->now_ns;
     if (class == PEER_CLASS_FORWARD) node_writes_link_lost(node, id);
     if (class == PEER_CLASS_FORWARD) node_fetches_link_lost(node, id);
     if (class == PEER_CLASS_BULK) node_send_link_lost(node, id);
+
+    /* A refused connection shows that the peer's process has ended, so its followers need not wait
+     * for an election timeout. */
     if (class != PEER_CLASS_RAFT || !is_refused) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct raft *raft = node_group_input(node->groups[i]);

@@ -74,6 +74,7 @@ static enum tl_err delete_leftovers(struct node *node, struct tl_fault *out_faul
         buf_release(info.conf);
         tables[i] = (struct data_dir_table){.group = groups[i], .number = info.table_number};
     }
+
     uint32_t deleted_count;
     enum tl_err err =
         data_dir_keep_tables(node->store.data_dir, tables, groups_count, &deleted_count, out_fault);
@@ -92,16 +93,19 @@ static enum tl_err open_stores(struct node *node, raft_index out_stopped[NODE_GR
     enum tl_err err = data_dir_open(options->data_dir, options->address, options->allow_any_fs,
                                     &node->store.data_dir, out_fault);
     if (err != TL_OK) return err;
+
     uint32_t unknown_fs = data_dir_unknown_fs(node->store.data_dir);
     if (unknown_fs != 0) {
         node_log(node, LOG_LEVEL_WARN, "unknown_file_system", "type=0x%08x", unknown_fs);
     }
+
     err = data_dir_refused(node->store.data_dir, out_fault);
     if (err == TL_OK) {
         tl_fault_set(out_fault, options->data_dir, UINT32_MAX, 0, "%s", NODE_OLD_COPY_TEXT);
         return TL_ERR_FOREIGN;
     }
     if (err != TL_ERR_NOT_FOUND) return err;
+
     node->store.id = *data_dir_store_id(node->store.data_dir);
     node->self = store_id_raft(&node->store.id);
     /* data_dir_sub() flushes the directory, so the deleted file cannot return after a crash. */
@@ -109,6 +113,7 @@ static enum tl_err open_stores(struct node *node, raft_index out_stopped[NODE_GR
     char dir[512];
     err = data_dir_sub(node->store.data_dir, "log", dir, sizeof dir, out_fault);
     if (err != TL_OK) return err;
+
     const struct log_store_options log_options = {
         .dir = dir,
         .map_bytes = options->log_map_bytes,
@@ -216,20 +221,25 @@ static void recover_peer_address(struct node *node)
 static enum tl_err recover(struct node *node, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->groups_count == 0);
+
+    /* Group 0 comes first, because it tells which other groups the cluster has. */
     uint32_t count = 0;
     enum tl_err err = recover_group(node, 0, &count, out_fault);
     if (err != TL_OK || count == 0) return err;
     err = recover_members(node, out_fault);
     if (err != TL_OK) return err;
+
     for (raft_group id = 1; id < node->placement->genesis.groups_count; id++) {
         err = recover_group(node, id, &count, out_fault);
         if (err != TL_OK) return err;
     }
     node_groups_opened(node, count);
+
     for (uint32_t i = count; i < node->routes_count; i++) {
         err = recover_past(node->groups[i], out_fault);
         if (err != TL_OK) return err;
     }
+
     node_replicas_wake(node);
     recover_peer_address(node);
     err = node_outbox_open(node, out_fault);
@@ -270,6 +280,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     TL_ASSERT(node != NULL);
     struct tl_fault fault;
     if (out_fault == NULL) out_fault = &fault;
+
     node->io = *io;
     node->requests.check_ns = NODE_NEVER;
     node->membership.check_ns = NODE_NEVER;
@@ -277,6 +288,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->reports.deadline_ns = NODE_NEVER;
     node->changes.check_ns = NODE_NEVER;
     node->replica_job.check_ns = NODE_NEVER;
+
     copy_options(node, options);
     init_random(node);
     prng_init(&node->watches.prng, node->incarnation);
@@ -286,6 +298,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->deletions.bytes_max = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
     node->deletions.block_bytes = node->histories.block_bytes;
     node_enter(node);
+
     node->bootstrap.seeds_count = TL_MIN(options->seeds_count, SHARDED_MEMBERS_MAX);
     for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++)
         node->bootstrap.seeds[i].member = options->seeds[i];
@@ -294,6 +307,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
         TL_ASSERT(node->bootstrap.seeds_count < TL_COUNT_OF(node->bootstrap.seeds));
         node->bootstrap.seeds[node->bootstrap.seeds_count++].member = *options->join;
     }
+
     raft_index stopped[NODE_GROUPS_MAX];
     enum tl_err err = open_stores(node, stopped, out_fault);
     if (err == TL_OK) err = recover(node, out_fault);
@@ -307,6 +321,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
         node_abandon(node);
         return err;
     }
+
     node_check(node);
     *out_node = node;
     return TL_OK;
@@ -339,6 +354,7 @@ void node_close(struct node *node)
     if (node == NULL) return;
     if (node->flush.has_drain_index && !node->is_failed) node_reads_record_stop(node);
     node->is_failed = true; /* so that nothing is sent while the requests are ended */
+
     node_writes_close(node);
     node_recovery_close(node);
     node_forwards_close(node);
@@ -360,6 +376,7 @@ void node_close(struct node *node)
     node_outbox_close(node);
     TL_ASSERT(node->requests.clients.count == 0); /* every request has ended */
     TL_ASSERT(node->requests.admin.count == 0);
+
     for (uint32_t i = 0; i < NODE_GROUPS_MAX; i++) {
         node_group_close(node->groups[i]);
         buf_release(node->bootstrap.entries[i]);
@@ -369,6 +386,7 @@ void node_close(struct node *node)
     free_jobs(node);
     free(node->placement);
     free(node->membership.hint);
+
     log_store_close(node->store.log);
     if (node->is_abandoned && node->store.data_dir != NULL) data_dir_discard(node->store.data_dir);
     data_dir_close(node->store.data_dir);

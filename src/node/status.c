@@ -93,17 +93,20 @@ uint32_t node_get_tablets(const struct node *node,
         const struct node_group *group = node_find_route(node, i + 1);
         TL_ASSERT(group != NULL);
         struct node_tablet_status *status = &out_tablets[i];
+
         *status = (struct node_tablet_status){.group = i + 1, .shard = tablet->shard};
         for (uint32_t k = 0; k < tablet->replicas_count; k++) {
             if (tablet->replicas[k].left != 0) continue;
             status->replicas[status->replicas_count++] = tablet->replicas[k].store;
         }
+
         struct report_group report;
         status->leader = group->leader.id;
         bool is_fresh = node_tablet_report(node, group->id, &report);
         status->has_quorum = group->leader.id != RAFT_ID_NONE && is_fresh && report.can_lose >= 0;
         status->can_lose = report.can_lose;
         node_tablet_sum_rates(node, status);
+
         /* Without a recent status report from the group's leader, use the local replica's row count
          * and size, because the last report may be from an earlier leader. */
         bool is_own = !is_fresh && group->raft != NULL;
@@ -135,18 +138,21 @@ static void describe_members(const struct node *node, const struct node_space *o
 {
     TL_ASSERT(node->peers_count <= TL_COUNT_OF(out_status->members));
     out_status->members_count = node->peers_count;
+
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
         const struct node_space *left = peer->id == node->self ? own_space : &peer->space;
         out_status->member_free_bytes[i] = left->free_bytes;
         out_status->member_map_free_bytes[i] = left->map_free_bytes;
         out_status->member_space_lack[i] = node_space_verdict(node, left);
+
         out_status->members[i] = peer->member;
         out_status->member_formats[i] = node_peer_formats(node, peer);
         out_status->member_group_0_revisions[i] =
             peer->id == node->self ? node_applied_revision(node, 0) : peer->group_0_revision;
         out_status->member_roles[i] = peer->role;
         out_status->member_shards[i] = shard_of(node, peer->id);
+
         out_status->member_is_connected[i] = peer->id == node->self || peer->is_up[PEER_CLASS_RAFT];
         out_status->member_is_up[i] = node_peer_is_up(node, peer);
         out_status->member_faults[i] = node_peer_fault(node, peer);
@@ -185,6 +191,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     if (node_replacement_is_paused(node)) {
         out_status->replacement.paused_until_us = node->placement->paused_until_us;
     }
+
     struct node_space space;
     node_space_check(node, &space);
     out_status->free_bytes = node_free_bytes(node);
@@ -195,6 +202,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         out_status->log_commit_age_ms = (uint32_t)(age_ns / 1000000);
         out_status->is_log_commit_slow = age_ns > NODE_LOG_COMMIT_SLOW_NS;
     }
+
     node_bootstrap_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
     if (node->placement == NULL) return;
     node_describe_non_members(node, out_status->warning, sizeof out_status->warning);
@@ -203,6 +211,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
                           "the folder set-aside in the data directory holds a damaged store; check "
                           "the disk, then delete the folder");
     }
+
     out_status->cluster_id = node->placement->genesis.cluster_id;
     out_status->history_bytes = node->histories.bytes;
     out_status->placement_epoch = node_member_newest(node)->epoch;
@@ -255,6 +264,7 @@ void node_get_group_status(const struct node *node, raft_group group,
     const struct node_group *found = node_find_group(node, group);
     TL_ASSERT(found != NULL);
     TL_ASSERT(found->flush.durable_index <= found->state.group.index);
+
     *out_status = (struct node_group_status){
         .group = group,
         .state = found->state.group,
@@ -271,18 +281,21 @@ void node_get_group_status(const struct node *node, raft_group group,
         .frozen_count = views_frozen_count(found->storage.views),
         .space_lack = node_group_refusal(found, SPACE_NEED_LARGE),
     };
+
     const struct memtable *active = views_active(found->storage.views);
     out_status->memtable_bytes = memtable_bytes(active);
     out_status->memtable_keys_count = memtable_keys_count(active);
     if (found->state.group.index < found->apply.replay_target) {
         out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
+
     raft_get_status(found->raft, &out_status->raft);
     raft_get_runs(found->raft, &out_status->runs);
     out_status->is_filled = !found->replica.is_muted && !found->repair.is_damaged &&
                             is_filled(found, &out_status->raft);
     out_status->raft.applied = TL_MIN(out_status->raft.applied, found->state.group.index);
     name_all_stores(node, &out_status->raft);
+
     for (uint32_t i = 0; i < node->peers_count; i++) {
         raft_id store = node->peers[i].id;
         if (node_group_is_damaged_at(found, store)) {
@@ -300,6 +313,7 @@ static void describe_sending(const struct node *node, const struct node_sending 
     const struct snapshot_info *info = &sending->info;
     TL_ASSERT(sending->state < TL_COUNT_OF(stages));
     TL_ASSERT(stages[sending->state] != NULL);
+
     *out_transfer = (struct node_transfer_status){
         .is_outgoing = true,
         .group = sending->group,
@@ -327,6 +341,7 @@ static void describe_receiving(const struct node *node, const struct node_receiv
     TL_ASSERT(receiving->state < TL_COUNT_OF(stages));
     TL_ASSERT(stages[receiving->state] != NULL);
     TL_ASSERT(info->chunks_count > 0);
+
     *out_transfer = (struct node_transfer_status){
         .group = receiving->group,
         .peer = receiving->peer,
@@ -366,12 +381,14 @@ uint32_t node_get_waiting_writes(const struct node *node, raft_group group,
 {
     const struct node_group *found = node_find_group(node, group);
     TL_ASSERT(found != NULL);
+
     const struct {
         const char *state;
         const struct write_list *list;
     } lists[] = {{"proposed", &found->writes.proposed},
                  {"forwarded", &found->writes.forwarded},
                  {"queued", &found->writes.queued}};
+
     uint32_t count = 0;
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         const struct node_write *write = lists[i].list->first;

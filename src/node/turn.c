@@ -104,15 +104,18 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         route_writes(node->groups[i]);
     }
+
     node_leader_transfers_step(node);
     node_execute(node);
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
         update_leader(node->groups[i]);
         node_group_writes_committed(node->groups[i]);
     }
+
     apply_groups(node, apply_limit_ns);
     if (!node->is_failed) node_member_refresh(node);
     if (node->is_failed) return;
+
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_update_caught_up(node->groups[i]);
         node_group_ready_reads(node->groups[i]);
@@ -188,6 +191,7 @@ static uint64_t next_deadline(const struct node *node)
         deadline_ns = TL_MIN(deadline_ns, node_log_queries_deadline(node));
         deadline_ns = TL_MIN(deadline_ns, node_readiness_deadline(node));
     }
+
     deadline_ns = TL_MIN(deadline_ns, node_log_commit_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node->digests.deadline_ns);
     deadline_ns = TL_MIN(deadline_ns, node->reports.deadline_ns);
@@ -198,6 +202,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node_outbox_deadline(node));
     if (node->log_queries.damage_ns != 0)
         deadline_ns = TL_MIN(deadline_ns, node->log_queries.damage_ns);
+
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         deadline_ns = TL_MIN(deadline_ns, group->core.deadline_ns);
@@ -208,6 +213,7 @@ static uint64_t next_deadline(const struct node *node)
     for (uint32_t i = 0; i < node->routes_count; i++) {
         if (node->groups[i]->writes.has_more) deadline_ns = node->now_ns;
     }
+
     deadline_ns = TL_MIN(deadline_ns, node_send_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_delegations_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_receive_deadline(node));
@@ -225,6 +231,7 @@ static uint64_t next_deadline(const struct node *node)
 static void turn_groups(struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
+
     uint32_t passes_count = 0;
     node_prefetches_deliver(node);
     if (node->is_failed) return;
@@ -235,6 +242,8 @@ static void turn_groups(struct node *node)
     if (node->is_failed) return;
     node_repairs_step(node);
     if (node->is_failed) return;
+
+    /* The limits on work apply to the whole turn, so its passes share them. */
     for (uint32_t i = 0; i < node->routes_count; i++) {
         node->groups[i]->apply.turn_bytes = 0;
         node->groups[i]->writes.turn_bytes = 0;
@@ -247,6 +256,7 @@ static void turn_groups(struct node *node)
         passes_count++;
     } while (!node->is_failed && node->requests.has_new && passes_count < NODE_TURN_PASSES_MAX);
     if (node->is_failed) return;
+
     expire_requests(node);
     node_fetches_step(node);
     if (!node->is_failed) node_watches_step(node);
@@ -254,9 +264,11 @@ static void turn_groups(struct node *node)
     node_outbox_step(node);
     if (!node->is_failed) node_recovery_step(node);
     if (node->is_failed) return;
+
     node_prefer_leaders(node);
     node_changes_step(node);
     drain_step(node);
+
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_drop_log_damage(node->groups[i]);
         node_group_maybe_freeze(node->groups[i]);
@@ -265,6 +277,7 @@ static void turn_groups(struct node *node)
     }
     node_backups_step(node); /* before the next flush, which would pass the state of a checkpoint */
     if (node->is_failed) return;
+
     node_scrub_step(node);
     node_install_retire(node);
     node_replicas_step(node);
@@ -273,6 +286,7 @@ static void turn_groups(struct node *node)
     node_log_queries_step(node);
     node_readiness_step(node);
     node_space_step(node);
+
     node_digests_step(node);
     if (!node->is_failed) node_reports_step(node);
     if (!node->is_failed) node_prefetches_submit(node);
@@ -294,16 +308,19 @@ void node_turn(struct node *node)
     if (node->is_failed) return;
     /* the start time of this call, saved because node->now_ns can advance during it */
     uint64_t began_ns = node->now_ns;
+
     node_check(node);
     node_check_log_commit(node);
     node_check_damage(node);
     if (node->is_failed) return;
+
     if (node->groups_count == 0) node_bootstrap_step(node);
     if (node->groups_count > 0) {
         node_member_step(node);
         if (node->membership.has_new_peers && !node->is_failed) set_peers(node);
         if (!node->is_failed) turn_groups(node);
     }
+
     if (node->is_failed) return;
     node_check(node);
     node->io.set_timer(node->io.context, next_deadline(node));

@@ -76,6 +76,7 @@ static const char *check_seeds(struct node *node)
         strcmp(node->bootstrap.seeds[options->seeds_count].member.address, options->address) == 0) {
         return "a node cannot join through itself";
     }
+
     uint32_t selves_count = 0;
     size_t text_bytes = 0;
     for (uint32_t i = 0; i < options->seeds_count; i++) {
@@ -90,6 +91,7 @@ static const char *check_seeds(struct node *node)
         if (node->bootstrap.seeds[i].is_self) selves_count++;
     }
     if (selves_count != 1) return "the view does not contain this node's address";
+
     bool is_sharded = options->shards_count > 0 || options->replicas_count > 0;
     if (!is_sharded && options->seeds_count > RAFT_MEMBERS_MAX && !node->bootstrap.is_joining) {
         return "the view has too many addresses for a cluster without shards";
@@ -98,6 +100,7 @@ static const char *check_seeds(struct node *node)
     if (has_few && !node->bootstrap.is_joining) {
         return "each of several shards needs two addresses of the view";
     }
+
     /* The initial member list must fit into the state record that every flush of a group writes. */
     size_t genesis_bytes_max =
         text_bytes + 64 + (size_t)options->seeds_count * (32 + ZONE_BYTES_MAX);
@@ -159,10 +162,12 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
     TL_ASSERT(node->groups_count == 0);
     TL_ASSERT(!node->bootstrap.is_writing);
     if (!node_require_formats(node, genesis->formats)) return;
+
     node->bootstrap.genesis = *genesis;
     struct placement *first = malloc(sizeof *first);
     TL_ASSERT(first != NULL);
     placement_plan_first(first, genesis);
+
     struct node_batch *batch = node_take_batch(node);
     batch->is_genesis = true;
     for (raft_group id = 0; id < genesis->groups_count; id++) {
@@ -178,6 +183,7 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
         batch->entries_count++;
     }
     free(first);
+
     node->bootstrap.is_writing = true;
     node_issue_batch(node, batch);
 }
@@ -310,6 +316,7 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
     if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
         return true; /* ignore the received member list for now; it will be sent again */
     }
+
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
     bool is_taken = placement_decode(message->placement, placement) == TL_OK &&
@@ -320,6 +327,7 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
         free(placement);
         return false;
     }
+
     const struct genesis genesis = placement->genesis;
     if (placement->epoch > 0) { /* if the members may have changed since the cluster was formed */
         free(node->membership.hint);
@@ -420,16 +428,19 @@ static uint64_t ask_round(struct node *node)
         /* Nodes begin at different addresses, so that they do not all ask the same one. */
         if (bootstrap->pause_ns == 0) bootstrap->next = i;
     }
+
     if (!has_many_seeds(node)) {
         for (uint32_t i = 0; i < bootstrap->seeds_count; i++) {
             (void)ask(node, &bootstrap->seeds[i], is_joined);
         }
         return NODE_BOOTSTRAP_ASK_INTERVAL_NS;
     }
+
     if (is_founder(node)) {
         (void)ask_in_turn(node, BOOTSTRAP_SWEEP_ASKS, false, is_joined);
         return NODE_BOOTSTRAP_ASK_INTERVAL_NS;
     }
+
     const struct bootstrap_address *found;
     const struct bootstrap_address *other;
     find_clusters(node, &found, &other);
@@ -437,6 +448,7 @@ static uint64_t ask_round(struct node *node)
     if (needs_all && ask_in_turn(node, BOOTSTRAP_SWEEP_ASKS, true, is_joined) > 0) {
         return NODE_BOOTSTRAP_ASK_INTERVAL_NS;
     }
+
     (void)ask(node, &bootstrap->seeds[found != NULL ? found - bootstrap->seeds : 0], is_joined);
     (void)ask_in_turn(node, BOOTSTRAP_IDLE_ASKS, false, is_joined);
     uint64_t pause_ns = TL_MAX(2 * bootstrap->pause_ns, NODE_BOOTSTRAP_ASK_INTERVAL_NS);
@@ -530,12 +542,16 @@ static void record_reply(struct node *node, struct bootstrap_address *address,
 {
     TL_ASSERT(node->groups_count == 0);
     TL_ASSERT(!address->is_self);
+
     address->member.store_id = message->store_id;
     memcpy(address->member.zone, message->zone, sizeof message->zone);
     address->member.is_non_voting = message->is_non_voting;
     address->has_replied = true;
     address->formats = message->formats;
     address->cluster_id = message->cluster_id;
+
+    /* The replies of members come first: the view and the address must match only to form a new
+     * cluster. */
     bool has_cluster = !store_id_is_zero(&message->cluster_id);
     if (has_cluster && address->is_probe) {
         address->reply = BOOTSTRAP_FOUND;
@@ -582,12 +598,16 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
 {
     node_enter(node);
     if (node->is_failed) return true;
+
     struct bootstrap_message message;
     bool has_message = payload != NULL && bootstrap_message_decode(*payload, &message) == TL_OK;
     bool is_useful = has_message && is_useful_reply(node, &message);
+
+    /* A reply names no request, so each part that may have asked this address gets it. */
     node_joiner_replied(node, peer_address, has_message ? &message : NULL);
     node_change_on_bootstrap_reply(node, peer_address, has_message ? &message : NULL);
     if (node->groups_count > 0 && has_message) on_member_reply(node, &message);
+
     for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
         struct bootstrap_address *address = &node->bootstrap.seeds[i];
         if (address->is_self || strcmp(address->member.peer_address, peer_address) != 0) continue;
@@ -653,6 +673,7 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
         return;
     }
     if (describe_two_clusters(node, out_text, text_bytes)) return;
+
     size_t at = 0;
     for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
         const struct bootstrap_address *address = &node->bootstrap.seeds[i];
@@ -666,6 +687,7 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
                           reply_text(address));
     }
     if (at > 0) return;
+
     const char *first = node->bootstrap.seeds[0].member.address;
     if (node->bootstrap.is_joining) {
         (void)text_format(out_text, text_bytes,

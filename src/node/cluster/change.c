@@ -533,17 +533,21 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     struct member_outlook outlook;
     node_member_get_outlook(node, change->joiner_id, &outlook);
     report->can_lose_before = placement_all_can_lose(next, is_able, change);
+
     bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_able(change);
     bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
     enum placement_verdict verdict = change->kind == NODE_CHANGE_PAUSE ? plan_pause(change, next)
                                      : is_of_members
                                          ? plan_members(change, next, joiner, &outlook.plan)
                                          : plan_shards(change, next, &outlook.plan);
+
     report->can_lose_after = placement_all_can_lose(next, is_able, change);
     report->zone_survival = node_zone_survival_of(next);
     report->epoch = next->epoch;
     TL_ASSERT(report->epoch >= node->placement->epoch);
     report->is_changed = verdict == PLACEMENT_CHANGED;
+
+    /* Only the removal of a reachable voter is refused for this reason; see is_holder_able(). */
     if (report->is_changed && takes_away && placement_can_lose(next, is_able, change) < 0) {
         refuse(change, "would_lose_quorum",
                "the remaining voters that respond would not be a majority");
@@ -579,6 +583,7 @@ static void decide(struct node_change *change, const struct member *joiner)
         free(next);
         return;
     }
+
     if (report->refusal != NULL) report->is_changed = false;
     if (report->is_changed) report->bytes_to_move = bytes_to_move(change, next);
     change->tablets = find_tablets(change, next);
@@ -716,6 +721,7 @@ static void on_reply(struct node_change *change, const struct bootstrap_message 
         refuse_silent(change);
         return;
     }
+
     if (strcmp(message->address, change->address) != 0) {
         refuse(change, "other_address", "the node at this address reports a different address");
     } else if (store_id_equal(&message->store_id, &node->store.id)) {
@@ -731,6 +737,7 @@ static void on_reply(struct node_change *change, const struct bootstrap_message 
         finish(change, TL_OK);
         return;
     }
+
     struct member joiner = bootstrap_message_sender(message);
     memcpy(joiner.peer_address, change->peer_address, sizeof joiner.peer_address);
     decide(change, &joiner);

@@ -104,6 +104,7 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
     struct node *node = group->node;
     struct raft *raft = node_group_input(group);
     if (raft == NULL || raft_role_of(raft) != RAFT_LEADER) return;
+
     raft_get_status(raft, &knowledge->group);
     const struct raft_status *status = &knowledge->group;
     if (!is_settled(node->placement, &status->conf)) node_member_wake_in(node, MEMBER_PENDING_NS);
@@ -111,6 +112,8 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
         node_member_wake_in(node, MEMBER_RETRY_NS);
         return;
     }
+
+    /* Raft allows only one configuration change at a time (thesis 4.1). */
     if (!status->is_conf_committed || status->conf.outgoing_count > 0) return;
     const struct placement_outlook outlook = {
         .group = group->id,
@@ -132,6 +135,7 @@ static void follow_tablet(struct node_group *group)
     struct node *node = group->node;
     struct raft *raft = node_group_input(group);
     if (raft == NULL || raft_role_of(raft) != RAFT_LEADER) return;
+
     struct raft_status status;
     raft_get_status(raft, &status);
     bool is_over = placement_is_followed(node->placement, group->id, &status.conf);
@@ -140,6 +144,8 @@ static void follow_tablet(struct node_group *group)
         node_member_wake_in(node, MEMBER_RETRY_NS);
         return;
     }
+
+    /* Raft allows only one configuration change at a time (thesis 4.1). */
     if (!status.is_conf_committed || status.conf.outgoing_count > 0) return;
     const struct placement_outlook outlook = {
         .group = group->id,
@@ -198,6 +204,7 @@ static struct placement *next_placement(struct node *node, const struct knowledg
     TL_ASSERT(!node->membership.is_writing);
     struct placement *next = node_placement_copy(node);
     if (placement_forget(next, is_left_out, node)) return next;
+
     for (uint32_t i = 0; i < node->placement->members_count; i++) {
         const struct placement_member *member = &node->placement->members[i];
         raft_id id = store_id_raft(&member->member.store_id);
@@ -218,6 +225,7 @@ static struct placement *next_placement(struct node *node, const struct knowledg
             }
             verdict = placement_seat(next, id);
         }
+
         if (verdict != PLACEMENT_CHANGED) continue;
         struct member_outlook outlook;
         node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
@@ -238,6 +246,7 @@ static struct placement *next_placement(struct node *node, const struct knowledg
 static void tell_unconnected(struct node *node)
 {
     bool has_unconnected = false;
+    /* In a large cluster, each round continues where the previous one has stopped. */
     uint32_t first = node->peers_count > TOLD_MEMBERS_MAX ? node->membership.next_asked : 0;
     uint32_t count = 0;
     for (uint32_t i = 0; i < node->peers_count && count < TOLD_MEMBERS_MAX; i++) {
@@ -247,6 +256,7 @@ static void tell_unconnected(struct node *node)
             peer->is_up[PEER_CLASS_RAFT]) {
             continue;
         }
+
         has_unconnected = true;
         if (node->now_ns < node->membership.ask_ns) break;
         node->io.ask(node->io.context, peer->member.peer_address,
@@ -254,6 +264,7 @@ static void tell_unconnected(struct node *node)
         node->membership.next_asked = at + 1;
         count++;
     }
+
     if (!has_unconnected) return;
     if (node->now_ns >= node->membership.ask_ns) {
         node->membership.ask_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
@@ -345,6 +356,7 @@ static void ask_members(struct node *node)
         node_member_wake_in(node, due_ns - node->now_ns);
         return;
     }
+
     node->membership.ask_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
     node_member_wake_in(node, MEMBER_ASK_INTERVAL_NS);
     if (node->peers_count > NODE_SMALL_CLUSTER_MAX) {
@@ -389,6 +401,7 @@ void node_member_step(struct node *node)
         node_member_removed(node, node_join_status_text(JOIN_STATUS_REMOVED));
         return;
     }
+
     node_pace_learners(node);
     struct knowledge *knowledge = knowledge_gather(node);
     for (raft_group id = 0; id < followers_count(node) && !node->is_failed; id++) {
@@ -397,6 +410,7 @@ void node_member_step(struct node *node)
     for (uint32_t i = followers_count(node); i < node->groups_count && !node->is_failed; i++) {
         follow_tablet(node->groups[i]);
     }
+
     raft_get_status(node->groups[0]->raft, &knowledge->group);
     if (!is_lost(knowledge)) node->membership.leader_lost_ns = 0;
     if (!node->is_failed && knowledge->group.role == RAFT_LEADER) {

@@ -70,6 +70,7 @@ static enum join_status call_back(struct node *node, struct member *member)
     TL_ASSERT(!store_id_is_zero(&member->store_id));
     struct node_joiner *joiner = take_slot(node, member);
     if (joiner == NULL) return JOIN_STATUS_WAIT;
+
     joiner->is_reserved = false;
     bool was_called = joiner->called_ns != 0;
     if (node->now_ns - joiner->called_ns > CALL_KEPT_NS) joiner->has_reply = false;
@@ -79,6 +80,7 @@ static enum join_status call_back(struct node *node, struct member *member)
         joiner->called_ns = node->now_ns;
         node->io.ask(node->io.context, joiner->peer_address, node_bootstrap_make_probe(node));
     }
+
     if (!joiner->has_reply) return JOIN_STATUS_WAIT;
     if (!joiner->is_reached) return JOIN_STATUS_UNREACHED;
     if (is_too_old(node, joiner)) return JOIN_STATUS_OLD_VERSION;
@@ -95,15 +97,18 @@ void node_joiner_replied(struct node *node, const char *peer_address,
         struct node_joiner *joiner = &node->bootstrap.joiners[i];
         if (!joiner->is_called || strcmp(joiner->peer_address, peer_address) != 0) continue;
         TL_ASSERT(!is_free(joiner));
+
         joiner->is_called = false;
         joiner->has_reply = true;
         joiner->is_reached =
             message != NULL && store_id_equal(&message->store_id, &joiner->store_id);
         if (!joiner->is_reached) continue;
+
         joiner->is_reserved = true;
         joiner->formats = message->formats;
         memcpy(joiner->zone, message->zone, sizeof joiner->zone);
         joiner->is_non_voting = message->is_non_voting;
+
         if (!is_too_old(node, joiner)) continue;
         node_log(node, LOG_LEVEL_WARN, "member_refused",
                  "address=%s reason=\"its version is too old for this cluster\"", message->address);
@@ -182,12 +187,16 @@ enum join_status node_joiner_admit(struct node *node, struct member *member)
     if (status != JOIN_STATUS_NONE) return status;
     if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_draining)
         return JOIN_STATUS_NO_LEADER;
+
     status = call_back(node, member);
     if (status != JOIN_STATUS_NONE) return status;
+
     struct placement *next = node_placement_copy(node);
     enum placement_verdict verdict = node_member_add(node, next, member);
     struct member_outlook outlook;
     node_member_get_outlook(node, store_id_raft(&member->store_id), &outlook);
+
+    /* A change that cannot be written now is not queued, because the joiner repeats its request. */
     bool is_now = verdict == PLACEMENT_CHANGED && !node->membership.is_writing &&
                   plan_is_accepted(placement_plan_members(next, &outlook.plan));
     if (is_now) {

@@ -60,14 +60,18 @@ static void refresh_peers(struct node *node)
         peers[i].member = member->member;
         peers[i].role = member->role;
     }
+
+    /* No reply is accepted from a removed member, so the writes forwarded to it must not wait. */
     for (uint32_t i = 0; i < node->peers_count; i++) {
         raft_id id = node->peers[i].id;
         if (placement_find(placement, id) == NULL) node_writes_link_lost(node, id);
     }
+
     node->peers_count = placement->members_count;
     memcpy(node->peers, peers, placement->members_count * sizeof peers[0]);
     free(peers);
     for (uint32_t i = 0; i < node->peers_count; i++) node->peer_ids[i] = node->peers[i].id;
+
     node_pace_find_sharers(node, placement);
     node->membership.has_new_peers = true;
     node_member_wake(node);
@@ -238,6 +242,9 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
                               const struct placement *placement)
 {
     TL_ASSERT(placement->epoch == node->placement->epoch + 1);
+
+    /* The condition keeps concurrent changes from overwriting each other. A new cluster derives its
+     * placement from the genesis, and has no row yet. */
     struct buf *value = placement_encode(placement);
     const struct command command = {
         .type = COMMAND_PUT,
@@ -249,6 +256,7 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
         .key = bytes_of(PLACEMENT_KEY),
         .value = buf_bytes(value),
     };
+
     write->group = 0;
     write->entry = command_encode(&command);
     buf_release(value);
@@ -360,6 +368,7 @@ uint32_t node_get_obstacles(const struct node *node,
                             struct node_obstacle out_obstacles[CLUSTER_MEMBERS_MAX])
 {
     if (node->groups_count == 0 || !node_is_sharded(node)) return 0;
+
     struct member_outlook outlook;
     node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
     uint32_t count = 0;

@@ -70,6 +70,7 @@ static void survey_group(const struct node_group *group, const struct placement_
         has_leader = has_leader && group->leader.id != node->self;
     }
     if (!has_leader) readiness->without_leader |= bit;
+
     if (self == NULL || self->role == MEMBER_LEAVING) return;
     bool is_here = group->raft != NULL;
     bool is_own = group->id > 0;
@@ -80,6 +81,7 @@ static void survey_group(const struct node_group *group, const struct placement_
         is_here = is_here && group->replica.joined == listed->joined;
         is_own = self->shard == node->placement->tablets[group->id - 1].shard;
     }
+
     wanted->all |= bit;
     if (is_own) wanted->own |= bit;
     if (!is_here || !has_its_role(group, self)) readiness->not_voting |= bit;
@@ -177,6 +179,7 @@ static bool assess_start(const struct node *node, struct wanted wanted,
     uint64_t lacking =
         wanted.all & (readiness->without_leader | readiness->catching_up | readiness->not_voting);
     uint64_t optional = state->is_replacing ? 0 : readiness->without_leader & ~wanted.own;
+
     const char *obstacle = find_member_obstacle(node, readiness);
     if (obstacle != NULL) {
         set_reason(readiness, obstacle);
@@ -202,6 +205,7 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
     *out_readiness = (struct node_readiness){.group = UINT32_MAX};
     struct wanted wanted = {.all = 0};
     if (node->groups_count > 0) wanted = survey(node, out_readiness);
+
     const char *obstacle = find_process_obstacle(node);
     uint64_t data_groups = node->routes_count > 0 ? (bit_of(node->routes_count - 1) - 1) << 1 : 0;
     bool waits_for_leaders = false;
@@ -219,6 +223,7 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
     } else if (!node->readiness.has_started) {
         waits_for_leaders = assess_start(node, wanted, out_readiness);
     }
+
     out_readiness->is_ready = out_readiness->reason[0] == '\0';
     return waits_for_leaders;
 }

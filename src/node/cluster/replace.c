@@ -110,6 +110,7 @@ static void predict(const struct member_outlook *present, uint64_t ahead_ns,
         .moves_replicas = replaces_members(node) && !is_paused,
         .marks_replaced = node_formats(node) >= FORMATS_REPLACED,
     };
+
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
         const struct health *health = &peer->observation.health;
@@ -169,10 +170,12 @@ static const char *describe_step(const struct node *node, const struct heal_step
         append_members(node, "Replicas are added on", step->targets, ".", text);
         append_members(node, "Replicas are removed from", step->sources, ".", text);
     }
+
     bool has_moves = text[0] != '\0';
     if (!has_replaced) append_members(node, "A vacancy is filled by", step->recruited, ".", text);
     append_members(node, "The membership group promotes", step->promoted, ".", text);
     append_members(node, "The membership group demotes", step->demoted, ".", text);
+
     if (has_replaced) return "member_replaced";
     if (!member_set_is_empty(step->recruited)) return "shard_refilled";
     if (text[0] != '\0') return has_moves ? "replicas_moved" : "voters_changed";
@@ -225,6 +228,7 @@ static void set_obstacle(struct node *node, const struct obstacle *obstacle, uin
         (void)text_format(text, sizeof text, "Shard %u gets no better replicas, because %s.", shard,
                           obstacle->reason);
     }
+
     if (text[0] != '\0' && strcmp(text, status->reason) != 0) {
         node_log(node, LOG_LEVEL_WARN, "replacement_waits", "member=%s reason=\"%s\"",
                  member != MEMBER_NONE ? node->peers[member].member.address : "-",
@@ -273,11 +277,13 @@ static void publish_forecast(struct node *node, const struct member_outlook *pre
     bool has_next = !is_same_outlook(&early, &late) && try_step(node, &late, &step);
     status->advice = obstacles[step.obstacle].advice;
     if (!has_next) return;
+
     while (late_ns - early_ns > CHECK_INTERVAL_NS) {
         uint64_t middle_ns = (early_ns + late_ns) / 2;
         struct heal_outlook middle;
         struct heal_step middle_step = step;
         predict(present, middle_ns, &middle);
+        /* Planning is skipped if the states are those of one end, whose result is known. */
         if (is_same_outlook(&middle, &late) ||
             (!is_same_outlook(&middle, &early) && try_step(node, &middle, &middle_step))) {
             late_ns = middle_ns;
@@ -288,6 +294,7 @@ static void publish_forecast(struct node *node, const struct member_outlook *pre
             early = middle;
         }
     }
+
     (void)describe_step(node, &step, status->next);
     status->next_in_ms = late_ns / 1000000;
 }
@@ -327,9 +334,11 @@ static void heal(struct node *node)
     present.plan.is_filled = is_surely_filled;
     struct heal_outlook outlook;
     predict(&present, 0, &outlook);
+
     struct heal_step step;
     struct placement *next = node_placement_copy(node);
     bool is_changed = placement_heal(next, &outlook, &step);
+
     publish_obstacle(node, &outlook, &step);
     clear_forecast(&node->replacement.status);
     if (is_changed) {
@@ -356,10 +365,12 @@ static void maybe_hand_over(struct node *node)
         *hidden_ns = node->now_ns;
         is_due = true;
     }
+
     struct raft *raft = is_due ? node_group_input(node->groups[0]) : NULL;
     if (raft == NULL || raft_role_of(raft) != RAFT_LEADER) return;
     struct raft_status status;
     raft_get_status(raft, &status);
+
     const struct node_peer *best = NULL;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
@@ -371,6 +382,7 @@ static void maybe_hand_over(struct node *node)
         best = peer;
         down_count = peer->down_count;
     }
+
     if (best == NULL || raft_transfer(raft, best->id) != TL_OK) return;
     node_log(node, LOG_LEVEL_WARN, "leadership_handover",
              "group=0 to=%s reason=\"the other node reaches more members\"", best->member.address);
@@ -407,6 +419,8 @@ void node_record_zone(struct node *node)
     const struct placement_member *self = placement_find(node->placement, node->self);
     uint64_t *due_ns = &node->replacement.zone_ns;
     if (self == NULL || strcmp(self->member.zone, node->options.zone) == 0) return;
+
+    /* Even the first attempt waits for a random delay (ZONE_SPREAD_NS). */
     bool is_first = *due_ns == 0;
     bool is_due_now = node->now_ns >= *due_ns;
     if (is_due_now) {
@@ -416,6 +430,7 @@ void node_record_zone(struct node *node)
     node_member_wake_in(node, *due_ns - node->now_ns);
     if (is_first || !is_due_now || node->membership.is_writing || node->is_draining) return;
     if (node->groups[0]->leader.id == RAFT_ID_NONE) return;
+
     struct placement *next = node_placement_copy(node);
     memcpy(next->members[self - node->placement->members].member.zone, node->options.zone,
            ZONE_BYTES_MAX);

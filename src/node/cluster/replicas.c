@@ -93,6 +93,7 @@ static void table_made(struct node *node, enum tl_err err, const struct tl_fault
     struct node_replica_job *replica_job = &node->replica_job;
     TL_ASSERT(replica_job->state == REPLICA_JOB_OPENING);
     TL_ASSERT((err == TL_OK) == (replica_job->job.table != NULL));
+
     if (err != TL_OK) {
         node_log(node, LOG_LEVEL_WARN, "replica_not_created", "group=%u reason=\"%s\"",
                  replica_job->group->id, node_snapshot_reason(err, fault));
@@ -100,6 +101,9 @@ static void table_made(struct node *node, enum tl_err err, const struct tl_fault
         replica_job->check_ns = node->now_ns + REPLICA_JOB_RETRY_NS;
         return;
     }
+
+    /* The replica exists only once the log store lists it. After a crash before that, the next
+     * start deletes the table. */
     replica_job->state = REPLICA_JOB_CREATING;
     const struct log_op op = {
         .group = replica_job->group->id,
@@ -255,6 +259,7 @@ static bool destroy_one(struct node *node)
             group->replica.is_muted = true;
             CRASH_POINT("replica-muted");
         }
+
         node_group_refuse_reads(group, TL_ERR_NO_LEADER);
         node_group_lose_writes(group);
         if (!is_in_use(group)) {

@@ -139,11 +139,14 @@ static void end_run(struct node *node)
     struct checkpoint_run *run = TL_TAKE(&node->checkpoints.run);
     uint64_t held_ns = node->now_ns - run->began_ns;
     enum tl_err err = run->err;
+
+    /* The pause grows with the time for which writes were blocked (HELD_SHARE). */
     node->checkpoints.held_ns = TL_MIN(held_ns, run->limit_ns);
     node->checkpoints.next_ns = node->now_ns + (HELD_SHARE - 1) * node->checkpoints.held_ns;
     node->metrics.checkpoints_count += err == TL_OK;
     node->metrics.checkpoints_failed_count += err != TL_OK;
     node->metrics.checkpoints_held_ns += held_ns;
+
     uint8_t bytes[CHECKPOINT_BYTES];
     const struct kv_result result = {.status = KV_CREATED,
                                      .results = checkpoint_encode(&run->checkpoint, bytes)};

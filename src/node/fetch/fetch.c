@@ -217,6 +217,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     if (err != TL_OK) return err;
     TL_ASSERT(fetch->on_done != NULL);
     if (!node_begin_request(node, fetch->fetch.group, fetch->fetch.tenant, 0)) return TL_ERR_FULL;
+
     fetch->submitted_ns = node->now_ns;
     bool is_lease = fetch->fetch.kind == FETCH_LEASE; /* its keys are read without a time limit */
     fetch->prefetch = (struct node_prefetch){
@@ -238,6 +239,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->seen = NULL;
     fetch->proof.revision = 0;
     fetch->read.context = node; /* for on_prefetched(), also if there is no read */
+
     schedule_check(node, fetch->deadline_ns);
     node->requests.has_new = true;
     enter_state(node, fetch, FETCH_SEEKING);
@@ -426,6 +428,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
         try_again(node, fetch);
         return;
     }
+
     uint64_t left_ms = (fetch->deadline_ns - node->now_ns) / 1000000;
     leave_state(node, fetch);
     const struct node_group *group = node_find_group(node, fetch->fetch.group);
@@ -436,6 +439,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
+
     struct fetch sent = fetch->fetch;
     sent.tenant = node_tenant_for_peer(node, store, sent.tenant);
     struct buf *frame = encode_for(node, store, &sent);
@@ -591,6 +595,9 @@ void node_fetches_seek(struct node *node)
          fetch = next) {
         next = fetch->next;
         if (node->now_ns < fetch->retry_ns || awaits_frames(node, fetch)) continue;
+
+        /* The local replica is preferred. A peer's fetch that it cannot serve is refused, and that
+         * peer tries the next replica (2). */
         const struct node_group *group = node_find_group(node, fetch->fetch.group);
         if (fetch->fetch.kind == FETCH_EVENTS) {
             seek_events(node, fetch);
@@ -721,6 +728,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         execute_events(node, fetch, limit_ns);
         return;
     }
+
     struct node_group *group = node_find_group(node, fetch->fetch.group);
     if (is_ahead(node, fetch)) {
         finish_later(node, fetch, TL_ERR_AHEAD);
@@ -737,11 +745,13 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         try_again(node, fetch);
         return;
     }
+
     if (maybe_prefetch(node, fetch)) return;
     struct fetch_result result;
     bool is_done = false;
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
     if (node->is_failed) return;
+
     if (err == TL_ERR_DAMAGED && !fetch->is_inbound) {
         fetch->damaged_at |= bit_of(node, fetch, node->self);
         try_again(node, fetch);
@@ -756,6 +766,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         wait_for_lock(node, fetch);
         return;
     }
+
     if (err != TL_OK || is_done) {
         take_result(node, fetch, err, &result);
         return;
@@ -847,12 +858,14 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     struct fetch_reply reply;
     enum tl_err err = fetch_reply_decode(payload, &reply);
     if (err != TL_OK) return err;
+
     struct node_fetch *fetch = *slot_of(node, reply.request_id);
     /* Ignore a late reply to a request that has ended or has been restarted. */
     if (fetch == NULL || fetch->fetch.request_id != reply.request_id) return TL_OK;
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
     if (reply.err == TL_OK && !fetch_is_served(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
+
     if (reply.err == TL_OK || (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW)) {
         struct node_group *group = node_find_group(node, fetch->fetch.group);
         if (fetch->is_substitute && group != NULL)
@@ -939,6 +952,7 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
         reply(node, peer, fetch.request_id, TL_ERR_NOT_LEADER, NULL);
         return TL_OK;
     }
+
     uint32_t *count = count_of(node, peer);
     /* A tenant with few requests is not refused because another tenant has filled the limit. */
     bool is_exempt = fetch.tenant != 0 &&
@@ -947,6 +961,7 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
         reply(node, peer, fetch.request_id, TL_ERR_FULL, NULL);
         return TL_OK;
     }
+
     struct inbound_fetch *inbound = calloc(1, sizeof *inbound + payload.count);
     TL_ASSERT(inbound != NULL);
     memcpy(inbound->payload, payload.data, payload.count);
@@ -959,6 +974,7 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     inbound->fetch.deadline_ns = node->now_ns + (uint64_t)fetch.timeout_ms * 1000000;
     inbound->fetch.on_done = on_inbound_done;
     inbound->fetch.is_inbound = true;
+
     (*count)++;
     err = submit(node, &inbound->fetch);
     if (err != TL_OK) on_inbound_done(&inbound->fetch, err, NULL);

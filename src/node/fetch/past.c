@@ -70,6 +70,7 @@ static bool add_row(struct step *step, struct bytes key, struct bytes row)
     if (row_decode(row, !has_no_values, &header) != TL_OK) return false;
     uint64_t lease_time_us = node_lease_time_us(step->node, asked->group);
     if (scan_find_ttl(step->reader, lease_time_us, &header, NULL) != TL_OK) return false;
+
     bool is_large = asked->omits_large_values && header.value_bytes > FETCH_SMALL_VALUE_BYTES;
     if (has_no_values || is_large) {
         size_t head_bytes = row_bytes(&header) - header.value_bytes;
@@ -80,6 +81,7 @@ static bool add_row(struct step *step, struct bytes key, struct bytes row)
         if (!row_value_is_valid(row, &header)) return false;
         if (header.value_bytes >= LARGE_VALUE_BYTES) step->checks_count = STEPS_PER_CLOCK_READ - 1;
     }
+
     fetch_row_write(step->rows, key, row);
     fetch_row_write_ttl(step->rows, &header);
     step->bytes += key.count + (has_no_values ? 0 : header.value_bytes);
@@ -106,6 +108,7 @@ static struct past_read *past_read_create(const struct node *node, const struct 
     struct past_read *past =
         malloc(sizeof *past + TL_MAX(asked->key.count + 1, asked->prefix.count));
     TL_ASSERT(past != NULL);
+
     bool is_single = asked->kind == FETCH_ROW;
     struct event_filter range;
     if (is_single) {
@@ -113,6 +116,7 @@ static struct past_read *past_read_create(const struct node *node, const struct 
     } else {
         event_filter_set_range(&range, asked->prefix, asked->start, asked->end, past->bound);
     }
+
     past->undo_bytes = 0;
     past->scan = (struct revision_scan){
         .start = range.start.count > 0 ? range.start : bytes_make(lowest_key, 1),

@@ -191,6 +191,7 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
                      tl_err_text(err));
         return err;
     }
+
     err = view_begin(reader, &applied, out_fault);
     if (err == TL_OK) {
         TL_ASSERT(applied == group->state.group.index);
@@ -209,6 +210,7 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
         }
         view_end(reader);
     }
+
     view_reader_destroy(reader);
     return err;
 }
@@ -225,6 +227,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                           .limit_ns = limit_ns,
                           .lease_time_us = node_lease_time_us(node, group->id),
                           .position = fetch->fetch.position};
+
     struct tl_fault fault = {.reason = "a row does not decode", .group = group->id};
     enum tl_err err = TL_OK;
     *out_is_done = true;
@@ -233,12 +236,14 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     } else {
         err = read_view(group, fetch, &slice, out_is_done, &fault);
     }
+
     if (err == TL_ERR_COMPACTED) return err;
     if (err != TL_OK && err != TL_ERR_NOT_FOUND && err != TL_ERR_FULL) {
         node_group_fail(group, err, &fault);
         return TL_ERR_DAMAGED;
     }
     if (slice.has_newer_row) return TL_ERR_COMPACTED;
+
     *out_result = (struct fetch_result){
         .applied = state->index,
         .revision = fetch->fetch.is_at ? fetch->fetch.position : state->revision,

@@ -371,6 +371,7 @@ static bool serve_part(struct node *node, struct watch_part *part)
         make_waiting(node, part);
         return true;
     }
+
     uint64_t last = applied_revision(node, part->group);
     uint64_t position = part->position;
     struct buf *events = node_take_events(node);
@@ -381,6 +382,7 @@ static bool serve_part(struct node *node, struct watch_part *part)
         node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
     }
+
     /* Waking a group's idle watches can take several iterations of the event loop (is_waking). No
      * watch may become idle meanwhile, or there might always be another one to wake. */
     bool may_be_idle = position >= TL_MAX(last, watches->dispatched) && !watches->is_waking;
@@ -410,6 +412,7 @@ static bool serve_ready(struct node *node)
     while (watches->ready.first != NULL && stuck_count < node->metrics.watches_count) {
         struct node_watch *watch = watches->ready.first;
         if (watches->work_left <= 0) return stuck_count == 0;
+
         if (watch->outcome != TL_OK) {
             watches->work_left -= MESSAGE_WORK;
             forget(node, watch);
@@ -422,6 +425,7 @@ static bool serve_ready(struct node *node)
             relist(node, watch);
             continue;
         }
+
         list_remove(&watches->ready, watch);
         list_push(&watches->ready, watch);
         watches->serving = watch;
@@ -480,6 +484,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
     if (node->metrics.watches_count == NODE_WATCHES_MAX) return TL_ERR_FULL;
     TL_ASSERT(watch->first_group >= 1 && watch->groups_count >= 1);
     TL_ASSERT(watch->first_group + watch->groups_count <= node->routes_count);
+
     watch->parts = calloc(watch->groups_count, sizeof watch->parts[0]);
     TL_ASSERT(watch->parts != NULL);
     watch->behind = (uint32_t)((UINT64_C(1) << watch->groups_count) - 1);
@@ -487,6 +492,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
     watch->is_wanted = watch->is_ready = false;
     watch->outcome = TL_OK;
     watch->fetch = NULL;
+
     for (uint32_t i = 0; i < watch->groups_count; i++) {
         struct watch_part *part = &watch->parts[i];
         *part = (struct watch_part){
@@ -501,6 +507,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
          * current_ns has become too long, and current_ns was just set. */
         (void)check_source(node, part->group);
     }
+
     list_push(&node->watches.others, watch);
     node->metrics.watches_count++;
     return TL_OK;

@@ -26,6 +26,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     const struct raft_append_op *op = group->core.output->op;
     struct node_metrics *metrics = &group->node->metrics;
     TL_ASSERT(!batch->is_genesis);
+
     uint32_t i = batch->log.ops_count++;
     TL_ASSERT(i < NODE_GROUPS_MAX);
     batch->log.ops[i] = (struct log_op){
@@ -36,6 +37,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         .may_use_tail = group->id != 0 && node_is_sharded(group->node),
         .hard_state = op->has_hard_state ? &op->hard_state : NULL,
     };
+
     if (op->install != NULL) {
         TL_ASSERT(group->log.install != NULL);
         TL_ASSERT(group->log.install->base.index == op->install->base.index);
@@ -46,14 +48,17 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         batch->log.ops[i].keep_from = group->log.keep_from;
         batch->log.ops[i].retain_bytes_max = node_log_retain_bytes_max(group->node);
     }
+
     /* Only requests/log_damage.c deletes entries near a damaged page. */
     if (group->log.damaged_index != 0) batch->log.ops[i].deletable = 0;
+
     if (op->truncate_from != 0) { /* the entries that replace these have other keys */
         node_prefetch_cancel(group->node, &group->apply.prefetch);
         group->apply.prefetched_index =
             TL_MIN(group->apply.prefetched_index, op->truncate_from - 1);
         node_group_reduce_backlog(group, UINT64_MAX);
     }
+
     batch->sequences[i] = op->sequence;
     batch->entries_count += op->entries_count;
     TL_ASSERT(op->entries_count == 0 || op->entries != NULL);
@@ -143,10 +148,12 @@ static void mute(struct node_group *group)
         }
         return;
     }
+
     struct raft_status status;
     raft_get_status(group->raft, &status);
     bool is_alone = status.conf.voters_count == 1 && status.conf.outgoing_count == 0;
     if (is_alone || status.transfer_target != RAFT_ID_NONE) return;
+
     for (uint32_t i = 0; i < group->core.output->messages_count; i++) {
         struct raft_message *message = &group->core.output->messages[i];
         switch (message->type) {
@@ -184,17 +191,21 @@ static void take_output(struct node_group *group, struct node_batch **batch)
 {
     struct node *node = group->node;
     TL_ASSERT(group->core.output == NULL);
+
+    /* The backlogs are an input of raft_output(), so they come first. */
     if (raft_role_of(group->raft) == RAFT_LEADER) tell_backlogs(group);
     const struct raft_output *output = raft_output(group->raft);
     group->core.output = output;
     TL_ASSERT(output->applicable >= group->core.applicable);
     TL_ASSERT(output->commit >= group->core.commit);
     TL_ASSERT(output->applicable <= output->commit);
+
     group->core.applicable = output->applicable;
     group->core.commit = output->commit;
     group->core.reads_ready_round = output->reads_ready_round;
     group->core.read_index = output->read_index;
     group->core.deadline_ns = output->deadline_ns;
+
     if (output->op != NULL) {
         if (*batch == NULL) *batch = node_take_batch(node);
         add_op(group, *batch);
@@ -204,12 +215,14 @@ static void take_output(struct node_group *group, struct node_batch **batch)
     }
     if (output->snapshots_count > 0) group->snapshot.is_wanted = true;
     if (output->verify_index > 0) verify_record(group, output->verify_index);
+
     if (output->is_chain_broken) {
         struct tl_fault fault;
         tl_fault_set(&fault, data_dir_path(node->store.data_dir), group->id, group->core.commit,
                      "a majority of the replicas has other bytes in its log");
         node_fail(node, &fault);
     }
+
     bool is_unfit = group->repair.is_damaged && !group->repair.is_last_resort;
     if (node->digests.is_diverged || is_unfit || group->replica.is_muted) {
         mute(group);
@@ -264,6 +277,9 @@ static const struct raft_message *cursor_seek(const struct node *node,
 static void send_frame(struct node *node, raft_id to, struct message_cursor *cursor)
 {
     TL_ASSERT(to != node->self);
+
+    /* Measure first, so that the frame is allocated once and its head has the number of
+     * messages. */
     struct message_cursor ahead = *cursor;
     size_t bytes = RAFT_BATCH_HEAD_BYTES;
     uint32_t count = 0;
@@ -277,6 +293,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
     }
     TL_ASSERT(count > 0);
     TL_ASSERT(bytes <= FRAME_PAYLOAD_BYTES_MAX);
+
     const struct raft_batch_head head = {
         .clock_us = node->io.clock_us(node->io.context),
         .incarnation = node->incarnation,
@@ -285,6 +302,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
         .free_bytes = node_space_now(node)->free_bytes,
         .map_free_bytes = node_space_now(node)->map_free_bytes,
     };
+
     struct buf *frame = buf_create(FRAME_HEADER_BYTES + bytes);
     raft_batch_head_encode(&head, frame->data + FRAME_HEADER_BYTES);
     frame->count = FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES;
@@ -294,6 +312,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
     }
     TL_ASSERT(frame->count == FRAME_HEADER_BYTES + bytes);
     frame_seal(frame, FRAME_RAFT);
+
     node->metrics.frames_sent_count++;
     /* Ignore the result of sending: without a connection the frame is lost, and Raft sends its
      * messages again. */
@@ -311,6 +330,7 @@ static void send_messages(struct node *node)
            node->groups[first]->core.output->messages_count == 0) {
         first++;
     }
+
     for (uint32_t i = 0; i < node->peers_count && !node->is_failed; i++) {
         raft_id to = node->peers[i].id;
         if (to == node->self) continue;
@@ -319,6 +339,7 @@ static void send_messages(struct node *node)
         struct message_cursor appends = {.group = first, .is_urgent = false};
         while (cursor_seek(node, &appends, to) != NULL) send_frame(node, to, &appends);
     }
+
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct raft_output *output = TL_TAKE(&node->groups[i]->core.output);
         if (output == NULL) continue; /* the node failed before this group's output was taken */

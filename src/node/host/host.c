@@ -80,17 +80,20 @@ void node_check(const struct node *node)
 {
     check_counts(node);
     check_groups(node);
+
     TL_ASSERT((node->commits.oldest == NULL) == (node->commits.newest == NULL));
     TL_ASSERT(node->groups_count == 0 || node->placement != NULL);
     if (node->membership.hint != NULL && node->placement != NULL) {
         TL_ASSERT(node->membership.hint->epoch > node->placement->epoch);
     }
     TL_ASSERT((node->placement != NULL) == (node->peers_count > 0));
+
     if (node->bootstrap.is_writing) TL_ASSERT(node->groups_count == 0);
     if (node->bootstrap.is_writing) TL_ASSERT(node->commits.oldest != NULL);
     if (node->membership.is_writing) TL_ASSERT(node->requests.admin.count > 0);
     if (node->digests.is_marked) TL_ASSERT(node->digests.is_diverged);
     if (node->flush.has_drain_index) TL_ASSERT(node->is_draining);
+
     if (node->outbox.is_writing) TL_ASSERT(node->commits.oldest != NULL);
     TL_ASSERT(node->outbox.durable <= node->outbox.entries.head.number);
     if (node->flush.group != NULL)

@@ -139,7 +139,8 @@ uint64_t node_free_bytes(const struct node *node);
 uint64_t node_last_reserve_bytes(const struct node *node);
 /* Returns the space that entries of this size may take in the log and the tables together. */
 uint64_t node_space_for_entries(uint64_t entries_bytes);
-/* Notes that the files may grow by `bytes`. Renews the measurement when that has added up. */
+/* Notes that the files may grow by `bytes`. The free space is measured again once such growth
+ * amounts to a noticeable share of it. */
 void node_expect_growth(struct node *node, uint64_t bytes);
 /* Counts an entry that is appended to the group's log against the free space. */
 void node_group_count_entry(struct node_group *group, const struct buf *entry);

@@ -85,6 +85,7 @@ void node_check_log_commit(struct node *node)
 {
     batches_check(node);
     if (node->commits.oldest == NULL) return;
+
     const struct node_log_batch *oldest = &node->commits.oldest->log;
     uint64_t age_ns = node->now_ns - oldest->issued_ns;
     if (age_ns > NODE_LOG_COMMIT_SLOW_NS && oldest->sequence > node->commits.slow_sequence) {
@@ -93,6 +94,7 @@ void node_check_log_commit(struct node *node)
         node_log(node, LOG_LEVEL_WARN, "disk_slow", "log_commit_age_ms=%llu",
                  (unsigned long long)(age_ns / 1000000));
     }
+
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
     /* A log write that has timed out gets a grace period before the node exits. A long gap since
      * the last check suggests that the process was suspended. Restart the grace period then,
@@ -102,8 +104,10 @@ void node_check_log_commit(struct node *node)
         node->commits.overdue_sequence = oldest->sequence;
         node->commits.overdue_ns = node->now_ns;
     }
+
     node->commits.overdue_check_ns = node->now_ns;
     if (node->now_ns < node->commits.overdue_ns + NODE_LOG_COMMIT_GRACE_NS) return;
+
     struct tl_fault fault;
     tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0,
                  "a log commit has not ended for %llu s",

@@ -120,10 +120,13 @@ void node_prefetches_deliver(struct node *node)
             prefetches->is_stuck = prefetches->is_stuck || node->now_ns >= slot->stuck_ns;
             continue;
         }
+
         take_results(node, slot);
         finish_all(node, &slot->requests);
         prefetch_destroy(TL_TAKE(&slot->job.prefetch));
     }
+
+    /* The disk has probably failed, so every waiting request proceeds without its prefetch. */
     if (!prefetches->is_stuck) return;
     for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX; i++)
         finish_all(node, &prefetches->slots[i].requests);

@@ -169,12 +169,14 @@ void node_group_hand_over(struct node_group *group)
         node->leadership.is_leaving || node->digests.is_diverged || group->repair.is_damaged;
     TL_ASSERT(must_leave || group->repair.is_unchecked || node_defrag_is_slow(group));
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.retry_ns) return;
+
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
     raft_id successor = node_group_successor(group, &status);
     if (successor == RAFT_ID_NONE) return;
     if (!must_leave && !is_table_ready_at(group, node_store_of(node, successor))) return;
+
     TL_ASSERT(successor != group->replica.id);
     group->transfer.retry_ns = node->now_ns + handover_interval_ns(group);
     enum tl_err err = raft_transfer(group->raft, successor);
@@ -282,11 +284,13 @@ void node_group_yield(struct node_group *group)
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
         return;
     if (node_group_space_lack(group, node->self, SPACE_NEED_LARGE) == TL_OK) return;
+
     /* Stay leader unless a quorum has free space, because another leader would refuse the same
      * writes. */
     bool can_delete = node_group_space_lack(group, node->self, SPACE_NEED_NONE) == TL_OK;
     if (node_group_quorum_space(group, can_delete ? SPACE_NEED_LARGE : SPACE_NEED_NONE) != TL_OK)
         return;
+
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
@@ -295,6 +299,7 @@ void node_group_yield(struct node_group *group)
     raft_id store = node_store_of(node, successor);
     if (can_delete && !has_ample_space(node, store)) return;
     if (node_group_space_lack(group, store, SPACE_NEED_NONE) != TL_OK) return;
+
     TL_ASSERT(successor != group->replica.id);
     group->transfer.space_retry_ns = node->now_ns + NO_SPACE_PAUSE_NS;
     enum tl_err err = raft_transfer(group->raft, successor);

@@ -153,6 +153,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
         finish_with(transfer, TRANSFER_SAME, node->self);
         return;
     }
+
     raft_id target = node_group_replica(group, transfer->target);
     raft_id under_way = status.transfer_target;
     if (target == RAFT_ID_NONE) target = under_way;
@@ -160,6 +161,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
         finish(transfer, TL_ERR_BUSY);
         return;
     }
+
     if (target == RAFT_ID_NONE) target = node_group_successor(group, &status);
     enum transfer_verdict verdict = TRANSFER_NO_SUCCESSOR;
     if (target != RAFT_ID_NONE) verdict = node_check_successor(&status, target);
@@ -167,6 +169,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
         verdict = TRANSFER_NO_SPACE;
     }
     if (may_be_temporary(transfer, verdict)) return;
+
     raft_id store = node_store_of(node, target);
     if (verdict == TRANSFER_DONE && !transfer->is_dry_run) {
         node_log(node, LOG_LEVEL_INFO, "transfer", "group=%u to=%s", group->id,
@@ -187,6 +190,7 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
     TL_ASSERT(group->leader.id != node->self); /* (1) a request is never forwarded to this node */
     TL_ASSERT(!transfer->is_inbound);          /* (1) a peer's request is not forwarded again */
     if (node->now_ns < transfer->retry_ns) return;
+
     uint64_t left_ms = (transfer->deadline_ns - node->now_ns) / 1000000;
     const struct leader_transfer request = {
         .request_id = ++node->leadership.transfer_sequence,
@@ -201,6 +205,7 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
         transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
         return;
     }
+
     node->metrics.frames_sent_count++;
     transfer->request_id = request.request_id;
     transfer->asked = group->leader.id;
@@ -221,6 +226,7 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
     } else if (transfer->is_inbound) {
         finish(transfer, TL_ERR_NOT_LEADER);
     } else if (group->leader.id == RAFT_ID_NONE || group->leader.id == node->self) {
+        /* An election may be under way, so the request waits before it fails. */
         if (node->now_ns - transfer->begun_ns < NODE_LEADER_WAIT_NS) return;
         finish(transfer, node_reaches_quorum(node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM);
     } else if (group->leader.id == transfer->target) {
@@ -442,6 +448,7 @@ enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct byte
     struct leader_transfer request;
     enum tl_err err = leader_transfer_decode(payload, &request);
     if (err != TL_OK) return err;
+
     struct leader_transfer_reply refusal = {.request_id = request.request_id};
     if (node_find_group(node, request.group) == NULL) refusal.err = TL_ERR_NOT_LEADER;
     if (node->is_draining) refusal.err = TL_ERR_STOPPING;
@@ -450,6 +457,7 @@ enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct byte
         send_reply(node, peer, &refusal);
         return TL_OK;
     }
+
     struct inbound_transfer *inbound = calloc(1, sizeof *inbound);
     TL_ASSERT(inbound != NULL);
     inbound->peer = peer;

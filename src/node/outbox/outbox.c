@@ -204,11 +204,13 @@ static void send_recorded(struct node *node)
     const struct outbox_entry *entry = current_entry(outbox);
     /* A write is sent only after all earlier writes of its key have committed. */
     TL_ASSERT(entry->previous == 0);
+
     struct command command = entry->command;
     command.condition = entry->revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
     command.condition_revision = entry->revision;
     command.has_idempotency_key = true;
     command.idempotency_key = outbox_key(&node->store.id, entry->number);
+
     outbox->stage = OUTBOX_SENT;
     outbox->write = (struct node_write){
         .group = entry->group,
@@ -236,6 +238,10 @@ static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fet
         pause_group(node, RETRY_NS);
         return;
     }
+
+    /* A missing record proves nothing if the group may have evicted it since the last attempt. A
+     * repeat is still safe if it expects a revision, because a key never gets the same revision
+     * again. But a key can become absent again. */
     const struct fetch_record *record = &result->record;
     const struct outbox_send *send = outbox_find_send(&outbox->entries, outbox->number);
     bool is_forgotten = send != NULL && record->records_first > send->records_next;

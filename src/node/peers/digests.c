@@ -15,8 +15,8 @@
  * look for the cause. But the table is verified first. If it is damaged, that explains the
  * difference, and the repair ends this state.
  *
- * If no digest has a quorum, as with two voters or three different digests, the
- * correct state is not known: all replicas report the difference, and continue to serve.
+ * If no digest has a quorum, as with two voters or three different digests, the correct state is
+ * not known: all replicas report the difference, and continue to serve.
  *
  * Invariants, checked by digests_check():
  *   1. the first ring buffer is this node's, and holds its latest digest (at digests.index).
@@ -315,6 +315,7 @@ static void send_digests(struct node *node, struct node_peer *peer)
 {
     TL_ASSERT(peer->id != node->self);
     TL_ASSERT(peer->is_up[PEER_CLASS_RAFT]);
+
     struct buf *frame = buf_create(FRAME_HEADER_BYTES +
                                    node->groups_count * digest_report_bytes(DIGEST_POINTS_MAX));
     frame->count = FRAME_HEADER_BYTES;
@@ -325,9 +326,12 @@ static void send_digests(struct node *node, struct node_peer *peer)
         if (report.points_count > 0) digest_report_encode(&report, frame);
     }
     frame_seal(frame, FRAME_DIGESTS);
+
     peer->digests_ns = node->now_ns;
     node->metrics.frames_sent_count++;
     if (!node->io.send(node->io.context, peer->id, PEER_CLASS_RAFT, frame)) return;
+
+    /* After a failed send the digests remain unsent, and go into the next frame. */
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         ring_of(group, peer->id)->sent = group->digests.index;
@@ -338,6 +342,7 @@ void node_digests_step(struct node *node)
 {
     if (node->digests.is_diverged && !node->digests.is_marked) mark_directory(node);
     if (node->is_failed) return;
+
     bool is_due = node->now_ns >= node->digests.deadline_ns;
     if (!node->digests.has_new && !is_due) return;
     node->digests.has_new = false;
@@ -346,6 +351,9 @@ void node_digests_step(struct node *node)
         struct node_peer *peer = &node->peers[i];
         if (peer->id == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
         if (!has_unsent_digests(node, peer->id)) continue;
+
+        /* A peer gets at most one frame per heartbeat interval, however fast entries are
+         * applied. */
         uint64_t due_ns = peer->digests_ns + node->options.heartbeat_interval_ns;
         if (peer->digests_ns == 0 || node->now_ns >= due_ns) {
             send_digests(node, peer);

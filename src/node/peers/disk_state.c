@@ -39,6 +39,7 @@ static void send(struct node *node, raft_id peer, const struct disk_state *disk_
 void node_disk_state_peer_up(struct node *node, struct node_peer *peer, enum peer_class class)
 {
     if (node->groups_count == 0 || class != PEER_CLASS_RAFT) return;
+
     struct disk_state disk_state = {
         .incarnation = node->incarnation,
         .records_max = node->options.idempotency_records,
@@ -47,6 +48,8 @@ void node_disk_state_peer_up(struct node *node, struct node_peer *peer, enum pee
     for (uint32_t i = 0; i < node->routes_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_held = group->raft != NULL;
+        /* A sharded cluster also reports absent replicas, so that the peer can tell a destroyed
+         * replica from a lost one. */
         if (!is_held && !disk_state.has_replicas) continue;
         TL_ASSERT(group->id < NODE_GROUPS_MAX);
         disk_state.groups_count = TL_MAX(disk_state.groups_count, group->id + 1);
@@ -59,6 +62,7 @@ void node_disk_state_peer_up(struct node *node, struct node_peer *peer, enum pee
             .destroyed = group->replica.past.destroyed,
         };
     }
+
     send(node, peer->id, &disk_state);
 }
 
@@ -80,6 +84,8 @@ static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarn
     uint32_t at = peer->promises_count;
     while (at > 0 && all[at - 1].incarnation != incarnation) at--;
     if (at > 0 && at == peer->promises_count) return &all[at - 1];
+
+    /* `at` becomes the position, counted from 1, of the record that gives up its place. */
     struct node_promises found = {.incarnation = incarnation};
     if (at > 0) {
         found = all[at - 1];
@@ -88,6 +94,7 @@ static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarn
     } else {
         at = 1;
     }
+
     TL_ASSERT(at >= 1);
     TL_ASSERT(at <= peer->promises_count);
     memmove(&all[at - 1], &all[at], (peer->promises_count - at) * sizeof all[0]);
@@ -108,6 +115,7 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
     TL_ASSERT(message->group < NODE_GROUPS_MAX);
     /* Ignore a message whose term or index is out of range, as the Raft core does. */
     if (TL_MAX(message->term, message->index) > RAFT_NUMBER_MAX) return;
+
     struct node_promises *promises = promises_of(peer, incarnation);
     raft_term *term = &promises->term[message->group];
     raft_index *index = &promises->index[message->group];
@@ -117,6 +125,7 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
         promises->replica[message->group] = message->from;
         *term = *index = 0;
     }
+
     if (message->term > *term) *index = 0;
     if (message->term >= *term && is_ack) *index = TL_MAX(*index, message->index);
     *term = TL_MAX(*term, message->term);
@@ -200,11 +209,13 @@ enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct
     struct disk_state disk_state;
     enum tl_err err = disk_state_decode(payload, &disk_state);
     if (err != TL_OK) return err;
+
     *out_is_refused = disk_state.is_refused && disk_state.incarnation == node->incarnation;
     if (*out_is_refused) mark_refused(node);
     /* A peer's refusal says that this node's disk is an old copy; it carries no state of the peer's
      * disk to check. */
     if (disk_state.is_refused) return TL_OK;
+
     bool is_old_copy = false;
     for (uint32_t i = 0; i < peer->promises_count; i++) {
         const struct node_promises *promises = &peer->promises[i];
@@ -216,6 +227,7 @@ enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct
         peer->records_max = disk_state.records_max;
         return TL_OK;
     }
+
     peer->refused_incarnation = disk_state.incarnation;
     node_log(node, LOG_LEVEL_ERROR, "old_copy_refused", "address=%s", peer->member.address);
     disk_state.is_refused = true;

@@ -150,10 +150,12 @@ static struct member_set find_stalled(struct node *node)
             if (node->peers[at].reported.is_copying) member_set_add(&sending, reports.leaders[i]);
         }
     }
+
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (member_set_has(sending, reports.leaders[i]))
             reports.lagging[i] = (struct member_set){0};
     }
+
     struct member_set stalled = {0};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         MEMBER_SET_FOR_EACH (at, reports.lagging[i]) {
@@ -199,12 +201,18 @@ void node_faults_observe(struct node *node)
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
         struct peer_observation *seen = &peer->observation;
+
+        /* Only a majority of the voters can declare a member down, because this leader's own link
+         * may be the broken one. */
         bool is_up = node_peer_is_up(node, peer);
         bool is_down = !is_up && node_is_reported_down(node, peer->id);
         track(node, !is_up && !is_down, &seen->hidden_ns);
         track(node, member_set_has(stalled, i), &seen->lagging_ns);
+
         enum member_fault fault = is_down ? MEMBER_FAULT_DOWN : find_reported_fault(node, peer);
         if (observe_restart(node, peer)) fault = MEMBER_FAULT_RESTARTING;
+
+        /* Lag is recognized late, so the fault counts from its beginning. */
         uint64_t began_ns = node->now_ns;
         if (fault == MEMBER_FAULT_NONE && has_lagged_too_long(node, seen)) {
             fault = MEMBER_FAULT_LAGGING;

@@ -458,11 +458,13 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         node->reports.last = *report;
         node->reports.slow_ns = node->now_ns + NODE_REPORT_SLOW_NS - REPORT_LATE_NS;
     }
+
     const struct node_peer *self = node_find_peer(node, node->self);
     bool lists_down = self != NULL && node_peer_votes(self);
     uint32_t down_count = lists_down ? report->down_count : 0;
     report->unchecked = (uint32_t)node_find_unchecked(node);
     report->rewriting = node->snapshots.rewriting;
+
     uint64_t deadline_ns = is_round ? NODE_NEVER : node->reports.deadline_ns;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
@@ -472,6 +474,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         deadline_ns =
             TL_MIN(deadline_ns, stays_slow ? node->reports.slow_ns : node->now_ns + REPORT_LATE_NS);
         if (!is_for_all && !peer->pace.is_due && (stays_slow || !is_round)) continue;
+
         report->has_health = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FORMAT_6) != 0;
         report->is_asking = node->now_ns < peer->pace.needed_until_ns;
         /* The leader of group 0 may be a voter that is yet to be demoted. */
@@ -483,6 +486,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         bool is_sent = node->io.send_urgent(node->io.context, peer->id, report_encode(report));
         peer->pace.is_slow = report->is_slow && is_sent;
     }
+
     node->reports.deadline_ns = deadline_ns;
     node->reports.has_due = false;
 }
@@ -502,6 +506,7 @@ void node_reports_step(struct node *node)
         }
         return;
     }
+
     maybe_end_window(node);
     if (node_pace_is_on(node)) keep_relays(node);
     struct report report = {.placement_epoch = node->placement->epoch,
@@ -516,6 +521,7 @@ void node_reports_step(struct node *node)
     node_report_health(node, &report);
     report_tablets(node, &report);
     memcpy(report.rates, reports->rates, sizeof report.rates);
+
     if (is_round) reports->sent_ns = node->now_ns;
     send_reports(node, &report, is_round);
 }
@@ -526,6 +532,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     struct report report;
     enum tl_err err = report_decode(payload, &report);
     if (err != TL_OK) return err;
+
     if (report.placement_epoch != peer->placement_epoch) node_changes_wake(node);
     peer->placement_epoch = report.placement_epoch;
     peer->tentative_count = report.tentative_count;
@@ -542,6 +549,9 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     memcpy(peer->rates, report.rates, sizeof peer->rates);
     peer->down_count = report.down_count;
     memcpy(peer->down, report.down, report.down_count * sizeof report.down[0]);
+
+    /* The pace comes first, because the tablets' reports age from the end of the announced
+     * pause. */
     node_pace_on_report(node, peer, &report);
     for (uint32_t i = 0; i < report.groups_count; i++) {
         on_tablet_report(node, peer, &report.groups[i]);

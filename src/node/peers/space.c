@@ -196,6 +196,8 @@ static bool command_may_grow(raft_group group, const struct command *command)
     default:
         return true;
     }
+
+    /* A transaction that only reads and deletes must remain possible on a full disk. */
     struct txn *txn = txn_of_command(command);
     bool may_grow = txn_traits(txn).may_grow;
     txn_destroy(txn);
@@ -321,6 +323,7 @@ void node_space_step(struct node *node)
 {
     if (node->now_ns < node->space_log.next_ns) return;
     log_own_space(node);
+
     char full[NODE_TEXT_BYTES];
     bool is_any_full = list_full_members(node, full, sizeof full);
     enum tl_err new_data = TL_OK;
@@ -329,6 +332,7 @@ void node_space_step(struct node *node)
         if (new_data == TL_OK) new_data = node_group_refusal(node->groups[i], SPACE_NEED_LARGE);
         if (deletions == TL_OK) deletions = node_group_refusal(node->groups[i], SPACE_NEED_NONE);
     }
+
     struct node_space_log *logged = &node->space_log;
     if (new_data == logged->new_data && deletions == logged->deletions) return;
     logged->new_data = new_data;

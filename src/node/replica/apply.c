@@ -78,6 +78,7 @@ static const struct buf *find_entry(struct node_group *group, raft_index index)
     TL_ASSERT(index <= group->core.applicable);
     const struct buf *entry = raft_entry(group->raft, index);
     if (entry != NULL) return entry;
+
     struct node *node = group->node;
     if (group->apply.replay != NULL && !job_holds(group->apply.replay, index)) {
         node_free_job(node, TL_TAKE(&group->apply.replay));
@@ -92,10 +93,12 @@ static const struct buf *find_entry(struct node_group *group, raft_index index)
             node_free_job(node, job);
         }
     }
+
     if (group->apply.replay == NULL) {
         read_ahead(group, index);
         return NULL;
     }
+
     TL_ASSERT(job_holds(group->apply.replay, index));
     raft_index next = group->apply.replay->read.first + group->apply.replay->read.entries_count;
     if (raft_entry(group->raft, next) == NULL) read_ahead(group, next);
@@ -220,6 +223,7 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
     raft_index index = group->state.group.index + 1;
     uint64_t hold_id = group->state.group.hold_id;
     TL_ASSERT(entry_index(entry) == index);
+
     struct kv_result result;
     bool is_awaited = node_group_awaits(group, index);
     enum tl_err err =
@@ -229,6 +233,7 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
         return false;
     }
     TL_ASSERT(group->state.group.index == index);
+
     if (group->flush.memtable_began_ns == 0) {
         group->flush.memtable_began_ns = TL_MAX(node->now_ns, 1u);
         group->flush.memtable_entries_bytes = 0;
@@ -237,6 +242,7 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
     node_group_reduce_backlog(group, entry->count);
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;
+
     if (hold_id != 0 && group->state.group.hold_id == 0) node_group_released(group, hold_id);
     if (group->state.is_stamped) node_group_stamp_applied(group);
     enum entry_type type = entry_type_of(entry);
@@ -247,7 +253,10 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
         CRASH_POINT("conf-applied");
         node_member_wake(node);
     }
+
     node_group_writes_applied(group, entry, is_command && is_awaited ? &result : NULL);
+
+    /* All replicas hash their state at the same indexes, so that the hashes can be compared. */
     if (index % node->options.digest_interval == 0) {
         node_group_record_digest(group);
         if (node->digests.is_diverged) node_refuse_requests(node);
@@ -317,13 +326,18 @@ void node_group_apply(struct node_group *group, uint64_t limit_ns)
     node_group_check(group);
     raft_index applied = group->state.group.index;
     group->apply.has_more = false;
+
+    /* After a start or a snapshot, the attempts must be loaded even if there is nothing to
+     * apply. */
     bool is_idle = applied == group->core.applicable && group->state.attempts.is_loaded;
     if (is_idle || !node_group_may_apply(group)) return;
+
     enum tl_err err = kv_table_begin(group->storage.kv);
     if (err != TL_OK) {
         node_group_fail(group, err, kv_table_fault(group->storage.kv));
         return;
     }
+
     err = kv_state_load(&group->state, group->storage.kv);
     if (err == TL_OK) {
         apply_batch(group, limit_ns);
@@ -332,7 +346,10 @@ void node_group_apply(struct node_group *group, uint64_t limit_ns)
     }
     kv_table_end(group->storage.kv);
     if (group->node->is_failed) return;
+
     if (group->state.group.index == applied) return;
+    /* The core's applied index never decreases, so entries that are applied again are not
+     * reported. */
     if (!node_group_is_rewound(group)) raft_applied(group->raft, group->state.group.index);
     drop_replay(group);
 }
@@ -349,12 +366,14 @@ void node_group_update_caught_up(struct node_group *group)
         leader->caught_up_ns = leader->target_ns;
         leader->target_ns = 0;
     }
+
     /* A leader tracks when it was last up to date only if tentative writes (writes that a node
      * accepts while it has no quorum) are enabled. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
     if (!leader->has_sent && !is_leader) return;
     leader->has_sent = false;
+
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.leader == RAFT_ID_NONE || (is_leader && !status.has_quorum)) return;

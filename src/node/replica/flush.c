@@ -143,6 +143,7 @@ bool node_group_is_memtable_full(const struct node_group *group)
     if (!has_memtable(group)) return false;
     TL_ASSERT(group->flush.memtable_permille > 0);
     const struct memtable *active = views_active(group->storage.views);
+
     /* The memtables of a damaged table are never flushed, so only the limits on memory apply. */
     bool is_flushed = !group->repair.is_damaged;
     uint32_t permille = (is_flushed ? group->flush.memtable_permille : 1000) /
@@ -153,10 +154,12 @@ bool node_group_is_memtable_full(const struct node_group *group)
         uint64_t log_bytes = group->flush.memtable_entries_bytes * (group->node->groups_count - 1);
         if (log_bytes > LOW_SPACE_LOG_BYTES) return true;
     }
+
     if (memtable_is_full(active, permille)) return true;
     if (is_flushed && memtable_pages(active) > flush_pages_max(group)) return true;
     uint64_t bytes_max = node_limit(group->node, MEMTABLE_BYTES_MAX);
     if (memtable_bytes(active) >= bytes_max * permille / 1000) return true;
+
     uint64_t rows_max = group->node->options.memtable_rows_max;
     if (rows_max == 0) return false;
     uint64_t rows_limit = TL_MAX(rows_max * group->flush.memtable_permille / 1000, 1u);
@@ -277,6 +280,8 @@ void node_group_want_flush(struct node_group *group, raft_index index)
 void node_maybe_flush(struct node *node)
 {
     if (node->flush.group != NULL) return;
+
+    /* The groups share one flush job. Serving them in the order of freezing starves none. */
     struct node_group *oldest = NULL;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
@@ -287,10 +292,12 @@ void node_maybe_flush(struct node *node)
             oldest = group;
     }
     if (oldest == NULL) return;
+
     flush_check(oldest);
     const struct memtable *memtable = views_oldest_frozen(oldest->storage.views);
     TL_ASSERT(memtable_first(memtable) == oldest->flush.durable_index);
     TL_ASSERT(memtable_final(memtable)->index <= oldest->core.applicable);
+
     node->flush.group = oldest;
     node->flush.index = memtable_final(memtable)->index;
     node->flush.began_ns = node->now_ns;

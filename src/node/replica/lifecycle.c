@@ -194,6 +194,7 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
             (unsigned long long)left);
         return TL_ERR_CORRUPT;
     }
+
     TL_ASSERT(first > info->base.index);
     struct buf **entries = calloc(left + 1, sizeof *entries);
     TL_ASSERT(entries != NULL);
@@ -204,12 +205,14 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
     if (err == TL_OK) {
         err = read_entries(reader, group->id, first, info->last_index, entries, out_fault);
     }
+
     if (err == TL_OK && left > 0 && entry_term(entries[left - 1]) > info->hard_state.term) {
         tl_fault_set(out_fault, "log", group->id, info->last_index,
                      "the last entry's term is above the stored term");
         err = TL_ERR_CORRUPT;
     }
     if (err == TL_OK) make_core(group, info, &conf, entries, (uint32_t)left);
+
     for (raft_index i = 0; i < left; i++) buf_release(entries[i]);
     free(entries);
     return err;
@@ -258,6 +261,7 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
     enum tl_err err = data_dir_table_make(node->store.data_dir, name, group->storage.table_dir,
                                           sizeof group->storage.table_dir, out_fault);
     if (err != TL_OK) return err;
+
     const struct table_options options = {
         .dir = group->storage.table_dir,
         .group = group->id,
@@ -267,6 +271,8 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
     };
     err = open_table_file(group, &options, out_fault);
     if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
+
+    /* A table that does not open has no readable item, whatever the fault says. */
     out_fault->is_confined = false;
     node_group_fail(group, err, out_fault);
     const struct group_state state = {
@@ -296,6 +302,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
     TL_ASSERT(group->storage.table != NULL);
     TL_ASSERT(group->storage.views == NULL);
     TL_ASSERT(group->storage.kv == NULL);
+
     struct node *node = group->node;
     group->storage.views = views_create(group->storage.table);
     enum tl_err err = kv_table_create(group->storage.views, &group->storage.kv);
@@ -304,6 +311,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
                      tl_err_text(err));
         return err;
     }
+
     kv_state_init(&group->state, table_state(group->storage.table));
     if (group->id > 0) {
         group->state.history = history_create(&node->histories, group->state.group.revision);
@@ -312,6 +320,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
         node_group_load_history(group, ENV_KEY_DELETIONS);
     }
     node_group_set_lease_clock(group);
+
     group->flush.memtable_revision = group->state.group.revision;
     group->flush.durable_index = group->state.group.index;
     group->core.applicable = group->state.group.index;
@@ -328,6 +337,7 @@ enum tl_err node_group_load_conf(struct node_group *group, struct tl_fault *out_
         return log_store_base_conf(group->node->store.log, group->id, group->log.base_index,
                                    &group->apply.conf, out_fault);
     }
+
     static const uint8_t meta_key[] = {ENV_KEY_META};
     enum tl_err err = kv_table_begin(group->storage.kv);
     struct bytes row = bytes_make(NULL, 0);
@@ -391,6 +401,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
 {
     TL_ASSERT(info->exists);
     TL_ASSERT(id < NODE_GROUPS_MAX);
+
     struct node_group *group = calloc(1, sizeof *group);
     TL_ASSERT(group != NULL);
     group->node = node;
@@ -403,6 +414,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     group->log.start_term = info->hard_state.term;
     group->apply.replay_target = info->hard_state.commit;
     identify(group, info->joined, info->table_number);
+
     struct log_reader *reader = NULL;
     enum tl_err err = log_reader_create(node->store.log, &reader);
     if (err != TL_OK) tl_fault_set(out_fault, "log", id, 0, "no reader: %s", tl_err_text(err));
@@ -416,6 +428,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
         node_group_close(group);
         return err;
     }
+
     report_recovered(group, info);
     *out_group = group;
     return TL_OK;
@@ -477,6 +490,9 @@ struct table *node_group_vacate(struct node_group *group)
     TL_ASSERT(group->writes.proposed.first == NULL && group->writes.locked.first == NULL);
     TL_ASSERT(group->reads.linearizable.first == NULL);
     TL_ASSERT(group->reads.causal.first == NULL);
+
+    /* The struct stays as the route to the group's leader, with the writes that need no local
+     * replica. */
     const struct node_group without = {
         .node = group->node,
         .id = group->id,
@@ -488,6 +504,7 @@ struct table *node_group_vacate(struct node_group *group)
         .writes.queued = group->writes.queued,
         .writes.forwarded = group->writes.forwarded,
     };
+
     node_group_drop_replay(group);
     close_replica(group);
     struct table *table = group->storage.table;

@@ -146,6 +146,9 @@ static size_t find_results(struct coordinator *coordinator, enum txn_branch bran
 {
     const struct part *home = home_of(coordinator);
     if (home->results == NULL) return 0;
+
+    /* An idempotency record has the results of all parts in a row, with those of the home last.
+     * Without a record, each participant's results are in its vote. */
     struct reader recorded = reader_make(buf_bytes(home->results));
     size_t bytes = home->results->count;
     for (uint32_t i = 0; i + 1 < coordinator->parts_count; i++) {
@@ -161,6 +164,7 @@ static size_t find_results(struct coordinator *coordinator, enum txn_branch bran
             if (txn_result_decode(&recorded, &skipped) != TL_OK) return 0;
         }
     }
+
     out_readers[coordinator->parts_count - 1] = recorded;
     return bytes;
 }
@@ -232,6 +236,7 @@ static void send_step(struct part *part, struct command command, struct attempt_
     uint64_t deadline_ns = node->now_ns + CLEANUP_NS;
     if (coordinator->request != NULL) deadline_ns = coordinator->request->deadline_ns;
     if (may_resend) deadline_ns = TL_MAX(deadline_ns, node->now_ns + OVERTIME_NS);
+
     step.id = coordinator->id;
     struct buf *value = attempt_step_encode(command.type, &step);
     command.value = buf_bytes(value);
@@ -248,6 +253,7 @@ static void send_step(struct part *part, struct command command, struct attempt_
         .on_done = on_done,
     };
     buf_release(value);
+
     enum tl_err err = node_write_submit(node, &part->write);
     if (err == TL_OK) {
         coordinator->pending_count++;
@@ -267,6 +273,9 @@ static void keep_results(struct part *part, struct bytes results, bool must_keep
     size_t own_bytes = coordinator->results_bytes + results.count;
     size_t *tenant_bytes = &node->requests.tenants.results_bytes[coordinator->tenant];
     uint64_t bytes_max = node_limit(node, VOTES_BYTES_MAX);
+
+    /* The limits apply only beside other coordinators, so that a single transaction can always
+     * complete. */
     bool is_full = others_bytes > 0 && others_bytes + own_bytes > bytes_max;
     if (node_tenant_is_limited(node, coordinator->tenant))
         is_full |= tenant_exceeds_share(*tenant_bytes - coordinator->results_bytes, others_bytes,
@@ -275,6 +284,7 @@ static void keep_results(struct part *part, struct bytes results, bool must_keep
         coordinator->err = TL_ERR_FULL;
         return;
     }
+
     part->results = buf_copy(results);
     coordinator->results_bytes = own_bytes;
     *tenant_bytes += results.count;
@@ -306,6 +316,7 @@ static void begin_attempt(struct coordinator *coordinator)
     uint64_t start_us = TL_MIN(TL_MAX(node_clock_us(node), fence_us), ATTEMPT_START_LIMIT - 1);
     coordinator->id =
         (struct attempt_id){start_us, node->incarnation + ++node->attempts.count}; /* C1 */
+
     coordinator->stage = STAGE_PREPARING;
     coordinator->prepared_count = 0;
     coordinator->conditions_hold = true;
@@ -318,6 +329,7 @@ static void begin_attempt(struct coordinator *coordinator)
         part->revision = 0;
         memset(part->votes, 0, sizeof part->votes);
     }
+
     do {
         send_prepare(coordinator);
     } while (!coordinator->is_ordered && coordinator->err == TL_OK &&
@@ -392,6 +404,7 @@ static struct verdict make_verdict(struct coordinator *coordinator, enum txn_bra
                               .has_results = coordinator->command.has_idempotency_key,
                               .results.data = space->results,
                               .positions.data = space->positions};
+
     uint32_t counts[TABLETS_COUNT] = {0};
     uint32_t last = 0; /* the position of the participants' last operation */
     for (uint32_t i = 0; i < coordinator->txn->ops_count[branch]; i++) {
@@ -406,9 +419,11 @@ static struct verdict make_verdict(struct coordinator *coordinator, enum txn_bra
         counts[owner]++;
         last = i;
     }
+
     uint64_t effect_bytes = sum_effects(coordinator, branch);
     if (effect_bytes > TXN_EFFECT_BYTES_MAX) add_failure(&verdict, KV_TXN_TOO_LARGE, last);
     verdict.effect_bytes = (uint32_t)TL_MIN(effect_bytes, TXN_EFFECT_BYTES_MAX);
+
     for (uint32_t i = 0; i + 1 < coordinator->parts_count && verdict.has_results; i++) {
         struct bytes results = coordinator->parts[i].votes[branch].results;
         verdict.has_results = results.count <= sizeof space->results - verdict.results.count;
@@ -436,7 +451,7 @@ static void send_decide(struct coordinator *coordinator)
                               .part = buf_bytes(home->encoded)});
 }
 
-/* Takes the home's word on whether the attempt has a commit record (C2). */
+/* Records from the home's result whether the attempt has a commit record (C2). */
 static void take_decision(struct part *home, const struct kv_result *result)
 {
     struct coordinator *coordinator = home->coordinator;
@@ -621,6 +636,8 @@ static void split(struct coordinator *coordinator, uint32_t tablets)
     uint8_t condition_owners[TXN_LIST_MAX];
     for (uint32_t i = 0; i < txn->conditions_count; i++)
         condition_owners[i] = owner_of(tablets, txn->conditions[i].key);
+
+    /* The home is not among the writers: its DECIDE makes its writes, and it gets no FINISH. */
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             const struct txn_op *op = &txn->ops[branch][i];
@@ -629,6 +646,8 @@ static void split(struct coordinator *coordinator, uint32_t tablets)
             coordinator->writers[branch] |= UINT32_C(1) << coordinator->parts[owner].write.group;
         }
     }
+
+    /* No part is larger than the whole transaction, so one buffer serves for all parts. */
     struct txn *own =
         txn_create(txn->conditions_count, txn->ops_count[TXN_THEN], txn->ops_count[TXN_ELSE]);
     for (uint32_t owner = 0; owner < coordinator->parts_count; owner++) {
@@ -674,11 +693,13 @@ enum tl_err node_coordinate(struct node *node, struct node_write *request)
     struct txn *txn = txn_of_command(&command);
     uint32_t tablets = txn_tablets(txn);
     TL_ASSERT(__builtin_popcount(tablets) > 1 && !txn_traits(txn).has_leases);
+
     err = admit(node, request, tablets);
     if (err != TL_OK) {
         txn_destroy(txn);
         return err;
     }
+
     struct coordinator *coordinator = request->coordinator = create(node, tablets);
     coordinator->request = request;
     coordinator->entry = TL_TAKE(&request->entry);
@@ -686,10 +707,12 @@ enum tl_err node_coordinate(struct node *node, struct node_write *request)
     coordinator->txn = txn;
     coordinator->tenant = request->tenant;
     split(coordinator, tablets);
+
     request->submitted_ns = node->now_ns;
     node->metrics.cross_transactions_count++;
     begin_attempt(coordinator);
     if (coordinator->pending_count > 0) return TL_OK;
+
     /* No PREPARE was accepted, and the callback must not be called before this function returns. */
     err = coordinator->err;
     request->entry = buf_acquire(coordinator->entry);

@@ -59,6 +59,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
     struct forward forward;
     enum tl_err err = forward_decode(payload, &forward);
     if (err != TL_OK) return err;
+
     struct node_group *group = node_find_route(node, forward.group);
     bool is_leader =
         group != NULL && group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
@@ -66,6 +67,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
         reply(node, peer, forward.request_id, TL_ERR_NOT_LEADER, NULL);
         return TL_OK;
     }
+
     struct buf *entry = entry_create(ENTRY_COMMAND, forward.command.count);
     memcpy(entry->data + ENTRY_HEADER_BYTES, forward.command.data, forward.command.count);
     struct node_inbound *inbound = take_inbound(node);
@@ -82,6 +84,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
     };
     /* forward_decode() rejects an empty command. */
     TL_ASSERT(inbound->write.entry->count > ENTRY_HEADER_BYTES);
+
     err = node_write_submit(node, &inbound->write);
     if (err != TL_OK) {
         buf_release(TL_TAKE(&inbound->write.entry));
@@ -138,11 +141,13 @@ enum tl_err node_on_forward_reply(struct node *node, raft_id peer, struct bytes 
     struct forward_reply forward_reply;
     enum tl_err err = forward_reply_decode(payload, &forward_reply);
     if (err != TL_OK) return err;
+
     struct node_write *write = node->forwards.slots[forward_reply.request_id % NODE_SLOTS_MAX];
     /* Ignore a late reply to a write that has ended or has been sent again. */
     if (write == NULL || write->request_id != forward_reply.request_id) return TL_OK;
     if (write->forwarded_to != peer) return TL_ERR_INVALID;
     TL_ASSERT(write->entry != NULL);
+
     switch (classify_reply(forward_reply.err)) {
     case REPLY_RESULT:
         node_write_finish(node, write, TL_OK, &forward_reply.result);

@@ -109,11 +109,13 @@ enum tl_err node_log_query(struct node *node, struct node_log_query *query)
     if (node->groups_count == 0 || node_is_replaying(node)) return TL_ERR_STARTING;
     if (node_find_group(node, query->group) == NULL) return TL_ERR_NOT_FOUND;
     if (node->log_queries.count == NODE_LOG_QUERIES_MAX) return TL_ERR_FULL;
+
     TL_ASSERT(query->on_done != NULL);
     if (query->kind == NODE_LOG_ENTRIES) {
         TL_ASSERT(query->limit >= 1);
         TL_ASSERT(query->limit <= NODE_LOG_QUERY_ENTRIES_MAX);
     }
+
     query->state = LOG_QUERY_QUEUED;
     query->deadline_ns = node->now_ns + query->timeout_ns;
     query->next_index = 0;
@@ -150,6 +152,7 @@ static void start_read(struct node *node, struct node_log_query *query, raft_ind
     TL_ASSERT(!node->log_queries.is_reading);
     TL_ASSERT(first <= last);
     TL_ASSERT(query->state == LOG_QUERY_QUEUED);
+
     struct node_job *job = node_take_job(node);
     bool is_check = query->kind == NODE_LOG_VERIFY;
     job->read.group = query->group;
@@ -159,6 +162,7 @@ static void start_read(struct node *node, struct node_log_query *query, raft_ind
     job->read.purpose = NODE_LOG_READ_QUERY;
     job->read.peer = RAFT_ID_NONE;
     job->read.keeps_last_only = is_check;
+
     job->is_in_flight = true;
     query->read = &job->read;
     query->state = LOG_QUERY_READING;
@@ -231,6 +235,7 @@ static bool take_from_memory(const struct node_group *group, struct node_log_que
     const struct raft *raft = group->raft;
     if (from > 1 && raft_entry(raft, from - 1) == NULL) return false;
     if (raft_entry(raft, from) == NULL || raft_entry(raft, to) == NULL) return false;
+
     struct node_job *job = node_take_job(group->node);
     struct node_log_read *read = &job->read;
     read->previous_hash =
@@ -243,6 +248,7 @@ static bool take_from_memory(const struct node_group *group, struct node_log_que
         if (i > from && bytes > NODE_LOG_QUERY_BYTES_MAX) break;
         read->entries[read->entries_count++] = buf_acquire(entry);
     }
+
     query->read = read;
     query->state = LOG_QUERY_READ_DONE;
     query->outcome = TL_OK;
@@ -265,15 +271,19 @@ static void begin_entries(struct node_group *group, struct node_log_query *query
     struct node *node = group->node;
     TL_ASSERT(query->kind == NODE_LOG_ENTRIES);
     TL_ASSERT(query->state == LOG_QUERY_QUEUED);
+
     set_bounds(group, query);
     query->entries = NULL;
     query->entries_count = 0;
+
+    /* A query without a first index asks for the newest entries. */
     raft_index from = query->from;
     if (from == 0) {
         from = query->last >= query->limit ? query->last - query->limit + 1 : 1;
         from = TL_MAX(from, query->first);
     }
     raft_index to = TL_MIN(query->last, from + query->limit - 1);
+
     if (from < query->first) {
         finish(node, query, TL_ERR_COMPACTED);
     } else if (from > query->last) {
@@ -337,6 +347,7 @@ static void on_slice_read(struct node *node, struct node_log_query *query)
         finish(node, query, TL_ERR_CORRUPT);
         return;
     }
+
     struct node_job *job = take_read(query);
     /* A read for verification returns only the last entry that it checked. */
     TL_ASSERT(job->read.entries_count <= 1);
@@ -351,6 +362,7 @@ static void on_slice_read(struct node *node, struct node_log_query *query)
         query->last_hash = entry_hash(job->read.entries[0]);
         query->next_index = index + 1;
     }
+
     node_free_job(node, job);
     if (!is_own(node, query)) query->deadline_ns = node->now_ns + query->timeout_ns;
     /* Requeue the query at the end, so that other queries get to read. */
@@ -367,6 +379,7 @@ static bool step(struct node *node)
     struct node_log_query *query = node->log_queries.queue.first;
     while (query != NULL && query->state == LOG_QUERY_READING) query = query->next;
     if (query == NULL) return false;
+
     if (query->state == LOG_QUERY_READ_DONE) {
         if (query->kind == NODE_LOG_VERIFY) {
             on_slice_read(node, query);
@@ -375,6 +388,7 @@ static bool step(struct node *node)
         }
         return true;
     }
+
     if (node->log_queries.is_reading) return false;
     if (query->kind == NODE_LOG_VERIFY) {
         continue_check(node, query);

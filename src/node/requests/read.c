@@ -218,17 +218,22 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     node_enter(node);
     read->state = READ_IDLE;
     read->is_tentative = false;
+
     enum tl_err err = node_admit_request(node);
     /* TL_ERR_OTHER_CLUSTER means that this node runs as a one-node cluster although another cluster
      * lists it as a member, probably because its disk was wiped. Reads with local consistency still
      * work, so that the operator can save its keys before resetting it. */
     if (err == TL_ERR_OTHER_CLUSTER && read->consistency == NODE_LOCAL) err = TL_OK;
     if (err != TL_OK) return err;
+
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
     if (group != NULL && !may_serve(group, read)) return TL_ERR_DAMAGED;
     if (group != NULL && read->consistency == NODE_LOCAL && !may_serve_locally(group, read))
         return TL_ERR_STARTING;
+
+    /* A read that needs no read index is ready at once, unless a replaced table is still older than
+     * what this node has served before. */
     if (group == NULL || (is_covered(group, read) && !node_group_lags_reads(group))) {
         count_read(node, read->consistency);
         histogram_add(&node->metrics.read_us, 0);
@@ -236,6 +241,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
         *out_is_ready = true;
         return TL_OK;
     }
+
     if (!node_begin_request(node, read->group, read->tenant, 0)) return TL_ERR_FULL;
     TL_ASSERT(read->on_ready != NULL);
     node->requests.has_new = true;
@@ -245,6 +251,8 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read->state = READ_GATHERING;
     list_push(list_of(node, read), read);
     read_check(read);
+
+    /* The timer must fire at the first time at which expire_list() could end the read. */
     uint64_t check_ns = TL_MIN(read->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (read->may_be_tentative) check_ns = TL_MIN(check_ns, node_group_alone_ns(group));
     node->requests.check_ns = TL_MIN(node->requests.check_ns, check_ns);
@@ -303,6 +311,7 @@ static void ready_list(struct node_group *group, struct read_list *list)
             read->state = READ_CONFIRMED;
             read->read_index = group->core.read_index;
         }
+
         bool is_ready =
             read->state == READ_CONFIRMED && applied >= read->read_index && !is_locked(group, read);
         if (is_ready || is_covered(group, read)) {
@@ -357,6 +366,8 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
         TL_ASSERT(read->state != READ_ENDING);
         uint64_t abort_ns =
             read->awaits_leader ? read->deadline_ns : read->submitted_ns + NODE_LEADER_WAIT_NS;
+
+        /* Serving without a quorum is tried before the missing leader is reported. */
         if (node->now_ns >= read->deadline_ns) {
             finish_later(node, read, is_locked(group, read) ? TL_ERR_LOCKED : TL_ERR_TIMEOUT);
         } else if (may_serve_alone(group, read, check_ns)) {

@@ -130,12 +130,14 @@ static void check_attempts(struct node_group *group, bool may_recover)
             attempt->seen_ns = node->now_ns;
             attempt->recovery_ns = node->now_ns + ABANDONED_NS;
         }
+
         /* A checkpoint cannot wait for as long as other requests. */
         if (group->state.group.hold_id != 0 && attempt->item.kind == ENV_KEY_INTENT &&
             attempt->recovery_ns == attempt->seen_ns + ABANDONED_NS) {
             attempt->recovery_ns =
                 TL_MIN(attempt->recovery_ns, node->now_ns + node->options.election_timeout_ns / 3);
         }
+
         if (!may_recover || node->now_ns < attempt->recovery_ns ||
             node->attempts.recoveries_count == RECOVERIES_MAX ||
             (is_postponed(group, &attempt->source) &&
@@ -143,6 +145,7 @@ static void check_attempts(struct node_group *group, bool may_recover)
             needs_unavailable_tablet(node, &attempt->item)) {
             continue;
         }
+
         attempt->recovery_ns = node->now_ns + RECOVERY_AGAIN_NS;
         node_recover_attempt(node, group->id, &attempt->item);
     }
@@ -182,6 +185,7 @@ static bool has_work(const struct node_group *group)
 void node_recovery_step(struct node *node)
 {
     if (!node_is_sharded(node)) return;
+
     bool is_due = node->now_ns >= node->attempts.check_ns;
     if (is_due) node->attempts.check_ns = NODE_NEVER;
     for (raft_group home = 1; home <= TABLETS_COUNT && is_due; home++) {
@@ -189,6 +193,8 @@ void node_recovery_step(struct node *node)
         if (batch->ids != NULL && node->now_ns >= batch->due_ns) send_forget(node, home);
         if (batch->ids != NULL) schedule_check(node);
     }
+
+    /* The timer runs only while there is work, so each turn looks for new attempts and holds. */
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (has_work(group)) schedule_check(node);

@@ -74,12 +74,14 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     /* The replica is stale: this node once accepted a write without a quorum, the group has since
      * committed that write, and this replica has not applied it yet. */
     if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;
+
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     uint64_t quorum_ns = majority_heard_ns(node, conf->voters, conf->voters_count);
     if (conf->outgoing_count > 0) {
         uint64_t outgoing_ns = majority_heard_ns(node, conf->outgoing, conf->outgoing_count);
         quorum_ns = TL_MIN(quorum_ns, outgoing_ns);
     }
+
     if (quorum_ns == NODE_NEVER || group->leader.caught_up_ns == 0) return NODE_NEVER;
     if (group->leader.caught_up_ns + CAUGHT_UP_SPAN_NS < quorum_ns) return NODE_NEVER;
     return quorum_ns + NODE_TENTATIVE_AFTER_NS;
@@ -167,18 +169,21 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
     TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
+
     struct row_header row = {.revision = 0};
     bool is_found = find_row(group, command.key, &row);
     if (node->is_failed || group->repair.is_damaged) return false;
     const struct outbox_entry *newest =
         newest_over(node, command.key, is_found ? &row : NULL, UINT64_MAX);
     if (newest != NULL) is_found = newest->command.type == COMMAND_PUT;
+
     write->is_tentative = true;
     write->outbox_number = newest != NULL ? newest->number : 0;
     if (command.type == COMMAND_DELETE && !is_found) {
         write->outbox_status = KV_NOT_FOUND; /* deleting an absent key needs no replication */
         return true;
     }
+
     if (!has_space_for(node, write)) return false;
     write->outbox_status = is_found ? KV_REPLACED : KV_CREATED;
     if (command.type == COMMAND_DELETE) write->outbox_status = KV_DELETED;
@@ -190,6 +195,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
      * larger one, this node could wrongly appear to have data that a client has seen on other nodes
      * (see node_is_newest_here()). */
     entry->time_us = outbox->time_us = newest_time_us(node) + 1;
+
     if (outbox->unwritten == NULL) outbox->unwritten = entry;
     write->outbox_number = entry->number;
     write->outbox_time_us = entry->time_us;

@@ -81,18 +81,21 @@ bool node_begin_request(struct node *node, raft_group group, uint16_t tenant, si
     TL_ASSERT(group < TL_COUNT_OF(node->requests.shares));
     TL_ASSERT(tenant < TENANTS_COUNT);
     note_tenant(node, tenant);
+
     const struct node_load *load = group == 0 ? &node->requests.admin : &node->requests.clients;
     const struct node_load *share = &node->requests.shares[group];
     uint32_t count_max = group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX;
     size_t bytes_max = group == 0 ? NODE_ADMIN_REQUEST_BYTES_MAX
                                   : (size_t)node_limit(node, NODE_REQUEST_BYTES_MAX);
     if (load->count == count_max || (bytes > 0 && load->bytes + bytes > bytes_max)) return false;
+
     const struct node_load *own = &node->requests.tenants.loads[tenant];
     if (group != 0 && node_tenant_is_limited(node, tenant) &&
         (tenant_exceeds_share(own->count, load->count, count_max) ||
          (bytes > 0 && tenant_exceeds_share(own->bytes, load->bytes, bytes_max)))) {
         return false;
     }
+
     /* A tablet gets no more than is left for the others, so that tablets whose requests wait for
      * locks cannot take everything. */
     if (group != 0 && node_is_sharded(node) &&
@@ -100,6 +103,7 @@ bool node_begin_request(struct node *node, raft_group group, uint16_t tenant, si
          (bytes > 0 && share->bytes > bytes_max - load->bytes))) {
         return false;
     }
+
     add_request(node, group, tenant, bytes);
     return true;
 }

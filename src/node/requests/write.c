@@ -306,6 +306,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     /* A stopping node completes the transactions that it coordinates. */
     bool is_finishing = write->is_internal && !node->is_failed && !node->flush.has_drain_index;
     if (err != TL_OK && !(err == TL_ERR_STOPPING && is_finishing)) return err;
+
     TL_ASSERT(node_find_route(node, write->group) != NULL);
     TL_ASSERT(write->entry != NULL);
     TL_ASSERT(write->on_done != NULL);
@@ -314,6 +315,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
         node->metrics.writes_refused_count++;
         return TL_ERR_FULL;
     }
+
     write->state = WRITE_IDLE;
     write->submitted_ns = node->now_ns;
     write->proposed_ns = 0;
@@ -329,6 +331,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->is_tentative = false;
     write->was_locked = write->is_served = false;
     write->is_prepare = command_type_of(entry_payload(write->entry)) == COMMAND_PREPARE;
+
     node->requests.has_new = true;
     uint64_t check_ns = TL_MIN(write->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (write->may_be_tentative) {
@@ -479,7 +482,7 @@ static uint64_t choose_lock_deadline_ns(const struct node_group *group,
     return deadline_ns - prng_below(&group->node->prng, wait_ns / 8 + 1);
 }
 
-/* Lets a write wait that was certainly not executed, or fails it. */
+/* Makes a write wait for a lock, or fails it. The write must certainly not have been executed. */
 static void wait_for_lock(struct node_group *group, struct node_write *write,
                           const struct command *command)
 {
@@ -490,6 +493,9 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
                                 may_wait(group, command) ? TL_ERR_FULL : TL_ERR_LOCKED);
         return;
     }
+
+    /* A write that a lock has refused after its proposal returns to its place in the order of
+     * arrival, so enter_state(), which appends, cannot be used. */
     leave_state(node, write);
     write->state = WRITE_LOCKED;
     struct node_write *previous = writes->locked.last;
@@ -500,8 +506,11 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
     *(previous != NULL ? &previous->next : &writes->locked.first) = write;
     *(write->next != NULL ? &write->next->previous : &writes->locked.last) = write;
     write_check(node, write);
+
     if (writes->locked_count++ == 0) writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
     claim(group, write, command);
+
+    /* Only the first wait sets the deadline. */
     node->metrics.lock_waits_count += !write->was_locked;
     if (!write->was_locked)
         write->lock_deadline_ns = choose_lock_deadline_ns(group, write, command);
@@ -565,7 +574,7 @@ static bool awaits_entry(const struct node_group *group, const struct command *c
     return !command_is_enabled(command, group->state.group.formats);
 }
 
-/* Proposes a write, or fails it. The write keeps its state if it has to wait for something else
+/* Proposes a write, or fails it. The write keeps its state if it has to wait for something other
  * than a lock. */
 static void propose_one(struct node_group *group, struct node_write *write,
                         const struct command *command, const struct proposing *proposing)
@@ -573,6 +582,9 @@ static void propose_one(struct node_group *group, struct node_write *write,
     struct node *node = group->node;
     TL_ASSERT(write->state == WRITE_QUEUED || write->state == WRITE_LOCKED);
     TL_ASSERT(write->group == group->id);
+
+    /* All refusals come before the proposal, while the client can still be told that the write was
+     * not executed. */
     if (group->apply.is_stalled && !is_cleanup(command)) {
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
@@ -581,11 +593,15 @@ static void propose_one(struct node_group *group, struct node_write *write,
         node_write_finish_later(node, write, TL_ERR_FULL);
         return;
     }
+
     enum tl_err err = TL_OK;
     if (awaits_entry(group, command)) {
         group->writes.awaits_entry = true;
         return;
     }
+
+    /* Changes of the placement are exempt, because adding or replacing members is a way to get free
+     * space. */
     uint32_t records_allowed = UINT32_MAX;
     if (proposing->lacks_space && !node_command_is_placement(group->id, command)) {
         err = node_group_space(group, node_command_need(group, command, write->entry_bytes));
@@ -596,6 +612,9 @@ static void propose_one(struct node_group *group, struct node_write *write,
         node_write_finish_later(node, write, err);
         return;
     }
+
+    /* The leader writes its times and limits into the entry, so that all replicas apply the command
+     * with the same values. */
     uint64_t time_us = proposing->time_us;
     if (!take_time(group, write, command->causal_token_us, &time_us)) return;
     node_stamp_records(node, write->entry, command, records_allowed);
@@ -609,6 +628,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
         node_write_finish_later(node, write, err);
         return;
     }
+
     write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
     node->store.proposed_bytes += write->entry_bytes;
@@ -616,6 +636,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     TL_ASSERT(index > group->core.commit);
     /* (4) Proposed writes are listed in log order. */
     TL_ASSERT(previous == NULL || previous->term < term || previous->index < index);
+
     write->index = index;
     write->term = term;
     write->proposed_ns = node->now_ns;
@@ -647,6 +668,7 @@ static void propose_unlocked(struct node_group *group, const struct proposing *p
     writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
     node->requests.check_ns = TL_MIN(node->requests.check_ns, writes->recheck_ns);
     lock_set_clear(&writes->claims);
+
     for (uint32_t sweep = 0; sweep < 2; sweep++) {
         for (struct node_write *write = writes->locked.first, *next; write != NULL; write = next) {
             next = write->next;
@@ -656,6 +678,7 @@ static void propose_unlocked(struct node_group *group, const struct proposing *p
                     node_write_finish_later(node, write, TL_ERR_LOCKED);
                 continue;
             }
+
             const struct command command = command_of(write);
             bool is_free = write->is_prepare == (sweep == 1) && !is_blocked(group, write, &command);
             if (sweep == 1) claim(group, write, &command);
@@ -709,6 +732,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     if (write->forwarded_to == peer && node->now_ns < write->retry_ns) return;
     /* A write that is past its deadline is not sent; expire_queued() fails it shortly. */
     if (write->deadline_ns <= node->now_ns) return;
+
     leave_state(node, write);
     take_slot(node, write);
     uint64_t left_ms = (write->deadline_ns - node->now_ns) / 1000000;
@@ -722,6 +746,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     };
     write->forwarded_to = peer;
     enter_state(node, write, WRITE_FORWARDED);
+
     struct buf *frame = forward_encode(&forward);
     group->writes.turn_bytes += write->entry_bytes;
     if (!node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame)) {
@@ -768,6 +793,7 @@ void node_group_push_writes(struct node_group *group)
     group->writes.has_more = false;
     group->writes.awaits_entry = false;
     if (group->writes.queued.first == NULL && group->writes.locked.first == NULL) return;
+
     struct node *node = group->node;
     bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
     if (!is_leader || group->repair.is_damaged || node->digests.is_diverged) requeue_locked(group);
@@ -785,15 +811,18 @@ void node_group_push_writes(struct node_group *group)
     if (is_leader && raft_transfer_target(group->raft) != RAFT_ID_NONE) return;
     /* A leader with a damaged table proposes nothing, and transfers its leadership if possible. */
     if (is_leader && group->repair.is_damaged) return;
+
     struct proposing proposing = {.time_us = 0};
     if (is_leader) {
         proposing.time_us = node_clock_us(node);
         proposing.lacks_space = node_group_space(group, SPACE_NEED_LARGE) != TL_OK;
         propose_unlocked(group, &proposing);
     }
+
     if (!is_leader) node_pace_need(node, group->leader.id);
     bool is_leader_heard = !is_leader && can_forward(group);
     raft_id relay = is_leader ? RAFT_ID_NONE : node_group_find_relay(group);
+
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
@@ -804,6 +833,7 @@ void node_group_push_writes(struct node_group *group)
             group->writes.has_more = true;
             return;
         }
+
         write->waits_for_time = false;
         if (is_leader) {
             propose_queued(group, write, &proposing);
@@ -853,10 +883,13 @@ static void take_result(struct node_group *group, struct node_write *write, cons
 {
     moving_average_add(&group->node->health.proposal_ns, group->node->now_ns - write->proposed_ns);
     group->node->health.proposed_ns = write->proposed_ns;
+
     if (result->status == KV_PREPARED) note_intent(group, write);
     if (result->status == KV_NOT_FOUND && command_type_of(entry_payload(entry)) == COMMAND_FINISH)
         node_note_early_finish(group->node, entry);
+
     if (result->status == KV_LOCKED) {
+        /* The Raft core owns the proposed entry, so the next proposal needs a copy. */
         struct bytes payload = entry_payload(entry);
         write->entry = entry_create(ENTRY_COMMAND, payload.count);
         memcpy(write->entry->data + ENTRY_HEADER_BYTES, payload.data, payload.count);
@@ -867,6 +900,7 @@ static void take_result(struct node_group *group, struct node_write *write, cons
         node_write_finish_later(group->node, write, TL_ERR_FULL);
     } else {
         if (write->was_locked && command_type_of(entry_payload(entry)) == COMMAND_REVOKE) {
+            /* The revocation has claimed all keys while it waited; see claim(). */
             group->writes.claims_all_ns = group->writes.recheck_ns = 0;
             group->node->requests.has_new = true;
         }
@@ -882,11 +916,13 @@ void node_group_writes_applied(struct node_group *group, const struct buf *entry
     raft_term term = entry_term(entry);
     TL_ASSERT(index == group->state.group.index);
     TL_ASSERT(term == group->state.group.term);
+
     if (group->writes.awaits_entry) node->requests.has_new = true;
     if (group->state.has_unblocked && group->writes.locked.first != NULL) {
         group->writes.recheck_ns = 0;
         node->requests.has_new = true;
     }
+
     /* Fail the proposed writes that can no longer commit, now that (index, term) is committed:
      *   - a write proposed at this index in any other term, because a different entry is there;
      *   - a write proposed at a later index in an older term, because terms never decrease along
@@ -898,6 +934,7 @@ void node_group_writes_applied(struct node_group *group, const struct buf *entry
         bool is_other = write->index <= index && write->term != term;
         if (write->term < term || is_other) node_write_finish_later(node, write, TL_ERR_REPLACED);
     }
+
     struct node_write *write = group->writes.proposed.first;
     if (write == NULL || write->index > index) return;
     TL_ASSERT(write->index == index);
@@ -1007,6 +1044,7 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
          * leader, so the write must not fail with "no leader". */
         if (group->writes.has_more) abort_ns = NODE_NEVER;
         if (node_write_is_held(node, write)) abort_ns = NODE_NEVER;
+
         if (node->now_ns >= write->deadline_ns) {
             node_write_finish_later(node, write, TL_ERR_TIMEOUT);
         } else if (may_serve_alone(group, write, check_ns)) {

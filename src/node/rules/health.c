@@ -17,6 +17,9 @@ void health_observe(struct health *health, enum member_fault fault, uint64_t beg
     TL_ASSERT(began_ns <= now_ns);
     bool was_faulty = health->is_faulty;
     health->is_faulty = fault != MEMBER_FAULT_NONE;
+
+    /* The member counts as healthy only after the probation time. Its losses are remembered for
+     * longer, because they extend the wait in health_state(). */
     if (!health->is_faulty) {
         uint64_t working_ns = now_ns - health->faulty_ns;
         if (working_ns < health_probation_ns(replace_after_ns)) return;
@@ -26,6 +29,7 @@ void health_observe(struct health *health, enum member_fault fault, uint64_t beg
         };
         return;
     }
+
     if (health->fault == MEMBER_FAULT_NONE) {
         health->since_ns = began_ns;
     } else if (!was_faulty) {
@@ -33,6 +37,8 @@ void health_observe(struct health *health, enum member_fault fault, uint64_t beg
     }
     health->fault = fault;
     health->faulty_ns = now_ns;
+
+    /* A period of bad health counts as one loss, however long it lasts. */
     if (health->is_lost || replace_after_ns == 0 || now_ns < health->since_ns + replace_after_ns)
         return;
     health->is_lost = true;

@@ -126,6 +126,7 @@ static enum placement_verdict check_joiner(const struct placement *placement,
     raft_id id = store_id_raft(&member->store_id);
     if (placement_has_removed(placement, id)) return PLACEMENT_REMOVED;
     if (genesis_ids_clash(genesis, id, RAFT_ID_NONE)) return PLACEMENT_REMOVED;
+
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *other = &placement->members[i];
         bool is_address = has_address(other, member->address);
@@ -137,6 +138,7 @@ static enum placement_verdict check_joiner(const struct placement *placement,
         if (genesis_ids_clash(genesis, id, id_of(other))) return PLACEMENT_REMOVED;
         if (is_address != is_peer_address) return PLACEMENT_OTHER_PORT;
     }
+
     uint32_t members_max = genesis_is_sharded(genesis) ? CLUSTER_MEMBERS_MAX : RAFT_MEMBERS_MAX;
     if (placement->members_count == members_max) return PLACEMENT_FULL;
     bool is_new = placement_holder(placement, member->address) == NULL;
@@ -189,11 +191,14 @@ enum placement_verdict placement_remove(struct placement *placement, const char 
     }
     if (!is_there) return PLACEMENT_UNKNOWN;
     if (!is_staying) return PLACEMENT_SAME;
+
     const struct placement_member *holder = placement_holder(placement, address);
     if (holder != NULL && placement_member_votes(holder) &&
         placement_voters_count(placement) == 1) {
         return PLACEMENT_LAST;
     }
+
+    /* A member and its successor have the same address, and both leave. */
     for (uint32_t i = 0; i < placement->members_count; i++) {
         struct placement_member *member = &placement->members[i];
         if (has_address(member, address)) member->role = MEMBER_LEAVING;
@@ -386,6 +391,7 @@ static bool keep_voters(const struct placement *placement, const struct placemen
     }
     bool may_go =
         is_enough(target->voters_count + staying_count, placement_voters_count(placement), conf);
+
     for (uint32_t i = 0; i < conf->voters_count; i++) {
         raft_id id = conf->voters[i];
         const struct placement_member *member = placement_find(placement, id);
@@ -450,17 +456,22 @@ static void keep_spread(const struct placement *placement, const struct placemen
     const struct raft_conf *conf = outlook->conf;
     if (target->voters_count <= conf->voters_count || !genesis_is_sharded(&placement->genesis))
         return;
+
     struct zones zones;
     zones_init(&zones, placement);
     struct member_set present = find_voters(placement, outlook->group, conf);
     struct member_set next = find_voters(placement, outlook->group, target);
     struct member_set wanted = zones_voters_of(placement, outlook->group);
+
+    /* Only pure growth is delayed, and only if waiting preserves the spread: the group survives the
+     * loss of a zone now and in the end, but would not in between. */
     if (!member_set_is_empty(member_set_minus(present, member_set_both(next, wanted)))) return;
     if (zones_spread(&zones, next) == SPREAD_QUORUM ||
         zones_spread(&zones, present) != SPREAD_QUORUM ||
         zones_spread(&zones, wanted) != SPREAD_QUORUM) {
         return;
     }
+
     uint32_t kept_count = 0;
     for (uint32_t i = 0; i < target->voters_count; i++) {
         raft_id id = target->voters[i];
@@ -480,6 +491,7 @@ bool placement_follow(const struct placement *placement, const struct placement_
     TL_ASSERT(outlook->group < outlook->groups_count);
     TL_ASSERT(conf->outgoing_count == 0);
     TL_ASSERT(conf->voters_count > 0);
+
     struct raft_conf target = {.epoch = placement->epoch};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *member = &placement->members[i];
@@ -492,8 +504,10 @@ bool placement_follow(const struct placement *placement, const struct placement_
             target.learners[target.learners_count++] = id;
         }
     }
+
     if (!keep_voters(placement, outlook, &target)) return false;
     keep_spread(placement, outlook, &target);
+
     bool is_same =
         has_same_ids(conf->voters, conf->voters_count, target.voters, target.voters_count) &&
         has_same_ids(conf->learners, conf->learners_count, target.learners, target.learners_count);
@@ -573,9 +587,11 @@ bool placement_follow_tablet(const struct placement *placement,
     const struct tablet *tablet = tablet_of(placement, outlook->group);
     TL_ASSERT(conf->outgoing_count == 0);
     TL_ASSERT(conf->voters_count > 0);
+
     /* This node's placement (list of members and replicas) is older than the group's Raft
      * configuration. */
     if (conf->epoch > placement->epoch) return false;
+
     struct raft_conf target = {.epoch = placement->epoch};
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         raft_id id = replica_id(&tablet->replicas[i]);
@@ -589,8 +605,10 @@ bool placement_follow_tablet(const struct placement *placement,
     if (conf->voters_count + target.voters_count + target.learners_count > RAFT_MEMBERS_MAX) {
         return false;
     }
+
     keep_replicas(tablet, conf, &target);
     keep_spread(placement, outlook, &target);
+
     bool is_same =
         has_same_ids(conf->voters, conf->voters_count, target.voters, target.voters_count) &&
         has_same_ids(conf->learners, conf->learners_count, target.learners, target.learners_count);

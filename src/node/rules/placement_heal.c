@@ -160,12 +160,16 @@ static enum heal_obstacle heal_tablet(struct healer *healer, uint32_t tablet, ui
     if (is_complete(healer, tablet, size_max)) return HEAL_NO_OBSTACLE;
     if (plan->is_stuck[tablet]) return HEAL_NO_QUORUM;
     if (is_moving(healer, tablet)) return HEAL_MOVING;
+
     struct member_set held = plan->held[tablet];
     struct member_set trusted = healer->at_least[HEAL_TRUSTED];
     struct member_set with_space = plan_find_space(plan, 1u << tablet, true);
     struct member_set desired =
         find_desired(healer, tablet, member_set_both(trusted, with_space), size_max);
+
     if (member_set_equal(desired, held)) {
+        /* No trusted member with enough space improves the tablet. The rest only finds the reason
+         * to report: whether time, disk space or another member would help. */
         struct member_set others = member_set_minus(healer->at_least[HEAL_RECOVERING], held);
         if (!member_set_is_empty(member_set_both(member_set_minus(others, trusted), with_space)))
             return HEAL_NOT_HEALTHY;
@@ -174,8 +178,12 @@ static enum heal_obstacle heal_tablet(struct healer *healer, uint32_t tablet, ui
         bool is_better = compare(healer, desired, held, HEAL_ABSENT, size_max) > 0;
         return is_better ? HEAL_NO_SPACE : HEAL_NO_MEMBER;
     }
+
     struct member_set next = find_step(healer, held, desired, size_max);
     if (member_set_equal(next, held)) return HEAL_NOT_HEALTHY;
+
+    /* The replicas that are still leaving may fill the tablet's list, so that the step has to wait
+     * for their removal. */
     plan_set_replicas(plan, tablet, next);
     if (plan_check_tablet(plan, healer->placement, tablet) == PLAN_CHANGED) return HEAL_NO_OBSTACLE;
     plan_set_replicas(plan, tablet, held);
@@ -218,6 +226,7 @@ static void recruit(struct healer *healer, uint32_t shard, uint32_t size, struct
     struct plan *plan = &healer->plan;
     struct member_set *own = &plan->own[shard];
     if (member_set_count(*own) >= size) return;
+
     uint32_t tablets = plan_tablets_of(plan, shard);
     struct member_set spares =
         member_set_both(member_set_both(plan_unassigned(plan), healer->at_least[HEAL_TRUSTED]),
@@ -229,6 +238,7 @@ static void recruit(struct healer *healer, uint32_t shard, uint32_t size, struct
     MEMBER_SET_FOR_EACH (member, spares) {
         if (healer->outlook->losses_counts[member] > 0) member_set_remove(&neighbors, member);
     }
+
     /* A shard of even size may have one more member in a zone than can hold a replica. */
     uint32_t limit = zones_limit(healer->best_spread, TL_MAX(size, REPLICAS_UP_MIN) | 1);
     const struct member_set choices[] = {member_set_both(spares, find_holders(plan, tablets)),

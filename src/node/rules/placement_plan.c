@@ -225,21 +225,27 @@ static void divide_members(struct plan *plan, uint32_t shards_count)
 {
     TL_ASSERT(shards_count >= 1);
     TL_ASSERT(shards_count <= TABLETS_COUNT);
+
     while (count_shards(plan) < shards_count) add_shard(plan);
     for (uint32_t shard = TABLETS_COUNT; count_shards(plan) > shards_count; shard--) {
         remove_shard(plan, shard);
     }
+
     uint32_t sizes[TABLETS_COUNT + 1] = {0};
     uint32_t up_count = member_set_count(plan->up);
     TL_ASSERT(up_count >= shards_count);
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         plan->own[shard] = member_set_both(plan->own[shard], plan->up);
     }
+
+    /* The shards that are largest now get the extra members, so that fewer members move. */
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         if (!has_shard(plan, shard)) continue;
         bool is_larger = rank_of(plan, shard) < up_count % shards_count;
         sizes[shard] = up_count / shards_count + is_larger;
     }
+
+    /* All shards give up their surplus first, because the others grow from it. */
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         plan->own[shard] = set_first(plan->own[shard], sizes[shard]);
     }
@@ -247,6 +253,7 @@ static void divide_members(struct plan *plan, uint32_t shards_count)
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         grow_shard(plan, shard, sizes[shard], &spare);
     }
+
     mix_shards(plan);
     plan_check(plan);
 }
@@ -329,6 +336,8 @@ static void spread_tablets(struct plan *plan)
         quotas[shard] = TABLETS_COUNT / shards_count + (larger_count > 0);
         larger_count -= larger_count > 0;
     }
+
+    /* A tablet stays in its shard while the quota allows, because a move copies its data. */
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         uint32_t *quota = &quotas[plan->tablets[i]];
         if (*quota > 0) {
@@ -337,6 +346,7 @@ static void spread_tablets(struct plan *plan)
             plan->tablets[i] = 0;
         }
     }
+
     uint32_t shard = 1;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (plan->tablets[i] != 0) continue;
@@ -391,6 +401,7 @@ static void place_plainly(struct plan *plan, uint32_t tablet)
     if (plan->replicas_count == 1) wanted_count = 0;
     struct member_set with_space = {0};
     if (wanted_count > 0) with_space = plan_find_space(plan, 1u << tablet, true);
+
     /* Remove guests while there are too many, or while a guest lacks the space for the data and
      * another member has it. Then add guests while there are too few. */
     for (bool is_adding = false;;) {
@@ -488,6 +499,7 @@ static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread sprea
     plan_set_replicas(plan, tablet, (struct member_set){0});
     struct member_set pool = member_set_union(plan->up, plan->held[tablet]);
     struct member_set group = select_replicas(plan, tablet, pool, spread);
+
     if (!member_set_is_empty(group) && !member_set_is_majority(plan->up, group)) {
         if (may_stay(plan, tablet, group, spread)) {
             plan_set_replicas(plan, tablet, plan->held[tablet]);
@@ -499,6 +511,7 @@ static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread sprea
         plan_set_replicas(plan, tablet, before);
         return false;
     }
+
     /* Add guests for the replicas that are down, unless that would worsen the spread. */
     uint32_t size = member_set_count(group) + 1;
     if (count_up(plan, group) < REPLICAS_UP_MIN) {
@@ -627,6 +640,7 @@ void plan_init(struct plan *plan, const struct placement *placement,
         .replicas_count = placement->genesis.replicas_count,
     };
     memcpy(plan->vacancies, placement->vacancies, sizeof plan->vacancies);
+
     for (uint32_t i = 0; i < placement->members_count; i++) {
         add_seat(&plan->own[placement->members[i].shard], placement, i);
         if (placement->members[i].role != MEMBER_ACTIVE) continue;
@@ -635,8 +649,10 @@ void plan_init(struct plan *plan, const struct placement *placement,
         if (is_up) member_set_add(&plan->up, i);
     }
     memcpy(plan->homes, plan->own, sizeof plan->homes);
+
     zones_init(&plan->zones, placement);
     plan->has_zones = zones_are_shared(&plan->zones, plan->members);
+
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         plan->tablets[i] = placement->tablets[i].shard;
         struct member_set holders = holders_of(placement, &placement->tablets[i]);
@@ -647,6 +663,7 @@ void plan_init(struct plan *plan, const struct placement *placement,
         plan->guests[i] = member_set_minus(plan->held[i], own);
         plan->is_stuck[i] = outlook != NULL && !outlook->has_quorum(outlook->context, i + 1);
     }
+
     if (outlook != NULL) record_space(plan, placement, outlook);
 }
 
@@ -790,6 +807,7 @@ struct plan_result placement_plan_reshard(struct placement *placement, uint32_t 
     if (!genesis_is_sharded(&placement->genesis)) {
         return refuse(shards_count == 1 ? PLAN_SAME : PLAN_NOT_SHARDED);
     }
+
     struct plan plan;
     plan_init(&plan, placement, outlook);
     if (plan.replicas_count > 0) {
@@ -797,11 +815,13 @@ struct plan_result placement_plan_reshard(struct placement *placement, uint32_t 
         mix_shards(&plan);
         return plan_finish(&plan, placement, placement->epoch + 1, outlook);
     }
+
     uint32_t needed_count =
         shards_count == 1 ? 1 : SHARD_MEMBERS_MIN * TL_MIN(shards_count, TABLETS_COUNT);
     if (shards_count == 0 || member_set_count(plan.up) < needed_count)
         return refuse(PLAN_FEW_MEMBERS);
     if (shards_count > TABLETS_COUNT) return refuse(PLAN_MANY_SHARDS);
+
     /* Members that are down lose their replicas, even if the spread over the zones suffers. */
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (!plan.is_stuck[i]) plan.held[i] = member_set_both(plan.held[i], plan.up);

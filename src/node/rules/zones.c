@@ -100,6 +100,7 @@ void zones_fill(const struct zones *zones, struct member_set *group, struct memb
                 uint32_t size, uint32_t limit, const uint32_t *loads)
 {
     if (member_set_count(*group) >= size) return;
+
     struct census census = census_of(zones, *group);
     for (; census.size < size; census.size++) {
         uint32_t best = MEMBER_NONE;
@@ -107,11 +108,13 @@ void zones_fill(const struct zones *zones, struct member_set *group, struct memb
         candidates = member_set_minus(candidates, *group);
         MEMBER_SET_FOR_EACH (member, candidates) {
             uint32_t count = census.counts[zones->of[member]];
+            /* The count is below CLUSTER_MEMBERS_MAX, so it only decides between equal loads. */
             uint32_t rank = (loads != NULL ? loads[member] * CLUSTER_MEMBERS_MAX : 0) + count;
             if (count >= limit || rank >= best_rank) continue;
             best = member;
             best_rank = rank;
         }
+
         if (best == MEMBER_NONE) return;
         member_set_add(group, best);
         census.counts[zones->of[best]]++;
@@ -205,6 +208,7 @@ static bool mix_exchange(struct mix *mix, uint32_t number, gain_function *gain_o
         int32_t score;
         uint32_t other, out, in;
     } best = {0};
+
     struct member_set ours = member_set_both(shard->members, mix->movable);
     for (uint32_t other = 0; other <= TABLETS_COUNT; other++) {
         if (other == number) continue;
@@ -227,6 +231,7 @@ static bool mix_exchange(struct mix *mix, uint32_t number, gain_function *gain_o
             }
         }
     }
+
     if (best.score == 0) return false;
     struct member_set others = mix->shards[best.other].members;
     mix_set_shard(mix, number, member_set_exchange(shard->members, best.out, best.in));

@@ -115,6 +115,9 @@ static void pin(struct node_group *group, struct node_backup *backup)
         end(node, backup, TL_ERR_FULL, "the table has too many readers");
         return;
     }
+
+    /* The transaction begins here and not in the job, because the next flush would move the table
+     * past the state of a checkpoint. */
     raft_index index;
     struct tl_fault fault;
     enum tl_err err = table_reader_begin(job->reader, &index, &fault);
@@ -123,6 +126,7 @@ static void pin(struct node_group *group, struct node_backup *backup)
         node_group_fail(group, err, &fault);
         return;
     }
+
     drop_point(backup);
     job->is_begun = true;
     job->is_spooled = false;

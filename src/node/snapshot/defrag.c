@@ -51,16 +51,21 @@ static enum tl_err begin(struct node *node, raft_group id)
     if (id == 0 || group == NULL || group->replica.is_muted) return TL_ERR_NOT_FOUND;
     if (group->repair.is_damaged) return TL_ERR_DAMAGED;
     if (group->state.group.index == 0) return TL_ERR_STARTING;
+
     struct node_defrag_status *status = &node->snapshots.defrag;
     if (status->is_running || node_receive_find(node, id) != NULL) return TL_ERR_BUSY;
     uint64_t needed = table_data_bytes(group->storage.table) + kept_bytes(node);
     if (node_free_bytes(node) < needed) return TL_ERR_NO_SPACE;
     struct node_receiving *receiving = node_receive_take(group, node->self);
     if (receiving == NULL) return TL_ERR_BUSY;
+
+    /* The entries that are applied during the copy are applied again after the switch, so the log
+     * must keep them. */
     group->log.is_held = true;
     receiving->state = RECEIVING_COPYING;
     receiving->info = (struct snapshot_info){.group = id, .state = group->state.group};
     node_group_want_flush(group, group->state.group.index);
+
     *status = (struct node_defrag_status){
         .is_running = true,
         .group = id,

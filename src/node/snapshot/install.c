@@ -77,15 +77,18 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->table != NULL);
     TL_ASSERT(group->snapshot.installing == NULL || group->snapshot.installing == receiving);
     TL_ASSERT(group->log.install == NULL);
+
     /* Pauses applying entries and flushing them to the old table. */
     group->snapshot.installing = receiving;
     if (node->flush.group == group) return;
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
+
     if (group->log.is_held && receiving->info.state.index <= group->core.commit) {
         begin_table_switch(group, receiving);
         return;
     }
+
     const struct snapshot_info *info = &receiving->info;
     const struct raft_base base = {
         .index = info->state.index,
@@ -98,6 +101,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     enum tl_err err = conf_payload_decode(conf_bytes, &conf);
     /* The snapshot's Raft configuration was validated when the snapshot was offered. */
     TL_ASSERT(err == TL_OK);
+
     TL_ASSERT(node->flush.group != group);
     err = raft_snapshot_install(raft, node_group_replica(group, receiving->peer), &base, &conf);
     if (err == TL_OK) {
@@ -108,6 +112,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
         CRASH_POINT("install-begun");
         return;
     }
+
     group->snapshot.installing = NULL;
     /* If Raft cannot accept the snapshot yet, the installation is retried in the next iteration of
      * the event loop. */
@@ -127,6 +132,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     kv_table_destroy(TL_TAKE(&group->storage.kv));
     views_install(group->storage.views, table);
     group->storage.table = table;
+
     const struct group_state *state = table_state(table);
     struct history *history = group->state.history;
     struct history *deletions = group->state.deletions;
@@ -142,11 +148,13 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     }
     /* The table keeps as many deletions as the memory does. */
     if (deletions != NULL) node_group_load_history(group, ENV_KEY_DELETIONS);
+
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
     group->state.history = history;
     group->state.deletions = deletions;
     node_group_set_lease_clock(group);
+
     group->flush.memtable_revision = state->revision;
     group->flush.durable_index = state->index;
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
@@ -217,25 +225,30 @@ void node_install_done(struct node_group *group)
     struct node_receiving *receiving = TL_TAKE(&group->snapshot.installing);
     TL_ASSERT(receiving != NULL);
     TL_ASSERT(receiving->state == RECEIVING_INSTALLING);
+
     const struct snapshot_info *info = &receiving->info;
     bool keeps_log = TL_TAKE(&group->log.install) == NULL;
     if (!keeps_log) group->log.base_index = info->state.index;
     raft_index before = group->state.group.index;
+
     memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
     group->storage.table_number = receiving->job.table_name.number;
     if (!node_install_table(group, TL_TAKE(&receiving->table), false)) return;
     buf_release(group->apply.conf);
     group->apply.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
     if (keeps_log) {
+        /* The new table may be older than the state that the replica had applied. */
         if (!node_group_is_rewound(group)) raft_applied(group->raft, info->state.index);
         group->leader.caught_up_ns = 0;
     }
+
     CRASH_POINT("install-published");
     node_member_wake(node);
     node_group_writes_installed(group);
     if (receiving->peer != node->self) {
         report_installed(group, receiving, before, keeps_log || receiving->install.keeps_suffix);
     }
+
     end_repair(group);
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_INSTALLED, 0);
     node_receive_end(node, receiving, NULL);

@@ -126,6 +126,7 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
     chunks_clear(receiving);
     bool was_dropping = receiving->state == RECEIVING_DROPPING;
     receiving->state = RECEIVING_DROPPING;
+
     if (receiving->peer == node->self && !was_dropping) {
         struct node_group *group = node_find_group(node, receiving->group);
         group->log.is_held = group->repair.is_damaged;
@@ -138,6 +139,8 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
                  (unsigned long long)receiving->info.state.index, reason, receiving->stored,
                  receiving->info.chunks_count);
     }
+
+    /* A running job owns the new table (2). node_receive_done() calls this function again. */
     struct node_snapshot_job *job = &receiving->job;
     if (job->is_in_flight) return;
     if (receiving->stage == NULL && receiving->table == NULL) {
@@ -198,16 +201,19 @@ static void stored(struct node *node, struct node_receiving *receiving)
         node_receive_end(node, receiving, "not enough free space");
         return;
     }
+
     /* A transfer that fails repeatedly at the same point makes no progress. */
     if (receiving->stored > group->snapshot.stored_max) {
         group->snapshot.stored_max = receiving->stored;
         node->health.copied_ns = node->now_ns;
     }
+
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->stored);
     if (receiving->stored < receiving->info.chunks_count) {
         work(node, receiving);
         return;
     }
+
     receiving->state = RECEIVING_FINISHING;
     receiving->job.stage = TL_TAKE(&receiving->stage);
     node_snapshot_give(node, &receiving->job, SNAPSHOT_JOB_FINISH);
@@ -306,7 +312,10 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
         reply(node, peer, &ack);
         return TL_OK;
     }
+
+    /* The data directory must record the snapshot's format before any of its data is stored. */
     if (!node_require_formats(node, (uint32_t)info->state.formats)) return TL_OK;
+
     struct node_receiving *receiving = node_receive_take(group, peer);
     receiving->state = RECEIVING_STAGING;
     receiving->info = *info;
@@ -317,6 +326,7 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
              address_of(node, peer), (unsigned long long)info->state.index,
              (unsigned long long)info->state.rows_count, (unsigned long long)info->bytes,
              info->chunks_count);
+
     push(receiving, chunk);
     work(node, receiving);
     return TL_OK;
@@ -363,6 +373,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     if (conf_payload_decode(bytes_make(info.conf, info.conf_bytes), &conf) != TL_OK) {
         return TL_ERR_INVALID;
     }
+
     struct node_receiving *receiving = node_receive_find(node, info.group);
     /* A replica is not destroyed while it receives a snapshot. */
     if (receiving != NULL) TL_ASSERT(group != NULL);
@@ -391,6 +402,7 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     if (err != TL_OK) return TL_ERR_INVALID;
     node->metrics.snapshot_bytes_received_count += payload.count;
     if (chunk.number == 0) return on_offer(node, peer, payload);
+
     struct node_receiving *receiving = node_receive_find(node, chunk.group);
     if (receiving == NULL || receiving->peer == node->self ||
         !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
@@ -401,6 +413,7 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
         reply(node, peer, &unknown);
         return TL_OK;
     }
+
     if (receiving->state != RECEIVING_STAGING || chunk.number != receiving->arrived) {
         /* Ignore a duplicate or out-of-order chunk; after a gap, the sender offers the snapshot
          * again. */
@@ -412,6 +425,7 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
          * chunks. */
         return TL_ERR_INVALID;
     }
+
     receiving->heard_ns = node->now_ns;
     TL_ASSERT(receiving->group == chunk.group);
     push(receiving, payload);

@@ -181,6 +181,7 @@ enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, request.group);
     if (group == NULL) return TL_OK;
+
     if (request.is_confirmation) {
         if (request.is_delegated) {
             node_delegation_confirm(group, peer, &request);
@@ -189,6 +190,8 @@ enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload
         }
         return TL_OK;
     }
+
+    /* A damaged replica asks only for itself; only a delegation names another replica. */
     if (!request.is_delegated && node_store_of(node, request.replica) != peer)
         return TL_ERR_INVALID;
     if (request.is_delegated ? node_send_accept_delegation(group, &request)

@@ -226,11 +226,13 @@ static void begin_next(struct node *node)
         begin_table(node_find_group(node, next_of(node, unchecked)), false);
         return;
     }
+
     if (scrub->pending == 0) begin_pass(node);
     if (scrub->is_log_file_pending) {
         begin_log_file(node);
         return;
     }
+
     /* An unchecked group may have been checked by this scrub already, and is then repeated. */
     scrub->pending |= unchecked;
     /* An unchecked group goes first, but not twice in a row, in case its check is abandoned. */

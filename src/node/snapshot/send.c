@@ -162,11 +162,13 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     TL_ASSERT(sending->state != SENDING_RELEASING);
     TL_ASSERT(group != NULL); /* a replica is not destroyed while it sends a snapshot */
     atomic_store(&sending->job.is_canceled, true);
+
     node_log(node, outcome == SEND_FAILED ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, "snapshot_send_end",
              "group=%u to=%s outcome=%s reason=\"%s\" chunks=%u of=%u ms=%llu", sending->group,
              address_of(node, sending->peer), names[outcome], reason, sending->acked,
              sending->info.chunks_count,
              (unsigned long long)((node->now_ns - sending->began_ns) / 1000000));
+
     group->snapshot.check_ns = node->now_ns;
     group->snapshot.is_wanted = true; /* other peers may need a snapshot too */
     raft_id peer = sending->peer;
@@ -181,12 +183,14 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     } else {
         node->metrics.snapshots_failed_count++;
     }
+
     /* A follower that sent the snapshot on the leader's behalf pauses even after a success. The
      * leader keeps asking until it learns of the installation, which must not cause a second
      * snapshot. */
     if (outcome == SEND_FAILED || sending->is_delegated) {
         delay_retry(node, group->id, peer, sending->cut_ns);
     }
+
     raft_index index = sending->info.state.index;
     release(node, sending);
     struct raft *raft = node_group_input(group);
@@ -267,6 +271,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
         group->snapshot.check_ns = node->now_ns + SNAPSHOT_RETRY_NS;
         return;
     }
+
     sending->state = SENDING_CUTTING;
     sending->group = group->id;
     sending->peer = peer;
@@ -281,6 +286,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
     sending->offer_ns = 0;
+
     sending->table_file_bytes = table_file_bytes(group->storage.table);
     sending->job.is_spooled =
         table_data_bytes(group->storage.table) > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX) &&
@@ -312,12 +318,14 @@ static struct choice choose(const struct node_sending *sending, const struct nod
         choice.peer = repair->replica;
         return choice;
     }
+
     struct raft_status status;
     raft_get_status(group->raft, &status);
     uint32_t first = 0;
     for (uint32_t i = 0; i < status.peers_count; i++) {
         if (status.peers[i].id == sending->peer) first = i + 1;
     }
+
     for (uint32_t k = 0; k < status.peers_count; k++) {
         const struct raft_peer_status *peer = &status.peers[(first + k) % status.peers_count];
         if (peer->state != RAFT_NEEDS_SNAPSHOT || peer->id == group->replica.id) continue;
@@ -381,6 +389,7 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
         buf_release(frame);
         return;
     }
+
     size_t bytes = frame->count;
     bool is_given =
         node->io.send(node->io.context, node_store_of(node, sending->peer), PEER_CLASS_BULK, frame);
@@ -393,6 +402,7 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
         offer_again(sending, node->now_ns + SNAPSHOT_BUSY_NS);
         return;
     }
+
     TL_ASSERT(sending->state == SENDING_CHUNKS);
     sending->sent++;
     struct node_snapshots *all = &node->snapshots;
@@ -428,10 +438,12 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
     sending->snapshot = TL_TAKE(&job->snapshot);
     /* If the job did not run, it still owns its table reader, which must be freed. */
     table_reader_destroy(TL_TAKE(&job->reader));
+
     bool is_cut = job->kind == SNAPSHOT_JOB_CUT;
     if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
         node_group_fail(node_find_group(node, sending->group), err, fault);
     }
+
     if (node->is_failed) {
         buf_release(chunk);
     } else if (sending->state == SENDING_RELEASING) {
@@ -469,7 +481,9 @@ static enum tl_err on_next(struct node *node, struct node_sending *sending, uint
 {
     TL_ASSERT(sending->info.chunks_count > 0);
     if (next > sending->info.chunks_count) return TL_ERR_INVALID;
+
     if (next == 0) {
+        /* The receiver has lost the transfer, for example in a restart. */
         if (sending->state == SENDING_CHUNKS) offer_again(sending, node->now_ns);
     } else if (sending->state == SENDING_OFFERING) {
         if (sending->offers_count > 1 || next > 1) {
@@ -491,6 +505,7 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
     struct snapshot_ack ack;
     enum tl_err err = snapshot_ack_decode(payload, &ack);
     if (err != TL_OK) return err;
+
     struct node_sending *sending = find(node, ack.group);
     bool is_open =
         sending != NULL && (sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS);
@@ -498,6 +513,7 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
         !hash_equal(sending->info.id, ack.id)) {
         return TL_OK; /* a late reply, for a snapshot transfer that has ended */
     }
+
     sending_check(node, sending);
     sending->heard_ns = node->now_ns;
     switch (ack.reply) {
@@ -619,6 +635,7 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     TL_ASSERT(group != NULL);
     struct raft_status status;
     raft_get_status(group->raft, &status);
+
     bool is_cut = sending->state != SENDING_CUTTING;
     bool is_all = is_cut && sending->acked == sending->info.chunks_count;
     const char *unneeded = why_unneeded(group, sending, &status);
@@ -629,6 +646,7 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     if (is_ending)
         unneeded =
             node->is_draining ? "this node is stopping" : "this replica is damaged or has diverged";
+
     if (unneeded != NULL) {
         end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, unneeded);
     } else if (is_cut && status.role == RAFT_LEADER && !sending->is_requested &&
