@@ -324,8 +324,8 @@ static enum tl_err on_disk_state(struct node *node, struct node_peer *peer, stru
 
 /* Dispatches a frame by its type. The switch has no default, so that the compiler reports a missing
  * frame type. */
-static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum frame_type type,
-                              struct bytes payload)
+static enum tl_err dispatch_frame(struct node *node, struct node_peer *peer, enum frame_type type,
+                                  struct bytes payload)
 {
     TL_ASSERT(node->groups_count > 0);
     switch (type) {
@@ -378,7 +378,7 @@ enum tl_err node_on_frame(struct node *node, raft_id from, enum frame_type type,
         node->metrics.frames_received_count++;
         peer_check(node, peer);
         node_peer_hear(node, peer);
-        err = frame_take(node, peer, type, payload);
+        err = dispatch_frame(node, peer, type, payload);
     }
     if (err != TL_OK) node->metrics.frames_invalid_count++;
     return err;

@@ -310,7 +310,7 @@ static bool has_two_clusters(const struct node *node)
 
 /* Makes this node a member of the cluster whose placement (member list) is in the message. Returns
  * false if that list is invalid or lacks this node. */
-static bool take_placement(struct node *node, const struct bootstrap_message *message)
+static bool adopt_placement(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count == 0);
     if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
@@ -529,7 +529,7 @@ struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
             node_readiness_on_foreign_message(node, &message);
         }
         status = join_status_for(node, &message);
-    } else if (message.placement.count > 0 && !take_placement(node, &message)) {
+    } else if (message.placement.count > 0 && !adopt_placement(node, &message)) {
         /* The received member list is invalid or lacks this node's store (data directory) id, but
          * may list an earlier store at this node's address. */
         maybe_join_through(node, &message);
@@ -556,7 +556,7 @@ static void record_reply(struct node *node, struct bootstrap_address *address,
     if (has_cluster && address->is_probe) {
         address->reply = BOOTSTRAP_FOUND;
     } else if (message->placement.count > 0) {
-        if (!take_placement(node, message)) address->reply = BOOTSTRAP_BAD_GENESIS;
+        if (!adopt_placement(node, message)) address->reply = BOOTSTRAP_BAD_GENESIS;
     } else if (has_cluster) {
         address->reply =
             message->status == JOIN_STATUS_NONE ? BOOTSTRAP_NOT_LISTED : BOOTSTRAP_HAS_STATUS;

@@ -31,7 +31,7 @@ static bool is_free(const struct node_joiner *joiner)
  * with the oldest result. Returns NULL if all slots wait for a reply, or for the next request of a
  * node that was reached. Otherwise many nodes that ask in turn would displace each other's results,
  * and none would be admitted. */
-static struct node_joiner *take_slot(struct node *node, const struct member *member)
+static struct node_joiner *acquire_slot(struct node *node, const struct member *member)
 {
     struct node_joiner *oldest = NULL;
     for (uint32_t i = 0; i < NODE_JOINERS_MAX; i++) {
@@ -68,7 +68,7 @@ static enum join_status call_back(struct node *node, struct member *member)
 {
     /* The id comes from a decoded bootstrap message, and the decoder rejects a zero id. */
     TL_ASSERT(!store_id_is_zero(&member->store_id));
-    struct node_joiner *joiner = take_slot(node, member);
+    struct node_joiner *joiner = acquire_slot(node, member);
     if (joiner == NULL) return JOIN_STATUS_WAIT;
 
     joiner->is_reserved = false;

@@ -87,7 +87,7 @@ static void schedule_check(struct node *node, uint64_t time_ns)
     node->fetches.check_ns = TL_MIN(node->fetches.check_ns, time_ns);
 }
 
-static void take_place(struct node *node, const struct node_fetch *fetch)
+static void count_as_waiting(struct node *node, const struct node_fetch *fetch)
 {
     /* The wait for a read index was counted as a request in place of this fetch, and has ended. */
     node_continue_request(node, fetch->fetch.group, fetch->fetch.tenant);
@@ -138,7 +138,7 @@ static void leave_state(struct node *node, struct node_fetch *fetch)
         node_prefetch_cancel(node, &fetch->prefetch);
     if (fetch->state == FETCH_READING) {
         node_read_cancel(node, &fetch->read); /* no effect if the wait for a read index has ended */
-        take_place(node, fetch);
+        count_as_waiting(node, fetch);
     }
     fetch->state = FETCH_IDLE;
 }
@@ -402,7 +402,7 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
 
 /* Registers the read request in the table of requests sent to peers, and returns the request id by
  * which the reply will find it. The table has a slot for every request that can be waiting. */
-static uint64_t take_slot(struct node *node, struct node_fetch *fetch)
+static uint64_t allocate_slot(struct node *node, struct node_fetch *fetch)
 {
     uint64_t request_id = ++node->forwards.sequence;
     while (*slot_of(node, request_id) != NULL) request_id = ++node->forwards.sequence;
@@ -435,7 +435,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
     fetch->is_substitute =
         group != NULL && (group->repair.is_damaged || node_group_is_rewound(group));
     fetch->asked = store;
-    fetch->fetch.request_id = take_slot(node, fetch);
+    fetch->fetch.request_id = allocate_slot(node, fetch);
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
@@ -628,8 +628,8 @@ void node_fetches_seek(struct node *node)
 /* Completes the read request, or repeats it if the row may be stale. This node may have
  * acknowledged a write without a quorum, and had the group commit it later. A row from a replica
  * that has not applied that write yet would hide the client's own write. */
-static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
-                        const struct fetch_result *result)
+static void handle_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
+                          const struct fetch_result *result)
 {
     raft_group group = fetch->fetch.group;
     bool is_own_row = !fetch->is_inbound && fetch->fetch.kind == FETCH_ROW && !fetch->fetch.is_at &&
@@ -643,7 +643,7 @@ static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err
 
 /* Restarts a request for which one replica lacks the events. The next peer is asked at
  * once. */
-static void take_compacted(struct node *node, struct node_fetch *fetch)
+static void handle_compacted(struct node *node, struct node_fetch *fetch)
 {
     try_again(node, fetch);
     fetch->retry_ns = 0;
@@ -711,7 +711,7 @@ static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t
         return;
     }
     fetch->is_compacted_here = err == TL_ERR_COMPACTED;
-    (fetch->is_compacted_here ? take_compacted : try_again)(node, fetch);
+    (fetch->is_compacted_here ? handle_compacted : try_again)(node, fetch);
 }
 
 /* Returns whether a read index has shown that the fetch's revision does not exist yet. */
@@ -759,7 +759,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     }
     if (err == TL_ERR_COMPACTED && !fetch->is_inbound) {
         fetch->is_compacted_here = true;
-        take_compacted(node, fetch);
+        handle_compacted(node, fetch);
         return;
     }
     if (err == TL_OK && result.has_lease && node_fetch_lease_is_locked(group, fetch, result.rows)) {
@@ -768,7 +768,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     }
 
     if (err != TL_OK || is_done) {
-        take_result(node, fetch, err, &result);
+        handle_result(node, fetch, err, &result);
         return;
     }
     make_ready(node, fetch); /* at the end of the list, so that other scans get time */
@@ -870,12 +870,12 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
         struct node_group *group = node_find_group(node, fetch->fetch.group);
         if (fetch->is_substitute && group != NULL)
             group->reads.fetched_index = TL_MAX(group->reads.fetched_index, reply.result.applied);
-        take_result(node, fetch, reply.err, &reply.result);
+        handle_result(node, fetch, reply.err, &reply.result);
     } else if (reply.err == TL_ERR_AHEAD && fetch->fetch.is_at) {
         finish(node, fetch, reply.err, NULL);
     } else if (reply.err == TL_ERR_COMPACTED) {
         fetch->compacted_count++;
-        take_compacted(node, fetch);
+        handle_compacted(node, fetch);
     } else {
         fetch->was_locked |= reply.err == TL_ERR_LOCKED;
         if (reply.err == TL_ERR_DAMAGED) fetch->damaged_at |= bit_of(node, fetch, peer);

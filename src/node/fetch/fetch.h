@@ -81,7 +81,7 @@ TL_MUST_CHECK enum tl_err node_group_prove(struct node_group *group, struct node
 
 /* ---- watch.c ---- */
 /* Empties and returns the node's shared buffer for one batch of watch events (changes of keys). */
-struct buf *node_take_events(struct node *node);
+struct buf *node_reset_events(struct node *node);
 /* Delivers new changes of keys to the clients that watch them. Called once per iteration of the
  * event loop, after the committed entries have been applied. */
 void node_watches_step(struct node *node);

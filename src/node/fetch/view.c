@@ -57,7 +57,7 @@ static bool is_time_up(void *context)
 }
 
 /* Empties and returns the node's shared buffer for the rows of one result. */
-static struct buf *take_rows(struct node *node)
+static struct buf *reset_rows(struct node *node)
 {
     struct buf **rows = &node->fetches.rows;
     if (*rows == NULL) *rows = buf_create(FETCH_RESULT_BYTES_MAX);
@@ -223,7 +223,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     TL_ASSERT(group->storage.views != NULL);
     const struct group_state *state = &group->state.group;
     struct slice slice = {.node = node,
-                          .rows = take_rows(node),
+                          .rows = reset_rows(node),
                           .limit_ns = limit_ns,
                           .lease_time_us = node_lease_time_us(node, group->id),
                           .position = fetch->fetch.position};
@@ -267,7 +267,7 @@ enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch
 {
     const struct group_state *state = &group->state.group;
     const struct event_filter filter = fetch_filter(fetch);
-    struct buf *events = node_take_events(group->node);
+    struct buf *events = node_reset_events(group->node);
     uint64_t last = fetch->is_probe ? fetch->position : state->revision;
     uint32_t checked_count;
     *out_result = (struct fetch_result){
@@ -299,7 +299,7 @@ static enum tl_err check_deletions(struct node_group *group, struct node_fetch *
 {
     struct fetch_proof *proof = &fetch->proof;
     const struct event_filter filter = fetch_filter(&fetch->fetch);
-    struct buf *deleted = node_take_events(group->node);
+    struct buf *deleted = node_reset_events(group->node);
     do {
         uint32_t checked_count;
         enum tl_err err =

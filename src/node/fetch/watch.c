@@ -351,7 +351,7 @@ static bool fetch_events(struct node *node, struct watch_part *part)
     return false;
 }
 
-struct buf *node_take_events(struct node *node)
+struct buf *node_reset_events(struct node *node)
 {
     struct buf **events = &node->watches.events;
     if (*events == NULL) *events = buf_create(HISTORY_READ_BYTES_MAX);
@@ -374,7 +374,7 @@ static bool serve_part(struct node *node, struct watch_part *part)
 
     uint64_t last = applied_revision(node, part->group);
     uint64_t position = part->position;
-    struct buf *events = node_take_events(node);
+    struct buf *events = node_reset_events(node);
     if (position < last) {
         uint32_t checked_count;
         enum tl_err err = history_read(history, &part->watch->filter, position, last, events,

@@ -187,7 +187,7 @@ static void defer_campaign(struct node_group *group)
     }
 }
 
-static void take_output(struct node_group *group, struct node_batch **batch)
+static void collect_output(struct node_group *group, struct node_batch **batch)
 {
     struct node *node = group->node;
     TL_ASSERT(group->core.output == NULL);
@@ -356,7 +356,7 @@ void node_execute(struct node *node)
     TL_ASSERT(!node->is_failed);
     struct node_batch *batch = NULL;
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
-        take_output(node->groups[i], &batch);
+        collect_output(node->groups[i], &batch);
     }
     node->store.proposed_bytes = 0;
     if (batch != NULL && !node->is_failed) {

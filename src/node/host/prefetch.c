@@ -92,7 +92,7 @@ static void finish_all(struct node *node, struct prefetch_list *list)
 }
 
 /* Sets the results of the requests of a job that is done, and requeues the deferred requests. */
-static void take_results(struct node *node, struct prefetch_slot *slot)
+static void collect_results(struct node *node, struct prefetch_slot *slot)
 {
     const struct prefetch *prefetch = slot->job.prefetch;
     struct node_prefetch *next = NULL;
@@ -121,7 +121,7 @@ void node_prefetches_deliver(struct node *node)
             continue;
         }
 
-        take_results(node, slot);
+        collect_results(node, slot);
         finish_all(node, &slot->requests);
         prefetch_destroy(TL_TAKE(&slot->job.prefetch));
     }

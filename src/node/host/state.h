@@ -199,7 +199,7 @@ struct node_watches {
     /* when to next check that each group has an up-to-date source of watch events */
     uint64_t check_ns;
     struct prng prng;
-    struct buf *events; /* the reusable buffer of watch events that node_take_events() returns */
+    struct buf *events; /* the reusable buffer of watch events that node_reset_events() returns */
 };
 
 /* The fetches: reads that are served by a local replica, or else sent to a peer that has a replica

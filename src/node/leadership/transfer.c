@@ -476,8 +476,8 @@ enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct byte
 
 /* ---- replies of the leader ---- */
 
-static void take_reply(struct node_leader_transfer *transfer,
-                       const struct leader_transfer_reply *reply)
+static void handle_reply(struct node_leader_transfer *transfer,
+                         const struct leader_transfer_reply *reply)
 {
     TL_ASSERT(transfer->state == TRANSFER_STATE_ASKED);
     struct node *node = transfer->node;
@@ -512,7 +512,7 @@ enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer, struc
             transfer->state == TRANSFER_STATE_ASKED && transfer->request_id == reply.request_id;
         if (!is_match) continue;
         if (transfer->asked != peer) return TL_ERR_INVALID;
-        take_reply(transfer, &reply);
+        handle_reply(transfer, &reply);
         return TL_OK;
     }
     return TL_OK; /* a late reply to a request that has ended */

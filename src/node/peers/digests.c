@@ -244,7 +244,8 @@ void node_group_record_digest(struct node_group *group)
     }
 }
 
-static void take_report(struct node_group *group, raft_id peer, const struct digest_report *report)
+static void handle_report(struct node_group *group, raft_id peer,
+                          const struct digest_report *report)
 {
     TL_ASSERT(peer != group->node->self);
     digests_check(group);
@@ -267,7 +268,7 @@ enum tl_err node_on_digests(struct node *node, raft_id peer, struct bytes payloa
         enum tl_err err = digest_report_decode(&reader, &report);
         if (err != TL_OK) return err;
         struct node_group *group = node_find_group(node, report.group);
-        if (group != NULL && !node->is_failed) take_report(group, peer, &report);
+        if (group != NULL && !node->is_failed) handle_report(group, peer, &report);
     }
     return TL_OK;
 }

@@ -338,7 +338,7 @@ void node_count_request(struct node *node, raft_group tablet, bool is_write)
 
 /* Returns *count as a rate per second, and resets the count. The rate is rounded up, so that 0
  * means no requests. */
-static uint32_t take_rate(uint64_t *count, uint64_t span_ms)
+static uint32_t collect_rate(uint64_t *count, uint64_t span_ms)
 {
     uint64_t per_s = (*count * 1000 + span_ms - 1) / span_ms;
     *count = 0;
@@ -352,8 +352,8 @@ static void maybe_end_window(struct node *node)
     if (span_ms < RATE_WINDOW_MS) return;
     reports->window_ns = node->now_ns;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        reports->rates[i].reads_per_s = take_rate(&reports->reads_counts[i], span_ms);
-        reports->rates[i].writes_per_s = take_rate(&reports->writes_counts[i], span_ms);
+        reports->rates[i].reads_per_s = collect_rate(&reports->reads_counts[i], span_ms);
+        reports->rates[i].writes_per_s = collect_rate(&reports->writes_counts[i], span_ms);
     }
 }
 

@@ -216,13 +216,13 @@ static bool is_repeatable(const struct coordinator *coordinator)
     return coordinator->txn != NULL && !txn_traits(coordinator->txn).may_write;
 }
 
-static void take_outcome(struct part *part, enum tl_err err, const struct kv_result *result);
+static void handle_outcome(struct part *part, enum tl_err err, const struct kv_result *result);
 static void advance(struct coordinator *coordinator);
 
 static void on_done(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
     struct part *part = TL_CONTAINER_OF(write, struct part, write);
-    take_outcome(part, err, result);
+    handle_outcome(part, err, result);
     part->coordinator->pending_count--;
     advance(part->coordinator);
 }
@@ -259,7 +259,7 @@ static void send_step(struct part *part, struct command command, struct attempt_
         coordinator->pending_count++;
     } else {
         buf_release(TL_TAKE(&part->write.entry));
-        take_outcome(part, err, NULL);
+        handle_outcome(part, err, NULL);
     }
 }
 
@@ -353,7 +353,7 @@ static uint64_t sum_effects(const struct coordinator *coordinator, enum txn_bran
 
 /* Keeps the votes of a participant. The results of a branch that is too large are not needed, so a
  * coordinator keeps at most twice TXN_EFFECT_BYTES_MAX. */
-static void take_votes(struct part *part, const struct kv_result *result)
+static void keep_votes(struct part *part, const struct kv_result *result)
 {
     struct coordinator *coordinator = part->coordinator;
     if (result->status != KV_PREPARED || !votes_decode(result->results, part->votes)) {
@@ -372,11 +372,11 @@ static void take_votes(struct part *part, const struct kv_result *result)
         (void)votes_decode(buf_bytes(part->results), part->votes); /* checked above */
 }
 
-static void take_prepared(struct part *part, enum tl_err err, const struct kv_result *result)
+static void handle_prepared(struct part *part, enum tl_err err, const struct kv_result *result)
 {
     struct coordinator *coordinator = part->coordinator;
     part->may_have_intent = err == TL_OK || err == TL_ERR_UNKNOWN;
-    if (err == TL_OK && coordinator->err == TL_OK) take_votes(part, result);
+    if (err == TL_OK && coordinator->err == TL_OK) keep_votes(part, result);
     if (err != TL_OK && (coordinator->err == TL_OK || is_transient(coordinator->err)))
         coordinator->err = err;
 }
@@ -452,7 +452,7 @@ static void send_decide(struct coordinator *coordinator)
 }
 
 /* Records from the home's result whether the attempt has a commit record (C2). */
-static void take_decision(struct part *home, const struct kv_result *result)
+static void record_decision(struct part *home, const struct kv_result *result)
 {
     struct coordinator *coordinator = home->coordinator;
     if ((result->flags & KV_RESULT_COMMITTED) != 0) {
@@ -467,12 +467,12 @@ static void take_decision(struct part *home, const struct kv_result *result)
     coordinator->has_all_results = (result->flags & KV_RESULT_REPLAYED) != 0;
 }
 
-static void take_decided(struct part *home, enum tl_err err, const struct kv_result *result)
+static void handle_decided(struct part *home, enum tl_err err, const struct kv_result *result)
 {
     struct coordinator *coordinator = home->coordinator;
     coordinator->err = err;
     if (err != TL_OK) return;
-    take_decision(home, result);
+    record_decision(home, result);
     if (result->status == KV_FENCED) {
         coordinator->err = TL_ERR_STALE;
     } else if (result->status == KV_PREPARED) {
@@ -495,7 +495,7 @@ static void send_resolve(struct coordinator *coordinator)
 
 /* The home's results are lost with the reply to the DECIDE. With an idempotency key, the next
  * attempt finds them in the record. */
-static void take_resolved(struct part *home, enum tl_err err, const struct kv_result *result)
+static void handle_resolved(struct part *home, enum tl_err err, const struct kv_result *result)
 {
     struct coordinator *coordinator = home->coordinator;
     if (err != TL_OK) {
@@ -505,7 +505,7 @@ static void take_resolved(struct part *home, enum tl_err err, const struct kv_re
         respond(coordinator, TL_ERR_UNKNOWN, NULL);
         return;
     }
-    take_decision(home, result);
+    record_decision(home, result);
     if (is_repeatable(coordinator)) return;
     if (coordinator->outcome != ATTEMPT_ABORTED) {
         coordinator->err = TL_OK;
@@ -537,7 +537,7 @@ static void send_finish(struct coordinator *coordinator)
     }
 }
 
-static void take_finished(struct part *part, enum tl_err err, const struct kv_result *result)
+static void handle_finished(struct part *part, enum tl_err err, const struct kv_result *result)
 {
     if (!is_writer(part)) return;
     part->coordinator->awaited_count--;
@@ -547,15 +547,15 @@ static void take_finished(struct part *part, enum tl_err err, const struct kv_re
 
 /* ---- the order of the stages ---- */
 
-static void take_outcome(struct part *part, enum tl_err err, const struct kv_result *result)
+static void handle_outcome(struct part *part, enum tl_err err, const struct kv_result *result)
 {
-    static void (*const takers[])(struct part *, enum tl_err, const struct kv_result *) = {
-        [STAGE_PREPARING] = take_prepared,
-        [STAGE_DECIDING] = take_decided,
-        [STAGE_RESOLVING] = take_resolved,
-        [STAGE_FINISHING] = take_finished,
+    static void (*const handlers[])(struct part *, enum tl_err, const struct kv_result *) = {
+        [STAGE_PREPARING] = handle_prepared,
+        [STAGE_DECIDING] = handle_decided,
+        [STAGE_RESOLVING] = handle_resolved,
+        [STAGE_FINISHING] = handle_finished,
     };
-    takers[part->coordinator->stage](part, err, result);
+    handlers[part->coordinator->stage](part, err, result);
 }
 
 /* Returns whether the coordinator has a client for which it may begin another attempt. */

@@ -38,7 +38,7 @@ static void on_inbound_done(struct node_write *write, enum tl_err err,
     node->forwards.inbounds_free = inbound;
 }
 
-static struct node_inbound *take_inbound(struct node *node)
+static struct node_inbound *allocate_inbound(struct node *node)
 {
     struct node_inbound *inbound = node->forwards.inbounds_free;
     if (inbound != NULL) {
@@ -70,7 +70,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
 
     struct buf *entry = entry_create(ENTRY_COMMAND, forward.command.count);
     memcpy(entry->data + ENTRY_HEADER_BYTES, forward.command.data, forward.command.count);
-    struct node_inbound *inbound = take_inbound(node);
+    struct node_inbound *inbound = allocate_inbound(node);
     inbound->peer = peer;
     inbound->peer_request_id = forward.request_id;
     inbound->write = (struct node_write){

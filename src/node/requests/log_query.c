@@ -80,7 +80,7 @@ static bool is_own(const struct node *node, const struct node_log_query *query)
     return query == &node_find_group(node, query->group)->log.start_check;
 }
 
-static struct node_job *take_read(struct node_log_query *query)
+static struct node_job *detach_read(struct node_log_query *query)
 {
     TL_ASSERT(query->state == LOG_QUERY_READ_DONE);
     return TL_CONTAINER_OF(TL_TAKE(&query->read), struct node_job, read);
@@ -93,7 +93,7 @@ static struct node_job *detach(struct node *node, struct node_log_query *query)
     query_check(node, query);
     list_remove(&node->log_queries.queue, query);
     struct node_job *job = NULL;
-    if (query->state == LOG_QUERY_READ_DONE) job = take_read(query);
+    if (query->state == LOG_QUERY_READ_DONE) job = detach_read(query);
     query->read = NULL;
     query->state = LOG_QUERY_IDLE;
     TL_ASSERT(is_own(node, query) || node->log_queries.count > 0);
@@ -227,7 +227,7 @@ static void set_bounds(const struct node_group *group, struct node_log_query *qu
 
 /* If the entries [from, to] and their predecessor are in memory, attaches them to the query as a
  * completed read and returns true. */
-static bool take_from_memory(const struct node_group *group, struct node_log_query *query,
+static bool read_from_memory(const struct node_group *group, struct node_log_query *query,
                              raft_index from, raft_index to)
 {
     TL_ASSERT(from >= 1);
@@ -288,7 +288,7 @@ static void begin_entries(struct node_group *group, struct node_log_query *query
         finish(node, query, TL_ERR_COMPACTED);
     } else if (from > query->last) {
         finish(node, query, TL_OK);
-    } else if (take_from_memory(group, query, from, to)) {
+    } else if (read_from_memory(group, query, from, to)) {
         finish_entries(node, query);
     } else {
         start_read(node, query, from, to);
@@ -310,7 +310,7 @@ static void on_entries_read(struct node *node, struct node_log_query *query)
         finish(node, query, TL_ERR_CORRUPT);
         return;
     }
-    node_free_job(node, take_read(query));
+    node_free_job(node, detach_read(query));
     query->state = LOG_QUERY_QUEUED;
     begin_entries(node_find_group(node, query->group), query);
 }
@@ -348,7 +348,7 @@ static void on_slice_read(struct node *node, struct node_log_query *query)
         return;
     }
 
-    struct node_job *job = take_read(query);
+    struct node_job *job = detach_read(query);
     /* A read for verification returns only the last entry that it checked. */
     TL_ASSERT(job->read.entries_count <= 1);
     query->state = LOG_QUERY_QUEUED;

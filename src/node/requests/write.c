@@ -90,7 +90,7 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
 
 /* ---- slots, which map request ids to forwarded writes ---- */
 
-static void take_slot(struct node *node, struct node_write *write)
+static void allocate_slot(struct node *node, struct node_write *write)
 {
     TL_ASSERT(write->request_id == 0);
     /* The table of forwarded writes has a slot for every request that can be waiting. */
@@ -270,7 +270,7 @@ static bool asks_for_checkpoint(const struct node *node, const struct node_write
 
 /* Counts the write as a waiting request. A renewal prefers a reserved place, and a command that
  * ends locks takes one if no other is left. */
-static bool take_place(struct node *node, struct node_write *write)
+static bool count_as_waiting(struct node *node, struct node_write *write)
 {
     /* Any client may ask for checkpoints, which must not take the places of administrative
      * requests. */
@@ -311,7 +311,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     TL_ASSERT(write->entry != NULL);
     TL_ASSERT(write->on_done != NULL);
     TL_ASSERT(write->entry->count > ENTRY_HEADER_BYTES);
-    if (!take_place(node, write)) {
+    if (!count_as_waiting(node, write)) {
         node->metrics.writes_refused_count++;
         return TL_ERR_FULL;
     }
@@ -526,8 +526,8 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
  * Raft groups. Timestamps may only advance at a limited rate (log_time.h), so the write may have to
  * wait. Returns false then, or if the write has failed because the token is too far in the
  * future. */
-static bool take_time(struct node_group *group, struct node_write *write, uint64_t causal_token_us,
-                      uint64_t *time_us)
+static bool choose_time(struct node_group *group, struct node_write *write,
+                        uint64_t causal_token_us, uint64_t *time_us)
 {
     struct node *node = group->node;
     if (node_group_token_is_ahead(group, causal_token_us)) {
@@ -544,7 +544,7 @@ static bool take_time(struct node_group *group, struct node_write *write, uint64
 
 /* Returns true if the write must keep waiting for the leader's log timestamps to reach the newest
  * timestamp that its client has seen. To avoid decoding the command again, this uses the end of the
- * wait that take_time() estimated, unless the Raft term has changed since. */
+ * wait that choose_time() estimated, unless the Raft term has changed since. */
 static bool is_waiting_for_time(const struct node_group *group, const struct node_write *write)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
@@ -616,7 +616,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     /* The leader writes its times and limits into the entry, so that all replicas apply the command
      * with the same values. */
     uint64_t time_us = proposing->time_us;
-    if (!take_time(group, write, command->causal_token_us, &time_us)) return;
+    if (!choose_time(group, write, command->causal_token_us, &time_us)) return;
     node_stamp_records(node, write->entry, command, records_allowed);
     if (command->is_timed) node_group_stamp(group, write->entry);
     raft_index index = 0;
@@ -734,7 +734,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     if (write->deadline_ns <= node->now_ns) return;
 
     leave_state(node, write);
-    take_slot(node, write);
+    allocate_slot(node, write);
     uint64_t left_ms = (write->deadline_ns - node->now_ns) / 1000000;
     const struct forward forward = {
         .is_relay = is_relay,
@@ -878,8 +878,8 @@ static void note_intent(struct node_group *group, struct node_write *write)
 }
 
 /* Ends a write whose entry has been applied, unless a lock has refused it. */
-static void take_result(struct node_group *group, struct node_write *write, const struct buf *entry,
-                        const struct kv_result *result)
+static void handle_result(struct node_group *group, struct node_write *write,
+                          const struct buf *entry, const struct kv_result *result)
 {
     moving_average_add(&group->node->health.proposal_ns, group->node->now_ns - write->proposed_ns);
     group->node->health.proposed_ns = write->proposed_ns;
@@ -939,7 +939,7 @@ void node_group_writes_applied(struct node_group *group, const struct buf *entry
     if (write == NULL || write->index > index) return;
     TL_ASSERT(write->index == index);
     TL_ASSERT(result != NULL);
-    take_result(group, write, entry, result);
+    handle_result(group, write, entry, result);
 }
 
 /* Fails the proposed writes that a newly installed snapshot covers. A snapshot contains the state
