@@ -549,6 +549,7 @@ static bool check_options(struct command *command)
                               verb->action != NULL ? " " : "",
                               verb->action != NULL ? verb->action : "", option->name);
     }
+
     if (command->config_file != NULL && cli->endpoints != NULL) {
         return command_refuse(command, "--config and --endpoints exclude each other");
     }
@@ -585,6 +586,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     bool has_expiry = cli->write.ttl_s != 0 || cli->write.lease != 0;
     if (cli->args_count < verb->args_min) return "an argument is missing";
     if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
+
     if (verb->run == cli_export) return check_export(cli);
     if (verb->run == cli_scan) {
         if (cli->count && cli->delimiter != NULL)
@@ -592,6 +594,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
         return has_key && cli->scan.prefix != NULL ? "PREFIX and --prefix exclude each other"
                                                    : NULL;
     }
+
     if ((verb->options & BIT(OPTION_PREFIX)) != 0 && has_key && cli_has_range(cli)) {
         return "a key and a range exclude each other";
     }
@@ -601,6 +604,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (verb->run == cli_history && !has_key && !cli_has_range(cli)) {
         return "a key or a range is missing";
     }
+
     if (verb->run == cli_can_stop && (cli->args_count > 1) == (cli->zone != NULL)) {
         return cli->zone != NULL ? "ADDRESS and --zone exclude each other"
                                  : "an address or --zone is missing";
@@ -612,6 +616,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
         return "--allow-missing and --dir exclude each other";
     if (cli->etcd_url != NULL && (cli->dir != NULL || cli->allows_missing))
         return "--etcd excludes --dir and --allow-missing";
+
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
     if (verb == verb_find("token", "rotate") && cli->overlap_s < 0) return "--overlap is missing";

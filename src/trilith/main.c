@@ -125,6 +125,7 @@ static bool connect_endpoints(struct command *command, struct node_config *confi
 {
     struct cli *cli = command->cli;
     if (!choose_endpoints(command, config)) return false;
+
     /* TRILITH_CA does not count, because it may be set for other commands. */
     bool has_ca = command->credentials.ca_file != NULL;
     const char *mistake = endpoints_parse(cli->endpoints, has_ca, endpoints);
@@ -133,12 +134,14 @@ static bool connect_endpoints(struct command *command, struct node_config *confi
         return false;
     }
     cli->endpoints = (const char *)endpoints->data;
+
     if (!load_credentials(command, config)) return false;
     cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
     if (cli->client == NULL) {
         (void)fprintf(stderr, "trilith: endpoints: there are too many\n");
         return false;
     }
+
     if (command->verb->run != cli_shell) trilith_client_set_single_round(cli->client);
     trilith_client_set_cluster(cli->client, "");
     return true;

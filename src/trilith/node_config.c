@@ -144,6 +144,8 @@ static bool add_listener(struct node_config *config)
 {
     const char *text = string_of(&config->listen);
     if (text == NULL) return true;
+
+    /* A bare IP address has the port of the setting `address`. */
     struct address listener;
     struct in6_addr ip;
     bool is_ip = inet_pton(AF_INET, text, &ip) == 1 || inet_pton(AF_INET6, text, &ip) == 1;
@@ -151,12 +153,14 @@ static bool add_listener(struct node_config *config)
         return refuse(config, "listen: \"%s\" is neither a HOST:PORT nor an IP address", text);
     }
     if (is_ip) (void)snprintf(listener.host, sizeof listener.host, "%s", text);
+
     bool is_ipv6 = strchr(listener.host, ':') != NULL;
     const char *loopback = is_ipv6 ? "::1" : "127.0.0.1";
     const char *host = address_is_wildcard(&listener) ? loopback : listener.host;
     bool is_in_certificate = config->certificate_file.data == NULL &&
                              (strcmp(host, loopback) == 0 || strcmp(host, "localhost") == 0);
     if (config->secret_file.data != NULL && !is_in_certificate) return true;
+
     char endpoint[CLI_ENDPOINT_BYTES];
     (void)snprintf(endpoint, sizeof endpoint, is_ipv6 ? "[%s]:%u" : "%s:%u", host,
                    (unsigned)listener.port);

@@ -104,16 +104,20 @@ static bool check_rights(const struct cli *cli, const char *prefix)
 
 int cli_bench(struct cli *cli)
 {
+    /* The survey only checks that the endpoints lead to one cluster. */
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "bench", &survey);
     cli_survey_end(&survey);
     if (code != TRILITH_OK) return code;
+
+    /* A random prefix keeps the keys apart from the user's, and from those of another run. */
     uint64_t id;
     if (getrandom(&id, sizeof id, 0) != sizeof id) return TRILITH_ERROR;
     char path[64];
     const char *prefix = path + strlen("/v1/kv/");
     (void)snprintf(path, sizeof path, "/v1/kv/trilith-bench/%016" PRIx64 "/", id);
     if (!check_rights(cli, prefix)) return TRILITH_ERROR;
+
     const struct load_family family = {"kv", path, "", "", NULL, prefix};
     struct load_settings load = *cli->load;
     load.targets = cli->endpoints;
@@ -121,10 +125,13 @@ int cli_bench(struct cli *cli)
     load.family = &family;
     load.is_unrouted = cli->is_unrouted;
     load.is_stopped = &is_stopped;
+
     (void)fprintf(stderr, "Writes %u keys below %s, measures for %u s, and deletes the keys.\n",
                   load.keys_count, prefix, load.seconds);
     catch_signals();
     code = measure(cli, &load);
+
+    /* The keys are deleted even after a failed or interrupted measurement. */
     uint64_t deleted_count = ask_each_key(&load, LOAD_DELETE);
     if (deleted_count < load.keys_count) {
         (void)fprintf(stderr, "trilith: bench: %" PRIu64 " keys below %s could not be deleted\n",

@@ -58,8 +58,10 @@ int cli_fault(struct cli *cli)
                       fault_command_usage);
         return TRILITH_USAGE;
     }
+
     struct trilith_client *client = connect_first(cli);
     if (client == NULL) return TRILITH_USAGE;
+
     const void *body = command.body[0] != '\0' ? command.body : NULL;
     bool is_write = strcmp(command.method, "GET") != 0;
     uint64_t begin_ms = clock_ms();
@@ -67,6 +69,9 @@ int cli_fault(struct cli *cli)
     enum trilith_status status =
         trilith_request(client, command.method, command.path, body, strlen(command.body), headers,
                         is_write, &response);
+
+    /* A node that the fault has killed sends no response. It differs from a node that hangs in that
+     * the request ends before the timeout. */
     bool is_cut_off = status == TRILITH_UNKNOWN && response.http_status == 0 &&
                       clock_ms() - begin_ms < cli->timeout_ms;
     int code = TRILITH_OK;
@@ -77,6 +82,7 @@ int cli_fault(struct cli *cli)
     } else {
         code = cli_report(&response, status, cli->args[0]);
     }
+
     trilith_response_clear(&response);
     trilith_client_destroy(client);
     return code;

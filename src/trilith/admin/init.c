@@ -31,16 +31,19 @@ static bool create_secret(struct key_files *files)
     struct stat status;
     if (lstat(files->secret, &status) == 0) return true;
     if (errno != ENOENT) return fail(files->secret, strerror(errno));
+
     char text[SECRET_TEXT_BYTES];
     if (!secret_generate(text)) return fail(files->secret, "the system has no random numbers");
     struct output_file file;
     if (!output_file_open(&file, "init", files->secret)) return false;
     (void)fprintf(file.out, "%s\n", text); /* The commit reports a failed write. */
     explicit_bzero(text, sizeof text);
+
     const char *name;
     if (!output_file_commit_beside(&file, &name)) return false;
     files->is_secret_new = name == file.path;
     if (files->is_secret_new) return true;
+
     /* The name is taken, or the file system cannot rename without replacing. */
     files->is_secret_new = link(name, files->secret) == 0;
     bool is_ok = files->is_secret_new || errno == EEXIST || fail(files->secret, strerror(errno));
@@ -64,11 +67,13 @@ static bool derive_files(struct key_files *files, const struct secrets *secrets)
         return fail(files->secret, "the file has only the line `open`; add a secret, such as the "
                                    "one that `trilith init` writes into a new directory");
     }
+
     files->ids_count = secrets->count;
     for (uint32_t i = 0; i < secrets->count; i++) {
         memcpy(files->ids[i], secrets->all[i].id, SECRET_ID_BYTES);
     }
     files->has_open = secrets->has_open;
+
     char *pem = secrets_authorities_pem(secrets);
     if (pem == NULL) return fail(files->ca, "OpenSSL cannot make the certificate");
     bool is_ok = replace_file(files->ca, 0644, pem, "") &&
@@ -86,8 +91,10 @@ bool key_files_write(const char *dir, struct key_files *out_files)
         !make_path(dir, KEY_FILE_TOKEN, out_files->token)) {
         return false;
     }
+
     if (mkdir(dir, 0700) != 0 && errno != EEXIST) return fail(dir, strerror(errno));
     if (!create_secret(out_files)) return false;
+
     struct secrets secrets;
     char message[SECRET_MESSAGE_BYTES];
     bool is_ok = secrets_read(out_files->secret, &secrets, message)

@@ -65,6 +65,7 @@ static void add_checked(struct cli_table *table, const struct checked *node)
                                                             : "error");
         return;
     }
+
     cli_table_set(table, row, 1, "%llu", cli_json_number(node->result, "first"));
     cli_table_set(table, row, 2, "%llu", cli_json_number(node->result, "last"));
     cli_table_set(table, row, 3, "%llu", cli_json_number(node->result, "count"));
@@ -111,10 +112,12 @@ static int verify_one(struct cli *cli)
         return TRILITH_ERROR;
     }
     trilith_client_set_cluster(client, cli->identity.cluster_id);
+
     struct trilith_response response;
     enum trilith_status status;
     json_t *result = verify_some_node(cli, client, &response, &status);
     trilith_client_destroy(client);
+
     int code = TRILITH_OK;
     if (result == NULL) {
         code = cli_report(&response, status, "log verify");
@@ -127,6 +130,7 @@ static int verify_one(struct cli *cli)
         (void)printf("%s", (const char *)response.body);
     }
     if (result != NULL && !json_is_true(json_object_get(result, "ok"))) code = TRILITH_ERROR;
+
     json_decref(result);
     trilith_response_clear(&response);
     return code;
@@ -143,7 +147,9 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     if (member->status == NULL) return;
     node->client = cli_connect_member(cli, member, verify_timeout_ms(cli));
     if (node->client == NULL) return;
+    /* The node sends nothing until it has read its whole log. */
     trilith_client_set_idle_timeout(node->client, verify_timeout_ms(cli) / 1000);
+
     char path[PATH_BYTES];
     verify_path(cli, path);
     struct trilith_response response;
@@ -154,6 +160,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
         (void)cli_report(&response, node->status, address);
         (void)snprintf(node->message, sizeof node->message, "%s", response.message);
     }
+
     trilith_response_clear(&response);
 }
 
@@ -242,6 +249,9 @@ static void compare(const struct cli *cli, struct checked *nodes, uint32_t nodes
     find_common(nodes, nodes_count, comparison);
     comparison->is_complete = true;
     if (!comparison->is_possible) return;
+
+    /* The hash of the last common entry covers all earlier entries, so one request per node is
+     * enough. */
     char hashes[NODES_MAX][HASH_TEXT_BYTES] = {{0}};
     for (uint32_t i = 0; i < nodes_count; i++) {
         if (nodes[i].result == NULL || !nodes[i].is_intact) continue;
@@ -249,6 +259,8 @@ static void compare(const struct cli *cli, struct checked *nodes, uint32_t nodes
             comparison->is_complete = false;
         }
     }
+
+    /* If the bisection fails, the last common entry is reported, because it is known to differ. */
     uint32_t reference = find_reference(hashes, nodes_count);
     for (uint32_t i = 0; i < nodes_count; i++) {
         if (hashes[i][0] == '\0' || strcmp(hashes[i], hashes[reference]) == 0) continue;
@@ -286,6 +298,7 @@ static void print_sentences(const struct cli *cli, const struct checked *nodes,
                          node->differs_from);
         }
     }
+
     if (!comparison->is_possible) {
         (void)printf("There are no two intact chains with common indexes to compare.\n");
     } else if (!comparison->is_complete) {
@@ -303,6 +316,7 @@ static void print_json(const struct cli *cli, const struct checked *nodes, uint3
     json_t *root = json_object();
     json_t *array = json_array();
     cli_json_put(root, "group", json_integer((json_int_t)cli->group));
+
     for (uint32_t i = 0; i < nodes_count; i++) {
         json_t *node = json_object();
         cli_json_put(node, "address", json_string(nodes[i].address));
@@ -316,6 +330,7 @@ static void print_json(const struct cli *cli, const struct checked *nodes, uint3
         (void)json_array_append_new(array, node); /* a failure only omits the node */
     }
     cli_json_put(root, "nodes", array);
+
     if (comparison->is_possible) {
         cli_json_put(root, "common_first", json_integer((json_int_t)comparison->first));
         cli_json_put(root, "common_last", json_integer((json_int_t)comparison->last));
@@ -323,6 +338,7 @@ static void print_json(const struct cli *cli, const struct checked *nodes, uint3
     cli_json_put(root, "agree",
                  json_boolean(comparison->is_possible && comparison->is_complete &&
                               !comparison->has_differing));
+
     cli_print_json(root);
     json_decref(root);
 }
@@ -343,6 +359,7 @@ static int code_of(const struct checked *nodes, uint32_t nodes_count,
             return TRILITH_ERROR;
         }
     }
+
     if (comparison->has_differing) return TRILITH_ERROR;
     if (is_down) return TRILITH_UNAVAILABLE;
     return is_absent ? TRILITH_NOT_FOUND : TRILITH_OK;
@@ -357,6 +374,7 @@ static int verify_cluster(struct cli *cli)
         cli_survey_end(&survey);
         return code;
     }
+
     static struct checked nodes[NODES_MAX];
     uint32_t nodes_count = 0;
     bool is_sharded = cli_is_sharded(survey.cluster); /* then only some nodes have the group */
@@ -373,6 +391,7 @@ static int verify_cluster(struct cli *cli)
                       cli->group);
         return TRILITH_NOT_FOUND;
     }
+
     struct comparison comparison = {.first = 0};
     compare(cli, nodes, nodes_count, &comparison);
     if (cli->format != CLI_FORMAT_JSON) {
@@ -382,6 +401,7 @@ static int verify_cluster(struct cli *cli)
         print_json(cli, nodes, nodes_count, &comparison);
     }
     code = code_of(nodes, nodes_count, &comparison);
+
     for (uint32_t k = 0; k < nodes_count; k++) {
         json_decref(nodes[k].result);
         trilith_client_destroy(nodes[k].client);

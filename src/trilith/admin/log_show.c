@@ -143,17 +143,20 @@ static int show_pages(struct cli *cli, uint64_t from)
         int code = TRILITH_OK;
         json_t *page = get_page(cli, from, left < most ? left : most, &code);
         if (page == NULL) return code;
+
         if (is_table) {
             print_page(page);
         } else {
             print_json_page(page, is_first);
         }
+
         is_first = false;
         size_t blocks_count = json_array_size(json_object_get(page, "blocks"));
         left -= blocks_count < left ? blocks_count : left;
         from = blocks_count > 0 ? cli_json_number(page, "next") : 0;
         json_decref(page);
     }
+
     if (!is_table) print_json_end(from);
     return TRILITH_OK;
 }

@@ -48,6 +48,7 @@ int cli_upgrade(struct cli *cli)
     static const char verb[] = "upgrade finish";
     int code = cli_check_endpoints(cli, verb);
     if (code != TRILITH_OK) return code;
+
     struct trilith_response response;
     enum trilith_status status;
     json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
@@ -63,6 +64,7 @@ int cli_upgrade(struct cli *cli)
         (void)printf("The cluster already uses formats %llu.\n",
                      cli_json_number(root, "format_version"));
     }
+
     json_decref(root);
     trilith_response_clear(&response);
     return code;
@@ -118,6 +120,7 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
         fail(out_job, denial != NULL ? denial : "the node does not respond");
         return;
     }
+
     trilith_client_set_single_attempt(out_job->client);
     struct trilith_response response;
     json_t *root = job_request(out_job, path, body, &response);
@@ -128,6 +131,7 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
     } else if (root == NULL) {
         fail(out_job, response.message);
     }
+
     json_decref(root);
     trilith_response_clear(&response);
 }
@@ -198,6 +202,7 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     uint64_t waiting = cli_groups_with_table(job->status, "damaged");
     bool has_damaged_table = found > 0 || (repairing | waiting) != 0;
     bool is_healthy = !has_failed(job) && !has_damaged_table && logs == 0 && pages == 0;
+
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_array_append_new(
             results,
@@ -216,6 +221,7 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
                      address, found, found == 1 ? "" : "s", repaired,
                      __builtin_popcountll(repairing), __builtin_popcountll(waiting));
     }
+
     if (cli->format != CLI_FORMAT_JSON && logs > 0) {
         (void)printf("%s: damaged log entries found; they are not needed, and are deleted.\n",
                      address);
@@ -234,11 +240,13 @@ static int scrub_members(const struct cli *cli, const struct cli_survey *survey)
     if (jobs == NULL) abort();
     for (size_t i = 0; i < count; i++)
         job_begin(cli, &survey->members[i], "/v1/scrub", "{}", &jobs[i]);
+
     for (size_t over_count = 0; over_count < count;) {
         pause_between_polls();
         over_count = 0;
         for (size_t i = 0; i < count; i++) over_count += is_scrub_over(&jobs[i]);
     }
+
     int code = TRILITH_OK;
     json_t *results = json_array();
     for (size_t i = 0; i < count; i++) {
@@ -318,6 +326,7 @@ static void report_defrag(struct defrag *defrag, const struct job *job, long lon
                                has_failed(job) ? job->error : NULL);
     (void)json_array_append_new(defrag->results, result);
     if (has_failed(job)) defrag->has_failure = true;
+
     if (defrag->cli->format == CLI_FORMAT_JSON) return;
     (void)printf("%s", address);
     if (id >= 0) (void)printf(", group %lld", id);
@@ -371,6 +380,7 @@ static int defrag_members(const struct cli *cli, const struct cli_survey *survey
     struct defrag defrag = {.cli = cli, .results = json_array()};
     for (size_t i = 0; i < survey->members_count && !defrag.is_stopped; i++)
         defrag_member(&defrag, &survey->members[i]);
+
     int code = defrag.has_failure ? TRILITH_ERROR : TRILITH_OK;
     if (cli->group >= 0 && json_array_size(defrag.results) == 0) {
         (void)fprintf(stderr, "trilith: defrag: no node has a replica of group %lld\n",
@@ -383,6 +393,7 @@ static int defrag_members(const struct cli *cli, const struct cli_survey *survey
         (void)fprintf(stderr, "trilith: defrag: stopped, because the last replica may be out of "
                               "service; check `trilith status` and repeat the command\n");
     }
+
     json_decref(defrag.results);
     return code;
 }

@@ -95,6 +95,7 @@ static int add(const struct cli *cli, const char *name)
         (void)fprintf(stderr, "trilith: token add: a prefix must be text in UTF-8\n");
         return TRILITH_USAGE;
     }
+
     int code;
     json_t *root = post_once(cli, "token add", PATH, body, &code);
     free(body);
@@ -105,6 +106,7 @@ static int add(const struct cli *cli, const char *name)
                       name);
     }
     if (root == NULL) return code;
+
     if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else if (!cli->rights.is_certificate) {
@@ -112,6 +114,8 @@ static int add(const struct cli *cli, const char *name)
     } else {
         (void)fprintf(stderr, "Added %s, for client certificates with this common name.\n", name);
     }
+
+    /* The exit code stays 0, so that a script keeps the only copy of the token's text. */
     (void)report_lagging(root, "token add", "refuse the token");
     json_decref(root);
     return TRILITH_OK;
@@ -129,6 +133,7 @@ static int rotate(const struct cli *cli, const char *name)
     }
     char body[80];
     (void)snprintf(body, sizeof body, "{\"overlap\":%lld%s}", (long long)cli->overlap_s, expiry);
+
     int code;
     json_t *root = post_once(cli, "token rotate", path, body, &code);
     if (code == TRILITH_UNKNOWN) {
@@ -136,11 +141,13 @@ static int rotate(const struct cli *cli, const char *name)
                               "is lost; repeat the command\n");
     }
     if (root == NULL) return code;
+
     if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else {
         (void)puts(cli_json_text(root, "token"));
     }
+
     /* The exit code stays 0, so that a script keeps the only copy of the new text. */
     (void)report_lagging(root, "token rotate", "accept only the old text");
     json_decref(root);
@@ -163,6 +170,7 @@ static int remove_token(const struct cli *cli, const char *name)
                               "command until it exits with 0 or with 3 (not found)\n");
     }
     if (root == NULL) return code;
+
     if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else {

@@ -78,12 +78,14 @@ static const char *find_defect(const struct check *check, const struct cli_membe
     if (strcmp(cli_json_text(entry, "store_id"), cli_json_text(member->entry, "store_id")) != 0) {
         return "its store is being replaced";
     }
+
     if ((cli_damaged_groups(member->status) >> id & 1) != 0) return "its table is damaged";
     if (!json_is_true(json_object_get(member->status, "ready"))) return "it is not ready";
     if (cli_find_group(member->cluster, id) == NULL) return "it has no replica";
     const json_t *group = cli_find_group(leader->cluster, id);
     if (lists(json_object_get(group, "differing"), address))
         return "its state differs from the leader's";
+
     /* A group that is already full must not prevent the restarts that give it more space. */
     bool accepts_data = id > 0 && !cli_is_out_of_space(group);
     const json_t *disk = json_object_get(member->status, "disk");
@@ -93,6 +95,7 @@ static const char *find_defect(const struct check *check, const struct cli_membe
     if (accepts_data && cli_is_out_of_space(disk)) {
         return "it has no free space for new data";
     }
+
     if (member == leader) return NULL;
     const json_t *peer = find_only(json_object_get(group, "peers"), address);
     if (peer == NULL) return "its replica is being replaced";
@@ -161,6 +164,7 @@ static enum obstacle check_voters(struct check *check, const struct cli_member *
                                   const json_t *voters)
 {
     if (!lists_stopped(check, voters)) return NO_OBSTACLE;
+
     json_t *uncounted = json_object();
     const struct cli_member *counted[CLUSTER_MEMBERS_MAX];
     size_t count = 0;
@@ -177,6 +181,7 @@ static enum obstacle check_voters(struct check *check, const struct cli_member *
             counted[count++] = cli_survey_find(&check->survey, address);
         }
     }
+
     bool keeps_quorum = count_connected(counted, count, uncounted) > json_array_size(voters) / 2;
     if (!keeps_quorum) (void)json_object_update(check->uncounted, uncounted);
     json_decref(uncounted);
@@ -192,6 +197,7 @@ static enum obstacle check_group(struct check *check, uint32_t id)
     if (check->commits[id] == 0) {
         check->commits[id] = cli_json_integer(cli_find_group(leader->cluster, id), "commit");
     }
+
     /* A replica that may become the next leader may still have the previous configuration. */
     enum obstacle worst = NO_OBSTACLE;
     for (size_t i = 0; i < survey->members_count; i++) {
@@ -234,15 +240,19 @@ static int run_check(struct cli *cli, struct check *check)
     int code = cli_survey_begin(cli, VERB, &check->survey);
     if (code == TRILITH_OK) code = cli_survey_check(cli, VERB, &check->survey);
     if (code != TRILITH_OK) return code;
+
     if (check->survey.members_count == 0) {
         (void)fprintf(stderr, "trilith: " VERB ": there is no cluster yet\n");
         return TRILITH_UNAVAILABLE;
     }
+
+    /* Every member is involved in group 0, so this checks whether any member matches. */
     if (!is_involved(check, 0)) {
         (void)fprintf(stderr, "trilith: " VERB ": no member has the %s \"%s\"\n", kind_of(check),
                       name_of(check));
         return TRILITH_NOT_FOUND;
     }
+
     memset(check->groups, 0, sizeof check->groups);
     (void)json_object_clear(check->uncounted);
     uint32_t groups_count = cli_is_sharded(check->survey.cluster) ? GROUPS_COUNT : 2;

@@ -91,6 +91,8 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
 {
     uint64_t tablets = cli_group_set(json_object_get(shard, "tablets"));
     uint64_t unled = cli_group_set(json_object_get(shard, "without_leader"));
+
+    /* A shard can lose only as many nodes as its weakest tablet. */
     long long least = tablets != 0 ? LLONG_MAX : cli_json_integer(shard, "can_lose");
     for (; tablets != 0; tablets &= tablets - 1) {
         int tablet = __builtin_ctzll(tablets);
@@ -98,6 +100,7 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
         const json_t *source = leader != NULL ? cli_find_group(leader->cluster, tablet) : shard;
         if (cli_json_integer(source, "can_lose") < least)
             least = cli_json_integer(source, "can_lose");
+
         if (leader == NULL) continue;
         if (cli_is_out_of_space(source)) {
             cli_json_put(shard, "space", json_incref(json_object_get(source, "space")));
@@ -105,6 +108,7 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
         if ((unled >> tablet & 1) != 0)
             count_leader(json_object_get(shard, "leaders"), leader->address);
     }
+
     cli_json_put(shard, "can_lose", json_integer((json_int_t)least));
     remove_reached(survey, json_object_get(shard, "without_leader"));
     remove_reached(survey, json_object_get(shard, "without_quorum"));
@@ -189,6 +193,9 @@ int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_su
     int code = cli_survey_begin(cli, verb, out_survey);
     if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
     if (code != TRILITH_OK) return code;
+
+    /* The cluster's tolerance is computed again, because the corrections may change that of any
+     * group or shard. */
     json_t *cluster = out_survey->cluster;
     long long least = LLONG_MAX;
     size_t i;
@@ -206,6 +213,7 @@ int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_su
         if (can_lose < least) least = can_lose;
     }
     if (least != LLONG_MAX) cli_json_put(cluster, "can_lose", json_integer((json_int_t)least));
+
     for (i = 0; i < out_survey->members_count; i++)
         correct_member(out_survey, &out_survey->members[i]);
     correct_healing(out_survey);

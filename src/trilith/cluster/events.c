@@ -59,6 +59,7 @@ static void warn_of_unreachable(const json_t *addresses)
 int cli_events(struct cli *cli)
 {
     if (cli_check_endpoints(cli, "events") != TRILITH_OK) return TRILITH_ERROR;
+
     uint64_t limit = cli->limit == 0 ? LIMIT_DEFAULT : cli->limit;
     char path[64];
     (void)snprintf(path, sizeof path, "/v1/events?limit=%" PRIu64,
@@ -68,6 +69,7 @@ int cli_events(struct cli *cli)
     json_t *root = cli_get_json(cli->client, path, &response, &status);
     int code = root != NULL ? TRILITH_OK : cli_report(&response, status, "events");
     trilith_response_clear(&response);
+
     if (root != NULL && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else if (root != NULL) {

@@ -50,11 +50,13 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
         *out_code = TRILITH_USAGE;
         return NULL;
     }
+
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", is_dry_run ? PATH "?dry_run=1" : PATH, body,
                         strlen(body), headers, !is_dry_run, &response);
     free(body);
+
     json_t *root = NULL;
     *out_code = TRILITH_OK;
     if (status != TRILITH_OK) {
@@ -98,6 +100,7 @@ static int transfer(struct cli *cli, long long group)
         if (successor == NULL) return code;
         address = text(successor, "leader");
     }
+
     json_t *root = ask(cli, group, address, cli->is_dry_run, &code);
     if (root != NULL && cli->format != CLI_FORMAT_JSON) {
         print_transfer(cli, group, root);
@@ -105,6 +108,7 @@ static int transfer(struct cli *cli, long long group)
         cli_print_json(root);
     }
     if (cli_is_refused(root)) code = TRILITH_ERROR;
+
     json_decref(successor);
     json_decref(root);
     return code;
@@ -127,6 +131,7 @@ static int transfer_all(struct cli *cli)
         cli_stay_at_node(cli, &response); /* Another node has replicas of other groups. */
     }
     trilith_response_clear(&response);
+
     size_t i;
     json_t *group;
     json_array_foreach(json_object_get(cluster, "groups"), i, group)

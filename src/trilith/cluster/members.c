@@ -53,6 +53,7 @@ static void print_members(const struct cli_survey *survey)
     bool is_sharded = cli_is_sharded(cluster);
     bool is_large = cli_is_large(cluster);
     bool has_non_voters = false;
+
     cli_table_begin(&table, heads, is_sharded ? 6 : 5);
     if (cli_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
     for (unsigned long long rank = 0; rank <= TABLETS_COUNT + 1; rank++) {
@@ -63,6 +64,7 @@ static void print_members(const struct cli_survey *survey)
         }
     }
     cli_table_print(&table);
+
     if (is_large) {
         (void)printf("\n");
         cli_print_zones(survey);
@@ -185,6 +187,7 @@ static int pause_replacement(struct cli *cli)
     enum trilith_status status =
         trilith_request(cli->client, "POST", "/v1/cluster/pause-replacement", body, strlen(body),
                         headers, true, &response);
+
     json_t *root = status == TRILITH_OK ? cli_parse_json(&response) : NULL;
     int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, cli->args[0]);
     if (root != NULL && cli->format == CLI_FORMAT_JSON) {
@@ -194,6 +197,7 @@ static int pause_replacement(struct cli *cli)
     } else if (status == TRILITH_OK) {
         (void)printf("No dead member is replaced for %llu s.\n", (unsigned long long)cli->pause_s);
     }
+
     json_decref(root);
     trilith_response_clear(&response);
     return code;

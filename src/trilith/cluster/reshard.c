@@ -39,6 +39,7 @@ static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
     enum trilith_status status =
         trilith_request(cli->client, "POST", cli->is_dry_run ? PATH "?dry_run=1" : PATH, body,
                         strlen(body), headers, !cli->is_dry_run, &response);
+
     json_t *report = NULL;
     *out_code = TRILITH_OK;
     if (status != TRILITH_OK) {
@@ -104,6 +105,7 @@ static void explain_waiting(const json_t *cluster, struct progress *progress, js
         (void)fprintf(stderr, "trilith: reshard: ");
         cli_print_obstacle(stderr, item);
     }
+
     json_array_foreach(json_object_get(cluster, "shards"), i, item)
     {
         (void)snprintf(name, sizeof name, "%lld", cli_json_integer(item, "id"));
@@ -140,10 +142,12 @@ static int follow(struct cli *cli, long long epoch, json_t *told)
         explain_waiting(cluster, &progress, told);
         json_decref(cluster);
         if (cluster != NULL) draw(&progress, &remaining, &most);
+
         bool is_over = cli->has_timeout && clock_ms() >= end_ms;
         if (cluster == NULL || remaining.is_done || is_over) progress_clear(&progress);
         int code = cluster == NULL ? cli_report(&response, status, "reshard") : TRILITH_OK;
         trilith_response_clear(&response);
+
         if (code != TRILITH_OK || remaining.is_done) return code;
         if (is_over) {
             (void)fprintf(stderr,
@@ -201,6 +205,7 @@ int cli_reshard(struct cli *cli)
                       TABLETS_COUNT, cli->args[0]);
         return TRILITH_USAGE;
     }
+
     int code = cli_check_endpoints(cli, "reshard");
     if (code != TRILITH_OK) return code;
     json_t *report = ask(cli, count, &code);
@@ -212,6 +217,7 @@ int cli_reshard(struct cli *cli)
         json_decref(report);
         return code;
     }
+
     if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(report);
     } else if (cli->is_dry_run) {

@@ -73,6 +73,7 @@ static void add_guests(struct cli_table *table, const json_t *cluster, const jso
         if (json_is_true(json_object_get(member, "live"))) live_count++;
         led_count += cli_json_number(find(json_object_get(shard, "leaders"), address), "tablets");
     }
+
     if (json_array_size(guests) == 0) return;
     uint32_t row = table->rows_count;
     cli_table_set(table, row, SHARD, "%lld", cli_json_integer(shard, "id"));
@@ -105,6 +106,7 @@ static void print_nodes(const json_t *cluster)
         add_shard(&table, row, shard);
     }
     cli_table_print(&table);
+
     json_t *member;
     json_array_foreach(json_object_get(cluster, "members"), i, member)
     {
@@ -120,6 +122,8 @@ static void add_brief_row(struct cli_table *table, const json_t *cluster, const 
 {
     const json_t *addresses = json_object_get(shard, "members");
     const json_t *leaders = json_object_get(shard, "leaders");
+
+    /* A node without a zone counts as a zone of its own. */
     json_t *zones = json_object();
     const char *down = "";
     size_t down_count = 0;
@@ -133,6 +137,7 @@ static void add_brief_row(struct cli_table *table, const json_t *cluster, const 
         cli_json_put(zones, zone[0] != '\0' ? zone : address, json_true());
         if (!json_is_true(json_object_get(member, "live")) && down_count++ == 0) down = address;
     }
+
     uint32_t row = table->rows_count;
     add_shard(table, row, shard);
     cli_table_set(table, row, 1, "%zu/%zu", json_array_size(addresses) - down_count,
@@ -162,6 +167,7 @@ static void print_brief(const json_t *cluster)
     json_array_foreach(json_object_get(cluster, "shards"), i, item)
         add_brief_row(&table, cluster, item);
     cli_table_print(&table);
+
     size_t spares_count = 0;
     json_array_foreach(json_object_get(cluster, "members"), i, item) spares_count +=
         json_is_null(json_object_get(item, "shard"));
@@ -191,6 +197,7 @@ static void print_tablets(const json_t *tablets)
     static struct cli_table table;
     const uint32_t columns_count = sizeof heads / sizeof heads[0];
     cli_table_begin(&table, heads, columns_count);
+
     size_t i;
     json_t *tablet;
     json_array_foreach(tablets, i, tablet)
@@ -212,11 +219,13 @@ static void print_tablets(const json_t *tablets)
 static int show_tablets(struct cli *cli)
 {
     if (cli_check_endpoints(cli, "shards") != TRILITH_OK) return TRILITH_ERROR;
+
     struct trilith_response response;
     enum trilith_status status;
     json_t *root = cli_get_json(cli->client, "/v1/tablets", &response, &status);
     int code = root != NULL ? TRILITH_OK : cli_report(&response, status, "shards");
     trilith_response_clear(&response);
+
     const json_t *tablets = json_object_get(root, "tablets");
     if (root != NULL && json_array_size(tablets) == 0) {
         (void)fprintf(stderr, "trilith: shards: the node is not in a cluster with shards\n");

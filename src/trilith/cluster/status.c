@@ -65,6 +65,7 @@ static void note_digests(struct notes *notes, const char *address, const json_t 
             address, cli_json_number(group, "differs_at"), cli_json_number(group, "group"));
         return;
     }
+
     size_t i;
     json_t *other;
     json_array_foreach(json_object_get(group, "differing"), i, other)
@@ -79,6 +80,7 @@ static void note_digests(struct notes *notes, const char *address, const json_t 
 static void note_damage(struct notes *notes, const char *address, const json_t *group)
 {
     if (!is_damaged(group)) return;
+
     bool has_peer = strcmp(cli_json_text(group, "table"), "repairing") == 0;
     unsigned long long id = cli_json_number(group, "group");
     unsigned long long missing_bytes = cli_json_number(group, "repair_missing_bytes");
@@ -94,6 +96,7 @@ static void note_damage(struct notes *notes, const char *address, const json_t *
                  : "the replica waits, because no peer with an intact copy is connected. If "
                    "there is none, save the intact keys with `trilith backup --dir --salvage`");
     }
+
     if (json_is_true(json_object_get(group, "refuses_entries"))) {
         note(notes, "%s accepts no entries of group %llu, because its log has no space left.\n",
              address, id);
@@ -202,6 +205,7 @@ static void add_groups(struct cli_table *table, struct notes *notes, const json_
         note_damage(notes, address, group);
         note_digests(notes, address, group);
     }
+
     if (json_array_size(groups) > 0) {
         note_space(notes, address, root);
         note_tentative(notes, address, root);
@@ -251,6 +255,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
         }
         note_space(notes, address, root);
         note_tentative(notes, address, root);
+
         const char *state = cli_json_text(root, "stage");
         if (summary.is_diverged) {
             state = "diverged";
@@ -259,6 +264,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
         } else if (strcmp(state, "running") == 0) {
             state = json_is_true(json_object_get(root, "ready")) ? "ready" : "not ready";
         }
+
         cli_table_set(table, row, 0, "%s", address);
         cli_table_set(table, row, 2, "%s", state);
         cli_table_set(table, row, 3, "%u", (unsigned)summary.tablets_count);
@@ -319,6 +325,7 @@ static void print_cross_tablet(const struct cli_survey *survey)
                 oldest = group;
         }
     }
+
     if (transactions == 0 && oldest == NULL) return;
     (void)printf("Transactions across tablets: %llu, conflicts: %llu.", transactions, conflicts);
     if (oldest != NULL) {
@@ -402,6 +409,7 @@ static enum refusal find_refusal(const struct cli_survey *survey)
         is_restoring(survey)) {
         return WRITES_REFUSED;
     }
+
     uint64_t tablets = 0;
     size_t i;
     json_t *shard;
@@ -426,6 +434,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
     cli_print_security(survey);
     print_unfinished_upgrade(survey);
     print_broken_links(cluster, is_brief);
+
     if (cli_is_sharded(cluster)) {
         print_cross_tablet(survey);
         cli_print_shard_problems(cluster);
@@ -434,6 +443,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
                cli_json_integer(cluster, "can_lose") >= 0) {
         (void)printf("There is no leader: writes wait for an election.\n");
     }
+
     const char *recovery = find_recovery(cluster);
     if (recovery != NULL) {
         (void)printf(
@@ -539,6 +549,7 @@ static void print_brief(struct cli_table *table, struct notes *notes, const stru
             if (count++ < PROBLEMS_SHOWN_MAX) add_member(table, notes, cli, survey, member);
         }
     }
+
     if (count > 0) {
         cli_table_print(table);
         (void)printf("%s%zu of %zu nodes %s problems.", notes->text, count, survey->members_count,
@@ -547,6 +558,7 @@ static void print_brief(struct cli_table *table, struct notes *notes, const stru
         (void)printf("All %zu nodes are ready.", survey->members_count);
     }
     (void)printf(" `trilith status --all` lists every node.\n\n");
+
     cli_print_zones(survey);
     (void)printf("\n");
     cli_print_shard_margins(survey->cluster);
@@ -569,6 +581,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
     }
     struct notes notes = {.count = 0};
     if (cli_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
+
     bool is_brief = is_summary && cli_is_large(cluster) && !cli->is_all;
     for (size_t i = 0; i < survey->members_count && !is_brief; i++)
         add_member(&table, &notes, cli, survey, &survey->members[i]);
@@ -582,17 +595,20 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         trilith_response_clear(&response);
         json_decref(root);
     }
+
     if (cli->group >= 0 && table.rows_count == 1) {
         (void)fprintf(stderr, "trilith: status: no node has a replica of group %lld\n",
                       (long long)cli->group);
         return TRILITH_NOT_FOUND;
     }
+
     if (is_brief) {
         print_brief(&table, &notes, cli, survey);
     } else {
         cli_table_print(&table);
         (void)printf("%s", notes.text);
     }
+
     print_problems(survey, is_brief);
     cli_print_zone_survival(cluster);
     cli_print_replacement(cluster);

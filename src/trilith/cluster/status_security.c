@@ -122,6 +122,7 @@ static void print_all_secrets(const struct cli_survey *survey)
         has_file |= has_secret_file(security);
         is_different |= !have_same_secrets(first, security);
     }
+
     if (!has_file) return;
     if (is_settled && !is_different) {
         print_secrets("every node", first);
@@ -141,6 +142,7 @@ void cli_print_security(const struct cli_survey *survey)
         known_count += security != NULL;
         open_count += is_open(security);
     }
+
     print_all_secrets(survey);
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
@@ -224,6 +226,7 @@ static int check_members(struct cli *cli, const json_t *wanted, json_t **obstacl
         cli_json_put(found, "the cluster", json_string("it has not formed yet"));
     }
     cli_survey_end(&survey);
+
     const char *address;
     json_t *reason;
     json_object_foreach(found, address, reason)
@@ -231,6 +234,7 @@ static int check_members(struct cli *cli, const json_t *wanted, json_t **obstacl
         if (json_equal(reason, json_object_get(*obstacles, address))) continue;
         (void)fprintf(stderr, "Waiting for %s: %s.\n", address, json_string_value(reason));
     }
+
     json_decref(*obstacles);
     *obstacles = found;
     return code == TRILITH_OK && json_object_size(found) > 0 ? TRILITH_UNAVAILABLE : code;
@@ -251,15 +255,18 @@ int cli_secret_wait(struct cli *cli)
 {
     json_t *wanted = read_wanted(cli->args[1]);
     if (wanted == NULL) return TRILITH_USAGE;
+
     const struct retry retry = retry_begin(cli->timeout_ms);
     json_t *obstacles = NULL;
     int code;
     bool has_time = true;
+    /* The wait has no time limit unless --timeout was given. */
     while (has_time && (code = check_members(cli, wanted, &obstacles)) == TRILITH_UNAVAILABLE) {
         for (uint32_t i = 0; has_time && i < WAIT_PAUSES_COUNT; i++) {
             has_time = retry_pause(&retry) || !cli->has_timeout;
         }
     }
+
     if (code == TRILITH_UNAVAILABLE) report_timeout(obstacles);
     if (code == TRILITH_OK && cli->format == CLI_FORMAT_JSON) cli_print_json(wanted);
     if (code == TRILITH_OK && cli->format != CLI_FORMAT_JSON) print_secrets("every node", wanted);

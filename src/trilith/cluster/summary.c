@@ -105,6 +105,7 @@ void cli_print_zones(const struct cli_survey *survey)
                                         "SPARES", "REPLICAS", "LEADS"};
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+
     for (const json_t *first = NULL; (first = find_next_zone(survey, first)) != NULL;) {
         struct zone_totals totals = {.nodes_count = 0};
         for (size_t i = 0; i < survey->members_count; i++) {
@@ -112,6 +113,7 @@ void cli_print_zones(const struct cli_survey *survey)
             if (strcmp(cli_zone_of(member->entry), cli_zone_of(first)) == 0)
                 add_member(&totals, member);
         }
+
         const unsigned counts[] = {totals.nodes_count,  totals.live_count,     totals.ready_count,
                                    totals.spares_count, totals.replicas_count, totals.led_count};
         uint32_t row = table.rows_count;
@@ -255,6 +257,7 @@ void cli_print_replacement(const json_t *cluster)
         strftime(text, sizeof text, "%Y-%m-%d %H:%M:%S", &until) > 0) {
         (void)printf("The replacement of dead members is paused until %s UTC.\n", text);
     }
+
     const char *reason = json_string_value(json_object_get(replacement, "reason"));
     const char *next = json_string_value(json_object_get(replacement, "next"));
     const char *advice = json_string_value(json_object_get(replacement, "advice"));

@@ -22,12 +22,12 @@
  * may be silent, and members are asked in turn. */
 #define LOST_NODE_TIMEOUT_MS 200u
 #define NODE_LOOKUP_S 10u /* the DNS timeout; enough for a slow name server */
-/* The requests for each member of the cluster that a search through a balancer may take. A random
- * balancer then misses a member once in nine million searches. */
+/* A search through a balancer is limited in rounds, each of which has one request per member. With
+ * this limit, a random balancer misses a member once in nine million searches. */
 #define SEARCH_ROUNDS_MAX 16u
-#define SEARCH_DOWN_ROUNDS_MAX 3u /* the same, if the cluster has lost contact with the members */
-#define SEARCH_SILENT_ROUNDS 2u   /* what a request without a response counts for */
-#define SEARCH_SAME_MAX 16u /* the responses of one node that show that there is no balancer */
+#define SEARCH_DOWN_ROUNDS_MAX 3u /* the limit if all missing members are believed to be down */
+#define SEARCH_SILENT_ROUNDS 2u   /* the rounds that a request without a response uses up */
+#define SEARCH_SAME_MAX 16u       /* this many responses from only one node rule out a balancer */
 
 /* Fetches a JSON document and adds it to `node` under `name`. If the credentials are refused, adds
  * the reason as `denial`. Returns whether the document was fetched. */
@@ -196,9 +196,11 @@ static void ask_member(const struct cli *cli, json_t *nodes, json_t *entry, uint
         cli_member_endpoint(cli, out_member->address, out_member->endpoint);
         endpoint = out_member->endpoint;
     }
+
     json_t *known = json_object_get(nodes, endpoint);
     out_member->is_endpoint = known != NULL;
     json_t *node = known != NULL ? json_incref(known) : ask_node(cli, endpoint, timeout_ms);
+
     json_t *status = json_incref(json_object_get(node, "status"));
     out_member->denial = json_incref(json_object_get(node, "denial"));
     if (have_same(status, entry, "store_id")) {
@@ -288,10 +290,12 @@ static int search_documents(struct cli *cli, const char *verb, struct search *se
     for (size_t count = 0; code == TRILITH_OK && count < search_requests_max(search); count++) {
         struct trilith_client *client = connect_node(cli, search->endpoint, NODE_TIMEOUT_MS);
         if (client == NULL) break;
+
         struct trilith_response response;
         enum trilith_status status;
         const char *path = search->wants_status ? "/v1/status" : "/v1/cluster";
         json_t *document = cli_get_json(client, path, &response, &status);
+
         if (response.http_status == 0) {
             count += SEARCH_SILENT_ROUNDS * search->survey->members_count - 1;
         } else if (document != NULL) {
@@ -301,6 +305,7 @@ static int search_documents(struct cli *cli, const char *verb, struct search *se
             code = cli_check_cluster(cli, verb, search->endpoint, document);
             take_document(search, response.node, document);
         }
+
         json_decref(document);
         trilith_response_clear(&response);
         trilith_client_destroy(client);
@@ -404,12 +409,14 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
     json_t *nodes = json_object();
     int code = ask_endpoints(cli, verb, nodes);
     if (code == TRILITH_OK) code = ask_cluster(cli, verb, nodes, &out_survey->cluster);
+
     const json_t *entries = json_object_get(out_survey->cluster, "members");
     if (code == TRILITH_OK && json_array_size(entries) > 0) {
         out_survey->members_count = json_array_size(entries);
         out_survey->members = calloc(out_survey->members_count, sizeof *out_survey->members);
         if (out_survey->members == NULL) abort();
     }
+
     for (size_t i = 0; i < out_survey->members_count; i++) {
         json_t *entry = json_array_get(entries, i);
         bool is_lost =
@@ -417,6 +424,9 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
         ask_member(cli, nodes, entry, is_lost ? LOST_NODE_TIMEOUT_MS : NODE_TIMEOUT_MS,
                    &out_survey->members[i]);
     }
+
+    /* Members that have not responded may still be reachable through an endpoint that is a
+     * balancer. */
     if (code == TRILITH_OK) code = search_endpoints(cli, verb, nodes, out_survey);
     correct_advice(cli, out_survey);
     json_decref(nodes);
@@ -443,6 +453,7 @@ int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey 
             have_same(member->other, member->entry, "address")) {
             continue;
         }
+
         (void)fprintf(stderr,
                       "trilith: %s: the member %s has the store %s, but the node at that address "
                       "is %s with the store %s\n",

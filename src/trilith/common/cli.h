@@ -9,7 +9,7 @@
 
 /* Every verb follows one rule: it prints JSON only in CLI_FORMAT_JSON. In CLI_FORMAT_RAW it prints
  * its bare value, number or keys if it has such a result, and otherwise the same as in
- * CLI_FORMAT_TABLE. The last format is used by the shell, and only for scan. */
+ * CLI_FORMAT_TABLE. CLI_FORMAT_LITERAL is used by the shell, and only for scan. */
 enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_LITERAL };
 
 #define CLI_ARGS_MAX 32u   /* A restore takes one file from each surviving node. */
@@ -252,13 +252,13 @@ struct cli_bytes cli_decode(const struct json_t *object, const char *name,
 /* Sets a cell to the decoded text, or to its size if it is binary. */
 void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t column,
                            const struct cli_bytes *decoded);
-/* Returns the page in the response to a scan, and clears the response. It returns NULL after it has
- * reported an error; *out_code is then the exit code. */
+/* Parses the JSON body of a response, and clears the response. The caller owns the result. Returns
+ * NULL after reporting an error; *out_code is then the exit code. */
 struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code);
 
-/* Appends the key of an item of GET /v1/kv to `out`, as a Python literal. */
 struct text;
+/* Appends the key of an item of GET /v1/kv to `out`, as a Python literal. */
 void cli_key_literal(const struct json_t *item, struct text *out);
 
 void cli_print_json(const struct json_t *root);

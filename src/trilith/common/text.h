@@ -17,8 +17,6 @@ void text_add(struct text *text, struct bytes bytes);
 void text_add_byte(struct text *text, uint8_t byte);
 /* Appends formatted text, which must not exceed 127 bytes. */
 __attribute__((format(printf, 2, 3))) void text_add_format(struct text *text, const char *format,
-                                                           /* The result must not exceed 127
-                                                            * bytes. */
                                                            ...);
 void text_cut(struct text *text, size_t count); /* truncates to `count` bytes */
 void text_clear(struct text *text);             /* frees the data */

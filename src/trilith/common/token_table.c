@@ -62,6 +62,7 @@ void cli_print_tokens(const json_t *tokens)
     {
         width = TL_MAX(width, strlen(cli_json_text(token, "name")));
     }
+
     (void)printf("%-*s  %-11s  %-20s  %-20s  RIGHTS\n", (int)width, "NAME", "KIND", "CREATED",
                  "EXPIRES");
     json_array_foreach(tokens, i, token)
@@ -75,6 +76,7 @@ void cli_print_tokens(const json_t *tokens)
                      format_time(token, "created_ms", "-", created),
                      has_expired ? "expired" : format_time(token, "expires_ms", "never", expires),
                      is_admin ? "admin" : "");
+
         const char *separator = is_admin ? ", " : "";
         if (json_is_true(json_object_get(token, "backup"))) {
             (void)printf("%sbackup", separator);
@@ -84,5 +86,6 @@ void cli_print_tokens(const json_t *tokens)
         print_prefixes(token, "write", &separator);
         (void)puts(separator[0] == '\0' ? "status only" : "");
     }
+
     print_overlaps(tokens);
 }

@@ -78,12 +78,14 @@ static json_t *get_page(struct export *export, struct source *source, const stru
     options.has_content_types = true;
     options.group = cursor->group;
     options.consistency = source->consistency;
+
     const struct retry retry = retry_begin(source->retry_ms);
     struct trilith_response response;
     enum trilith_status status;
     do {
         status = trilith_scan(source->client, &options, &response);
     } while (retry_again(&retry, status, &response));
+
     source->is_silent = response.http_status == 0;
     export->is_denied |= response.http_status == 401 || response.http_status == 403;
     if (status != TRILITH_OK) progress_clear(&export->progress);
@@ -236,12 +238,14 @@ int cli_export(struct cli *cli)
         return TRILITH_USAGE;
     }
     if (cli->has_backup) return export_backup(cli, path);
+
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "export", &survey);
     if (code != TRILITH_OK) {
         cli_survey_end(&survey);
         return code;
     }
+
     struct export export = {
         .cli = cli,
         .is_local = cli->consistency != NULL && strcmp(cli->consistency, "local") == 0,
@@ -255,6 +259,7 @@ int cli_export(struct cli *cli)
     json_t *shard;
     const json_t *shards = json_object_get(survey.cluster, "shards");
     json_array_foreach(shards, i, shard) export.keys_total += cli_json_number(shard, "keys");
+
     if (json_array_size(shards) > 0) {
         code = export_all(&export, path);
     } else {

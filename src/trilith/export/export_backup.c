@@ -70,9 +70,11 @@ static bool write_deferred(struct extraction *extraction)
 {
     if (extraction->deferred == NULL) return true;
     if (fseeko(extraction->deferred, 0, SEEK_SET) != 0) return fail_temporary();
+
     void *leases = extraction->leases.data;
     const size_t size = sizeof(struct lease_ttl), count = extraction->leases.count / size;
     if (count > 0) qsort(leases, count, size, compare_leases);
+
     bool is_written = true;
     for (uint64_t i = 0; i < extraction->deferred_count && is_written; i++) {
         json_t *item =
@@ -111,6 +113,7 @@ static void add_row(void *context, struct bytes env_key, struct bytes row, uint6
     struct extraction *extraction = context;
     struct bytes key = bytes_skip(env_key, 1);
     if (extraction->has_failed || !event_filter_has_key(&extraction->range, key)) return;
+
     struct row_header header;
     enum tl_err err = row_decode(row, true, &header);
     TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
@@ -121,10 +124,12 @@ static void add_row(void *context, struct bytes env_key, struct bytes row, uint6
     if (import_accepts_content_type(type) && utf8_is_valid(type)) {
         cli_json_put(item, "content_type", json_stringn((const char *)type.data, type.count));
     }
+
     if (header.expiry.deadline_us != 0) {
         uint64_t ttl_s = ttl_of_deadline(lease_time_us, header.expiry.deadline_us);
         cli_json_put(item, "ttl", json_integer((json_int_t)ttl_s));
     }
+
     if (header.expiry.lease != 0) {
         cli_json_put(item, "lease", json_integer((json_int_t)header.expiry.lease));
         extraction->has_failed = !defer_item(extraction, item);
@@ -140,6 +145,7 @@ static bool take_item(void *context, const struct backup_item *item)
     if (item->group == 0) return true; /* Its rows are tokens and members, not keys. */
     const struct group_state *state =
         &backup_reader_summary(extraction->input.reader)->states[item->group];
+
     uint8_t kind = item->env_key.data[0];
     if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
         restore_intents_add(&extraction->intents, item->env_key, item->value, state, false);
@@ -148,6 +154,7 @@ static bool take_item(void *context, const struct backup_item *item)
         !restore_intents_take_row(&extraction->intents, item->env_key, item->value)) {
         add_row(extraction, item->env_key, item->value, state->lease_time_us);
     }
+
     struct lease lease;
     if (kind == ENV_KEY_LEASE && lease_decode(item->env_key, item->value, &lease) == TL_OK) {
         const struct lease_ttl ttl = {lease.id,
@@ -205,10 +212,12 @@ int export_backup(const struct cli *cli, const char *path)
                       KEY_BYTES_MAX);
         return TRILITH_USAGE;
     }
+
     struct extraction extraction = {.file = {.format = cli->format}};
     event_filter_set_range(&extraction.range, bytes_make(range.prefix, range.prefix_bytes),
                            bytes_make(range.start, range.start_bytes),
                            bytes_make(range.end, range.end_bytes), extraction.bound);
+
     int code = TRILITH_ERROR;
     if (backup_input_open(&extraction.input, "export", cli->args[0]) &&
         output_file_open(&extraction.file.output, "export", path)) {
@@ -217,6 +226,7 @@ int export_backup(const struct cli *cli, const char *path)
         code =
             export_file_end(&extraction.file, write_keys(&extraction) ? TRILITH_OK : TRILITH_ERROR);
     }
+
     if (extraction.deferred != NULL) (void)fclose(extraction.deferred);
     text_clear(&extraction.leases);
     restore_intents_clear(&extraction.intents);

@@ -74,6 +74,7 @@ static int finish_incomplete(struct export_file *file)
     const char *name;
     if (!output_file_commit_beside(&file->output, &name)) return TRILITH_ERROR;
     print_summary(file);
+
     (void)fprintf(stderr, "trilith: export: %d of %" PRIu32 " tablets could not be read:",
                   __builtin_popcount(file->missing), file->tablets_count);
     const char *separator = "";
@@ -83,6 +84,7 @@ static int finish_incomplete(struct export_file *file)
         separator = ",";
     }
     (void)fprintf(stderr, "\n");
+
     if (strcmp(name, file->output.path) != 0) {
         (void)fprintf(stderr,
                       "trilith: export: an incomplete export does not replace %s; it is in %s\n",

@@ -51,6 +51,7 @@ static void list_version(struct versions *versions, uint64_t revision, const cha
     position.revisions[0] = revision;
     struct text text = {.count = 0};
     const char *at = position_format(&position, &text);
+
     versions->count++;
     if (versions->reader.cli->format == CLI_FORMAT_JSON) {
         json_t *line =
@@ -88,6 +89,7 @@ static void on_key_events(void *context, uint32_t part, const json_t *events)
 /* Lists the present version of a key without events, if the key exists. Returns an exit code. */
 static int list_unchanged(struct versions *versions)
 {
+    /* The key, if it exists, is the first of the keys that have it as a prefix. */
     struct bytes key = versions->reader.key;
     const struct trilith_scan_options options = {
         .prefix = key.data, .prefix_bytes = key.count, .limit = 1};
@@ -95,6 +97,8 @@ static int list_unchanged(struct versions *versions)
     enum trilith_status status = trilith_scan(versions->reader.cli->client, &options, &response);
     int code;
     json_t *page = cli_take_page(&response, status, "history", &code);
+
+    /* The item begins with the key, so it is that key if it has the same length. */
     const json_t *item = json_array_get(json_object_get(page, "items"), 0);
     struct cli_bytes found = cli_decode(item, "key", "key_encoding");
     if (found.count == key.count) {
@@ -177,6 +181,7 @@ static void list_deletion(struct deletions *deletions, uint32_t part,
 {
     choose(deletions->tablets[part].chosen, deletion);
     deletions->count++;
+
     if (deletions->reader.cli->format == CLI_FORMAT_JSON) {
         json_t *line = json_pack(
             "{s:i,s:I,s:I,s:O*,s:O*}", "tablet", (int)part + 1, "before",
@@ -212,11 +217,13 @@ static struct step measure_step(const json_t *events, const struct deletion *ope
     {
         if (strcmp(cli_json_text(event, "op"), "delete") != 0) continue;
         if (json_is_true(json_object_get(event, "expired"))) continue;
+
         const json_t *previous = json_object_get(event, "previous");
         struct cli_bytes value = cli_decode(previous, "value", "encoding");
         struct cli_bytes key = cli_decode(event, "key", "key_encoding");
         size_t bytes = value.count + key_excess_bytes(key.count);
         free(key.data);
+
         if (step.keys_count++ == 0) {
             step.first = event;
             step.first_row_bytes = bytes;
@@ -241,7 +248,10 @@ static void on_range_events(void *context, uint32_t part, const json_t *events)
     struct tablet *tablet = &deletions->tablets[part];
     const struct step step = measure_step(events, &tablet->open);
     if (step.keys_count == 0) return;
+
     size_t largest_bytes = VALUE_BYTES_MAX + key_excess_bytes(KEY_BYTES_MAX);
+    /* The step continues the open deletion if its first row did not fit into the previous step,
+     * unless all its keys were written after that deletion began. */
     if (tablet->open_first != NULL && is_full(&tablet->last, step.first_row_bytes) &&
         step.newer_count < step.keys_count) {
         tablet->open.keys_count += step.keys_count;
@@ -251,12 +261,15 @@ static void on_range_events(void *context, uint32_t part, const json_t *events)
         if (!is_full(&tablet->last, largest_bytes)) close_deletion(deletions, part);
         return;
     }
+
     const struct deletion deletion = {.before = deletions->reader.reached.revisions[part] - 1,
                                       .keys_count = step.keys_count};
+    /* A step that had capacity for any further row is a complete deletion. */
     if (!is_full(&step, largest_bytes)) {
         list_deletion(deletions, part, &deletion, step.first);
         return;
     }
+
     close_deletion(deletions, part);
     tablet->open = deletion;
     tablet->open_first = json_incref(step.first);
@@ -295,6 +308,7 @@ static void print_choice(const struct deletions *deletions, enum choice choice)
     const struct summary largest = summarize(deletions, CHOICE_LARGEST);
     bool is_distinct = memcmp(summary.position.revisions, largest.position.revisions,
                               sizeof largest.position.revisions) != 0;
+
     enum cli_format format = deletions->reader.cli->format;
     struct text text = {.count = 0};
     const char *position = position_format(&summary.position, &text);

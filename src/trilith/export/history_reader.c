@@ -93,12 +93,14 @@ static int watch(struct pass *pass, const char *since, bool *out_is_compacted)
                                                   .context = pass};
     struct trilith_response response;
     enum trilith_status status = trilith_watch(cli->client, &options, &response);
+
     *out_is_compacted =
         status != TRILITH_OK && (strcmp(response.code, "compacted") == 0 ||
                                  strcmp(response.code, TRILITH_CODE_PARTLY_COMPACTED) == 0);
     if (status != TRILITH_OK && !*out_is_compacted)
         (void)cli_report(&response, TRILITH_ERROR, "history");
     trilith_response_clear(&response);
+
     if (pass->is_malformed) (void)fprintf(stderr, "trilith: history: the response is malformed\n");
     bool is_stopped = cli->is_stopped != NULL && cli->is_stopped(NULL);
     return pass->is_malformed || is_stopped ? TRILITH_ERROR : (int)status;
@@ -135,6 +137,7 @@ static int skip_dropped(struct pass *pass, const struct cli_survey *survey, uint
                           group);
             return TRILITH_UNAVAILABLE;
         }
+
         uint64_t oldest = TL_MIN(first - 1, start.revisions[i]);
         oldest += (start.revisions[i] - oldest) * margin_percent / 100;
         start.revisions[i] = TL_MAX(oldest, reader->reached.revisions[i]);
@@ -152,11 +155,13 @@ static int run_pass(struct history_reader *reader, uint32_t margin_percent, bool
     /* Unlike a checkpoint, the first line of a watch delays no writes. */
     int code = watch(&pass, NULL, out_is_compacted);
     if (code != TRILITH_OK) return code;
+
     struct cli_survey survey;
     code = cli_survey_begin(reader->cli, "history", &survey);
     if (code == TRILITH_OK) code = skip_dropped(&pass, &survey, margin_percent);
     cli_survey_end(&survey);
     if (code != TRILITH_OK) return code;
+
     struct text since = {.count = 0};
     code = watch(&pass, position_format(&reader->reached, &since), out_is_compacted);
     text_clear(&since);

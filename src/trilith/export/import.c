@@ -147,6 +147,8 @@ static enum trilith_status put_row(struct import *import, const struct import_ro
         return trilith_put(client, row->key.data, row->key.count, row->value.data, row->value.count,
                            &options, response);
     }
+
+    /* The older API is preferred, because it accepts values above --max-value-size. */
     char etag[32];
     (void)snprintf(etag, sizeof etag, "\"%" PRIu64 "\"", row->revision);
     const struct trilith_header headers[] = {
@@ -186,6 +188,7 @@ static int write_alone(struct import *import, struct import_row *row)
             status = write_alone_once(import, row, &response);
         } while (retry_again(&retry, status, &response));
     }
+
     int code = TRILITH_OK;
     if (status == TRILITH_CONDITION_FAILED) {
         refuse(import, row->position, "other clients write this key continually");
@@ -268,6 +271,7 @@ static int write_rows(struct import *import, struct import_row *rows, size_t row
         if (count_open(rows, rows_count) == 0) return TRILITH_OK;
         status = write_once(import, rows, rows_count, &response);
     }
+
     int code = TRILITH_OK;
     bool is_contended = status == TRILITH_CONDITION_FAILED;
     bool is_refused = is_refusal(status, &response);
@@ -276,6 +280,8 @@ static int write_rows(struct import *import, struct import_row *rows, size_t row
         code = write_rows(import, rows, half);
         if (code == TRILITH_OK) code = write_rows(import, rows + half, rows_count - half);
     } else if (is_contended || (is_refused && import_row_fits_kvs(&rows[0]))) {
+        /* A refused row gets another try if /kvs can store it, because that API has its own size
+         * limit. */
         if (!rows[0].is_settled) code = write_alone(import, &rows[0]);
     } else if (is_refused) {
         refuse_row(import, &rows[0], &response);
@@ -352,6 +358,8 @@ static int import_rows(struct import *import, bool *out_is_complete)
                                 import->file_bytes);
         }
     } while (code == TRILITH_OK && (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
+
+    /* The rows that were read are written even if the rest of the input is damaged. */
     if (code == TRILITH_OK) code = write_all(import);
     progress_clear(&import->progress);
     if (step == IMPORT_STEP_FAILED) {
@@ -377,6 +385,7 @@ static void print_summary(const struct import *import)
     }
     warn_of("keys that had a lease in etcd and will not expire here", input->leases_count);
     warn_of("keys whose Consul flags are not imported", input->flags_count);
+
     uint64_t count = done_count(import);
     if (import->cli->format == CLI_FORMAT_JSON) {
         (void)printf("{\"keys\":%" PRIu64 ",\"created\":%" PRIu64 ",\"replaced\":%" PRIu64
@@ -385,6 +394,7 @@ static void print_summary(const struct import *import)
                      import->kept_count, import->refused_count);
         return;
     }
+
     (void)printf("Imported %" PRIu64 " key%s: %" PRIu64 " created, %" PRIu64 " replaced, %" PRIu64
                  " unchanged",
                  count, count == 1 ? "" : "s", import->created_count, import->replaced_count,
@@ -402,10 +412,12 @@ static int run(struct import *import, FILE *in)
     if (fstat(fileno(in), &status) == 0 && S_ISREG(status.st_mode)) {
         import->file_bytes = (uint64_t)status.st_size;
     }
+
     import->progress = progress_begin(0, "import");
     import_input_init(&import->input, in);
     bool is_complete;
     int code = import_rows(import, &is_complete);
+
     if (code == TRILITH_OK) {
         print_summary(import);
         if (!is_complete || import->refused_count > 0) code = TRILITH_ERROR;
@@ -415,6 +427,7 @@ static int run(struct import *import, FILE *in)
                       "again\n",
                       done_count(import));
     }
+
     import_input_deinit(&import->input);
     text_clear(&import->body);
     return code;
@@ -430,6 +443,7 @@ int cli_import(struct cli *cli)
         (void)fprintf(stderr, "trilith: import: %s: %s\n", path, strerror(errno));
         return TRILITH_ERROR;
     }
+
     static struct import import;
     import = (struct import){.cli = cli, .name = is_stdin ? "standard input" : path};
     struct trilith_response response;
@@ -441,6 +455,7 @@ int cli_import(struct cli *cli)
         import.is_sharded = cli_is_sharded(cluster);
         code = run(&import, in);
     }
+
     json_decref(cluster);
     if (!is_stdin) (void)fclose(in); /* The file was only read. */
     return code;

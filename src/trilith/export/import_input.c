@@ -90,12 +90,14 @@ static enum import_step next_line(struct import_input *input, struct import_row 
                        "the file ends after line %" PRIu64 "; expected a last line {\"keys\":N}",
                        input->position);
     }
+
     input->position++;
     begin_item(input);
     while (input->next != EOF && input->next != '\n') keep(input);
     bool has_newline = input->next == '\n';
     if (has_newline) advance(input);
     if (input->is_too_long) return refuse_too_long(reason);
+
     struct import_end end;
     enum import_kind kind =
         import_row_parse((const char *)input->item.data, input->item.count, out_row, &end, reason);
@@ -134,6 +136,7 @@ static bool read_value(struct import_input *input)
     uint64_t depth = 0;
     begin_item(input);
     while (is_space(input->next)) advance(input);
+
     while (input->next != EOF) {
         int c = input->next;
         bool is_closing = c == '}' || c == ']';
@@ -204,12 +207,15 @@ static enum import_step convert_entry(struct import_input *input, const json_t *
                        "its namespace or partition differs from that of the first entry; export "
                        "one namespace at a time");
     }
+
+    /* The entry is converted into a line of an export, so that it gets the same checks. */
     json_t *line = json_pack(
         "{s:O, s:s, s:o, s:s}", "key", key, "key_encoding", is_etcd ? "base64" : "utf-8", "value",
         value != NULL ? json_incref(value) : json_string(""), "encoding", "base64");
     enum import_kind kind = import_row_of_object(line, out_row, reason);
     json_decref(line);
     if (kind != IMPORT_ROW) return IMPORT_STEP_REFUSED;
+
     out_row->is_key_only = value == NULL;
     input->leases_count += json_number_value(json_object_get(entry, "lease")) != 0;
     input->flags_count += json_number_value(json_object_get(entry, "flags")) != 0;
@@ -327,6 +333,8 @@ enum import_step import_input_next(struct import_input *input, struct import_row
     } else {
         step = next_of_document(input, out_row, out_reason);
     }
+
+    /* To the parsers, a read error looks like the end of the file, so their reason is replaced. */
     if (step == IMPORT_STEP_ROW) {
         out_row->position = input->position;
     } else if (ferror(input->in) != 0) {

@@ -112,6 +112,7 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
     if (ttl != NULL && (json_integer_value(ttl) < 1 || json_integer_value(ttl) > TTL_S_MAX)) {
         return damaged(reason, "its ttl is not a whole number from 1 to 1000000000");
     }
+
     row->ttl_s = (uint32_t)json_integer_value(ttl);
     const char *content_type = json_string_value(json_object_get(object, "content_type"));
     row->key = cli_decode(object, "key", "key_encoding");
@@ -119,6 +120,7 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
     row->content_type = content_type != NULL ? strdup(content_type) : NULL;
     row->key_json = dump_members(object, 0, KEY_NAMES);
     row->value_json = dump_members(object, KEY_NAMES, NAMES_COUNT);
+
     if (row->key.data == NULL || row->key.count == 0) {
         return damaged(reason, "its key is missing, empty or malformed");
     }
@@ -128,6 +130,7 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
         return damaged(reason, "the value is larger than 2 MiB");
     }
     if (row->key_json == NULL || row->value_json == NULL) return damaged(reason, "out of memory");
+
     row->json_bytes = KEY_TIMES * strlen(row->key_json) + strlen(row->value_json) + FIXED_BYTES;
     return IMPORT_ROW;
 }

@@ -85,6 +85,7 @@ static int print_value(const struct cli *cli, const char *key,
     TL_ASSERT(response->body != NULL || response->body_bytes == 0);
     const uint8_t *body = response->body != NULL ? response->body : (const uint8_t *)"";
     bool is_plain = is_text(body, response->body_bytes);
+
     if (cli->format == CLI_FORMAT_RAW) {
         print_raw(body, response->body_bytes);
         return TRILITH_OK;
@@ -100,6 +101,7 @@ static int print_value(const struct cli *cli, const char *key,
                       is_plain ? "utf-8" : "base64", "revision", (json_int_t)response->revision,
                       "content_type", response->content_type)));
     }
+
     if (is_plain) {
         print_plain(body, response->body_bytes);
     } else {
@@ -156,11 +158,13 @@ static int print_write(const struct cli *cli, const char *key,
         (void)putchar('\n');
         return TRILITH_OK;
     }
+
     json_t *root = json_loads(body, 0, NULL);
     if (root == NULL) {
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", key);
         return TRILITH_ERROR;
     }
+
     if (cli->format == CLI_FORMAT_RAW) {
         const char *name = number_name != NULL ? number_name : "revision";
         (void)printf("%lld\n", cli_json_integer(root, name));
@@ -300,6 +304,7 @@ int cli_delete_range(struct cli *cli)
         return TRILITH_USAGE;
     }
     if (cli->is_all && !confirm_all(cli)) return TRILITH_ERROR;
+
     struct trilith_response response;
     enum trilith_status status =
         trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &response);
@@ -310,6 +315,7 @@ int cli_delete_range(struct cli *cli)
                               "command, with a longer --timeout if the range is large\n");
     }
     if (root == NULL) return code;
+
     if (cli->format == CLI_FORMAT_JSON) return print_json(root);
     unsigned long long count = cli_json_number(root, "deleted");
     if (cli->format == CLI_FORMAT_RAW) {

@@ -26,6 +26,7 @@ static int finish(const struct cli *cli, enum trilith_status status,
     int code;
     json_t *root = cli_take_page(response, status, "lease", &code);
     if (root == NULL) return code;
+
     bool is_revoked = json_object_get(root, "deleted") != NULL;
     unsigned long long number = cli_json_number(root, is_revoked ? "deleted" : "ttl");
     if (cli->format == CLI_FORMAT_JSON) {
@@ -86,6 +87,8 @@ static int keep(struct cli *cli, uint64_t lease)
         uint64_t sent_ms = trilith_lock_clock_ms();
         struct trilith_response response;
         enum trilith_status status = trilith_lease_renew(cli->client, lease, ttl_s, &response);
+
+        /* An outage is tolerated only after a first renewal has succeeded, which sets ttl_s. */
         bool is_outage = (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) &&
                          !cli_is_denied(&response);
         if (status == TRILITH_OK) {
@@ -99,6 +102,7 @@ static int keep(struct cli *cli, uint64_t lease)
         } else {
             code = cli_report(&response, status, "lease");
         }
+
         is_waiting = status != TRILITH_OK;
         trilith_response_clear(&response);
     }
@@ -130,6 +134,7 @@ static void print_lease(const struct cli *cli, json_t *root)
         print_compact(root);
         return;
     }
+
     if (cli->format == CLI_FORMAT_TABLE) {
         static struct cli_table table;
         cli_table_begin(&table, (const char *const[]){"LEASE", "TTL", "REMAINING", "KEYS"}, 4);
@@ -155,6 +160,7 @@ static int show(struct cli *cli, uint64_t lease)
         json_t *page = cli_take_page(&response, status, "lease", &code);
         free(after.data);
         after = cli_decode(page, "next", "next_encoding");
+
         if (root == NULL) {
             root = page;
             continue;
@@ -162,6 +168,7 @@ static int show(struct cli *cli, uint64_t lease)
         (void)json_array_extend(json_object_get(root, "keys"), json_object_get(page, "keys"));
         json_decref(page);
     } while (after.data != NULL);
+
     if (code == TRILITH_OK) print_lease(cli, root);
     json_decref(root);
     return code;
@@ -176,6 +183,7 @@ int cli_lease(struct cli *cli)
             cli->client, cli->write.ttl_s, cli->tag, cli->tag_bytes, &cli->write, &response);
         return finish(cli, status, &response, "lease");
     }
+
     uint64_t lease;
     if (!cli_parse_positive(cli->args[1], INT64_MAX, &lease)) {
         (void)fprintf(stderr,
@@ -183,6 +191,7 @@ int cli_lease(struct cli *cli)
                       INT64_MAX, cli->args[1]);
         return TRILITH_USAGE;
     }
+
     if (strcmp(action, "renew") == 0) return renew(cli, lease);
     if (strcmp(action, "keep") == 0) return keep(cli, lease);
     return strcmp(action, "show") == 0 ? show(cli, lease) : revoke_lease(cli, lease);

@@ -110,14 +110,20 @@ static void hold(struct holder *holder)
     uint64_t next_ms = lock->renewed_ms + third_ms;
     bool is_failing = false;
     holder->wait_until_ms = UINT64_MAX;
+
+    /* If the terminal stopped this process, the renewals would stop too. */
     (void)signal(SIGTSTP, SIG_IGN);
     (void)signal(SIGTTOU, SIG_IGN);
+
+    /* The first extension starts the command. */
     guard_extend(&guard, lock->fence, lock->renewed_ms);
+
     while (!holder->is_lost && !guard_has_ended(&guard)) {
         if (trilith_lock_clock_ms() < next_ms) {
             guard_wait(&guard, next_ms);
             continue;
         }
+
         struct trilith_response response;
         enum trilith_status status = trilith_lock_renew(holder->cli->client, lock, &response);
         holder->is_lost = status == TRILITH_CONDITION_FAILED;
@@ -126,6 +132,7 @@ static void hold(struct holder *holder)
             guard_extend(&guard, lock->fence, lock->renewed_ms);
             next_ms = lock->renewed_ms + third_ms;
         } else if (holder->is_lost) {
+            /* Another client may hold the lock already, so the command gets no time to clean up. */
             guard_signal(&guard, SIGKILL);
         } else if (!is_failing && !guard_has_ended(&guard)) {
             (void)fprintf(stderr, "trilith: lock: a renewal has failed: %s\n", response.message);
@@ -178,17 +185,21 @@ int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
         (void)fprintf(stderr, "trilith: lock: no process can be started: %s\n", strerror(errno));
         return TRILITH_ERROR;
     }
+
     catch_signals();
     trilith_client_set_stop(cli->client, is_stopped, &holder);
     int code = acquire(&holder);
     if (code == TRILITH_OK) hold(&holder);
     trilith_client_set_stop(cli->client, NULL, NULL);
+
     bool has_guard_code = code == TRILITH_OK || guard_has_ended(&guard);
     restore_signals();
     struct guard_report report;
     int guard_code = guard_end(&guard, &report);
     print_report(&holder, &report);
+    /* The lock is released only now that the command's processes are gone. */
     if (code == TRILITH_OK && !holder.is_lost) release(&holder);
+
     if (!has_guard_code) return code;
     /* A shell ends a loop after Ctrl-C only if the program has died of the signal. */
     if (forwarded_signal == SIGINT && guard_code == 128 + SIGINT) (void)raise(SIGINT);

@@ -209,6 +209,7 @@ static _Noreturn void run_guard(struct supervisor *supervisor)
         supervisor->report->exec_errno = errno;
         _exit(CODE_NOT_EXECUTABLE);
     }
+
     pid_t group = start_command(supervisor);
     while (check_children(supervisor, group) && take_orders(supervisor, group) &&
            check_time(supervisor, group)) {
@@ -217,6 +218,7 @@ static _Noreturn void run_guard(struct supervisor *supervisor)
                                {.fd = supervisor->timer, .events = POLLIN}};
         (void)poll(fds, 3, -1);
     }
+
     int status = end_group(group);
     if (tcgetpgrp(supervisor->terminal) == group) {
         (void)tcsetpgrp(supervisor->terminal, supervisor->holder_group);
@@ -269,12 +271,14 @@ bool guard_begin(struct guard *out_guard, char *const *command, uint32_t ttl_s)
                                     .command = command,
                                     .ttl_ms = (uint64_t)ttl_s * 1000u,
                                     .report = out_guard->report};
+
     (void)signal(SIGCHLD, SIG_DFL); /* If SIGCHLD were ignored, waitpid() would get no status. */
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     if (has_sockets && out_guard->timer >= 0 && supervisor.timer >= 0 &&
         out_guard->report != MAP_FAILED) {
         out_guard->pid = fork_guard(&supervisor, out_guard);
     }
+
     int begin_errno = errno;
     if (has_sockets) (void)close(sockets[1]);
     if (supervisor.timer >= 0) (void)close(supervisor.timer);

@@ -27,6 +27,7 @@ static void add_rows(struct cli_table *table, const json_t *items, bool keys_onl
     {
         if (table->rows_count == CLI_TABLE_ROWS_MAX) print_rows(table);
         uint32_t row = table->rows_count;
+
         struct cli_bytes key = cli_decode(item, "key", "key_encoding");
         struct cli_bytes value = cli_decode(item, "value", "encoding");
         cli_table_set_decoded(table, row, 0, &key);
@@ -35,6 +36,7 @@ static void add_rows(struct cli_table *table, const json_t *items, bool keys_onl
         cli_table_set(table, row, 2, "%lld",
                       (long long)json_integer_value(json_object_get(item, "version")));
         if (!keys_only) cli_table_set_decoded(table, row, 3, &value);
+
         bool is_folder = json_is_true(json_object_get(item, "folder"));
         for (uint32_t column = 1; column <= 2 && is_folder; column++)
             cli_table_set(table, row, column, "-");
@@ -125,9 +127,11 @@ int cli_scan(struct cli *cli)
         options.prefix = cli->args[0];
         options.prefix_bytes = strlen(cli->args[0]);
     }
+
     static struct cli_table table;
     static const char *const heads[] = {"KEY", "REVISION", "VERSION", "VALUE"};
     cli_table_begin(&table, heads, options.keys_only ? 3 : 4);
+
     struct cli_bytes next = {.data = NULL};
     uint64_t rows_count = 0;
     int code = TRILITH_OK;
@@ -144,12 +148,15 @@ int cli_scan(struct cli *cli)
             next.data = NULL;
             break;
         }
+
         if (!cli->count) print_items(cli, &table, json_object_get(page, "items"));
         rows_count += (uint64_t)json_integer_value(json_object_get(page, "count"));
         next = cli_decode(page, "next", "next_encoding");
         json_decref(page);
     } while (next.data != NULL && (cli->limit == 0 || rows_count < cli->limit));
     free(next.data);
+
+    /* After an error, the rows received so far are printed, but a partial count is not. */
     bool has_table = !cli->count && cli->format == CLI_FORMAT_TABLE;
     if (has_table && (code == TRILITH_OK || rows_count > 0)) print_rows(&table);
     if (cli->count && code == TRILITH_OK) {

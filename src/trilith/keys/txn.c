@@ -12,6 +12,7 @@ static const char *outcome_of(const json_t *result, char *out_text, size_t text_
     const json_t *value = json_object_get(result, "value");
     const json_t *length = json_object_get(result, "length");
     const char *op = json_string_value(json_object_get(result, "op"));
+
     if (json_is_false(json_object_get(result, "exists")) ||
         json_is_false(json_object_get(result, "deleted"))) {
         return "absent";
@@ -19,6 +20,7 @@ static const char *outcome_of(const json_t *result, char *out_text, size_t text_
     if (json_is_true(json_object_get(result, "deleted"))) {
         return "deleted";
     }
+
     if (json_is_integer(value)) {
         (void)snprintf(out_text, text_bytes, "value %lld", (long long)json_integer_value(value));
     } else if (json_is_integer(length)) {
@@ -36,6 +38,7 @@ static void print_table(const json_t *root)
     static const char *const heads[] = {"OP", "REVISION", "OUTCOME", "KEY", "VALUE"};
     static struct cli_table table;
     cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
+
     size_t i;
     json_t *result;
     json_array_foreach(json_object_get(root, "results"), i, result)
@@ -55,6 +58,7 @@ static void print_table(const json_t *root)
         cli_table_set_bytes(&table, row, 4, json_string_value(value), json_string_length(value));
     }
     cli_table_print(&table);
+
     bool has_succeeded = json_is_true(json_object_get(root, "succeeded"));
     long long revision = json_integer_value(json_object_get(root, "revision"));
     (void)printf("%s", has_succeeded ? "All conditions hold." : "A condition does not hold.");

@@ -47,6 +47,7 @@ int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
                                             .keys_only = cli->scan.keys_only,
                                             .on_line = on_line,
                                             .context = &watcher};
+
     struct trilith_response response;
     enum trilith_status status = trilith_watch(cli->client, &options, &response);
     while (must_wait(cli, &watcher, status, &response)) {
@@ -58,6 +59,7 @@ int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
         options.since = watcher.position;
         status = trilith_watch(cli->client, &options, &response);
     }
+
     int code = (int)status;
     if (status == TRILITH_UNAVAILABLE) {
         (void)cli_report(&response, TRILITH_ERROR, "watch"); /* "not executed" would mislead */

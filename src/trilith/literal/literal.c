@@ -163,11 +163,14 @@ static void write_elements(struct literal_reader *reader, size_t at, size_t firs
 {
     struct literal_element *elements = &reader->elements[first];
     size_t count = drop_equal(reader, elements, reader->elements_count - first);
+    /* drop_equal() has reordered the elements, so a dictionary needs its input order back. */
     if (is_set) {
         qsort_r(elements, count, sizeof elements[0], compare_text, reader->out);
     } else {
         qsort(elements, count, sizeof elements[0], compare_order);
     }
+
+    /* The elements are slices of the output, so the result is built in another buffer. */
     struct text text = {.count = 0};
     for (size_t i = 0; i < count; i++) {
         const struct literal_element *element = &elements[i];
@@ -177,6 +180,7 @@ static void write_elements(struct literal_reader *reader, size_t at, size_t firs
         text_add(&text, bytes_of(": "));
         text_add(&text, slice(reader->out, element->value_at, element->value_end));
     }
+
     text_cut(reader->out, at);
     text_add(reader->out, text_bytes(&text));
     text_add_byte(reader->out, '}');
@@ -257,18 +261,21 @@ static bool read_braces(struct literal_reader *reader)
         return literal_fail(reader, reader->at,
                             "neither a dictionary nor a set can be a key or in a set");
     }
+
     size_t open_at = reader->at++;
     size_t out_at = reader->out->count;
     size_t first = reader->elements_count;
     size_t equal_count = reader->equal.count;
     bool is_set = false;
     bool is_comma;
+
     literal_skip_space(reader);
     while (literal_peek(reader, 0) != '}') {
         if (!read_element(reader, first, &is_set)) return false;
         if (!read_separator(reader, open_at, '}', &is_comma)) return false;
     }
     reader->at++;
+
     if (is_set && reader->form == LITERAL_JSON) {
         return literal_fail(reader, open_at, "JSON has no sets");
     }
@@ -277,6 +284,8 @@ static bool read_braces(struct literal_reader *reader)
     } else {
         write_elements(reader, out_at, first, is_set);
     }
+
+    /* The elements and keys are stacks that the enclosing dictionaries and sets use too. */
     reader->elements_count = first;
     text_cut(&reader->equal, equal_count);
     return true;
@@ -321,6 +330,7 @@ static bool read_parentheses(struct literal_reader *reader)
         if (count > 0) text_add(reader->out, bytes_of(", "));
         if (!read_value(reader)) return false;
         if (!read_separator(reader, open_at, ')', &is_comma)) return false;
+
         if (count > 0) continue;
         if (!is_comma) {
             reader->at++;
@@ -328,6 +338,7 @@ static bool read_parentheses(struct literal_reader *reader)
         }
         open_tuple(reader->out, out_at);
     }
+
     reader->at++;
     if (reader->form == LITERAL_JSON) return literal_fail(reader, open_at, "JSON has no tuples");
     text_add(reader->out, bytes_of(count == 0 ? "()" : count == 1 ? ",)" : ")"));
@@ -363,6 +374,7 @@ static bool read_inner(struct literal_reader *reader)
     default:
         break;
     }
+
     if (literal_is_string(reader)) return literal_read_string(reader);
     if ((c >= '0' && c <= '9') || c == '.') return literal_read_number(reader, false);
     if (literal_is_word(c)) return read_name(reader);
@@ -389,6 +401,7 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
     struct literal_reader reader = {
         .source = source, .dialect = dialect, .form = form, .out = out, .error = out_error};
     size_t out_count = out->count;
+
     if (dialect == LITERAL_OF_JSON) literal_skip_space(&reader);
     bool is_ok = form != LITERAL_CHARS || literal_is_string(&reader)
                      ? read_value(&reader)
@@ -399,6 +412,7 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
             is_ok = literal_fail(&reader, reader.at, "the literal ends before this");
         }
     }
+
     if (out_end != NULL) *out_end = reader.at;
     if (!is_ok) text_cut(out, out_count);
     text_clear(&reader.chars);

@@ -62,6 +62,7 @@ static void make_decimal(struct text *digits, uint32_t bits)
     size_t limbs_count = 1;
     uint32_t *limbs = calloc(digits->count * bits / 29 + 2, sizeof *limbs); /* 2^29 < LIMB */
     TL_ASSERT(limbs != NULL); /* running out of memory is fatal */
+
     for (size_t i = 0; i < digits->count;) {
         uint64_t carry = 0;
         uint32_t shift = 0;
@@ -75,6 +76,7 @@ static void make_decimal(struct text *digits, uint32_t bits)
         }
         if (carry > 0) limbs[limbs_count++] = (uint32_t)carry;
     }
+
     text_cut(digits, 0);
     for (size_t k = limbs_count; k > 0; k--) text_add_format(digits, "%09u", limbs[k - 1]);
     free(limbs);
@@ -194,9 +196,11 @@ static bool read_decimal(struct literal_reader *reader, bool is_negative)
 {
     size_t at = reader->at;
     if (!read_digits(reader, 10)) return false;
+
     uint8_t c = literal_peek(reader, 0);
     if (c != '.' && (c | 0x20) != 'e') {
         struct bytes digits = text_bytes(&reader->chars);
+        /* Python allows leading zeros only in the number 0 itself. */
         if (digits.count > 1 && digits.data[0] == '0' &&
             strspn((const char *)digits.data, "0") < digits.count) {
             return literal_fail(reader, at, "a whole number must not begin with 0");
@@ -204,10 +208,12 @@ static bool read_decimal(struct literal_reader *reader, bool is_negative)
         literal_write_integer(reader->form, digits, is_negative, reader->out);
         return true;
     }
+
     if (!read_fraction(reader)) return false;
     double value = strtod((const char *)reader->chars.data, NULL);
     if (isinf(value)) return literal_fail(reader, at, "the number is too large for a float");
     if (is_negative) value = -value;
+
     if (reader->form == LITERAL_EQUAL) {
         write_equal_double(value, reader->out);
     } else {

@@ -169,10 +169,13 @@ static bool read_escape(struct literal_reader *reader, bool is_bytes)
         reader->at += 2;
         return true;
     }
+
+    /* An escaped newline is dropped. For JSON's escaped slash, only the backslash is skipped. */
     if (c == '\n' || (c == '/' && reader->dialect == LITERAL_OF_JSON)) {
         reader->at += c == '/' ? 1 : 2;
         return true;
     }
+
     if ((c & ~7) == '0') return read_octal(reader, is_bytes);
     if (c == 'x') return read_hex(reader, 2, is_bytes);
     if (c == 'u' && !is_bytes) return read_hex(reader, 4, is_bytes);
@@ -181,6 +184,7 @@ static bool read_escape(struct literal_reader *reader, bool is_bytes)
         return literal_fail(reader, reader->at,
                             "character names are not supported: use \\u or \\U");
     }
+
     text_add_byte(&reader->chars, '\\');
     reader->at++;
     return true;
@@ -313,6 +317,7 @@ bool literal_write_string(struct bytes chars, bool is_bytes, enum literal_form f
         text_add(out, chars);
         return true;
     }
+
     uint8_t quote = choose_quote(chars, form);
     if (is_bytes) text_add_byte(out, 'b');
     text_add_byte(out, quote);

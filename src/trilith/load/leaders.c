@@ -42,11 +42,14 @@ bool leaders_read(const char *targets, const struct trilith_credentials *credent
         size_t count = strcspn(at, ",");
         (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
         at += count;
+
+        /* As in libtrilith, a token goes without TLS only to nodes that the user has named. */
         out_leaders->uses_tls = client_uses_tls(endpoint, credentials);
         bool has_token = credentials != NULL && credentials->token[0] != '\0';
         if (has_token && !out_leaders->uses_tls) return false;
         root = ask(endpoint, credentials);
     }
+
     const json_t *tablets = json_object_get(root, "tablets");
     bool has_tablets = json_array_size(tablets) == TABLETS_COUNT;
     (void)snprintf(out_leaders->cluster_id, sizeof out_leaders->cluster_id, "%s",

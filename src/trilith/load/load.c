@@ -1,7 +1,7 @@
 /* load.c - see load.h.
  *
- * One thread, epoll. Every latency is kept, so that quantiles are exact. A request whose connection
- * breaks is sent again to the next node.
+ * One thread serves all connections with epoll. Every latency is kept, so that quantiles are exact.
+ * A request whose connection breaks is sent again to the next node.
  *
  * A request that is sent again keeps its idempotency key and its sequence number.
  *
@@ -242,6 +242,8 @@ static void begin_routing(void)
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         bench.routes[i] = bench.is_routing ? find_leader(bench.map.addresses[i]) : NULL;
     }
+
+    /* Routing keeps idle connections to each leader, so it needs more open files. */
     struct rlimit limit;
     bench.connections_max = settings->connections_count;
     if (!bench.is_routing || getrlimit(RLIMIT_NOFILE, &limit) != 0) return;
@@ -286,11 +288,13 @@ static struct connection *hand_over(struct connection *c, struct target *target)
     } else {
         return c;
     }
+
     next->is_busy = true;
     next->mode = c->mode;
     next->key = c->key;
     next->tablet = c->tablet;
     next->request = TL_TAKE(&c->request);
+
     c->is_busy = false;
     c->next_idle = c->target->idle;
     c->target->idle = c;
@@ -309,6 +313,7 @@ static void use_credentials(void)
         (void)snprintf(bench.authorization, sizeof bench.authorization,
                        "Authorization: Bearer %s\r\n", credentials->token);
     }
+
     for (uint32_t i = 0; i < bench.targets_count && bench.trust == NULL; i++) {
         if (!bench.targets[i].uses_tls) continue;
         bench.trust = tls_trust_create(credentials != NULL ? credentials->authorities : NULL);
@@ -388,6 +393,7 @@ static void write_http(struct connection *c)
     bool is_transfer = c->mode >= LOAD_TRANSFER;
     struct bytes body =
         is_transfer ? write_transfer(c, transfer) : bytes_make(bench.body, bench.body_bytes);
+
     int head =
         is_transfer
             ? snprintf(c->request, space, "POST /v1/txn HTTP/1.1\r\nHost: bench\r\n%s",
@@ -395,6 +401,7 @@ static void write_http(struct connection *c)
             : snprintf(c->request, space, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
                        methods[c->mode], bench.settings->family->path, c->key,
                        bench.settings->query, bench.authorization);
+
     if (has_idempotency_key(c)) {
         head += snprintf(c->request + head, space - (size_t)head,
                          "Idempotency-Key: %016" PRIx64 "-%" PRIx64 "\r\n", bench.id,
@@ -404,6 +411,7 @@ static void write_http(struct connection *c)
         head += snprintf(c->request + head, space - (size_t)head,
                          "Trilith-Sequence: %" PRIu64 "\r\n", c->sequence);
     }
+
     c->response.head_bytes = 0;
     c->response.is_head_done = false;
     if (c->mode != LOAD_PUT && !is_transfer) {
@@ -495,6 +503,7 @@ static void send_records(struct connection *c)
             return;
         }
     }
+
     while (c->records != NULL || (c->records = tls_take_output(c->tls)) != NULL) {
         ssize_t count = send(c->fd, c->records->data + c->records_sent,
                              c->records->count - c->records_sent, MSG_NOSIGNAL);
@@ -508,6 +517,7 @@ static void send_records(struct connection *c)
         buf_release(TL_TAKE(&c->records));
         c->records_sent = 0;
     }
+
     watch(c, c->records != NULL ? EPOLLIN | EPOLLOUT : EPOLLIN, EPOLL_CTL_MOD);
 }
 
@@ -517,6 +527,7 @@ static void send_request(struct connection *c)
         send_records(c);
         return;
     }
+
     while (c->request_sent < c->request_bytes) {
         ssize_t count = send(c->fd, c->request + c->request_sent,
                              c->request_bytes - c->request_sent, MSG_NOSIGNAL);
@@ -528,6 +539,7 @@ static void send_request(struct connection *c)
             connect_again(c);
             return;
         }
+
         c->request_sent += (size_t)count;
         if (c->request_sent == c->request_bytes) {
             watch(c, EPOLLIN, EPOLL_CTL_MOD);
@@ -693,6 +705,7 @@ static void count_response(struct connection *c)
     bool is_accepted = status != 401 && status < 500 && now > bench.refused_ns + SECOND_NS;
     if (is_accepted && bench.credentials != NULL)
         client_credentials_record_success(bench.credentials);
+
     if (status == 200 || status == 201) {
         bench.result.ok_count += is_measured(c->sent_ns);
         record_latency(c->due_ns != 0 ? c->due_ns : c->sent_ns, now);
@@ -855,6 +868,7 @@ static bool run(void)
     bench.start_ns = bench.responded_ns = bench.checked_ns = clock_ns();
     bench.end_ns = bench.start_ns + WARMUP_NS + bench.settings->seconds * SECOND_NS;
     begin_connections();
+
     while (bench.busy_count + bench.waiting_count > 0) {
         uint64_t refused_before_ns = bench.refused_ns;
         struct epoll_event events[256];
@@ -869,6 +883,7 @@ static bool run(void)
                 send_request(c);
             }
         }
+
         uint64_t now = clock_ns();
         begin_due_requests(now);
         drop_silent(now);
@@ -963,6 +978,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
 {
     TL_ASSERT(settings->connections_count > 0);
     TL_ASSERT(settings->connections_count <= LOAD_CONNECTIONS_MAX);
+
     bench.settings = settings;
     bench.targets_count = bench.next_key = bench.failed_keys_count = bench.busy_count = 0;
     bench.latencies_count = bench.begun_count = bench.waiting_count = 0;
@@ -973,6 +989,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
     if (bench.epoll < 0) {
         err(1, "epoll_create1");
     }
+
     make_body();
     /* Pages of these large arrays use no memory until they are touched. */
     bench.connections = malloc(CONNECTIONS_MAX * sizeof *bench.connections);
@@ -983,6 +1000,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
     resolve_targets();
     begin_credentials();
     begin_routing();
+
     bool is_complete = run();
     sum_up(out_result);
     free_all();

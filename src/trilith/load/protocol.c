@@ -174,11 +174,13 @@ static size_t write_etcd(struct response *response, char *out_request, const cha
     response->is_get = value == NULL;
     /* A gRPC call counts as failed until data arrives, because errors have no data. */
     response->status = 500;
+
     const char *path = value == NULL ? "/etcdserverpb.KV/Range" : "/etcdserverpb.KV/Put";
     char *headers = out + FRAME_HEADER_BYTES;
     char *end = write_headers(headers, path, is_first);
     (void)write_frame(out, (size_t)(end - headers), FRAME_HEADERS, FLAG_END_HEADERS,
                       response->stream);
+
     /* RangeRequest and PutRequest: field 1 is the key, field 2 of a put the value. */
     char *message = end + FRAME_HEADER_BYTES + GRPC_HEADER_BYTES;
     char *at = message;
@@ -193,6 +195,7 @@ static size_t write_etcd(struct response *response, char *out_request, const cha
         memcpy(at, value, value_bytes);
         at += value_bytes;
     }
+
     size_t message_bytes = (size_t)(at - message);
     end = write_frame(end, GRPC_HEADER_BYTES + message_bytes, FRAME_DATA, FLAG_END_STREAM,
                       response->stream);
@@ -248,6 +251,7 @@ static bool take_etcd(struct response *response, const char *data, size_t count)
 {
     bool is_complete = false;
     while (count > 0) {
+        /* Only the part of a frame that fits into `head` is kept. */
         bool is_header = response->head_bytes < FRAME_HEADER_BYTES;
         size_t wanted = is_header ? FRAME_HEADER_BYTES - response->head_bytes : response->body_left;
         size_t taken = TL_MIN(wanted, count);
@@ -256,6 +260,7 @@ static bool take_etcd(struct response *response, const char *data, size_t count)
         response->head_bytes += kept;
         data += taken;
         count -= taken;
+
         if (response->head_bytes < FRAME_HEADER_BYTES) return is_complete;
         response->body_left = is_header ? read_u24(response->head) : response->body_left - taken;
         if (response->body_left > 0) continue;

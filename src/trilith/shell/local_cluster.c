@@ -72,6 +72,7 @@ static bool choose_ports(struct local_cluster *cluster)
             count++;
         }
         if (count < cluster->nodes_count) continue;
+
         cluster->port = (uint16_t)port;
         size_t at = 0;
         for (uint32_t i = 0; i < count; i++) {
@@ -81,6 +82,7 @@ static bool choose_ports(struct local_cluster *cluster)
         TL_ASSERT(at < sizeof cluster->endpoints);
         return true;
     }
+
     (void)fprintf(stderr, "trilith: there are no %u free ports\n", cluster->nodes_count);
     return false;
 }
@@ -102,12 +104,14 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     (void)snprintf(name, sizeof name, "%u", cluster->port + i);
     (void)snprintf(log, sizeof log, "%s.log", name);
     (void)snprintf(shards, sizeof shards, "--shards=%u", cluster->shards_count);
+
     int rc = prctl(PR_SET_PDEATHSIG, SIGKILL);
     TL_ASSERT(rc == 0);
     if (getppid() != keeper_pid) _exit(1); /* the keeper died before prctl() */
     for (size_t k = 0; k < TL_COUNT_OF(signals); k++) (void)signal(signals[k], SIG_DFL);
     int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd >= 0) (void)dup2(fd, STDERR_FILENO);
+
     const char *optional[2] = {NULL, NULL}; /* the first NULL ends the arguments */
     size_t count = 0;
     if (cluster->shards_count > 0) optional[count++] = shards;
@@ -168,6 +172,7 @@ static bool start_nodes(struct keeper *keeper)
 {
     const struct local_cluster *cluster = &keeper->cluster;
     for (uint32_t i = 0; i < cluster->nodes_count; i++) start_node(keeper, i);
+
     uint32_t waited_ms = 0;
     for (uint32_t i = 0; i < cluster->nodes_count;) {
         /* All nodes are checked, because node `i` may be waiting for another. */
@@ -304,12 +309,14 @@ bool local_cluster_start(uint32_t nodes_count, uint32_t shards_count, bool is_se
 {
     TL_ASSERT(nodes_count >= 1);
     TL_ASSERT(nodes_count <= CLI_NODES_MAX);
+
     int sockets[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, sockets) != 0 ||
         (user.keeper = fork()) < 0) {
         (void)fprintf(stderr, "trilith: demo: %s\n", strerror(errno));
         return false;
     }
+
     user.socket = sockets[0];
     if (user.keeper == 0) {
         (void)close(sockets[0]);
@@ -320,9 +327,12 @@ bool local_cluster_start(uint32_t nodes_count, uint32_t shards_count, bool is_se
         keeper.user = sockets[1];
         run_keeper(&keeper);
     }
+
     (void)close(sockets[1]);
     const struct sigaction action = {.sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND};
     for (size_t i = 0; i < TL_COUNT_OF(signals); i++) (void)sigaction(signals[i], &action, NULL);
+
+    /* The keeper sends the description once all nodes are ready, or exits without it. */
     if (recv(user.socket, out_cluster, sizeof *out_cluster, 0) == sizeof *out_cluster) return true;
     local_cluster_stop();
     return false;

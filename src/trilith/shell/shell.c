@@ -38,6 +38,7 @@ static void list_nodes(struct shell *shell, const char *endpoint, const json_t *
     struct text list = {.count = 0};
     text_add_byte(&list, ',');
     add_endpoint(&list, endpoint, strlen(endpoint));
+
     size_t i;
     json_t *member;
     json_array_foreach(members, i, member)
@@ -48,11 +49,13 @@ static void list_nodes(struct shell *shell, const char *endpoint, const json_t *
         cli_member_endpoint(&shell->session, address, found);
         add_endpoint(&list, found, strlen(found));
     }
+
     for (const char *at = shell->session.endpoints; *at != '\0'; at += *at == ',') {
         size_t count = strcspn(at, ",");
         add_endpoint(&list, at, count);
         at += count;
     }
+
     text_cut(&shell->nodes, 0);
     text_add(&shell->nodes, bytes_skip(text_bytes(&list), 1));
     text_clear(&list);

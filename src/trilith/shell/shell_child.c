@@ -56,6 +56,7 @@ int shell_run_in_child(const struct shell *shell, struct command *command)
     (void)sigaction(SIGINT, shell->is_interactive ? &ignore : NULL, &previous);
     (void)signal(SIGCHLD, SIG_DFL); /* If SIGCHLD were ignored, waitpid() would get no status. */
     (void)fflush(stdout);           /* main() reports write errors */
+
     pid_t parent = getpid();
     pid_t child = fork();
     if (child == 0) {
@@ -66,6 +67,7 @@ int shell_run_in_child(const struct shell *shell, struct command *command)
         if (prctl(PR_SET_PDEATHSIG, SIGTERM) != 0 || getppid() != parent) _exit(TRILITH_ERROR);
         run_child(shell, command);
     }
+
     if (child < 0) (void)fprintf(stderr, "trilith: %s: %s\n", command->verb->name, strerror(errno));
     int code = child < 0 ? TRILITH_ERROR : wait_for_child(child);
     (void)sigaction(SIGINT, &previous, NULL);

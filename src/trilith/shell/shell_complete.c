@@ -122,6 +122,7 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
                                                      .limit = SHELL_CANDIDATES_MAX,
                                                      .keys_only = true,
                                                      .consistency = "local"};
+
         struct trilith_response response;
         if (trilith_scan(client, &options, &response) == TRILITH_OK && response.body != NULL) {
             json_t *page =
@@ -131,6 +132,7 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
         }
         trilith_response_clear(&response);
     }
+
     trilith_client_destroy(client);
     text_clear(&prefix);
 }
@@ -148,6 +150,7 @@ void shell_complete(const struct shell *shell, struct bytes line,
         find_verbs(bytes_make(line.data + begin, end - begin), out_candidates);
         return;
     }
+
     size_t last = line.count;
     while (!literal_is_space(line.data[last - 1])) last--;
     size_t second = end;
@@ -155,11 +158,14 @@ void shell_complete(const struct shell *shell, struct bytes line,
     const struct verb *verb = find_words(bytes_make(line.data + begin, end - begin),
                                          bytes_skip(line, last), second == last, out_candidates);
     out_candidates->word_at = last;
+
     const struct shell_verb *own = verb != NULL ? shell_find_own(verb) : NULL;
     if (out_candidates->count > 0 || own == NULL || !own->has_literals) return;
     out_candidates->word_at = find_literal(line, end);
     struct bytes word = bytes_skip(line, out_candidates->word_at);
     find_keys(shell, word, false, out_candidates);
+
+    /* A word such as 12 is tried first as the start of a literal, and then as a bare string. */
     bool may_be_bare = word.count > 0 && strchr("'\"[({", word.data[0]) == NULL;
     if (out_candidates->count == 0 && may_be_bare) find_keys(shell, word, true, out_candidates);
 }

@@ -82,6 +82,7 @@ static unsigned char on_complete(EditLine *edit, int key)
     text_add(&line, bytes_make(info->buffer, (size_t)(info->cursor - info->buffer)));
     struct shell_candidates candidates;
     shell_complete(editor_of(edit)->shell, text_bytes(&line), &candidates);
+
     struct bytes word = bytes_make(line.data + candidates.word_at, line.count - candidates.word_at);
     size_t common = candidates.count > 0 ? common_count(&candidates) : 0;
     unsigned char result = CC_ERROR;
@@ -97,6 +98,7 @@ static unsigned char on_complete(EditLine *edit, int key)
         (void)fflush(stdout);
         result = CC_REDISPLAY;
     }
+
     shell_candidates_clear(&candidates);
     text_clear(&line);
     return result;

@@ -181,16 +181,19 @@ static bool read_option(struct reader *reader, struct bytes word)
         return command_refuse(command, "%s does not take %.*s in the shell", command->verb->name,
                               (int)TL_MIN(word.count, EXCERPT_BYTES), (const char *)word.data);
     }
+
     reader->at += word.count + (equals != NULL);
     if (option->arg == NULL) {
         if (equals != NULL) return command_refuse(command, "--%s takes no value", option->name);
         reader->line->asks_for_help |= option->key == OPTION_HELP;
         return option->key == OPTION_HELP || command_set_option(command, option->key, NULL, 0);
     }
+
     if (equals == NULL) skip_space(reader);
     if (literal_first_word(rest_of(reader)).count == 0) {
         return command_refuse(command, "the value of --%s is missing", option->name);
     }
+
     bool is_key =
         option->key == OPTION_PREFIX || option->key == OPTION_START || option->key == OPTION_END;
     const struct text *value = read_word(reader, is_key ? WORD_STRING : WORD_PLAIN);

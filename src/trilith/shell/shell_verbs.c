@@ -160,6 +160,7 @@ static int shell_incr(struct cli *cli)
         (void)fprintf(stderr, "trilith: incr: N and --by exclude each other\n");
         return TRILITH_USAGE;
     }
+
     char *end;
     errno = 0;
     long long by = strtoll(by_text, &end, 10);
@@ -167,6 +168,7 @@ static int shell_incr(struct cli *cli)
         (void)fprintf(stderr, "trilith: incr: %.40s is not a 64-bit integer\n", by_text);
         return TRILITH_USAGE;
     }
+
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
     struct text value = {.count = 0};
@@ -178,6 +180,7 @@ static int shell_incr(struct cli *cli)
     if (value.count == 0 && (status == TRILITH_OK || status == TRILITH_CONDITION_FAILED)) {
         status = increment(&request, by, &value);
     }
+
     int code = request_end(&request, status, (const char *)value.data);
     text_clear(&value);
     return code;
@@ -245,6 +248,8 @@ static int shell_scan(struct cli *cli)
                       "trilith: scan: a prefix is a string; quote one that looks like a number\n");
         return TRILITH_USAGE;
     }
+
+    /* The prefix goes into the options, because it may contain a NUL, which an argument cannot. */
     struct cli scan = *cli;
     scan.args_count = 0;
     scan.format = CLI_FORMAT_LITERAL;
@@ -396,10 +401,12 @@ void shell_print_help(const struct command *topic)
         help_print_row(&adapted);
         options |= adapted.options;
     }
+
     if (topic->verb != NULL) {
         help_print_own_options(options);
         return;
     }
+
     help_print_row(
         &(struct verb){.name = "exit, quit", .arguments = "", .help = "leave the shell"});
     (void)puts(
