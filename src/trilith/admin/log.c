@@ -44,7 +44,7 @@ static uint32_t verify_timeout_ms(const struct cli *cli)
     return cli->has_timeout ? cli->timeout_ms : VERIFY_TIMEOUT_MS;
 }
 
-static void take_result(struct checked *node, json_t *result)
+static void record_result(struct checked *node, json_t *result)
 {
     node->result = result;
     node->is_intact = json_is_true(json_object_get(result, "ok"));
@@ -124,7 +124,7 @@ static int verify_one(struct cli *cli)
     } else if (cli->format != CLI_FORMAT_JSON) {
         struct checked node = {.client = NULL};
         (void)snprintf(node.address, sizeof node.address, "%s", response.node);
-        take_result(&node, result);
+        record_result(&node, result);
         print_checked(&node, 1);
     } else {
         (void)printf("%s", (const char *)response.body);
@@ -155,7 +155,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     struct trilith_response response;
     json_t *result = cli_get_json(node->client, path, &response, &node->status);
     if (result != NULL) {
-        take_result(node, result);
+        record_result(node, result);
     } else if (!is_sharded || node->status != TRILITH_NOT_FOUND) {
         (void)cli_report(&response, node->status, address);
         (void)snprintf(node->message, sizeof node->message, "%s", response.message);

@@ -22,8 +22,8 @@ bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix
 }
 
 /* Returns the document of a response, and clears the response. After an error it returns NULL. */
-static json_t *take_document(struct trilith_response *response, enum trilith_status status,
-                             const char *verb, int *out_code)
+static json_t *parse_response(struct trilith_response *response, enum trilith_status status,
+                              const char *verb, int *out_code)
 {
     json_t *root = NULL;
     if (status == TRILITH_OK) {
@@ -62,7 +62,7 @@ static json_t *post_once(const struct cli *cli, const char *verb, const char *pa
     struct trilith_response response;
     enum trilith_status status =
         trilith_request_once(cli->client, "POST", path, body, strlen(body), headers, &response);
-    return take_document(&response, status, verb, out_code);
+    return parse_response(&response, status, verb, out_code);
 }
 
 /* ---- add ---- */
@@ -164,7 +164,7 @@ static int remove_token(const struct cli *cli, const char *name)
     enum trilith_status status =
         trilith_request_once(cli->client, "DELETE", path, NULL, 0, NULL, &response);
     int code;
-    json_t *root = take_document(&response, status, "token remove", &code);
+    json_t *root = parse_response(&response, status, "token remove", &code);
     if (code == TRILITH_UNKNOWN) {
         (void)fprintf(stderr, "trilith: token remove: the token may still be valid; repeat the "
                               "command until it exits with 0 or with 3 (not found)\n");
@@ -189,7 +189,7 @@ static int list(const struct cli *cli)
     enum trilith_status status =
         trilith_request(cli->client, "GET", PATH, NULL, 0, NULL, false, &response);
     int code;
-    json_t *root = take_document(&response, status, "token list", &code);
+    json_t *root = parse_response(&response, status, "token list", &code);
     if (root == NULL) return code;
     if (cli->format != CLI_FORMAT_JSON) {
         cli_print_tokens(json_object_get(root, "tokens"));

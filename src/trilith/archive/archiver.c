@@ -258,7 +258,7 @@ static void end_interval(struct archiver *archiver, const struct round *round)
         /* Without these entries, the next archiver would find a gap. */
         if (round->is_at_risk) write_segment(archiver);
         announce(archiver, round->time_ms, "");
-    } else if (round->has_failed || !log_source_take_point(&archiver->source, &archiver->point)) {
+    } else if (round->has_failed || !log_source_find_point(&archiver->source, &archiver->point)) {
         if (!round->has_failed) warn(archiver, "no restore point can be taken");
         if (archiver->has_changes && now_ms >= archiver->segment_due_ms) write_segment(archiver);
         archiver->point_due_ms = now_ms + IDLE_PAUSE_MS;

@@ -125,7 +125,7 @@ enum tl_err log_source_read(struct log_source *source, raft_group group, raft_in
     return err;
 }
 
-static bool take_checkpoint(struct log_source *source, struct log_span *point)
+static bool create_checkpoint(struct log_source *source, struct log_span *point)
 {
     struct log_member *member = choose_member(source, 0);
     if (member == NULL) {
@@ -148,12 +148,12 @@ static bool take_checkpoint(struct log_source *source, struct log_span *point)
     return is_valid || fail(source, member, "the response lacks the indexes of the checkpoint");
 }
 
-bool log_source_take_point(struct log_source *source, struct log_span *out_point)
+bool log_source_find_point(struct log_source *source, struct log_span *out_point)
 {
     *out_point = (struct log_span){.time_ms = 0};
     struct log_page page;
     if (source->groups_count > 2) {
-        if (!take_checkpoint(source, out_point)) return false;
+        if (!create_checkpoint(source, out_point)) return false;
     } else {
         if (log_source_read(source, 1, 0, 0, &page) != TL_OK) return false;
         out_point->to[1] = page.head.commit;

@@ -41,6 +41,6 @@ TL_MUST_CHECK enum tl_err log_source_read(struct log_source *source, raft_group 
                                           struct log_page *out_page);
 
 /* Finds one moment of the whole cluster, and sets `to`, `revision` and `time_ms`. */
-bool log_source_take_point(struct log_source *source, struct log_span *out_point);
+bool log_source_find_point(struct log_source *source, struct log_span *out_point);
 
 #endif

@@ -103,7 +103,7 @@ static bool read_hex_line(struct reader *reader, uint8_t *out_bytes, size_t coun
            read_u8(reader) == '\n';
 }
 
-static bool take_number(const json_t *field, uint64_t *out_number)
+static bool parse_number(const json_t *field, uint64_t *out_number)
 {
     *out_number = (uint64_t)json_integer_value(field);
     return json_is_integer(field) && *out_number <= RAFT_NUMBER_MAX;
@@ -115,35 +115,35 @@ static struct bytes get_text(const json_t *root, const char *name)
     return json_is_string(field) ? bytes_of(json_string_value(field)) : bytes_of("");
 }
 
-static bool take_span(const json_t *root, struct log_span *span)
+static bool parse_span(const json_t *root, struct log_span *span)
 {
     const json_t *groups = json_object_get(root, "groups");
     span->groups_count = (uint32_t)json_array_size(groups);
     if (span->groups_count != 2 && span->groups_count != BACKUP_GROUPS_MAX) return false;
     for (raft_group group = 0; group < span->groups_count; group++) {
         const json_t *numbers = json_array_get(groups, group);
-        if (!take_number(json_array_get(numbers, 0), &span->from[group]) ||
-            !take_number(json_array_get(numbers, 1), &span->to[group]) ||
-            !take_number(json_array_get(numbers, 2), &span->fingerprints[group])) {
+        if (!parse_number(json_array_get(numbers, 0), &span->from[group]) ||
+            !parse_number(json_array_get(numbers, 1), &span->to[group]) ||
+            !parse_number(json_array_get(numbers, 2), &span->fingerprints[group])) {
             return false;
         }
     }
     return backup_parse_hex(get_text(root, "cluster_id"), span->cluster_id.bytes,
                             sizeof span->cluster_id.bytes) &&
-           take_number(json_object_get(root, "timeline"), &span->timeline) &&
-           take_number(json_object_get(root, "time_ms"), &span->time_ms) &&
-           take_number(json_object_get(root, "revision"), &span->revision);
+           parse_number(json_object_get(root, "timeline"), &span->timeline) &&
+           parse_number(json_object_get(root, "time_ms"), &span->time_ms) &&
+           parse_number(json_object_get(root, "revision"), &span->revision);
 }
 
-static const char *take_fields(const json_t *root, struct manifest *manifest)
+static const char *parse_fields(const json_t *root, struct manifest *manifest)
 {
     if (json_integer_value(json_object_get(root, "manifest")) > FORMAT)
         return "has a manifest of a newer version";
     struct bytes name = get_text(root, "name"), sha256 = get_text(root, "sha256");
     uint8_t sum[BACKUP_HASH_BYTES];
     if (name.count >= sizeof manifest->name || !backup_parse_hex(sha256, sum, sizeof sum) ||
-        !take_number(json_object_get(root, "bytes"), &manifest->bytes) ||
-        !take_span(root, &manifest->span)) {
+        !parse_number(json_object_get(root, "bytes"), &manifest->bytes) ||
+        !parse_span(root, &manifest->span)) {
         return DAMAGED;
     }
     memcpy(manifest->name, name.data, name.count);
@@ -182,7 +182,7 @@ const char *manifest_decode(struct bytes file, const struct manifest_keys *keys,
     const char *defect = check_signature(file, &reader, keys);
     if (defect != NULL) return defect;
     json_t *root = json_loadb((const char *)line.data, line.count, JSON_REJECT_DUPLICATES, NULL);
-    defect = take_fields(root, out_manifest);
+    defect = parse_fields(root, out_manifest);
     json_decref(root);
     return defect;
 }

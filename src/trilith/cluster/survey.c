@@ -262,7 +262,7 @@ static size_t search_requests_max(const struct search *search)
 }
 
 /* Gives the document that `node` has sent to the member that lacks it. */
-static void take_document(const struct search *search, const char *node, json_t *document)
+static void assign_document(const struct search *search, const char *node, json_t *document)
 {
     if (search->wants_status && !json_is_string(json_object_get(document, "store_id"))) return;
     for (size_t i = 0; i < search->survey->members_count; i++) {
@@ -303,7 +303,7 @@ static int search_documents(struct cli *cli, const char *verb, struct search *se
                 memcpy(search->first, response.node, sizeof search->first);
             search->is_balancer |= strcmp(search->first, response.node) != 0;
             code = cli_check_cluster(cli, verb, search->endpoint, document);
-            take_document(search, response.node, document);
+            assign_document(search, response.node, document);
         }
 
         json_decref(document);

@@ -139,7 +139,7 @@ static void add_row(void *context, struct bytes env_key, struct bytes row, uint6
     json_decref(item);
 }
 
-static bool take_item(void *context, const struct backup_item *item)
+static bool on_item(void *context, const struct backup_item *item)
 {
     struct extraction *extraction = context;
     if (item->group == 0) return true; /* Its rows are tokens and members, not keys. */
@@ -196,7 +196,7 @@ static uint32_t find_missing(const struct extraction *extraction)
 
 static bool write_keys(struct extraction *extraction)
 {
-    if (!backup_input_read(&extraction->input, "export", take_item, extraction)) return false;
+    if (!backup_input_read(&extraction->input, "export", on_item, extraction)) return false;
     restore_intents_end(&extraction->intents, add_row, extraction);
     extraction->file.missing = find_missing(extraction);
     return !extraction->has_failed && write_deferred(extraction);

@@ -204,7 +204,7 @@ static int write_alone(struct import *import, struct import_row *row)
 /* ---- many rows ---- */
 
 /* Updates a row with the result of the transaction's read of its key. */
-static void take_result(struct import *import, struct import_row *row, const json_t *result)
+static void apply_result(struct import *import, struct import_row *row, const json_t *result)
 {
     row->revision = 0;
     if (!json_is_true(json_object_get(result, "exists"))) return;
@@ -219,15 +219,15 @@ static void take_result(struct import *import, struct import_row *row, const jso
 
 /* Updates the rows after the conditions failed, in which case the transaction has read the keys. A
  * retried transaction may return no results; the caller then sends it again. */
-static void take_results(struct import *import, struct import_row *rows, size_t rows_count,
-                         const struct trilith_response *response)
+static void apply_results(struct import *import, struct import_row *rows, size_t rows_count,
+                          const struct trilith_response *response)
 {
     json_t *root =
         json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     const json_t *results = json_object_get(root, "results");
     size_t at = 0;
     for (size_t i = 0; i < rows_count && json_is_array(results); i++) {
-        if (!rows[i].is_settled) take_result(import, &rows[i], json_array_get(results, at++));
+        if (!rows[i].is_settled) apply_result(import, &rows[i], json_array_get(results, at++));
     }
     json_decref(root);
 }
@@ -253,7 +253,7 @@ static enum trilith_status write_once(struct import *import, struct import_row *
         status = trilith_txn_json(import->cli->client, (const char *)import->body.data,
                                   import->body.count, &options, response);
     } while (retry_again(&retry, status, response));
-    if (status == TRILITH_CONDITION_FAILED) take_results(import, rows, rows_count, response);
+    if (status == TRILITH_CONDITION_FAILED) apply_results(import, rows, rows_count, response);
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {
         if (!rows[i].is_settled) settle_written(import, &rows[i]);
     }

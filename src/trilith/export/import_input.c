@@ -111,7 +111,7 @@ static enum import_step next_line(struct import_input *input, struct import_row 
 /* ---- JSON tokens ---- */
 
 /* Skips white space, and then this character if it is next. */
-static bool take(struct import_input *input, int c)
+static bool skip_token(struct import_input *input, int c)
 {
     while (is_space(input->next)) advance(input);
     if (input->next != c) return false;
@@ -227,7 +227,8 @@ static enum import_step convert_entry(struct import_input *input, const json_t *
 static enum import_step next_entry(struct import_input *input, struct import_row *out_row,
                                    char *reason)
 {
-    if (!input->is_first && !take(input, ',')) return fail_syntax(input, "a comma or ]", reason);
+    if (!input->is_first && !skip_token(input, ','))
+        return fail_syntax(input, "a comma or ]", reason);
     input->is_first = false;
     if (!read_value(input)) return fail_syntax(input, "a complete entry", reason);
     input->position++;
@@ -243,7 +244,7 @@ static enum import_step next_entry(struct import_input *input, struct import_row
 static bool enter_array(struct import_input *input)
 {
     input->is_first = true;
-    input->is_in_array = take(input, '[');
+    input->is_in_array = skip_token(input, '[');
     return input->is_in_array;
 }
 
@@ -251,10 +252,11 @@ static bool enter_array(struct import_input *input)
  * NULL, or else what was expected. */
 static const char *read_members(struct import_input *input)
 {
-    while (!take(input, '}')) {
-        if (!take(input, input->is_in_object ? ',' : '{')) return "a comma or }";
+    while (!skip_token(input, '}')) {
+        if (!skip_token(input, input->is_in_object ? ',' : '{')) return "a comma or }";
         input->is_in_object = true;
-        if (!read_value(input) || !take(input, ':')) return "the name of a member and a colon";
+        if (!read_value(input) || !skip_token(input, ':'))
+            return "the name of a member and a colon";
         if (item_is(input, "\"kvs\"")) return enter_array(input) ? NULL : "the array kvs";
         bool is_more = item_is(input, "\"more\"");
         if (!read_value(input)) return "the value of a member";
@@ -267,12 +269,13 @@ static enum import_step next_of_document(struct import_input *input, struct impo
                                          char *reason)
 {
     do {
-        if (input->is_in_array && !take(input, ']')) return next_entry(input, out_row, reason);
+        if (input->is_in_array && !skip_token(input, ']'))
+            return next_entry(input, out_row, reason);
         input->is_in_array = false;
         const char *expected = input->format == IMPORT_ETCD ? read_members(input) : NULL;
         if (expected != NULL) return fail_syntax(input, expected, reason);
     } while (input->is_in_array);
-    if (!take(input, EOF)) return fail_syntax(input, "the end of the file", reason);
+    if (!skip_token(input, EOF)) return fail_syntax(input, "the end of the file", reason);
     if (!input->has_more) return IMPORT_STEP_END;
     return explain(IMPORT_STEP_FAILED, reason,
                    "etcd has more keys than this file contains; run etcdctl without --limit");

@@ -133,7 +133,7 @@ static pid_t start_command(struct supervisor *supervisor)
 
 /* Processes the holder's pending messages. Returns false if the holder has exited or has requested
  * SIGKILL. */
-static bool take_orders(struct supervisor *supervisor, pid_t group)
+static bool handle_orders(struct supervisor *supervisor, pid_t group)
 {
     struct order order;
     ssize_t count;
@@ -211,7 +211,7 @@ static _Noreturn void run_guard(struct supervisor *supervisor)
     }
 
     pid_t group = start_command(supervisor);
-    while (check_children(supervisor, group) && take_orders(supervisor, group) &&
+    while (check_children(supervisor, group) && handle_orders(supervisor, group) &&
            check_time(supervisor, group)) {
         struct pollfd fds[] = {{.fd = supervisor->socket, .events = POLLIN},
                                {.fd = supervisor->signals, .events = POLLIN},

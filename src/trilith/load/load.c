@@ -739,7 +739,7 @@ static void parse_head(struct response *response, const char *head_end)
     response->is_head_done = true;
 }
 
-static bool take_http(struct response *response, const char *data, size_t count)
+static bool consume_http(struct response *response, const char *data, size_t count)
 {
     if (!response->is_head_done) {
         size_t space = sizeof response->head - 1 - response->head_bytes;
@@ -759,11 +759,11 @@ static bool take_http(struct response *response, const char *data, size_t count)
 }
 
 /* Consumes received bytes. Returns whether the response is complete. */
-static bool take(struct connection *c, const char *data, size_t count)
+static bool consume(struct connection *c, const char *data, size_t count)
 {
     const struct protocol *protocol = bench.settings->family->protocol;
-    return protocol == NULL ? take_http(&c->response, data, count)
-                            : protocol->take(&c->response, data, count);
+    return protocol == NULL ? consume_http(&c->response, data, count)
+                            : protocol->consume(&c->response, data, count);
 }
 
 static void continue_handshake(struct connection *c, struct bytes received)
@@ -783,7 +783,7 @@ static void continue_handshake(struct connection *c, struct bytes received)
 }
 
 /* Consumes received TLS records. Returns whether the response is complete. */
-static bool take_records(struct connection *c, struct bytes received)
+static bool consume_records(struct connection *c, struct bytes received)
 {
     tls_feed(c->tls, received);
     if (tls_state(c->tls) == TLS_HANDSHAKING) {
@@ -794,7 +794,7 @@ static bool take_records(struct connection *c, struct bytes received)
     bool is_complete = false;
     while (!is_complete && tls_has_input(c->tls)) {
         size_t count = tls_read(c->tls, plaintext, sizeof plaintext);
-        is_complete = count > 0 && take(c, (const char *)plaintext, count);
+        is_complete = count > 0 && consume(c, (const char *)plaintext, count);
     }
     if (!is_complete && tls_state(c->tls) != TLS_ESTABLISHED) connect_again(c);
     return is_complete;
@@ -811,8 +811,8 @@ static void on_readable(struct connection *c)
         connect_again(c);
         return;
     }
-    bool is_complete = c->tls == NULL ? take(c, data, (size_t)count)
-                                      : take_records(c, bytes_make(data, (size_t)count));
+    bool is_complete = c->tls == NULL ? consume(c, data, (size_t)count)
+                                      : consume_records(c, bytes_make(data, (size_t)count));
     if (is_complete) {
         count_response(c);
         note_leader(c);

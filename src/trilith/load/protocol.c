@@ -35,7 +35,7 @@ static void read_redis_head(struct response *response)
     response->is_head_done = true;
 }
 
-static bool take_redis(struct response *response, const char *data, size_t count)
+static bool consume_redis(struct response *response, const char *data, size_t count)
 {
     if (!response->is_head_done) {
         const char *end = memchr(data, '\n', count);
@@ -53,7 +53,7 @@ static bool take_redis(struct response *response, const char *data, size_t count
 }
 
 const struct protocol redis_protocol = {
-    .value_bytes_max = SIZE_MAX, .write = write_redis, .take = take_redis};
+    .value_bytes_max = SIZE_MAX, .write = write_redis, .consume = consume_redis};
 
 /* ---- etcd: gRPC on HTTP/2 (RFC 9113, 7541) ----
  *
@@ -212,7 +212,7 @@ static bool has_row(const char *message, size_t count)
 }
 
 /* Handles the frame in `head`. Returns whether the frame ends the response. */
-static bool take_frame(struct response *response)
+static bool handle_frame(struct response *response)
 {
     const char *payload = response->head + FRAME_HEADER_BYTES;
     /* The size of the buffered part of the frame's payload. */
@@ -247,7 +247,7 @@ static bool take_frame(struct response *response)
     return false;
 }
 
-static bool take_etcd(struct response *response, const char *data, size_t count)
+static bool consume_etcd(struct response *response, const char *data, size_t count)
 {
     bool is_complete = false;
     while (count > 0) {
@@ -264,11 +264,11 @@ static bool take_etcd(struct response *response, const char *data, size_t count)
         if (response->head_bytes < FRAME_HEADER_BYTES) return is_complete;
         response->body_left = is_header ? read_u24(response->head) : response->body_left - taken;
         if (response->body_left > 0) continue;
-        is_complete = take_frame(response) || is_complete;
+        is_complete = handle_frame(response) || is_complete;
         response->head_bytes = 0;
     }
     return is_complete;
 }
 
 const struct protocol etcd_protocol = {
-    .value_bytes_max = FRAME_BYTES_MAX - 256, .write = write_etcd, .take = take_etcd};
+    .value_bytes_max = FRAME_BYTES_MAX - 256, .write = write_etcd, .consume = consume_etcd};

@@ -41,7 +41,7 @@ struct protocol {
     size_t (*write)(struct response *response, char *out_request, const char *key,
                     const char *value, size_t value_bytes);
     /* Consumes received bytes. Returns true if the response is complete. */
-    bool (*take)(struct response *response, const char *data, size_t count);
+    bool (*consume)(struct response *response, const char *data, size_t count);
 };
 
 extern const struct protocol redis_protocol;
