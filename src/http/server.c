@@ -135,6 +135,7 @@ static enum tl_err listen_at(struct http_server *server, struct tl_fault *out_fa
         listen_sockets_open(options->listen_host, options->listen_port, &sockets, out_fault);
     if (result != TL_OK) return result;
     listen_sockets_describe(&sockets, server->listening);
+
     int err = 0;
     for (uint32_t i = 0; i < sockets.count && err == 0; i++) {
         err = listen_on(server, &sockets.fds[i]);
@@ -144,6 +145,7 @@ static enum tl_err listen_at(struct http_server *server, struct tl_fault *out_fa
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen: %s", uv_strerror(err));
         return TL_ERR_FULL;
     }
+
     server->port = bound_port(&server->listeners[0]);
     return TL_OK;
 }
@@ -173,6 +175,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     TL_ASSERT(options->txn_ops_max <= TXN_COMPOUND_LIST_MAX);
     TL_ASSERT(options->connections_max > 0);
     TL_ASSERT(options->held_bytes_max > 0);
+
     struct http_server *server = calloc(1, sizeof *server);
     TL_ASSERT(server != NULL);
     server->magic = HTTP_SERVER_MAGIC;
@@ -188,13 +191,17 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->awaiting);
     h2o_linklist_init_anchor(&server->sleeping);
     h2o_linklist_init_anchor(&server->streams);
+
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK) result = listen_at(server, out_fault);
     if (result != TL_OK) {
+        /* libuv closes handles in a later turn, so the last listener's callback frees the
+         * server. */
         close_listeners(server, on_failed_listener_closed);
         if (server->listeners_count == 0) free(server);
         return result;
     }
+
     http1_create(server, maybe_closed);
     http2_create(server);
     uv_timer_t *const timers[] = {&server->close_timer,  &server->awaiting_timer,
@@ -205,9 +212,11 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
         TL_ASSERT(err == 0);
         timers[i]->data = server;
     }
+
     token_cache_init(server);
     open_overview(server);
     exchanges_wake_later(server);
+
     int err = uv_idle_init(loop, &server->busy);
     TL_ASSERT(err == 0);
     server->busy.data = server;
@@ -216,6 +225,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     server->turn_watch.data = server;
     err = uv_prepare_start(&server->turn_watch, on_turn);
     TL_ASSERT(err == 0);
+
     check(server);
     *out_server = server;
     return TL_OK;

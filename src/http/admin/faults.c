@@ -244,6 +244,7 @@ struct buf *faults_reply(struct http_server *server, struct bytes body)
     struct reader reader = reader_make(body);
     uint8_t name_bytes = read_u8(&reader);
     const struct fault *fault = find_fault(read_bytes(&reader, name_bytes));
+
     struct injection injection = {.server = server};
     if (!server->options.has_fault_injection) {
         injection.refusal = REFUSAL_FAULTS_OFF;
@@ -252,10 +253,13 @@ struct buf *faults_reply(struct http_server *server, struct bytes body)
     } else {
         inject(&injection, fault, read_bytes(&reader, reader_left(&reader)));
     }
+
+    /* A timer ends the process, so that the reply can be sent first. */
     if (injection.is_fatal) {
         int err = uv_timer_start(&server->fail_timer, on_fail_timer, 0, 0);
         TL_ASSERT(err == 0);
     }
+
     uint8_t number = 0;
     while (passed_refusals[number] != injection.refusal) {
         number++;

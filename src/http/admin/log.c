@@ -84,6 +84,7 @@ static void on_entries(struct exchange *exchange, enum tl_err err,
         respond_log_failure(exchange, err, query);
         return;
     }
+
     struct text text =
         respond_make_text(exchange, (query->entries_count + 1) * (size_t)BLOCK_BYTES);
     add_head(&text, query);
@@ -96,6 +97,7 @@ static void on_entries(struct exchange *exchange, enum tl_err err,
         previous_hash = entry_hash(query->entries[i]);
         next = entry_index(query->entries[i]) + 1;
     }
+
     text_add_string(&text, "],\"next\":");
     if (next != 0 && next <= query->last) {
         text_add_u64(&text, next);
@@ -172,6 +174,7 @@ static void on_raw_entries(struct exchange *exchange, enum tl_err err,
         respond_log_failure(exchange, err, query);
         return;
     }
+
     struct log_page_head *head = &exchange->raw_log_read->head;
     if (query->entries_count > 0) head->previous_hash = query->previous_hash;
     size_t bytes = LOG_PAGE_HEAD_BYTES;
@@ -180,6 +183,7 @@ static void on_raw_entries(struct exchange *exchange, enum tl_err err,
         respond_failure(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
     uint8_t *body = exchange_alloc(exchange, bytes), *at = body + LOG_PAGE_HEAD_BYTES;
     log_page_head_encode(head, body);
     for (uint32_t i = 0; i < query->entries_count; i++)
@@ -197,6 +201,7 @@ static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_
         respond_failure(exchange, failure_of_err(err));
         return;
     }
+
     struct node_log_query *query = &exchange->raw_log_read->query;
     struct node_group_status group;
     struct node_status node;
@@ -209,6 +214,7 @@ static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_
                                                           .time_ms = node.clock_ms + 1,
                                                           .digest = group_state_digest(state),
                                                           .previous_hash = state->chain_hash};
+
     if (query->from == 0 || query->from > state->index) {
         on_raw_entries(exchange, TL_OK, query);
         return;

@@ -53,18 +53,21 @@ static void on_members_read(struct exchange *exchange, enum tl_err err, struct v
         respond_failure(exchange, failure_of_err(err));
         return;
     }
+
     struct node_status status;
     node_get_status(exchange->server->node, &status);
     if (status.formats == FORMATS_NEWEST) {
         respond_formats(exchange, false);
         return;
     }
+
     for (uint32_t i = 0; i < status.members_count; i++) {
         if (status.member_formats[i] < FORMATS_NEWEST) {
             refuse_member(exchange, &status, i);
             return;
         }
     }
+
     struct command command = {.type = COMMAND_MARK, .by = FORMATS_NEWEST};
     exchange_write_group(exchange, 0, &command, on_marked);
 }

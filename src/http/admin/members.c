@@ -1,6 +1,8 @@
-/* members.c - POST /v1/cluster/members, DELETE and PUT /v1/cluster/members/{address} and POST
- * /v1/cluster/reshard and /v1/cluster/pause-replacement; and membership changes for API families
- * that respond when the change is complete. */
+/* members.c - changes of the members and shards.
+ *
+ * Serves /v1/cluster/members, /v1/cluster/reshard and /v1/cluster/pause-replacement. It also starts
+ * the changes of the older APIs, which respond only when a change is complete.
+ */
 
 #include "admin.h"
 
@@ -23,11 +25,13 @@ static void respond_report(struct exchange *exchange, const struct node_change *
         respond_failure(exchange, &failure);
         return;
     }
+
     /* This request does not wait, so a removal can be complete only if there was no such member. */
     if (change->kind == NODE_CHANGE_REMOVE && report->is_complete) {
         respond_refusal(exchange, REFUSAL_NO_MEMBER);
         return;
     }
+
     json_t *root = json_object();
     if (change->kind == NODE_CHANGE_RESHARD) {
         json_put_u64(root, "shards", change->shards);
@@ -43,6 +47,7 @@ static void respond_report(struct exchange *exchange, const struct node_change *
     json_put_u64(root, "bytes_to_move", report->bytes_to_move);
     json_put_string(root, "refused", report->refusal_code);
     json_put_string(root, "reason", report->refusal);
+
     bool is_awaited = change->await_until_ns != 0;
     bool is_in_progress =
         is_awaited ? !report->is_complete : report->is_changed && !change->is_dry_run;
@@ -216,12 +221,14 @@ void reshard_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
+
     if (!exchange_take_flags(exchange, names, flags, TL_COUNT_OF(names))) return;
     uint32_t shards_count = take_shards_count(exchange);
     if (shards_count == 0) {
         respond_refusal(exchange, REFUSAL_RESHARD);
         return;
     }
+
     struct node_change *change = make_reshard(exchange, shards_count);
     change->is_dry_run = flags[0];
     if (change->is_dry_run) exchange->audited_action = names[0];

@@ -49,6 +49,7 @@ static void add_txn_condition(struct text *text, const struct txn_condition *con
 {
     text_add_string(text, "{");
     item_add_key(text, condition->key);
+
     switch (condition->type) {
     case TXN_IF_REVISION:
         item_add_number(text, ",\"revision\":", condition->number);
@@ -69,6 +70,7 @@ static void add_txn_condition(struct text *text, const struct txn_condition *con
         text_add_string(text, condition->number != 0 ? ",\"exists\":true" : ",\"exists\":false");
         break;
     }
+
     if (condition->is_range) add_bytes(text, "end", "end_encoding", condition->end);
     static const char *const signs[] = {
         [TXN_GREATER] = ">", [TXN_LESS] = "<", [TXN_NOT_EQUAL] = "!="};
@@ -97,6 +99,7 @@ static void add_txn_op(struct text *text, const struct txn_op *op)
         text_add_string(text, ",");
         item_add_key(text, op->key);
     }
+
     if (op->keeps_expiry) text_add_string(text, ",\"keeps_expiry\":true");
     if (op->keeps_value) {
         text_add_string(text, ",\"keeps_value\":true");
@@ -146,6 +149,7 @@ static void add_command(struct text *text, struct bytes payload)
         text_add_string(text, "null"); /* a command type that this version does not know */
         return;
     }
+
     text_printf(text, "{\"op\":\"%s\"", describe_op(command.type));
     if (command.type == COMMAND_TXN) {
         add_command_txn(text, &command);
@@ -167,6 +171,7 @@ static void add_command(struct text *text, struct bytes payload)
             add_value(text, command.value, command.content_type);
         }
     }
+
     item_add_expiry(text, command.ttl_s, command.lease);
     if (command.is_timed) item_add_number(text, ",\"stamp_us\":", command.stamp_us);
     if (command.has_idempotency_key) {

@@ -52,6 +52,8 @@ static struct restore_step *take_step(struct exchange *exchange, bool has_group)
         return NULL;
     }
     if (!exchange_take_query(exchange, &group, has_group ? 1 : 0)) return NULL;
+
+    /* The number of data groups is not known before the node has a cluster. */
     if (!http_has_cluster(exchange->server)) {
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
         return NULL;
@@ -62,6 +64,7 @@ static struct restore_step *take_step(struct exchange *exchange, bool has_group)
         respond_failure(exchange, exchange_wrong_param(exchange, "group", "a data group"));
         return NULL;
     }
+
     exchange->restore_step = exchange_alloc(exchange, sizeof *exchange->restore_step);
     *exchange->restore_step = (struct restore_step){.group = (raft_group)number};
     return exchange->restore_step;
@@ -312,6 +315,7 @@ void restore_seal_serve(struct exchange *exchange)
 {
     struct restore_step *step = take_step(exchange, true);
     if (step == NULL) return;
+
     struct seal *seal = &step->seal;
     json_t *root = json_parse(exchange->request.body);
     const json_t *time = json_object_get(root, "time_us");
@@ -324,6 +328,7 @@ void restore_seal_serve(struct exchange *exchange)
         admin_take_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
                           &seal->revision);
     json_decref(root);
+
     if (is_valid) {
         start_step(exchange, run_seal);
     } else {

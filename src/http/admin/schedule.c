@@ -192,6 +192,7 @@ static void execute_claim(struct exchange *exchange, const struct schedules *sch
     if (change->id.is_archive &&
         (is_taken || strcmp(schedule.claim.holder, change->claim.holder) == 0))
         exchange->is_audited = false;
+
     if (is_taken) {
         respond_refusal(exchange,
                         change->id.is_archive ? REFUSAL_ARCHIVE_RUNNING : REFUSAL_BACKUP_RUNNING);
@@ -202,6 +203,7 @@ static void execute_claim(struct exchange *exchange, const struct schedules *sch
         respond_refusal(exchange, REFUSAL_BACKUP_NOT_DUE);
         return;
     }
+
     schedule.claim = change->claim;
     write_schedule(exchange, schedules, &schedule);
 }

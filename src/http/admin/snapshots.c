@@ -58,6 +58,7 @@ void snapshots_serve(struct exchange *exchange)
         "the body must be a JSON object with the number `group`; for a tablet it may also have "
         "`checkpoint`, a string of 16 hexadecimal digits whose value is above 1",
         false};
+
     raft_group group;
     uint64_t checkpoint;
     if (!admin_take_post(exchange)) return;
@@ -66,11 +67,13 @@ void snapshots_serve(struct exchange *exchange)
         return;
     }
     if (checkpoint != 0 && !take_checkpoints(exchange)) return;
+
     /* A backup of a partly restored cluster would look complete. */
     if (node_is_restoring(exchange->server->node)) {
         respond_refusal(exchange, REFUSAL_RESTORING);
         return;
     }
+
     uint64_t id;
     struct node *node = exchange->server->node;
     enum tl_err err = checkpoint != 0 ? node_backup_register(node, group, checkpoint, &id)
@@ -79,6 +82,7 @@ void snapshots_serve(struct exchange *exchange)
         respond_failure(exchange, failure_of_err(err));
         return;
     }
+
     char text[ID_DIGITS + 1];
     (void)text_format(text, sizeof text, "%016llx", (unsigned long long)id);
     json_t *root = json_object();
@@ -148,6 +152,7 @@ static void serve_snapshot(struct exchange *exchange, uint64_t id)
     }
     if (!exchange_take_query(exchange, NULL, 0)) return;
     if (is_post && !admin_take_empty_body(exchange)) return;
+
     uint64_t checkpoint = 0;
     enum tl_err err = is_post  ? node_backup_claim_checkpoint(node, id, &checkpoint)
                       : is_get ? node_backup_renew(node, id)

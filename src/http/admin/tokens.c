@@ -92,6 +92,7 @@ static void await_members(struct exchange *exchange)
     const struct token_change *change = exchange->token_change;
     struct node_status status;
     node_get_status(exchange->server->node, &status);
+
     json_t *root = json_object();
     json_put_string(root, "name", change->name);
     if (change->text[0] != '\0') json_put_string(root, "token", change->text);
@@ -102,12 +103,15 @@ static void await_members(struct exchange *exchange)
         int rc = json_array_append_new(lagging, json_string(status.members[i].address));
         TL_ASSERT(rc == 0);
     }
+
+    /* The change is committed, so the request succeeds even if some members stay late. */
     if (json_array_size(lagging) > 0 && http_now_ns() < change->deadline_ns &&
         exchange->server->state == SERVER_OPEN) {
         json_decref(root);
         exchange_sleep(exchange, await_members);
         return;
     }
+
     bool is_created = exchange->method == METHOD_POST && change->replaced_revision == 0;
     respond_document(exchange, is_created ? 201 : 200, root);
 }
@@ -186,12 +190,15 @@ static bool parse_token(const json_t *root, struct token *out_token, uint64_t *o
     enum { NAME, READ, WRITE, ADMIN, BACKUP, CERTIFICATE, EXPIRES_IN, FIELDS_COUNT };
     static const char *const names[FIELDS_COUNT] = {"name",   "read",        "write",     "admin",
                                                     "backup", "certificate", "expires_in"};
+
+    /* Count the known fields, so that a misspelled one is refused instead of being ignored. */
     const json_t *fields[FIELDS_COUNT];
     size_t known_count = 0;
     for (size_t i = 0; i < FIELDS_COUNT; i++) {
         fields[i] = json_object_get(root, names[i]);
         known_count += fields[i] != NULL;
     }
+
     *out_token = (struct token){.grants_count = 0};
     *out_lifetime_ms = 0;
     return known_count == json_object_size(root) && json_is_string(fields[NAME]) &&
@@ -260,9 +267,11 @@ static void add_time(struct text *text, const char *name, uint64_t time_ms)
 static void serve_list(struct exchange *exchange)
 {
     if (!exchange_take_query(exchange, NULL, 0) || !has_tokens(exchange, TL_OK)) return;
+
     const struct token_cache *cache = &exchange->server->tokens;
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
     uint64_t now_ms = http_clock_ms();
+
     text_add_string(&text, "{\"tokens\":[");
     for (uint32_t i = 0; i < cache->count; i++) {
         const struct stored_token *stored = cache->slots[i].stored;
@@ -280,6 +289,7 @@ static void serve_list(struct exchange *exchange)
         add_time(&text, "overlap_end_ms", token_overlap_end_ms(&stored->token, now_ms));
         text_add_string(&text, "}");
     }
+
     text_add_string(&text, "]}");
     respond_json(exchange, 200, &text);
 }
@@ -310,12 +320,14 @@ static void on_read_for_rotate(struct exchange *exchange, enum tl_err err,
                         present == NULL ? REFUSAL_NO_SUCH_TOKEN : REFUSAL_ROTATION_CERTIFICATE);
         return;
     }
+
     struct token *token = &change->token;
     *token = present->token; /* Its prefixes are borrowed from the cache, until encode_row(). */
     change->replaced_revision = present->revision;
     if (change->lifetime_ms == 0 && token->expires_ms != 0) {
         change->lifetime_ms = token->expires_ms - TL_MIN(token->created_ms, token->expires_ms - 1);
     }
+
     uint64_t now_ms = http_clock_ms();
     if (!token_retire_text(token, now_ms, change->overlap_ms)) {
         respond_refusal(exchange, REFUSAL_ROTATION_FULL);

@@ -151,6 +151,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         key_value_store_fail(exchange, failure_of_err(err));
         return;
     }
+
     struct text text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + row->value.count);
     text_add_string(&text, "{\"doesExist\":true,\"message\":\"Retrieved successfully\",\"value\":");
     if (!causal_add_value(&text, row)) {
@@ -163,6 +164,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         key_value_store_fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
     /* Charge the encoding, which costs as much as sending. */
     exchange_use_turn(exchange, text.count);
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
@@ -192,12 +194,15 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         refuse_absent(exchange);
         return;
     }
+
+    /* The ETag comes first, because the response to a failed condition has it too. */
     if (result->revision != 0) respond_etag(exchange, result->revision);
     const struct failure *failure = failure_of_outcome(result->status);
     if (failure != NULL) {
         key_value_store_fail(exchange, failure);
         return;
     }
+
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     text_add_string(&text, written_text(result->status));
     add_position(exchange, &text, causal_time_of(result), causal_time_of(result));
@@ -261,6 +266,7 @@ static void serve_key(struct exchange *exchange)
 {
     struct body_field fields[] = {{.name = "value"}, {.name = "causal-metadata"}};
     if (!key_value_store_take_body(exchange, fields, TL_COUNT_OF(fields))) return;
+
     struct bytes value = fields[0].json;
     const char *error = NULL;
     if (exchange->method == METHOD_PUT && value.count == 0) error = "Value is missing";
@@ -272,6 +278,7 @@ static void serve_key(struct exchange *exchange)
         key_value_store_refuse(exchange, 400, error);
         return;
     }
+
     const struct failure *failure = causal_take_request(exchange, exchange->key);
     if (failure == NULL && exchange->method == METHOD_PUT &&
         value.count > exchange->server->options.value_bytes_max) {
@@ -281,6 +288,7 @@ static void serve_key(struct exchange *exchange)
         key_value_store_fail(exchange, failure);
         return;
     }
+
     exchange->awaits_leader = true;
     start(exchange, value);
 }

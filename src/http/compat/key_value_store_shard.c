@@ -193,11 +193,13 @@ static void serve_add_member(struct exchange *exchange)
         key_value_store_refuse(exchange, 404, "Socket address wasn't sent");
         return;
     }
+
     uint32_t shard = named_shard(exchange);
     if (shard == SHARD_NONE) {
         respond_message(exchange, 401, "Trying to add to nonexistent shard", SHARD_NONE);
         return;
     }
+
     struct bytes address = json_reader_string(&reader).raw;
     struct node_status node;
     struct bytes addresses[CLUSTER_MEMBERS_MAX];
@@ -207,6 +209,7 @@ static void serve_add_member(struct exchange *exchange)
         respond_message(exchange, 404, "Node already in shard ", shard);
         return;
     }
+
     bool is_known = http_is_sharded(exchange->server) &&
                     members_assign(exchange, address, shard, on_member_added) == NULL;
     if (!is_known) {
@@ -245,6 +248,7 @@ static void serve_reshard(struct exchange *exchange)
 {
     struct body_field field = {.name = "shard-count"};
     if (!key_value_store_take_body(exchange, &field, 1)) return;
+
     uint64_t count = 0;
     if (field.json.count == 0) {
         key_value_store_refuse(exchange, 400, "Shard count is missing");
@@ -299,16 +303,19 @@ void key_value_store_shard_serve(struct exchange *exchange)
         key_value_store_refuse_path(exchange);
         return;
     }
+
     bool is_get = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
     if (resource->method == METHOD_GET ? !is_get : exchange->method != resource->method) {
         key_value_store_refuse_method(exchange,
                                       resource->method == METHOD_GET ? "GET, HEAD" : "PUT");
         return;
     }
+
     if (!http_has_cluster(exchange->server)) {
         key_value_store_fail(exchange, failure_of_err(TL_ERR_STARTING));
         return;
     }
+
     exchange->key = bytes_skip(name, strlen(resource->name));
     exchange->awaits_leader = true;
     resource->serve(exchange);

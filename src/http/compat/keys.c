@@ -119,6 +119,7 @@ static void serve_body(struct exchange *exchange, const json_t *body)
     const json_t *value = json_object_get(body, "value");
     const json_t *type_json = json_object_get(body, "type");
     struct bytes type = bytes_make(json_string_value(type_json), json_string_length(type_json));
+
     if (!json_is_object(body)) {
         refuse(exchange, not_valid);
     } else if (!text_is(type, "PUT") && !text_is(type, "APPEND")) {

@@ -171,6 +171,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         fail(exchange, failure_of_err(err));
         return;
     }
+
     struct text text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + row->value.count);
     text_add_string(&text, "{\"msg\":\"success\",\"value\":");
     if (!causal_add_value_text(&text, row)) {
@@ -183,6 +184,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
     exchange_use_turn(exchange, text.count); /* other large responses wait for later turns */
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
     respond_json(exchange, 200, &text);
@@ -198,12 +200,15 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         refuse(exchange, 404, "key does not exist");
         return;
     }
+
+    /* The ETag comes first, because the response to a failed condition has it too. */
     if (result->revision != 0) respond_etag(exchange, result->revision);
     const struct failure *failure = failure_of_outcome(result->status);
     if (failure != NULL) {
         fail(exchange, failure);
         return;
     }
+
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     text_add_string(&text, "{\"msg\":\"success\"");
     if (result->status != KV_DELETED) {
@@ -246,11 +251,13 @@ static void continue_value(struct exchange *exchange)
         refuse(exchange, 400, error);
         return;
     }
+
     exchange_use_turn(exchange, value->form.raw_at - raw_at);
     if (value->form.raw_at < value->form.raw.count) {
         exchange_pause(exchange, continue_value);
         return;
     }
+
     struct command command = {
         .type = COMMAND_PUT,
         .content_type = bytes_of("text/plain; charset=utf-8"),
@@ -295,6 +302,7 @@ void kvs_serve(struct exchange *exchange)
         refuse_method(exchange, "GET, HEAD, PUT, DELETE");
         return;
     }
+
     struct fields fields;
     if (!take_fields(exchange, &fields)) return;
     struct bytes key;
@@ -309,6 +317,7 @@ void kvs_serve(struct exchange *exchange)
         refuse(exchange, 400, error);
         return;
     }
+
     const struct failure *failure = causal_take_request(exchange, key);
     if (failure != NULL) {
         fail(exchange, failure);
@@ -371,10 +380,12 @@ static void serve_partition_members(struct exchange *exchange, const struct fiel
         refuse(exchange, 404, "partition does not exist");
         return;
     }
+
     struct node_status status;
     node_get_status(exchange->server->node, &status);
     const struct member *members[CLUSTER_MEMBERS_MAX];
     uint32_t count = shard_members(&status, (uint32_t)id + 1, members);
+
     struct text text = begin_success(exchange);
     text_add_string(&text, ",\"partition_members\":[");
     for (uint32_t i = 0; i < count; i++) {
@@ -422,6 +433,7 @@ static void on_view_updated(struct exchange *exchange, enum tl_err err)
         refuse(exchange, 404, "node does not exist");
         return;
     }
+
     struct text text = begin_success(exchange);
     if (change->kind == NODE_CHANGE_ADD) {
         add_partition(&text, shard_of_member(server, change->address));
@@ -480,16 +492,19 @@ void kvs_partition_serve(struct exchange *exchange)
         refuse(exchange, 404, "path does not exist");
         return;
     }
+
     bool is_get = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
     if (request->is_put ? exchange->method != METHOD_PUT : !is_get) {
         refuse_method(exchange, request->is_put ? "PUT" : "GET, HEAD");
         return;
     }
+
     struct fields fields;
     if (!take_fields(exchange, &fields)) return;
     if (!http_has_cluster(exchange->server)) {
         fail(exchange, failure_of_err(TL_ERR_STARTING));
         return;
     }
+
     request->serve(exchange, &fields);
 }

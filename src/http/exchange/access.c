@@ -60,10 +60,13 @@ static enum refusal identify_bearer(struct http_server *server, struct bytes aut
         return REFUSAL_CREDENTIAL; /* only etcd's clients send a token without a scheme */
     }
     if (text.count != TOKEN_TEXT_BYTES - 1) return REFUSAL_UNKNOWN_TOKEN;
+
+    /* The root token is not stored in group 0, so it works before that group can be read. */
     if (credentials_is_root(server->options.credentials, text)) {
         *out_token = server->tokens.root;
         return REFUSAL_NONE;
     }
+
     if (!has_stored_tokens(server)) return REFUSAL_TOKENS_STARTING;
     const struct earlier_text *earlier;
     struct stored_token *stored = token_cache_find_text(&server->tokens, text, &earlier);
@@ -116,10 +119,12 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
     if (claim->tls == NULL && !is_open && !server->options.allows_plain_http) {
         return REFUSAL_TLS_REQUIRED;
     }
+
     if (claim->authorizations_count > 1) return REFUSAL_CREDENTIAL;
     if (claim->authorizations_count == 1) {
         return identify_bearer(server, claim->authorization, out_token);
     }
+
     enum refusal refusal =
         claim->tls != NULL ? identify_certificate(server, claim, out_token) : REFUSAL_NO_TOKEN;
     bool is_anonymous = refusal == REFUSAL_NO_TOKEN || refusal == REFUSAL_BAD_CERTIFICATE;

@@ -58,6 +58,7 @@ void exchange_audit(struct exchange *exchange, int status)
 {
     if (!exchange->is_audited) return;
     exchange->is_audited = false;
+
     char method[AUDIT_PATH_BYTES];
     char path[AUDIT_PATH_BYTES];
     char target[AUDIT_PATH_BYTES] = "";
@@ -66,6 +67,7 @@ void exchange_audit(struct exchange *exchange, int status)
     if (exchange->audited_name != NULL) copy_for_log(bytes_of(exchange->audited_name), target);
     if (exchange->family == FAMILY_KV && exchange->path.count <= strlen("/v1/kv/"))
         copy_for_log(exchange->query, target); /* the key is in the query */
+
     const char *action = exchange->audited_action != NULL ? exchange->audited_action : "";
     log_event(LOG_LEVEL_INFO, "audit", "client=%s name=%s method=%s path=%s status=%d%s%s%s%s",
               exchange->request.remote->address,

@@ -267,6 +267,7 @@ static void resume_awaiting(struct http_server *server)
             TL_ASSERT(err == 0);
             return;
         }
+
         h2o_linklist_unlink(&exchange->paused);
         exchange_wait_end(exchange);
         if (http_is_sharded(server)) exchange->group = GROUP_NONE;
@@ -281,6 +282,8 @@ static void on_sleep_timer(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
     if (token_cache_confirm(server)) exchanges_wake_later(server);
+
+    /* Detach the list, so that an exchange that sleeps again waits for the next timer. */
     h2o_linklist_t sleeping;
     h2o_linklist_init_anchor(&sleeping);
     h2o_linklist_insert_list(&sleeping, &server->sleeping);

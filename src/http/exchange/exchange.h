@@ -208,7 +208,7 @@ struct http_server {
     bool is_sharded;
     uint64_t cluster_number;  /* the first 8 bytes of the cluster's id */
     uint64_t written_time_us; /* the latest log time of a client's write to NODE_DATA_GROUP */
-    /* the latest written_time_us for which a serializable read has waited in vain */
+    /* The latest written_time_us for which a serializable read has waited in vain. */
     uint64_t missed_time_us;
     uv_prepare_t turn_watch; /* the callback before each poll that resumes paused exchanges */
     uv_idle_t busy;    /* an idle handle that keeps the loop from sleeping while it is active */
@@ -723,8 +723,8 @@ void respond_operation_failed(struct exchange *exchange, const struct failure *f
 
 /* ---- stream.c ---- */
 
-/* Begins a response with the status 200. `stream` is in the pool. The first piece follows at once.
- */
+/* Begins a response with the status 200. `stream` is in the pool. The caller sends the first piece
+ * at once. */
 void stream_begin(struct exchange *exchange, struct stream *stream, const char *content_type);
 /* Returns whether a piece is being sent, or stream->on_sent is about to be called. */
 bool stream_is_busy(const struct exchange *exchange);
@@ -772,7 +772,7 @@ const struct failure *exchange_not_enabled(const struct exchange *exchange);
 const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */
 const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix);
-/* Takes a key like exchange_take_key(), but of at most SHORT_KEY_BYTES_MAX bytes. */
+/* Parses a key like exchange_take_key(), but of at most SHORT_KEY_BYTES_MAX bytes. */
 const struct failure *exchange_take_short_key(struct exchange *exchange, const char *prefix);
 /* Fills exchange->options from the headers, and from the query parameter, which may be NULL. */
 const struct failure *exchange_take_options(struct exchange *exchange,
@@ -830,8 +830,8 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view);
 /* Arranges for on_view to be called again in a later turn, with a view that is at least as recent.
  * Call it from on_view. */
 void exchange_pause_view(struct exchange *exchange);
-/* Starts 1 to TABLETS_COUNT fetches from data groups. on_fetched is called for each
- * of them. The keys are borrowed until then. The fetches read at exchange->options.at. */
+/* Starts 1 to TABLETS_COUNT fetches from data groups. on_fetched is called for each of them. The
+ * keys are borrowed until then. The fetches read at exchange->options.at. */
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched);
 /* Cancels the fetches that have not ended yet. May be called from on_fetched. */

@@ -45,10 +45,13 @@ static enum tl_err read_row(struct exchange *exchange, struct view_reader *reade
         err = scan_find_ttl(reader, now_us, &out_row->header, &fault);
     }
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) return exchange_view_failed(exchange, err, &fault);
+
+    /* A tentative write may override the stored row, or create a key that has none. */
     const struct outbox_entry *kept =
         find_tentative(exchange, err == TL_OK ? &out_row->header : NULL);
     if (kept != NULL) return show_tentative(exchange, kept, out_row);
     if (err != TL_OK) return err;
+
     out_row->content_type = row_content_type(row, &out_row->header);
     out_row->value = row_value(row, &out_row->header);
     return TL_OK;
@@ -116,6 +119,7 @@ static void view_now(struct exchange *exchange)
         exchange_pause_view(exchange);
         return;
     }
+
     bool is_valid = node_read_is_valid(server->node, &exchange->read);
     if (!is_valid && !exchange->is_read_restarted && !exchange_is_elsewhere(exchange)) {
         /* The table was replaced while the read paused, so wait until it has caught up. */
@@ -123,16 +127,19 @@ static void view_now(struct exchange *exchange)
         exchange_view(exchange, exchange->on_view);
         return;
     }
+
     struct view_reader *reader = is_valid ? http_server_reader(server, exchange->group) : NULL;
     if (reader == NULL) {
         exchange->on_view(exchange, TL_ERR_STARTING, NULL);
         return;
     }
+
     exchange->prefetch.group = exchange->group;
     if (exchange->describe_view != NULL && node_prefetch_begin(server->node, &exchange->prefetch)) {
         exchange_wait_begin(exchange, EXCHANGE_PREFETCHING);
         return;
     }
+
     uint64_t began_ns = http_now_ns();
     raft_index applied;
     struct tl_fault fault;
@@ -141,6 +148,7 @@ static void view_now(struct exchange *exchange)
         exchange->on_view(exchange, exchange_view_failed(exchange, err, &fault), NULL);
         return;
     }
+
     exchange->has_position = true;
     exchange->revision = node_applied_revision(server->node, exchange->group);
     exchange->causal_token_us = node_applied_time_us(server->node, exchange->group);
@@ -202,6 +210,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
         .on_ready = on_read_ready,
         .context = exchange,
     };
+
     bool is_ready = false;
     enum tl_err err = node_read(server->node, &exchange->read, &is_ready);
     if (err != TL_OK) {
@@ -241,12 +250,14 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
     TL_ASSERT(exchange->is_authorized);
     TL_ASSERT(fetches_count >= 1);
     TL_ASSERT(fetches_count <= TABLETS_COUNT);
+
     struct http_server *server = exchange->server;
     struct fetching *fetching =
         exchange_alloc(exchange, sizeof *fetching + fetches_count * sizeof fetching->all[0]);
     *fetching = (struct fetching){.count = fetches_count};
     exchange->fetching = fetching;
     exchange->on_fetched = on_fetched;
+
     enum tl_err err = TL_OK;
     for (uint32_t i = 0; i < fetches_count; i++) {
         fetching->all[i] = (struct node_fetch){
@@ -266,6 +277,7 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
         fetching->is_left[i] = true;
         fetching->left_count++;
     }
+
     if (err != TL_OK) {
         fetching_cancel(exchange->fetching, exchange->server->node);
         TL_ASSERT(!fetch_has_result(err)); /* node_fetch() only submits the fetch */
@@ -375,6 +387,7 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
         exchange->on_row(exchange, err, NULL);
         return;
     }
+
     /* The row is borrowed, so it is copied if the response has to wait for a later turn. */
     if (http_turn_has_budget(exchange->server)) {
         give_fetched_row(exchange, result->rows);

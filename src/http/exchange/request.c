@@ -33,11 +33,13 @@ const struct failure *exchange_parse_query(struct exchange *exchange, struct que
                                            size_t params_count)
 {
     if (exchange->query.count == 0) return NULL;
+
     uint8_t *scratch = exchange_alloc(exchange, exchange->query.count);
     struct bytes wrong;
     enum query_error error = query_parse(exchange->query, scratch, params, params_count, &wrong);
     if (error == QUERY_OK) return NULL;
     if (wrong.count == 0) return failure_of_refusal(REFUSAL_QUERY);
+
     struct text message = begin_message(exchange, wrong);
     if (error == QUERY_REPEATED) {
         text_add_string(&message, " must not be repeated");

@@ -64,6 +64,7 @@ static void add_server_timing(struct exchange *exchange)
         {", replicate;dur=", proposed_ns, committed_ns},
         {", apply;dur=", committed_ns, now_ns},
     };
+
     struct text text = text_make(exchange->pool, SERVER_TIMING_BYTES);
     for (size_t i = 0; i < TL_COUNT_OF(steps); i++) {
         uint64_t step_ns =
@@ -102,12 +103,14 @@ static void add_position(struct exchange *exchange)
         exchange->revision = node_applied_revision(server->node, group);
         exchange->causal_token_us = node_applied_time_us(server->node, group);
     }
+
     respond_number(exchange, "Trilith-Revision", exchange->revision);
     respond_number(exchange, "Trilith-Causal-Token", exchange->causal_token_us);
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
     if (exchange->options.has_idempotency_key) { /* The client learns whether sessions work. */
         respond_number(exchange, "Trilith-Format-Version", node_formats(server->node));
     }
+
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);
     if (exchange->has_tablet && !is_local_read) add_leader(exchange);
@@ -187,12 +190,14 @@ void respond_begin(struct exchange *exchange, int status, size_t content_length)
     exchange->has_responded = true;
     count_response(exchange, status);
     exchange_audit(exchange, status);
+
     if (!exchange->is_head_minimal) {
         respond_header(exchange, "Server", bytes_of("trilith"));
         /* Without this header a cache might serve a key that has been deleted. */
         respond_header(exchange, "Cache-Control", bytes_of("no-store"));
     }
     if (!exchange->is_position_hidden) add_position(exchange);
+
     if (exchange->protocol->has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
     if (!exchange->is_body_static) {
         exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);

@@ -53,6 +53,7 @@ static void on_timer(uv_timer_t *timer)
 bool streams_tick(struct http_server *server)
 {
     if (h2o_linklist_is_empty(&server->streams)) return false;
+
     uint64_t now_ns = http_now_ns();
     while (!h2o_linklist_is_empty(&server->streams)) {
         struct stream *stream = TL_CONTAINER_OF(server->streams.next, struct stream, link);
@@ -63,10 +64,13 @@ bool streams_tick(struct http_server *server)
             TL_ASSERT(err == 0);
             break;
         }
+
         if (!http_turn_has_budget(server)) {
             http_server_stay_awake(server);
             return true;
         }
+
+        /* Reschedule first: on_tick may end the stream, which removes it from the list. */
         struct exchange *exchange = stream->exchange;
         exchange_use_turn(exchange, TICK_COST_BYTES);
         schedule_tick(exchange);

@@ -51,12 +51,14 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
     struct token_cache *cache = context;
     struct bytes name = bytes_skip(key, strlen(TOKEN_KEY_PREFIX));
     if (!token_name_is_valid(name)) return;
+
     struct stored_token *stored = create_token(name, value);
     stored->revision = header->revision;
     if (token_decode(bytes_make(stored->value, value.count), &stored->token) != TL_OK) {
         stored_token_release(stored);
         return;
     }
+
     if (cache->count == cache->capacity) {
         cache->capacity = 2 * cache->capacity + 8;
         cache->slots = realloc(cache->slots, cache->capacity * sizeof cache->slots[0]);
@@ -94,6 +96,7 @@ bool token_cache_refresh(struct http_server *server)
     if (views == NULL) return false;
     uint64_t revision = node_applied_revision(server->node, 0);
     if (revision == cache->revision && revision != 0) return true;
+
     clear(cache);
     /* The reader is not kept, because it would keep a replaced table open. */
     struct view_reader *reader;
@@ -106,6 +109,7 @@ bool token_cache_refresh(struct http_server *server)
         node_report_read_error(server->node, 0, err, &fault);
         return false;
     }
+
     cache->revision = revision;
     return true;
 }
@@ -119,6 +123,7 @@ struct stored_token *token_cache_find_text(const struct token_cache *cache, stru
     *out_earlier = NULL;
     uint8_t digest[SHA256_BYTES];
     sha256(&text, 1, digest);
+
     for (uint32_t i = 0; i < cache->count; i++) {
         if (cache->slots[i].tag != get_u64(digest)) continue;
         struct stored_token *stored = cache->slots[i].stored;
@@ -126,6 +131,9 @@ struct stored_token *token_cache_find_text(const struct token_cache *cache, stru
             return stored;
         }
     }
+
+    /* After a rotation, the text may be an earlier one. The caller checks whether its overlap has
+     * ended. */
     for (uint32_t i = 0; i < cache->count; i++) {
         if (!cache->slots[i].has_earlier) continue;
         const struct token *token = &cache->slots[i].stored->token;

@@ -38,6 +38,7 @@ static void start_write(struct exchange *exchange, const struct command *command
         respond_failure(exchange, exchange_not_enabled(exchange));
         return;
     }
+
     TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
     exchange->write = (struct node_write){
@@ -55,6 +56,7 @@ static void start_write(struct exchange *exchange, const struct command *command
         .on_done = on_write_done,
         .context = exchange,
     };
+
     enum tl_err err = node_write(exchange->server->node, &exchange->write);
     if (err != TL_OK) {
         buf_release(TL_TAKE(&exchange->write.entry));
@@ -81,11 +83,13 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     const struct request_options *options = &exchange->options;
     struct http_server *server = exchange->server;
     exchange->group = group;
+
     command->sequence = options->sequence;
     if (command->is_timed) {
         command->caller = exchange_caller_name(exchange);
         command->is_admin = exchange_is_admin(exchange);
     }
+
     exchange_drop_causal_token(exchange);
     command->condition = options->condition;
     command->condition_revision = options->condition_revision;
@@ -95,6 +99,9 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     command->causal_token_us = options->causal_token_us;
     command->value_bytes_max = server->options.value_bytes_max;
     command->records_max = server->options.idempotency_records;
+
+    /* The node may resend a write only if that is harmless: an idempotency key makes a duplicate
+     * recognizable, and a second renewal only extends the lease. */
     start_write(exchange, command, options->has_idempotency_key || command->type == COMMAND_RENEW,
                 on_written);
 }

@@ -37,6 +37,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         respond_error(exchange, failure);
         return;
     }
+
     deletion->deleted_count += (uint64_t)result->number;
     bool is_sharded = http_is_sharded(exchange->server);
     if (result->status == KV_DELETED && result->results.count > 0) {
@@ -55,6 +56,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         respond_json(exchange, 200, &text);
         return;
     }
+
     exchange->response_fields_count = 0; /* keep only the headers of the last step */
     exchange->deadline_ns = 0;
     start_step(exchange);

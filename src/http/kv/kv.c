@@ -17,6 +17,7 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
         text_add_string(text, ",\"deleted\":true}");
         return;
     }
+
     item_add_number(text, ",\"version\":", result->version);
     switch (exchange->command_type) {
     case COMMAND_INCR:
@@ -52,6 +53,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         respond_failure(exchange, failure);
         return;
     }
+
     respond_etag(exchange, result->revision);
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES + exchange->key.count * 2);
     add_outcome(&text, exchange, result);
@@ -73,7 +75,7 @@ struct params {
     struct query_param all[PARAMS_COUNT];
 };
 
-/* Takes the key from the path, or else from the query, which proxies do not rewrite. */
+/* Parses the key in the path, or else in the query, which proxies do not rewrite. */
 static const struct failure *take_key(struct exchange *exchange, const struct query_param *param)
 {
     if (exchange->path.count > strlen(PREFIX)) {
@@ -95,10 +97,13 @@ static bool take_request(struct exchange *exchange, struct params *params, struc
                                {.name = "lease"},
                                {.name = "op"},
                                {.name = "by"}}};
+
+    /* Each method accepts only the first few of these parameters; the others are unknown to it. */
     size_t params_count = PARAM_CONSISTENCY + 1;
     if (exchange->method == METHOD_PUT) params_count = PARAM_LEASE + 1;
     if (exchange->method == METHOD_POST) params_count = PARAMS_COUNT;
     if (!exchange_take_query(exchange, params->all, params_count)) return false;
+
     const struct failure *failure = take_key(exchange, &params->all[PARAM_KEY]);
     if (failure == NULL) failure = exchange_take_options(exchange, &params->all[PARAM_CONSISTENCY]);
     if (failure == NULL && command != NULL) {
@@ -202,6 +207,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
+
     respond_etag(exchange, row->header.revision);
     if (row->header.ttl_s != 0) respond_number(exchange, "Trilith-TTL", row->header.ttl_s);
     uint64_t lease = row->header.expiry.lease;
@@ -211,6 +217,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         respond_empty(exchange, 304);
         return;
     }
+
     struct bytes content_type = respond_copy(exchange, content_type_to_send(row->content_type));
     if (content_type.count == 0) content_type = bytes_of("application/octet-stream");
     /* A HEAD needs the value's length only. */

@@ -183,6 +183,7 @@ void leases_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
+
     if (!take_request(exchange, params, TL_COUNT_OF(params))) return;
     if (!parse_ttl(ttl->value, &exchange->lease->ttl_s)) {
         respond_refusal(exchange, REFUSAL_TTL);
@@ -205,12 +206,15 @@ void lease_serve(struct exchange *exchange)
         respond_method(exchange, "GET, POST, DELETE");
         return;
     }
+
     if (!take_request(exchange, &after, is_get ? 1 : 0)) return;
     exchange->key = after.value;
     if (!parse_lease(bytes_skip(exchange->path, strlen(LEASES_PREFIX)), &exchange->lease->id)) {
         respond_refusal(exchange, REFUSAL_LEASE_ID);
         return;
     }
+
+    /* The id names the lease's tablet, so no lookup is needed to find its group. */
     raft_group tablet = lease_id_tablet(exchange->lease->id);
     const struct failure *failure = kv_check_lease(exchange, exchange->lease->id, tablet);
     if (failure == NULL) failure = exchange_check_key_bytes(exchange, after.value.count);

@@ -76,6 +76,7 @@ struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, b
     merge->rows_count = 0;
     merge->bytes = 0;
     merge->last = bytes_make(NULL, 0);
+
     for (struct run *run; (run = choose(merge, &old, &new)) != NULL; run_next(run)) {
         /* If an earlier call dropped rows, the old rows alone fill the page, so no new row is added
          * after the gap. */
@@ -89,6 +90,7 @@ struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, b
         merge->bytes += run->key.count + (merge->has_no_values ? 0 : run->value_bytes);
         merge->rows_count++;
     }
+
     merge->rows = buf_bytes(buf);
     return buf;
 }

@@ -81,6 +81,7 @@ static const struct failure *take_params(struct exchange *exchange,
     scan->page.range.after = params[PARAM_AFTER].value;
     failure = exchange_check_key_bytes(exchange, scan->page.range.after.count);
     if (failure != NULL) return failure;
+
     const struct {
         const struct query_param *param;
         bool *out_is_set;
@@ -94,6 +95,7 @@ static const struct failure *take_params(struct exchange *exchange,
         failure = kv_take_flag(exchange, flags[i].param, flags[i].out_is_set);
         if (failure != NULL) return failure;
     }
+
     if (!take_limit(&params[PARAM_LIMIT], &scan->page.rows_max) ||
         (scan->is_count && params[PARAM_LIMIT].is_present)) {
         return failure_of_refusal(REFUSAL_LIMIT);
@@ -284,6 +286,9 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
         respond_count_of_all(exchange);
         return;
     }
+
+    /* Read no further than the prefetch has reached, so that the loop does not wait for the
+     * disk. */
     page->rows_max = exchange->prefetch.items_max;
     if (err == TL_OK) err = run(exchange, reader, COUNT_TIME_NS);
     page->rows_max = UINT32_MAX;
@@ -291,12 +296,16 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
         fail_here(exchange, err);
         return;
     }
+
+    /* A count produces no bytes, so it is charged a whole turn. At the deadline, the client gets
+     * the count so far, and `next` to continue from. */
     exchange_use_turn(exchange, HTTP_TURN_BYTES);
     scan->rows_count += page->rows_count;
     if (page->is_last || http_now_ns() >= exchange->read.deadline_ns) {
         respond_scan(exchange, scan->rows_count);
         return;
     }
+
     page->range.after =
         key_copy_set(&scan->key, exchange->pool, bytes_make(page->next, page->next_bytes));
     exchange->server->counters.scan_slices_count++;
@@ -327,6 +336,7 @@ static void respond_merged(struct exchange *exchange)
     struct row_header header;
     struct bytes content_type;
     struct bytes value;
+
     page->rows_count = 0;
     while (page->rows_count < count &&
            fetch_row_next(&reader, &key, &header, &content_type, &value)) {
@@ -335,12 +345,14 @@ static void respond_merged(struct exchange *exchange)
         page->next_bytes = key.count;
         page->rows_count++;
     }
+
     bool is_complete = count == merge->rows_count && merge_is_complete(merge);
     page->is_last = is_complete && !scan->is_narrowed;
     if (count == 0 && !is_complete) { /* a tablet has returned no row, so there is no `next` */
         respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));
         return;
     }
+
     if (!scan->text.is_refused) exchange->server->counters.scan_rows_count += count;
     respond_scan(exchange, count);
 }
@@ -382,6 +394,7 @@ static bool ask_tablets(struct exchange *exchange)
         if (merge_needs(scan->merge, i)) scan->sources[count++] = i;
     }
     if (count == 0) return false;
+
     const struct scan_range range = range_to_ask(scan);
     uint32_t missing_count = scan->page.rows_max - merge_count_certain(scan->merge);
     for (uint32_t i = 0; i < count; i++) {
@@ -393,6 +406,7 @@ static bool ask_tablets(struct exchange *exchange)
         fetch->rows_max = rows_to_ask(scan, scan->sources[i], count, TL_MAX(missing_count, 1u));
         if (source->last.count > 0) fetch->after = key_copy_bytes(&source->last);
     }
+
     scan->rounds_count++;
     exchange_fetch(exchange, fetches, count, on_tablet_page);
     return true;
@@ -445,6 +459,7 @@ static bool maybe_fetch_values(struct exchange *exchange)
     struct scan *scan = exchange->scan;
     const struct merge *merge = scan->merge;
     if (!scan->omits_large_values || scan->page.has_no_values) return false;
+
     uint32_t count = merge_count_certain(merge);
     struct reader reader = reader_make(merge->rows);
     struct bytes key = {0}, content_type, value;
@@ -457,6 +472,7 @@ static bool maybe_fetch_values(struct exchange *exchange)
         lacks_value = lacks_value || value.count != header.value_bytes;
     }
     if (!lacks_value) return false;
+
     if (count < merge->rows_count || !merge_is_complete(merge)) narrow_range(exchange, key);
     scan->omits_large_values = false;
     begin_pass(exchange, tablets);
@@ -482,11 +498,16 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
         respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
+
     exchange_keep(exchange,
                   merge_add(scan->merge, scan->sources[at], result->rows, result->is_last));
     if (exchange->waiting == EXCHANGE_FETCHING) return;
+
+    /* All tablets of this round have responded. After ROUNDS_MAX rounds the page ends early, with
+     * the rows that are certain. */
     if (scan->rounds_count < ROUNDS_MAX && ask_tablets(exchange)) return;
     if (maybe_fetch_values(exchange)) return;
+
     if (http_turn_has_budget(exchange->server)) {
         respond_merged(exchange);
     } else {
@@ -533,14 +554,17 @@ void scan_serve(struct exchange *exchange)
         respond_method(exchange, "GET, DELETE");
         return;
     }
+
     struct scan *scan = exchange_alloc(exchange, sizeof *scan);
     *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
     if (!take_request(exchange, scan)) return;
     if (!exchange_authorize_range(exchange, RIGHT_READ, &scan->page.range)) return;
+
     exchange->scan = scan;
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, RESPONSE_BYTES);
     text_add_string(&scan->text, RESPONSE_HEAD);
+
     if (!is_read_here(exchange)) {
         serve_tablets(exchange);
     } else if (scan->is_count) {

@@ -61,6 +61,7 @@ static void add_result_end(struct txn_response *response)
     default:
         break;
     }
+
     if (result->revision != 0) {
         item_add_number(text, ",\"revision\":", result->revision);
     } else if (result->status != KV_NOT_FOUND) {
@@ -127,10 +128,13 @@ static void continue_response(struct exchange *exchange)
     struct txn_response *response = exchange->txn_response;
     struct text *text = &response->text;
     while (response->position < response->ops_count && !text->is_refused) {
+        /* Pausing requires keep_results(). Otherwise the results are borrowed from the node's
+         * callback. */
         if (!http_turn_has_budget(exchange->server) && exchange->kept != NULL) {
             exchange_pause(exchange, continue_response);
             return;
         }
+
         size_t before = text->count;
         if (!add_step(response)) {
             respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
@@ -138,6 +142,7 @@ static void continue_response(struct exchange *exchange)
         }
         if (!text->is_refused) exchange_use_turn(exchange, text->count - before);
     }
+
     text_add_string(text, "]}");
     if (text->is_refused) {
         respond_without_memory(exchange);
@@ -195,12 +200,14 @@ static void begin_response(struct exchange *exchange, const struct kv_result *re
         .ops_count = exchange->txn->ops_count[branch],
     };
     exchange->txn_response = response;
+
     /* The request is a repeat whose results were too large for the idempotency record, or the
      * results of a transaction across tablets were lost. */
     if (result->results.count == 0 && response->ops_count > 0) {
         respond_without_results(exchange);
         return;
     }
+
     response->text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + result->results.count +
                                                      response->ops_count * RESPONSE_RESULT_BYTES);
     add_outcome(&response->text, response);
@@ -281,6 +288,7 @@ void txn_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
+
     if (!exchange_take_query(exchange, NULL, 0)) return;
     const struct failure *failure = exchange_take_options(exchange, NULL);
     if (failure != NULL) {
@@ -291,15 +299,19 @@ void txn_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_TXN_CONDITION);
         return;
     }
+
     struct bytes body = exchange->request.body;
     if (body.count > TXN_BYTES_MAX) {
         respond_refusal(exchange, REFUSAL_TXN_LARGE);
         return;
     }
+
+    /* Decoding escapes and base64 makes copies of keys and values. */
     if (!exchange_reserve_decoded(exchange, body.count)) {
         respond_failure(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
     struct failure refused;
     exchange->txn =
         txn_parse(exchange->pool, body, exchange->server->options.value_bytes_max, &refused);
@@ -307,5 +319,6 @@ void txn_serve(struct exchange *exchange)
         respond_failure(exchange, &refused);
         return;
     }
+
     if (exchange_authorize_txn(exchange, exchange->txn)) start_write(exchange);
 }

@@ -216,14 +216,18 @@ static bool take_condition(struct parse *parse, void *item)
         {FIELD_VALUE, TXN_IF_VALUE, KEY_BITS | VALUE_BITS},
         {FIELD_EXISTS, TXN_IF_EXISTS, KEY_BITS | BIT(FIELD_EXISTS)},
     };
+
     struct txn_condition *condition = item;
     struct object object;
     if (!take_object(parse, &object)) return false;
+
+    /* The first of these fields decides the kind. has_only() refuses a second one. */
     size_t kind = 0;
     while (kind < TL_COUNT_OF(kinds) && (object.present & BIT(kinds[kind].field)) == 0) kind++;
     if (kind == TL_COUNT_OF(kinds)) {
         return refuse(parse, "a condition must have one of revision, version, value and exists");
     }
+
     *condition = (struct txn_condition){.type = kinds[kind].type};
     return has_only(parse, &object, kinds[kind].bits) &&
            take_key(parse, &object, &condition->key) &&
@@ -303,16 +307,19 @@ static bool take_op(struct parse *parse, void *item)
         {"append", COMMAND_APPEND, EXPIRY_BITS | KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
         {"incr", COMMAND_INCR, EXPIRY_BITS | KEY_BITS | BIT(FIELD_BY)},
     };
+
     struct txn_op *op = item;
     struct object object;
     if (!take_object(parse, &object)) return false;
     if ((object.present & BIT(FIELD_OP)) == 0) return refuse(parse, "op is missing");
+
     size_t kind = 0;
     while (kind < TL_COUNT_OF(kinds) && !json_string_is(object.strings[FIELD_OP], kinds[kind].name))
         kind++;
     if (kind == TL_COUNT_OF(kinds)) {
         return refuse(parse, "op must be put, get, delete, append or incr");
     }
+
     *op = (struct txn_op){.type = kinds[kind].type};
     return has_only(parse, &object, kinds[kind].bits | BIT(FIELD_OP)) &&
            take_key(parse, &object, &op->key) && take_operands(parse, &object, op) &&
@@ -387,6 +394,7 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
         (void)refuse_as(&parse, 400, "invalid_json", "the body is not valid JSON");
         return NULL;
     }
+
     struct txn *txn = h2o_mem_alloc_pool(pool, sizeof *txn);
     *txn = (struct txn){
         .conditions = h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->conditions[0]),
@@ -401,6 +409,7 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
         {"else", false, &txn->ops_count[TXN_ELSE], (uint8_t *)txn->ops[TXN_ELSE],
          sizeof txn->ops[0][0], take_op},
     };
+
     parse.reader = json_reader_make(body);
     bool is_ok = take_lists(&parse, lists, TL_COUNT_OF(lists)) && writes_once(&parse, txn);
     return is_ok ? txn : NULL;

@@ -118,18 +118,24 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
     struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
     struct watch *watch = exchange->watch;
     if (!is_still_allowed(exchange)) return;
+
+    /* The position of the events' own group advances only as they are encoded, so that no line has
+     * a position beyond the events that were sent. */
     (void)take_positions(exchange, place);
+
     if (events.count <= SMALL_EVENTS_BYTES && !stream_is_busy(exchange)) {
         watch_lines_begin(&watch->lines, place, events);
         send_text(exchange, add_events, false);
         return;
     }
+
     size_t piece_bytes =
         TL_MIN(JSON_BYTES_PER_BYTE * events.count, HTTP_PIECE_BYTES + WATCH_STEP_BYTES_MAX);
     if (!exchange_reserve(exchange, events.count + piece_bytes)) {
         fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
     exchange_keep(exchange, buf_copy(events));
     watch_lines_begin(&watch->lines, place, buf_bytes(exchange->kept));
     proceed(exchange);
@@ -257,6 +263,7 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
     struct node_watch *node_watch = &watch->node_watch;
     const struct failure *failure = kv_take_range(exchange, params, &watch->range);
     if (failure != NULL) return failure;
+
     const struct scan_range *range = &watch->range;
     struct bytes key = params[PARAM_KEY].value;
     if (!params[PARAM_KEY].is_present) {
@@ -266,12 +273,14 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
         node_watch->groups_count = http_is_sharded(exchange->server) ? TABLETS_COUNT : 1;
         return NULL;
     }
+
     if (!scan_range_is_all(range)) {
         return exchange_wrong_param(exchange, "key", "given without prefix, start and end");
     }
     if (key.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
     failure = exchange_check_key_bytes(exchange, key.count);
     if (failure != NULL) return failure;
+
     watch->range.prefix = key; /* rights apply to prefixes, so check the key as a prefix */
     event_filter_set_key(&node_watch->filter, key, exchange_alloc(exchange, key.count + 1));
     node_watch->first_group = node_group_of_key(exchange->server->node, key);
@@ -284,11 +293,14 @@ static const struct failure *take_since(struct exchange *exchange, struct query_
 {
     struct watch *watch = exchange->watch;
     struct watch_lines *lines = &watch->lines;
+
+    /* An EventSource reconnects with its original URL, so the header overrides `since`. */
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
         const struct http_field *field = &exchange->request.fields[i];
         if (!text_is(field->name, "last-event-id")) continue;
         since = (struct query_param){.is_present = true, .value = text_trim(field->value)};
     }
+
     watch->has_since = since.is_present;
     lines->positions_count = watch->node_watch.groups_count;
     const struct failure *failure = kv_take_tie(exchange, &lines->is_tied);
@@ -325,6 +337,7 @@ static const struct failure *take_request(struct exchange *exchange)
         {.name = "prefix"},   {.name = "start"},     {.name = "end"},   {.name = "key"},
         {.name = "previous"}, {.name = "keys_only"}, {.name = "since"},
     };
+
     const struct failure *failure = exchange_parse_query(exchange, params, PARAMS_COUNT);
     if (failure == NULL)
         failure = kv_take_flag(exchange, &params[PARAM_PREVIOUS], &filter->has_previous);
@@ -333,6 +346,7 @@ static const struct failure *take_request(struct exchange *exchange)
     if (failure == NULL) failure = take_keys(exchange, params);
     if (failure == NULL) failure = take_since(exchange, params[PARAM_SINCE]);
     if (failure == NULL) failure = take_progress(exchange);
+
     watch->lines.has_no_values = filter->has_no_values;
     watch->lines.is_event_stream = exchange_accepts(exchange, "text/event-stream");
     return failure;

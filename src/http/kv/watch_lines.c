@@ -104,6 +104,9 @@ static void begin_previous(struct watch_lines *lines, struct text *text)
 static void begin_event(struct watch_lines *lines, struct text *text)
 {
     const struct event *event = &lines->event;
+
+    /* All events of a revision share one line, so that a client never resumes in the middle of a
+     * transaction. */
     if (lines->is_in_line && event->revision == lines->positions[lines->place]) {
         text_add_string(text, ",");
     } else {
@@ -112,6 +115,7 @@ static void begin_event(struct watch_lines *lines, struct text *text)
         begin_line(lines, text);
     }
     lines->is_in_line = true;
+
     text_add_string(text, event->row.count > 0 ? "{\"op\":\"put\"," : "{\"op\":\"delete\",");
     item_add_key(text, event->key);
     if (event->row.count > 0) {
@@ -119,6 +123,7 @@ static void begin_event(struct watch_lines *lines, struct text *text)
         lines->stage = WATCH_STAGE_ROW;
         return;
     }
+
     item_add_number(text, ",\"revision\":", event->revision);
     if (event->is_expired) text_add_string(text, ",\"expired\":true");
     begin_previous(lines, text);

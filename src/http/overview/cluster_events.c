@@ -23,8 +23,8 @@ void cluster_event_ring_add(struct cluster_event_ring *ring, uint32_t kind,
 {
     TL_ASSERT(kind < CLUSTER_EVENT_KINDS_MAX);
     struct buf *encoded = cluster_event_encode(event);
-    if (!cluster_events_are_valid(
-            buf_bytes(encoded))) { /* for example, an invalid address from a peer */
+    /* The text may be invalid, for example because it contains an address from a peer. */
+    if (!cluster_events_are_valid(buf_bytes(encoded))) {
         buf_release(encoded);
         return;
     }
@@ -95,6 +95,7 @@ uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_coun
                               struct merged_event *out_merged)
 {
     TL_ASSERT(replies_count <= CLUSTER_MEMBERS_MAX);
+
     uint32_t count = 0;
     for (uint32_t source = 0; source < replies_count; source++) {
         struct reader reader = reader_make(replies[source]);
@@ -106,6 +107,9 @@ uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_coun
             next.position++;
         }
     }
+
+    /* Sorting by key and then by time puts the reports of one occurrence next to each other, with
+     * the earliest first. */
     qsort(out_merged, count, sizeof *out_merged, compare_keys);
     uint32_t kept_count = 0;
     for (uint32_t i = 0; i < count; i++) {
@@ -115,6 +119,7 @@ uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_coun
             out_merged[kept_count++] = out_merged[i];
         }
     }
+
     qsort(out_merged, kept_count, sizeof *out_merged, compare_times);
     return kept_count;
 }

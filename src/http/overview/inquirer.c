@@ -161,6 +161,7 @@ static bool take_reply(enum inquiry_kind kind, struct bytes reply, struct bytes 
 static void respondent_end(struct round *round, struct respondent *respondent, enum inquiry_end end,
                            struct buf *reply)
 {
+    /* The round may have been reused for another group since the member was asked. */
     struct bytes samples = bytes_make(NULL, 0);
     struct bytes raft = bytes_make(NULL, 0);
     if (reply != NULL && (respondent->group != round->group ||
@@ -168,10 +169,14 @@ static void respondent_end(struct round *round, struct respondent *respondent, e
         buf_release(TL_TAKE(&reply));
         end = INQUIRY_LOST;
     }
+
     respondent->inquiry_id = 0;
     respondent->end = end;
     respondent->is_slow =
         ms_since(respondent->asked_ns) > (reply != NULL ? ROUND_WAIT_MS : SLOW_FAILURE_MS);
+
+    /* After a failure the previous reply stays, so that clients see the member's last known
+     * state. */
     if (reply == NULL) return;
     round_forget_merged(round);
     buf_release(respondent->reply);
@@ -347,6 +352,9 @@ static void poll_round(struct exchange *exchange)
         respond_failure(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
+    /* A request stays with the round that it has joined, even if that is no longer fresh. Otherwise
+     * it could begin one round after another while it waits. */
     if (round != NULL) {
         bool is_usable =
             round->group == inquiring->group && (inquiring->has_joined || round_is_fresh(round));
@@ -354,6 +362,7 @@ static void poll_round(struct exchange *exchange)
         inquiring->has_joined = true;
         round_ask_batch(server, round);
     }
+
     if (round == NULL || round_is_awaited(round)) {
         exchange_sleep(exchange, poll_round);
     } else if (!http_turn_has_budget(server)) {
@@ -417,9 +426,11 @@ void inquirer_pass_fault(struct exchange *exchange, struct bytes address, struct
         respond_failure(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
+
     buf_release(passed->reply);
     *passed = (struct passed){
         .inquiry_id = ++inquirer->last_id, .is_under_way = true, .end = INQUIRY_LOST};
+
     struct bytes copy =
         respond_copy(exchange, bytes_make(node.members[at].address, address.count + 1));
     exchange->audited_name = (const char *)copy.data;
@@ -428,6 +439,7 @@ void inquirer_pass_fault(struct exchange *exchange, struct bytes address, struct
                                               .inquiry_id = passed->inquiry_id,
                                               .address = (const char *)copy.data,
                                               .on_passed = on_passed};
+
     const struct inquiry inquiry = {.kind = INQUIRY_FAULT, .body = body};
     inquiries_send(server->pump, store_id_raft(&node.members[at].store_id), &inquiry,
                    passed->inquiry_id);

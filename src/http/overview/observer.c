@@ -280,6 +280,7 @@ static void batch_end(struct http_server *server, struct batch *batch)
     char of[GROUPS_TEXT_BYTES];
     name_groups(observer, batch, of);
     batch->groups = 0;
+
     if (kind == KIND_ELECTION && is_single) {
         record(observer, kind, event, "%s was elected leader%s in term %llu.", who, of,
                (unsigned long long)batch->term);
@@ -327,6 +328,7 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
     struct batch *batch = batch_find(server, kind, subject);
     uint64_t bit = UINT64_C(1) << status->group;
     uint64_t now_ns = http_now_ns();
+
     /* A repeat for the same group is a new occurrence. */
     if ((batch->groups & bit) != 0) batch_end(server, batch);
     if (batch->groups == 0) {
@@ -334,11 +336,13 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
             .kind = kind, .subject = subject, .time_ms = http_clock_ms(), .begun_ns = now_ns};
         (void)text_format(batch->address, sizeof batch->address, "%s", address);
     }
+
     if (batch->groups == 0 || status->group != 0) {
         batch->group = status->group;
         batch->term = status->raft.term;
     }
     batch->groups |= bit;
+
     bool is_stepwise = kind == KIND_ELECTION && server->observer->node.is_sharded;
     uint64_t quiet_ms = is_stepwise ? TABLET_ELECTIONS_QUIET_MS : kinds[kind].quiet_ms;
     uint64_t quiet_ns = quiet_ms * NS_PER_MS;
@@ -394,9 +398,11 @@ static void check_replica(struct http_server *server, const struct node_status *
     node_get_group_status(server->node, group, &status);
     const struct raft_status *raft = &status.raft;
     raft_id self = node_self(server->node);
+
     if (raft->role != seen->role || raft->term != seen->term || raft->leader != seen->leader) {
         recorder_add_replica(server, &status);
     }
+
     if (group != 0 && has_lost_leader(observer, seen, raft)) {
         batch_add(server, KIND_LEADER_LOST, seen->leader, &status);
     }
@@ -408,11 +414,13 @@ static void check_replica(struct http_server *server, const struct node_status *
         if (is_shared || raft->leader == self)
             batch_add(server, KIND_ELECTION, raft->leader, &status);
     }
+
     if (status.is_damaged != seen->is_damaged) {
         batch_add(server, status.is_damaged ? KIND_DAMAGE : KIND_REPAIR, self, &status);
     } else if (raft->installs_count > seen->installs_count && !status.is_damaged) {
         batch_add(server, KIND_SNAPSHOT, self, &status);
     }
+
     seen->role = raft->role;
     seen->term = raft->term;
     seen->leader = raft->leader;
@@ -467,6 +475,7 @@ static void check_members(struct observer *observer, const struct node_status *n
                    node->member_is_up[i] ? "is responding again" : "stopped responding");
         }
     }
+
     for (uint32_t i = 0; i < before->members_count && observer->was_ready; i++) {
         raft_id id = store_id_raft(&before->members[i].store_id);
         if (find_member(node, id) < node->members_count) continue;
@@ -490,12 +499,14 @@ static void check_tablets(struct http_server *server, const struct node_status *
     uint32_t changed_count = 0;
     bool is_settled = true;
     for (uint32_t i = 0; i < count; i++) {
+        /* The sum of the ids does not depend on the order of the replicas. */
         uint64_t wanted = 0;
         for (uint32_t k = 0; k < tablets[i].replicas_count; k++) wanted += tablets[i].replicas[k];
         changed_count += wanted != observer->wanted[i];
         observer->wanted[i] = wanted;
         is_settled = is_settled && tablets[i].is_settled;
     }
+
     if (changed_count > 0 && observer->was_ready && !observer->is_moving) {
         observer->is_moving = true;
         record(observer, KIND_MOVE, make_shared(KIND_MOVE, RAFT_ID_NONE, 0, WINDOW_MS),
@@ -537,6 +548,7 @@ static void check_store(struct http_server *server, const struct node_status *no
                "%s stopped serving, because its data differs from that of the other replicas.",
                address);
     }
+
     if (node->space_lack == observer->node.space_lack) return;
     if (node->space_lack == TL_OK) {
         record(observer, KIND_DISK_OK, make_event(KIND_DISK_OK), "%s has free space again.",

@@ -58,12 +58,14 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
             text_add_string(&text, ",\"age_ms\":null,\"report\":null}");
             continue;
         }
+
         item_add_number(&text,
                         ",\"age_ms\":", (http_now_ns() - respondent->replied_ns) / NS_PER_MS);
         text_add_string(&text, ",\"report\":");
         text_add(&text, buf_bytes(respondent->reply));
         text_add_string(&text, "}");
     }
+
     text_add_string(&text, "]}");
     respond_json(exchange, 200, &text);
 }
@@ -155,6 +157,7 @@ static void add_observers(struct text *text, const struct round *round,
         return;
     }
     if (left_count + 1 >= round->respondents_count) return;
+
     text_add_string(text, " This was noticed by ");
     if (left_count > OBSERVERS_NAMED_MAX) {
         text_printf(text, "%u of %u members.", left_count, round->respondents_count);
@@ -176,11 +179,13 @@ static void add_event(struct text *text, const struct round *round,
                                          [CLUSTER_EVENT_WARNING] = "warning",
                                          [CLUSTER_EVENT_ERROR] = "error"};
     const struct cluster_event *event = &merged->event;
+
     text_add_string(text, "{\"time\":\"");
     add_time(text, event->time_ms);
     item_add_number(text, "\",\"time_ms\":", event->time_ms);
     text_add_string(text, ",\"node\":");
     text_add_address(text, round->respondents[merged->source].address);
+
     text_add_string(text, ",\"kind\":\"");
     text_add(text, event->kind);
     text_add_string(text, "\",\"level\":\"");
@@ -190,6 +195,7 @@ static void add_event(struct text *text, const struct round *round,
     } else {
         item_add_number(text, "\",\"group\":", event->group);
     }
+
     text_add_string(text, ",\"text\":\"");
     text_add_json(text, event->text);
     add_observers(text, round, merged);
@@ -200,17 +206,21 @@ static void on_events(struct exchange *exchange, struct round *round, const void
 {
     const struct events_query *query = context;
     if (round->merged == NULL) merge(round);
+
+    /* If more events match than the limit allows, return the newest. */
     uint32_t begin = round->merged_count;
     while (begin > 0 && round->merged_count - begin < query->limit &&
            round->merged[begin - 1].event.time_ms >= query->since_ms) {
         begin--;
     }
+
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
     text_add_string(&text, "{\"events\":[");
     for (uint32_t i = begin; i < round->merged_count; i++) {
         if (i > begin) text_add_string(&text, ",");
         add_event(&text, round, &round->merged[i]);
     }
+
     text_add_string(&text, "],\"unreachable\":[");
     const char *separator = "";
     for (uint32_t i = 0; i < round->respondents_count; i++) {

@@ -177,12 +177,14 @@ void recorder_sample(struct http_server *server)
         data_bytes += group.map_used_bytes;
         recorder_add_replica(server, &group);
     }
+
     size_t memory_bytes = 0;
     (void)uv_resident_set_memory(&memory_bytes); /* stays 0 if /proc is not mounted */
     uint64_t now_ns = http_now_ns();
     uint64_t span_ms = TL_MAX((now_ns - recorder->sampled_ns) / NS_PER_MS, SAMPLE_INTERVAL_MS);
     const struct http_traffic *traffic = &server->traffic;
     const struct histogram commits_us = take_commits(server);
+
     recorder->samples[recorder->samples_count++ % SAMPLES_MAX] = (struct sample){
         .time_ms = http_clock_ms(),
         .reads = rate_of(traffic->reads_count, span_ms),
@@ -196,6 +198,7 @@ void recorder_sample(struct http_server *server)
         .data_bytes = data_bytes,
         .memory_bytes = memory_bytes,
     };
+
     recorder->sampled_ns = now_ns;
     memset(&server->traffic, 0, sizeof server->traffic);
 }
@@ -226,6 +229,7 @@ static void add_value(struct text *text, const char *prefix, uint64_t value)
 static void add_samples(struct text *text, const struct recorder *recorder, uint64_t count_max)
 {
     uint64_t begin = recorder->samples_count - TL_MIN(recorder->samples_count, count_max);
+
     text_add_string(text, "\"samples\":[");
     for (uint64_t i = begin; i < recorder->samples_count; i++) {
         const struct sample *sample = &recorder->samples[i % SAMPLES_MAX];
@@ -256,10 +260,12 @@ static void add_state(struct text *text, const struct http_server *server, raft_
     add_value(text, "\",\"term\":", state->term);
     text_add_string(text, ",\"leader\":");
     text_add_address(text, describe_address(server, state->leader));
+
     add_value(text, ",\"first\":", state->first);
     add_value(text, ",\"last\":", state->last);
     add_value(text, ",\"commit\":", state->commit);
     add_value(text, ",\"applied\":", state->applied);
+
     text_add_string(text, ",\"terms\":[");
     for (uint32_t i = 0; i < state->runs.count; i++) {
         add_value(text, i > 0 ? ",[" : "[", state->runs.all[i].first);
@@ -281,11 +287,13 @@ static void add_history(struct text *text, const struct http_server *server, raf
            now_ns - ring->states[(begin + 1) % STATES_MAX].recorded_ns > HISTORY_NS) {
         begin++;
     }
+
     text_add_string(text, "{");
     struct node_status node;
     node_get_status(server->node, &node);
     add_samples(text, server->recorder,
                 describe_is_large(&node) ? LARGE_HISTORY_SAMPLES_COUNT : SAMPLES_MAX);
+
     text_add_string(text, ",\"raft\":[");
     for (uint64_t i = begin; i < end; i++) {
         if (i > begin) text_add_string(text, ",");
@@ -308,17 +316,20 @@ static void add_report(struct text *text, struct http_server *server, bool is_ow
     struct node_status node;
     node_get_status(server->node, &node);
     bool is_brief = !is_own && describe_is_large(&node);
+
     add_value(text, "{\"time_ms\":", http_clock_ms());
     text_printf(text, ",\"incarnation\":\"%016llx\"",
                 (unsigned long long)server->recorder->incarnation);
     add_document(text, ",\"status\":", status_describe(server, false, is_brief), NULL);
     add_document(text, ",\"cluster\":", cluster_describe(server, is_brief), NULL);
     if (!is_brief) add_document(text, ",\"tablets\":", tablets_describe(server), "tablets");
+
     text_add_string(text, ",\"fault_injection\":");
     text_add_string(text, server->options.has_fault_injection ? "true" : "false");
     add_value(text, ",\"events_count\":", observer_events(server)->added_count);
     text_add_string(text, ",");
     add_samples(text, server->recorder, REPORT_SAMPLES_COUNT);
+
     text_add_string(text, ",\"raft\":[");
     for (uint32_t i = 0; i < node.groups_count; i++) {
         struct node_group_status group;

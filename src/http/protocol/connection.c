@@ -102,12 +102,15 @@ void http_connection_count(struct connection *connection)
 {
     struct http_server *server = connection->server;
     size_t bytes = held_bytes_of(connection);
+
+    /* A stranger's memory has a limit of its own, so that it cannot displace admitted clients. */
     if (!connection->is_admitted) {
         if (connection->tls != NULL) bytes += tls_memory_bytes(connection->tls);
         if (admission_contains(&connection->stranger))
             admission_set_bytes(&server->http1->strangers, &connection->stranger, bytes);
         return;
     }
+
     TL_ASSERT(server->held_bytes >= connection->held_bytes);
     server->held_bytes = server->held_bytes - connection->held_bytes + bytes;
     if (bytes > connection->held_bytes) maybe_trim_heap(server, bytes - connection->held_bytes);
@@ -117,6 +120,8 @@ void http_connection_count(struct connection *connection)
         server->http1->aborted_bytes += bytes;
         connection->aborted_bytes = bytes;
     }
+
+    /* http_reserve_memory() searches this list for connections whose abort would free memory. */
     if (bytes == 0 || connection->is_aborted) {
         http_unlink(&connection->holding);
     } else if (connection->http2 != NULL) {
@@ -228,16 +233,21 @@ static void on_connection_closed(uv_handle_t *handle)
 {
     struct connection *connection = http_connection_of_tcp(handle);
     struct http_server *server = connection->server;
+
+    /* In these two cases h2o has closed only its own descriptor, and the connection continues on a
+     * duplicate. */
     if (connection->refused_fd >= 0 && refuse_the_rest(connection)) return;
     if (connection->preface != NULL) {
         continue_as_http2(connection);
         return;
     }
+
     if (connection->http2 != NULL) {
         http2_session_destroy(TL_TAKE(&connection->http2));
         http_connection_count(connection);
         if (!connection->has_had_request) server->counters.requestless_count++;
     }
+
     tls_destroy(TL_TAKE(&connection->tls));
     http_stranger_remove(connection);
     http_input_forget(connection);
@@ -245,6 +255,7 @@ static void on_connection_closed(uv_handle_t *handle)
     TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
     TL_ASSERT(connection->held_bytes == 0);
     server->connections_count--;
+
     buf_release(connection->records);
     connection->magic = 0;
     free(connection);
@@ -313,6 +324,7 @@ static void send_refusal(struct connection *connection, const struct failure *fa
     h2o_mem_init_pool(&pool);
     h2o_timestamp_t now;
     h2o_get_timestamp(&connection->server->http1->context, &pool, &now);
+
     struct text body = text_make(&pool, REFUSAL_BYTES_MAX);
     failure_add(&body, failure, bytes_make(NULL, 0));
     struct text text = text_make(&pool, REFUSAL_BYTES_MAX);
@@ -323,6 +335,7 @@ static void send_refusal(struct connection *connection, const struct failure *fa
                 failure->status == 429 || failure->status == 503 ? "Retry-After: 1\r\n" : "",
                 failure->status == 401 ? "WWW-Authenticate: Bearer\r\n" : "");
     text_add(&text, text_bytes(&body));
+
     const struct bytes plaintext = text_bytes(&text);
     const uv_buf_t buffer = uv_buf_init(text.data, (unsigned)text.count);
     if (connection->tls == NULL) {
@@ -362,15 +375,18 @@ void http_connection_abort(struct connection *connection, const struct failure *
         http2_abort(connection->http2);
         return;
     }
+
     h2o_socket_t *socket = connection->socket;
     TL_ASSERT(socket != NULL);
     connection->is_aborted = true;
     connection->server->counters.aborted_count++;
     http_connection_count(connection);
+
     if (!h2o_socket_is_reading(socket)) {
         fail_writes(connection);
         return;
     }
+
     if (socket->input->size > 0) {
         send_refusal(connection, failure);
         keep_for_refusal(connection);
@@ -538,6 +554,7 @@ static void maybe_check_caller(struct connection *connection)
     if (connection->failure != NULL || !head->has_large_body || connection->is_caller_checked) {
         return;
     }
+
     const struct claim claim = {
         .remote = &connection->remote,
         .tls = connection->tls,
@@ -548,6 +565,7 @@ static void maybe_check_caller(struct connection *connection)
     struct stored_token *caller;
     enum refusal refusal = access_identify(connection->server, &claim, &caller);
     connection->is_caller_checked = true;
+
     if (refusal == REFUSAL_NONE) {
         http_stranger_admit(connection);
         return;
@@ -678,22 +696,26 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
         uv_close((uv_handle_t *)stream, on_connection_closed);
         return;
     }
+
     server->counters.connections_accepted_count++;
     if (server->connections_count > server->options.connections_max && !close_another(server)) {
         server->counters.connections_refused_count++;
         uv_close((uv_handle_t *)stream, on_connection_closed);
         return;
     }
+
     connection->is_admitted = server->options.credentials == NULL;
     if (!connection->is_admitted) http_stranger_add(connection);
     /* Best effort; a response is a single write anyway. */
     (void)uv_tcp_nodelay(&connection->tcp, 1);
     (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* best effort */
     set_limits(&connection->tcp);
+
     /* Read the address now, because a client could hide it later by resetting the connection. */
     if (server->options.credentials != NULL) {
         listen_describe_client(&connection->tcp, connection->remote.address);
     }
+
     h2o_socket_t *socket = h2o_uv_socket_create(stream, on_connection_closed);
     socket->on_close.cb = on_socket_closed;
     socket->on_close.data = connection;

@@ -84,10 +84,12 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
     struct bytes request_line;
     struct bytes line;
     struct head_fields fields = {.authorization = bytes_make(received.data, 0)};
+
     if (!take_line(&rest, &request_line)) return refuse_line(received, rest);
     /* An empty line may precede the request (RFC 9112 2.2). */
     if (request_line.count == 0 && !take_line(&rest, &request_line))
         return refuse_line(received, rest);
+
     for (;;) {
         if (!take_line(&rest, &line)) return refuse_line(received, rest);
         if (line.count == 0) break;
@@ -96,6 +98,7 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
         count_field(line, &fields);
         fields.has_trailing_blanks |= is_blank(line.data[line.count - 1]);
     }
+
     *out_head =
         (struct head){.bytes = (size_t)(rest.data - received.data),
                       .is_chunked = fields.is_chunked,
@@ -104,6 +107,8 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
                       .authorizations_count = fields.authorizations_count,
                       .authorization_at = (size_t)(fields.authorization.data - received.data),
                       .authorization_bytes = fields.authorization.count};
+
+    /* With two lengths, a proxy might use the other one (RFC 9112 6.3). */
     if (fields.lengths_count > 1) return failure_of_refusal(REFUSAL_HEAD_LENGTH);
     bool has_host =
         fields.hosts_count == 1 || (fields.hosts_count == 0 && is_http_1_0(request_line));

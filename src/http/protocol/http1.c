@@ -143,6 +143,7 @@ static struct exchange *create_exchange(struct connection *connection, h2o_req_t
         fields[i].name = bytes_of_iovec(*headers->entries[i].name);
         fields[i].value = bytes_of_iovec(headers->entries[i].value);
     }
+
     const struct http_request request = {
         .method = bytes_of_iovec(req->method),
         .target = bytes_of_iovec(req->path), /* not normalized */
@@ -153,6 +154,7 @@ static struct exchange *create_exchange(struct connection *connection, h2o_req_t
         .fields = fields,
         .fields_count = headers->size,
     };
+
     struct http1_exchange *http1 = h2o_mem_alloc_shared(&req->pool, sizeof *http1, dispose);
     http1->req = req;
     http1->connection = connection;
@@ -171,6 +173,7 @@ static int on_request(h2o_handler_t *handler, h2o_req_t *req)
         h2o_send_error_503(req, "Service Unavailable", "", H2O_SEND_ERROR_HTTP1_CLOSE_CONNECTION);
         return 0;
     }
+
     const struct failure *failure = http_connection_check(connection);
     struct exchange *exchange = create_exchange(connection, req);
     /* A pipelined request is not read from the socket, so it would escape a stranger's limits. */
@@ -178,6 +181,7 @@ static int on_request(h2o_handler_t *handler, h2o_req_t *req)
         (connection->head.is_chunked || has_next(exchange))) {
         req->http1_is_persistent = 0;
     }
+
     if (failure == NULL) {
         router_serve(exchange);
     } else {
@@ -200,21 +204,24 @@ void http1_create(struct http_server *server,
                                      &http1->unsent,      &http1->written,   &http1->parked,
                                      &http1->unread,      &http1->failing};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) h2o_linklist_init_anchor(lists[i]);
+
     h2o_globalconf_t *config = &http1->config;
     h2o_config_init(config);
     config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the Server header */
     h2o_socket_buffer_prototype.allocator.max = KEPT_BUFFERS_MAX;
+
     /* h2o needs the largest body limit of all APIs, because it reads a body before the request is
      * routed. */
     _Static_assert(KVS_BODY_BYTES_MAX >= ETCD_BODY_BYTES(VALUE_BYTES_MAX),
                    "/kvs has the largest fixed limit");
     config->max_request_entity_size = TL_MAX(server->body_bytes_max, (size_t)KVS_BODY_BYTES_MAX);
     config->http1.req_timeout = HTTP_IDLE_TIMEOUT_MS;
-    /* h2o's own HTTP/2 is off, because libh2o 2.2.5 fails an assertion when a
-     * client sends a WINDOW_UPDATE for a stream whose last bytes are being written. */
+    /* h2o's own HTTP/2 is off, because libh2o 2.2.5 fails an assertion when a client sends a
+     * WINDOW_UPDATE for a stream whose last bytes are being written. */
     config->http1.upgrade_to_http2 = 0;
     /* h2o's callback would start a timer, even without HTTP/2. */
     config->http2.callbacks.request_shutdown = NULL;
+
     h2o_hostconf_t *host =
         h2o_config_register_host(config, h2o_iovec_init(H2O_STRLIT("default")), 65535);
     TL_ASSERT(host != NULL);
@@ -222,6 +229,7 @@ void http1_create(struct http_server *server,
     h2o_create_handler(&host->fallback_path, sizeof(h2o_handler_t))->on_req = on_request;
     h2o_create_logger(&host->fallback_path, sizeof(h2o_logger_t))->log_access =
         http_connection_on_request_over;
+
     h2o_context_init(&http1->context, server->loop, config);
     h2o_timeout_init(server->loop, &http1->handshake_timeout, HTTP_HANDSHAKE_TIMEOUT_MS);
     h2o_timeout_init(server->loop, &http1->session_timeout, HTTP2_CHECK_MS);

@@ -163,6 +163,7 @@ static void end_session(struct http2_session *session, bool lingers)
     nghttp2_session_del(TL_TAKE(&session->frames));
     buf_release(TL_TAKE(&session->unparsed));
     http_connection_count(connection);
+
     http_tls_end(connection);
     uv_os_fd_t fd;
     if (!lingers || session->is_broken || connection->records != NULL ||
@@ -170,6 +171,7 @@ static void end_session(struct http2_session *session, bool lingers)
         close_socket(session);
         return;
     }
+
     h2o_timeout_unlink(&session->timeout);
     session->timeout.cb = on_linger_over;
     h2o_timeout_link(session->server->loop, &session->server->http1->context.one_sec_timeout,
@@ -193,11 +195,13 @@ static void on_check(h2o_timeout_entry_t *entry)
     uint64_t now_ms = uv_now(server->loop);
     h2o_timeout_link(server->loop, &server->http1->session_timeout, entry);
     if (session->connection->is_aborted) return;
+
     if (session->calls_count == 0 && now_ms - session->last_call_ms >= HTTP_IDLE_TIMEOUT_MS) {
         session->lingers = true;
         abort_session(session, NGHTTP2_NO_ERROR);
         return;
     }
+
     for (h2o_linklist_t *link = session->calls.next; link != &session->calls;) {
         struct http2_call *call = TL_CONTAINER_OF(link, struct http2_call, link);
         link = link->next;
@@ -239,10 +243,12 @@ void http2_session_open(struct connection *connection, struct bytes received)
     h2o_linklist_t *const lists[] = {&session->calls, &session->queued, &session->has_input,
                                      &session->has_sent, &session->waiting};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) h2o_linklist_init_anchor(lists[i]);
+
     nghttp2_mem memory = http2_memory_of(session);
     int err = nghttp2_session_server_new3(&session->frames, server->http2->callbacks, session,
                                           server->http2->option, &memory);
     TL_ASSERT(err == 0); /* only an allocation can fail */
+
     connection->http2 = session;
     session->timeout.cb = on_check;
     h2o_timeout_link(server->loop, &server->http1->session_timeout, &session->timeout);
@@ -251,6 +257,7 @@ void http2_session_open(struct connection *connection, struct bytes received)
         return;
     }
     if (server->state != SERVER_OPEN) http2_stop(session);
+
     session->unparsed = buf_copy(received);
     http_connection_count(connection);
     http_input_enqueue(connection);
@@ -300,6 +307,7 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
     http2_requests_serve(session);
     if (credentials_has_client_expired(connection->tls)) http2_stop(session);
     if (session->is_ending && !connection->is_aborted) end_streams(session);
+
     bool is_small = session->unsent_bytes <= HTTP_SMALL_BYTES || !connection->is_admitted;
     size_t bytes_max = is_small ? HTTP_TURN_BYTES : *budget_bytes;
     if (!connection->is_admitted) bytes_max = STRANGER_WRITE_BYTES;
@@ -308,16 +316,20 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
     if (!is_small) *budget_bytes -= TL_MIN(bytes, *budget_bytes);
     bool is_blocked = connection->records != NULL;
     if (is_blocked && !connection->is_aborted) check_blocked(session);
+
     h2o_linklist_unlink(&session->active);
     if (connection->is_aborted) {
         end_session(session, session->lingers);
         return false;
     }
+
+    /* nghttp2 wants neither once a GOAWAY has been sent or received and all streams have ended. */
     if (!is_blocked && !nghttp2_session_want_read(session->frames) &&
         !nghttp2_session_want_write(session->frames)) {
         end_session(session, true);
         return false;
     }
+
     place_connection(session);
     return (!is_blocked && bytes >= bytes_max) || http2_requests_can_start(session) ||
            !h2o_linklist_is_empty(&session->has_sent);
@@ -366,6 +378,7 @@ bool http2_on_turn(struct http_server *server)
     h2o_linklist_init_anchor(&due);
     h2o_linklist_init_anchor(&served);
     h2o_linklist_insert_list(&due, active);
+
     size_t budget_bytes = HTTP_TURN_BYTES;
     uint64_t deadline_ns = uv_hrtime() + OUTPUT_TURN_NS;
     do {
@@ -373,6 +386,8 @@ bool http2_on_turn(struct http_server *server)
         h2o_linklist_t *list = budget_bytes > 0 ? &served : active;
         if (take_turn(session, &budget_bytes)) h2o_linklist_insert(list, &session->active);
     } while (!h2o_linklist_is_empty(&due) && uv_hrtime() < deadline_ns);
+
+    /* Sessions for which this turn had no time go first in the next one. */
     h2o_linklist_insert_list(active->next, &due);
     h2o_linklist_insert_list(active, &served);
     if (h2o_linklist_is_empty(active)) return false;

@@ -73,7 +73,10 @@ static bool add_pseudo(struct http2_head *head, h2o_mem_pool_t *pool, struct htt
 {
     struct http_request *request = &head->request;
     struct bytes *place;
+
+    /* Pseudo-headers must precede all other fields (RFC 9113 8.3). */
     if ((head->seen & SEEN_REGULAR) != 0) return false;
+
     if (text_is(field.name, ":method")) {
         if (!mark_seen(head, SEEN_METHOD) || !is_token(field.value, true)) return false;
         place = &request->method;
@@ -87,6 +90,7 @@ static bool add_pseudo(struct http2_head *head, h2o_mem_pool_t *pool, struct htt
         return text_is(field.name, ":scheme") && mark_seen(head, SEEN_SCHEME) &&
                is_token(field.value, true);
     }
+
     *place = copy(pool, field.value);
     return true;
 }

@@ -213,14 +213,19 @@ static void take_data(struct http2_call *call, struct bytes data)
         refuse(call, failure_of_refusal(REFUSAL_BODY_LENGTH), NGHTTP2_PROTOCOL_ERROR);
         return;
     }
+
     const struct failure *failure = check_body(call, call->received_bytes);
     if (failure == NULL && !grow_body(call, data.count)) failure = failure_of_err(TL_ERR_FULL);
     if (failure != NULL) {
         refuse(call, failure, NGHTTP2_ENHANCE_YOUR_CALM);
         return;
     }
+
     memcpy(call->body + call->body_bytes, data.data, data.count);
     call->body_bytes += data.count;
+
+    /* A buffered body has passed the limits above, so its window reopens at once. That of a
+     * streamed body reopens only as the handler consumes it, which slows the client down. */
     if (!call->is_streamed) {
         call->progress_ms = uv_now(session->server->loop);
         (void)nghttp2_session_consume_stream(session->frames, call->id, data.count);
@@ -268,11 +273,13 @@ static bool end_head(struct http2_call *call, bool has_body)
     /* Load balancers send their health checks without a host. */
     http2_head_end(head, !router_is_health_check(head->request.target));
     http2_call_count(call);
+
     identify_stranger(call);
     /* The path precedes the token, so a stranger's long path can be refused only now. */
     if (!session->connection->is_admitted && head->bytes > HTTP2_FIELDS_BYTES_MAX &&
         head->failure == NULL)
         head->failure = failure_of_refusal(REFUSAL_FIELDS_LARGE);
+
     if (!reserve(call, 0)) {
         if (session->overdrawn_count == OVERDRAWN_CALLS_MAX) {
             http2_call_reset(call, NGHTTP2_REFUSED_STREAM);
@@ -282,6 +289,7 @@ static bool end_head(struct http2_call *call, bool has_body)
         call->is_overdrawn = true;
         head->failure = failure_of_err(TL_ERR_FULL);
     }
+
     call->is_streamed = head->failure == NULL && router_streams_body(&head->request);
     if (head->failure == NULL && head->has_length) head->failure = check_body(call, head->length);
     if (head->failure == NULL && has_body && head->expects_continue) http2_response_continue(call);

@@ -48,6 +48,7 @@ static int submit_head(struct http2_call *call, const nghttp2_data_provider *bod
     uint8_t length[LENGTH_DIGITS_MAX];
     nghttp2_nv *fields = exchange_alloc(
         exchange, (OWN_FIELDS_MAX + exchange->response_fields_count) * sizeof *fields);
+
     size_t count = 0;
     fields[count++] =
         field_make(bytes_of(":status"), digits_of((uint64_t)call->status, status + sizeof status));
@@ -60,6 +61,7 @@ static int submit_head(struct http2_call *call, const nghttp2_data_provider *bod
         fields[count++] = field_make(bytes_of("content-length"),
                                      digits_of(call->content_length, length + sizeof length));
     }
+
     for (uint32_t i = 0; i < exchange->response_fields_count; i++) {
         const struct http_field *field = &exchange->response_fields[i];
         fields[count++] = field_make(field->name, field->value);
@@ -97,10 +99,14 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     struct http2_session *session = http2_session_of(context);
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || !call->has_piece) return NGHTTP2_ERR_DEFERRED;
+
     size_t count = TL_MIN(capacity, call->piece.count);
     if (count > 0) memcpy(out_bytes, call->piece.data, count);
     call->piece = bytes_skip(call->piece, count);
     call->progress_ms = uv_now(session->server->loop);
+
+    /* The handler is asked for the next piece only after nghttp2 has returned (invariant 2 in
+     * http2.h). */
     if (call->piece.count == 0 && !call->is_last_piece) {
         call->has_piece = false;
         http_link(&session->has_sent, &call->due);
@@ -111,6 +117,7 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
             if (submit_trailers(call) != 0) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         }
     }
+
     http2_call_count(call);
     return (ssize_t)count;
 }
@@ -184,11 +191,13 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
     struct http2_session *session = call->session;
     TL_ASSERT(!call->has_piece);
     if (session->connection->is_aborted) return;
+
     call->piece = piece;
     call->is_last_piece = is_last;
     call->has_piece = piece.count > 0 || is_last;
     if (!call->has_piece) http_link(&session->has_sent, &call->due);
     if (piece.count > HTTP_SMALL_BYTES) interleave(call);
+
     if (!call->has_sent_head) {
         call->has_sent_head = true;
         bool is_head_only = is_last && piece.count == 0 && exchange->trailers_count == 0;
@@ -199,6 +208,7 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
         /* Resume sending. The call fails harmlessly if the stream was not deferred. */
         (void)nghttp2_session_resume_data(session->frames, call->id);
     }
+
     http2_call_count(call);
     http2_session_wake(session);
 }
@@ -245,8 +255,11 @@ static void consume(struct exchange *exchange, size_t count)
     if (count == 0) return;
     TL_ASSERT(call->is_streamed);
     TL_ASSERT(count <= call->body_bytes - call->consumed_bytes);
+
     call->consumed_bytes += count;
     call->progress_ms = uv_now(session->server->loop);
+
+    /* A stream may stay idle for a long time, so it keeps no empty buffer. */
     if (call->consumed_bytes == call->body_bytes) {
         free(TL_TAKE(&call->body));
         call->body_capacity = 0;
@@ -254,6 +267,7 @@ static void consume(struct exchange *exchange, size_t count)
         call->consumed_bytes = 0;
     }
     http2_call_count(call);
+
     if (session->connection->is_aborted) return;
     if (nghttp2_session_consume_stream(session->frames, call->id, count) != 0) {
         http2_session_fail(session, NGHTTP2_INTERNAL_ERROR);

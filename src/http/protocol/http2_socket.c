@@ -148,6 +148,8 @@ size_t http2_socket_flush(struct http2_session *session, size_t bytes_max)
 {
     TL_ASSERT(bytes_max <= HTTP_TURN_BYTES);
     if (session->is_broken || session->connection->records != NULL) return 0;
+
+    /* Copy the frames together, so that they need only one write. */
     uint8_t *output = session->server->http2->output;
     size_t bytes = 0;
     ssize_t count = 0;
@@ -159,6 +161,7 @@ size_t http2_socket_flush(struct http2_session *session, size_t bytes_max)
         memcpy(output + bytes, frame, (size_t)count);
         bytes += (size_t)count;
     }
+
     if (count < 0 || (bytes > 0 && !write_plaintext(session, bytes_make(output, bytes)))) {
         http2_break(session);
     }

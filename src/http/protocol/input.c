@@ -113,14 +113,17 @@ void http_input_on_turn(struct http_server *server)
         http_input_forget(connection);
         resume(connection);
     }
+
     for (uv_stream_t *listener; (listener = admission_take_listener(strangers)) != NULL;) {
         http_connection_accept(server, listener);
     }
+
     struct connection *unparked = http_strangers_unpark(server);
     if (unparked != NULL) resume(unparked);
     for (struct admission_entry *entry; (entry = admission_dequeue(strangers)) != NULL;) {
         resume(TL_CONTAINER_OF(entry, struct connection, stranger));
     }
+
     /* The strangers' turn begins here, so that their output counts against their next input. */
     admission_begin_turn(strangers, uv_hrtime());
     if (admission_has_queued(strangers) || !h2o_linklist_is_empty(&http1->parked)) {

@@ -66,10 +66,13 @@ static void take_shared(struct connection *connection, struct bytes arrived)
         if (connection->tls == NULL && http_is_open(connection->server))
             http_stranger_admit(connection);
     }
+
     if (connection->tls != NULL) {
         pass_plaintext(connection, http_tls_receive(connection, arrived));
         return;
     }
+
+    /* If h2o's buffer cannot grow, report the end of the input, which closes the connection. */
     h2o_buffer_t **input = &connection->socket->input;
     h2o_iovec_t space = h2o_buffer_reserve(input, arrived.count);
     if (space.base != NULL) memcpy(space.base, arrived.data, arrived.count);
@@ -318,22 +321,26 @@ enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fau
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "no event loop: %s", uv_strerror(err));
         return TL_ERR_FULL;
     }
+
     h2o_globalconf_t config;
     h2o_context_t context;
     h2o_config_init(&config);
     (void)h2o_config_register_host(&config, h2o_iovec_init(H2O_STRLIT("none")), 65535);
     h2o_context_init(&context, &loop, &config);
     h2o_accept_ctx_t accept = {.ctx = &context, .hosts = config.hosts};
+
     err = uv_tcp_init(&loop, &connection.tcp);
     TL_ASSERT(err == 0); /* cannot fail, because no socket is created yet */
     h2o_socket_t *socket = h2o_uv_socket_create((uv_stream_t *)&connection.tcp, on_trial_closed);
     socket->on_close.data = &connection;
     h2o_accept(&accept, socket);
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the socket */
-    h2o_context_dispose(&context);                     /* runs the loop once */
+
+    h2o_context_dispose(&context); /* runs the loop once */
     h2o_config_dispose(&config);
     err = uv_loop_close(&loop);
     TL_ASSERT(err == 0);
+
     if (connection.socket != NULL) return TL_OK;
     tl_fault_set(out_fault, "", UINT32_MAX, 0,
                  "libh2o was linked with -Bsymbolic-functions; rebuild trilithd with the library "

@@ -262,6 +262,7 @@ static enum refusal check_access(struct exchange *exchange, enum need need)
         bool is_read = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
         return !is_read && browser_is_foreign(exchange) ? REFUSAL_FOREIGN_ORIGIN : REFUSAL_NONE;
     }
+
     if (refusal != REFUSAL_NONE) return refusal;
     /* A page of another origin cannot read the response to its GET, but can tell 200 from 404. */
     if (need != NEED_TOKEN && browser_is_foreign(exchange)) return REFUSAL_FOREIGN_ORIGIN;
@@ -273,6 +274,7 @@ static enum refusal check_access(struct exchange *exchange, enum need need)
         refusal = REFUSAL_BACKUP_RIGHT;
     }
     if (refusal != REFUSAL_NONE) return refusal;
+
     server->counters.anonymous_count += exchange->caller == NULL;
     server->counters.plain_count += exchange->request.tls == NULL;
     exchange->is_authorized = need != NEED_KEYS;
@@ -303,9 +305,11 @@ void router_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_WRONG_NODE);
         return;
     }
+
     if ((need == NEED_ADMIN || need == NEED_BACKUP) && !is_reading(exchange)) {
         exchange_begin_audit(exchange, denial != REFUSAL_NONE);
     }
+
     if (denial != REFUSAL_NONE) {
         respond_denial(exchange, denial);
     } else if (route == NULL) {

@@ -156,11 +156,13 @@ static void put_members(json_t *root, const struct node_status *node)
         const char *zone = node->members[i].zone;
         json_put_string(member, "zone", zone[0] != '\0' ? zone : NULL);
         json_put_shard(member, node->groups_count > 0 ? node->member_shards[i] : SHARD_NONE);
+
         json_put_bool(member, "live", describe_is_live(node, i));
         json_put_string(member, "fault", member_fault_name(node->member_faults[i]));
         json_put_bool(member, "replaced", node->member_is_replaced[i]);
         json_put_known(member, "format_version",
                        node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
+
         json_put_string(member, "space", describe_space(node->member_space_lack[i]));
         json_put_known(member, "free_bytes", node->member_free_bytes[i]);
         json_put_known(member, "map_free_bytes", node->member_map_free_bytes[i]);
@@ -210,6 +212,7 @@ static void put_group(json_t *array, const struct http_server *server,
     json_put_u64(group, "commit", raft->commit);
     json_put_u64(group, "applied", raft->applied);
     json_put_bool(group, "filled", status.is_filled);
+
     json_put_addresses(group, "voters", server, raft->conf.voters, raft->conf.voters_count);
     if (!is_brief || id != 0 || raft->role == RAFT_LEADER) {
         json_put_addresses(group, "learners", server, raft->conf.learners,
@@ -219,10 +222,12 @@ static void put_group(json_t *array, const struct http_server *server,
         json_put_addresses(group, "outgoing", server, raft->conf.outgoing,
                            raft->conf.outgoing_count);
     }
+
     if (raft->role == RAFT_LEADER) {
         put_peers(group, server, raft);
         json_put_string(group, "space", describe_space(status.space_lack));
     }
+
     json_put_digests(group, server, &status);
     json_put_addresses(group, "damaged", server, status.damaged, status.damaged_count);
     json_put_i64(group, "can_lose", cluster_group_can_lose(server, node, &status));
@@ -238,12 +243,14 @@ static void put_members_of_shard(json_t *object, const struct http_server *serve
     uint32_t count = shard_members(node, shard->shard, members);
     for (uint32_t i = 0; i < count; i++) ids[i] = store_id_raft(&members[i]->store_id);
     json_put_addresses(object, "members", server, ids, count);
+
     count = 0;
     for (uint32_t i = 0; i < node->members_count; i++) {
         if (!member_set_has(shard->guests, i)) continue;
         ids[count++] = store_id_raft(&node->members[i].store_id);
     }
     json_put_addresses(object, "guests", server, ids, count);
+
     json_t *leaders = json_put_array(object, "leaders");
     for (uint32_t i = 0; i < node->members_count; i++) {
         if (shard->led_counts[i] == 0) continue;
@@ -258,6 +265,7 @@ static void put_shards(json_t *root, const struct http_server *server,
 {
     struct shard_status shards[SHARDS_MAX];
     uint32_t count = shards_get_status(server, node, shards);
+
     json_t *array = json_put_array(root, "shards");
     for (uint32_t i = 0; i < count; i++) {
         const struct shard_status *shard = &shards[i];
@@ -267,6 +275,7 @@ static void put_shards(json_t *root, const struct http_server *server,
         json_put_groups(object, "tablets", shard->tablets);
         json_put_groups(object, "without_leader", shard->without_leader);
         json_put_groups(object, "without_quorum", shard->without_quorum);
+
         json_put_known(object, "keys", shard->has_sizes ? shard->rows_count : UINT64_MAX);
         json_put_known(object, "bytes", shard->has_sizes ? shard->bytes : UINT64_MAX);
         json_put_i64(object, "can_lose", shard->can_lose);
@@ -351,6 +360,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
 {
     struct node_status node;
     node_get_status(server->node, &node);
+
     json_t *root = json_object();
     json_put_store_id(root, "cluster_id", &node.cluster_id);
     json_put_string(root, "served_by", server->options.address);
@@ -359,6 +369,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
     json_put_u64(root, "removed", node.removed_count);
     json_put_string(root, "mode", node.groups_count > 0 ? mode_of(&node) : NULL);
     json_put_u64(root, "format_version", node.formats);
+
     if (is_brief) {
         put_live_members(root, &node);
     } else {
@@ -368,6 +379,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
         put_backups(root, &node);
         json_put_zone_survival(root, node_get_zone_survival(server->node));
     }
+
     put_replacement(root, &node.replacement);
     json_put_tentative(root, server, &node);
     describe_transfers(server, root);
@@ -375,6 +387,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
     for (uint32_t i = 0; i < node.groups_count; i++) {
         put_group(groups, server, &node, node.groups[i], is_brief);
     }
+
     int64_t count;
     if (cluster_can_lose(server, &node, &count)) {
         json_put_i64(root, "can_lose", count);
@@ -396,6 +409,7 @@ json_t *tablets_describe(const struct http_server *server)
     node_get_status(server->node, &node);
     struct node_tablet_status tablets[TABLETS_COUNT];
     uint32_t count = node_get_tablets(server->node, tablets);
+
     json_t *root = json_object();
     json_put_store_id(root, "cluster_id", &node.cluster_id);
     json_t *array = json_put_array(root, "tablets");

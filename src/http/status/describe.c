@@ -353,6 +353,7 @@ void describe_transfers(const struct http_server *server, struct json_t *root)
 {
     struct node_transfer_status transfers[NODE_TRANSFERS_MAX];
     uint32_t count = node_get_transfers(server->node, transfers);
+
     json_t *array = json_put_array(root, "transfers");
     for (uint32_t i = 0; i < count; i++) {
         const struct node_transfer_status *transfer = &transfers[i];

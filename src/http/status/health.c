@@ -72,11 +72,13 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     json_put_bool(root, "ready", readiness->is_ready);
     json_put_string(root, "stage", describe_stage(health->node.stage));
     if (!readiness->is_ready) json_put_string(root, "reason", readiness->reason);
+
     json_put_groups(root, "without_leader", readiness->without_leader);
     json_put_groups(root, "catching_up", readiness->catching_up);
     json_put_groups(root, "not_voting", readiness->not_voting);
     json_put_groups(root, "damaged", readiness->damaged);
     put_group(root, exchange->server, health);
+
     json_put_string(root, "space", describe_space(health->node.space_lack));
     json_put_string(root, "warning", find_warning(exchange->server, &health->node));
     if (exchange->server->tokens.state == TOKENS_UNCONFIRMED) {
@@ -86,6 +88,7 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     if (cluster_can_lose(exchange->server, &health->node, &can_lose)) {
         json_put_i64(root, "can_lose", can_lose);
     }
+
     respond_document(exchange, readiness->is_ready ? 200 : 503, root);
 }
 
@@ -104,12 +107,14 @@ void readyz_serve(struct exchange *exchange)
 {
     struct query_param verbose = {.name = "verbose"};
     if (!exchange_take_get(exchange, &verbose, 1)) return;
+
     struct health health;
     get_health(exchange->server, &health);
     if (verbose.is_present) {
         respond_verbose(exchange, &health);
         return;
     }
+
     const struct node_readiness *readiness = &health.readiness;
     struct text text = text_make(exchange->pool, NODE_TEXT_BYTES);
     if (readiness->is_ready) {
@@ -125,6 +130,7 @@ void readyz_serve(struct exchange *exchange)
         text_printf(&text, "not ready: %s\n", readiness->reason);
         if (warning != NULL) text_printf(&text, "%s\n", warning);
     }
+
     respond(exchange, readiness->is_ready ? 200 : 503, bytes_of("text/plain; charset=utf-8"),
             text_bytes(&text));
 }

@@ -54,6 +54,8 @@ static void add_gauge(struct text *text, const char *name, const char *help, uin
 static void add_buckets_of(struct text *text, const char *name, const char *labels,
                            const struct histogram *histogram, double scale, bool is_fine)
 {
+    /* Prometheus buckets are cumulative, so a bucket that is not exported counts in the next
+     * one. */
     uint64_t count = 0;
     for (uint32_t bucket = 0; bucket < HISTOGRAM_BUCKETS_COUNT; bucket++) {
         count += histogram->counts[bucket];
@@ -65,6 +67,8 @@ static void add_buckets_of(struct text *text, const char *name, const char *labe
     }
     text_printf(text, "trilith_%s_bucket{%sle=\"+Inf\"} %llu\n", name, labels,
                 (unsigned long long)histogram->count);
+
+    /* The sum and the count have no label `le`, so drop the comma after the last pair. */
     char braces[LABELS_BYTES_MAX] = "";
     size_t labels_bytes = strlen(labels);
     if (labels_bytes > 0) {
@@ -127,6 +131,7 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
                 "Duration of log commits, excluding the wait for the log writer.", write_us);
     add_head(text, "log_batch_entries", "histogram", "Entries per log commit.");
     add_buckets(text, "log_batch_entries", "", &metrics->log_batch_entries, 1);
+
     add_seconds(text, "flush_seconds", "Duration of table flushes.", &metrics->flush_us);
     add_counter(text, "flushes_total", "Memtables flushed to the table.", metrics->flushes_count);
     add_counter(text, "prefetch_jobs_total", "Batches of reads passed to the prefetch threads.",
@@ -134,10 +139,12 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
     add_gauge(text, "prefetch_queue_depth",
               "Reads and batches of log entries that wait for the prefetch threads.",
               metrics->prefetch_queue_depth);
+
     add_counter(text, "log_queries_total", "Queries of the log by clients.",
                 metrics->log_queries_count);
     add_counter(text, "log_entries_verified_total", "Log records read back and checked.",
                 metrics->log_entries_verified_count);
+
     add_gauge_ms(text, "log_commit_age_seconds", "Age of the oldest unfinished log commit.",
                  node->log_commit_age_ms);
     add_gauge(text, "log_commit_slow",
@@ -145,6 +152,7 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
               node->is_log_commit_slow ? 1 : 0);
     add_counter(text, "log_commits_slow_total", "Log commits that took longer than half a second.",
                 metrics->log_commits_slow_count);
+
     add_head(text, "member_log_commit_age_seconds", "gauge",
              "Age of the oldest unfinished log commit of a member, as last reported.");
     for (uint32_t i = 0; i < node->members_count; i++) {
@@ -183,12 +191,14 @@ static void add_space(struct text *text, const struct node_metrics *metrics,
               node->free_bytes);
     add_gauge(text, "has_free_space", "Whether this node would accept new data as a leader.",
               node->space_lack == TL_OK ? 1 : 0);
+
     add_member_values(text, "member_free_bytes",
                       "Free space of a member's file system, as last reported.", node,
                       node->member_free_bytes);
     add_member_values(text, "member_map_free_bytes",
                       "Bytes until a member's table or log reaches its limit, as last reported.",
                       node, node->member_map_free_bytes);
+
     add_counter(text, "writes_without_space_total",
                 "Writes refused by this leader for lack of space.",
                 metrics->writes_without_space_count);
@@ -247,6 +257,7 @@ static void add_node(struct text *text, const struct http_server *server,
                 metrics->entries_appended_count);
     add_counter(text, "bytes_appended_total", "Bytes appended to the log.",
                 metrics->bytes_appended_count);
+
     add_counter(text, "frames_sent_total", "Frames sent to peers.", metrics->frames_sent_count);
     add_counter(text, "frames_received_total", "Frames received from peers.",
                 metrics->frames_received_count);
@@ -256,6 +267,7 @@ static void add_node(struct text *text, const struct http_server *server,
                 "Messages ignored because the peer has an outdated copy of its disk, or has not "
                 "yet reported its disk state.",
                 metrics->messages_ignored_count);
+
     add_readiness(text, server);
     int64_t can_lose;
     if (cluster_can_lose(server, node, &can_lose)) {
@@ -266,17 +278,20 @@ static void add_node(struct text *text, const struct http_server *server,
         text_add_i64(text, can_lose);
         text_add_string(text, "\n");
     }
+
     enum node_zone_survival survival = node_get_zone_survival(server->node);
     if (survival != NODE_ZONES_NONE) {
         add_gauge(text, "survives_zone_loss",
                   "Whether every group has a majority of its voters outside of each zone.",
                   survival == NODE_ZONES_SURVIVED ? 1 : 0);
     }
+
     add_gauge(text, "set_aside", "Whether the folder set-aside holds the files of a damaged store.",
               node->has_set_aside ? 1 : 0);
     add_gauge(text, "requests_waiting", "Requests in progress.", node->requests_waiting_count);
     add_gauge(text, "request_bytes_waiting", "Bytes of the requests in progress.",
               node->request_bytes_waiting);
+
     add_gauge(text, "members", "Members of the cluster, including those that are leaving.",
               node->members_count);
     add_gauge(text, "members_removed", "Removed stores that are remembered.", node->removed_count);
@@ -542,6 +557,7 @@ static void add_shards(struct text *text, struct http_server *server,
     add_shard_values(text, "shard_can_lose",
                      "Voters that may fail before a tablet of the shard stops.", shards, count,
                      can_lose_of);
+
     /* Omit shards with an unknown tablet size, because a partial sum would look like lost data. */
     uint32_t known_count = 0;
     for (uint32_t i = 0; i < count; i++) {
@@ -566,6 +582,7 @@ static void add_transport(struct text *text, const struct pump_metrics *metrics)
     add_line(text, "peer_connections_refused_total", "reason=\"secret\"", metrics->secret_count);
     add_line(text, "peer_connections_refused_total", "reason=\"other\"",
              refused_count > named_count ? refused_count - named_count : 0);
+
     add_counter(text, "peer_connects_total", "Connections to peers.", metrics->connects_count);
     add_counter(text, "peer_connect_failures_total", "Connections to peers that failed.",
                 metrics->connect_failures_count);
@@ -575,6 +592,7 @@ static void add_transport(struct text *text, const struct pump_metrics *metrics)
     add_counter(text, "peer_bytes_sent_total", "Bytes sent to peers.", metrics->bytes_sent_count);
     add_counter(text, "peer_bytes_received_total", "Bytes received from peers.",
                 metrics->bytes_received_count);
+
     add_seconds(text, "loop_lag_seconds",
                 "Duration of turns of the event loop, excluding idle time.", &metrics->loop_lag_us);
     add_head(text, "loop_turn_cpu_seconds", "histogram",
@@ -630,6 +648,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
     };
     _Static_assert(TL_COUNT_OF(families) == FAMILIES_COUNT, "a name for each");
     _Static_assert(TL_COUNT_OF(methods) == METHODS_COUNT, "a name for each");
+
     add_head(text, "http_requests_total", "counter", "Requests that got a response.");
     for (size_t family = 0; family < FAMILIES_COUNT; family++) {
         for (size_t method = 0; method < METHODS_COUNT; method++) {
@@ -685,6 +704,7 @@ static void add_security(struct text *text, const struct http_server *server)
         [HANDSHAKE_TIMEOUT] = "result=\"timeout\"",
         [HANDSHAKE_EVICTED] = "result=\"evicted\"",
     };
+
     const struct http_counters *counters = &server->counters;
     add_gauge(text, "auth_disabled", "Whether the node admits requests without a token.",
               http_is_open(server) ? 1 : 0);
@@ -693,12 +713,14 @@ static void add_security(struct text *text, const struct http_server *server)
     add_counter(text, "plain_requests_total", "Requests that were admitted without TLS.",
                 counters->plain_count);
     add_denials(text, counters);
+
     add_head(text, "tls_handshakes_total", "counter", "TLS handshakes of clients, by result.");
     for (size_t i = 0; i < HANDSHAKE_RESULTS_COUNT; i++) {
         add_line(text, "tls_handshakes_total", results[i], counters->handshakes[i]);
     }
     add_counter(text, "tls_bad_records_total",
                 "Connections of clients closed for a bad TLS record.", counters->bad_records_count);
+
     if (server->options.credentials == NULL) return;
     const struct credentials_status *status = credentials_status(server->options.credentials);
     add_gauge(text, "reload_failed", "Whether the secret file or a TLS file cannot be used.",
@@ -716,6 +738,7 @@ static void add_http(struct text *text, const struct http_server *server)
     add_counter(text, "idempotency_refusals_total",
                 "Writes refused because the limit of idempotency records was reached.",
                 counters->records_refusals_count);
+
     add_counter(text, "http_bad_requests_total", "Requests refused by the HTTP parser.",
                 counters->unreadable_count);
     add_counter(text, "http_bodies_too_large_total", "Bodies cut off by the HTTP parser.",
@@ -723,6 +746,7 @@ static void add_http(struct text *text, const struct http_server *server)
     add_counter(text, "http_abandoned_total",
                 "Requests whose client disconnected before the response.",
                 counters->abandoned_count);
+
     add_counter(text, "http_connections_accepted_total", "Connections accepted.",
                 counters->connections_accepted_count);
     add_counter(text, "http_accept_failures_total", "Connections that could not be accepted.",
@@ -739,10 +763,12 @@ static void add_http(struct text *text, const struct http_server *server)
     add_counter(text, "http_connections_aborted_total",
                 "Connections closed to free memory, or because of invalid input.",
                 counters->aborted_count);
+
     add_gauge(text, "http_held_bytes",
               "Memory held by incomplete request bodies and unsent responses.", server->held_bytes);
     add_gauge(text, "http_held_limit_bytes", "Limit of http_held_bytes (--client-memory).",
               server->options.held_bytes_max);
+
     add_gauge(text, "http_connections", "Connections open.", server->connections_count);
     add_gauge(text, "http_strangers", "Connections that have not presented valid credentials.",
               server->strangers_count);
@@ -755,6 +781,7 @@ static void add_http(struct text *text, const struct http_server *server)
              "Time of the loop's thread for connections without valid credentials.");
     text_printf(text, "trilith_http_strangers_seconds_total %.6f\n",
                 (double)counters->strangers_ns * 1e-9);
+
     add_gauge(text, "http_waiting", "Requests that wait for the node.",
               server->exchanges_waiting_count);
 }
@@ -808,6 +835,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     node_get_readiness(server->node, &readiness);
     add_gauge(text, "damaged_tables", "Tables of this node that are damaged and not yet repaired.",
               (uint64_t)__builtin_popcountll(readiness.damaged));
+
     uint64_t missing_bytes = 0;
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
         if ((readiness.damaged >> group & 1) == 0) continue;
@@ -817,6 +845,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     }
     add_gauge(text, "repair_missing_bytes", "Free space that the repair of a table lacks.",
               missing_bytes);
+
     add_counter(text, "tables_damaged_total", "Tables of this node that were found to be damaged.",
                 metrics->tables_damaged_count);
     add_counter(text, "tables_repaired_total",
@@ -828,6 +857,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_counter(text, "logs_damaged_total",
                 "Times that a log of this node had damaged entries that were not needed.",
                 metrics->logs_damaged_count);
+
     add_counter(text, "scrubs_total", "Complete checks of all tables and logs of this node.",
                 metrics->scrubs_count);
     add_counter(text, "pages_rewritten_total",
@@ -836,6 +866,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_gauge(text, "scrub_age_seconds",
               "Time since the last complete scrub, or since a start if there was none.",
               node->scrub_age_s);
+
     add_counter(text, "backup_snapshots_total", "Snapshots that this node has created for backups.",
                 metrics->backup_snapshots_count);
     add_counter(text, "backup_bytes_total", "Bytes of backup snapshots that clients have read.",
@@ -843,6 +874,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_last_backup(text, node);
     add_backup_schedules(text, node);
     add_archives(text, node);
+
     add_gauge(text, "format_version", "Format version that the cluster has enabled.",
               node->formats);
 }
@@ -882,6 +914,7 @@ static void add_cross_tablet(struct text *text, const struct http_server *server
     add_counter(text, "lock_waits_total",
                 "Writes that have waited for a lock or a checkpoint on this leader.",
                 metrics->lock_waits_count);
+
     uint64_t age_ms = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group_status status;
@@ -890,6 +923,7 @@ static void add_cross_tablet(struct text *text, const struct http_server *server
     }
     add_gauge_ms(text, "intent_age_seconds", "Age of the oldest intent in this node's replicas.",
                  (uint32_t)TL_MIN(age_ms, UINT32_MAX));
+
     add_head(text, "checkpoints_total", "counter",
              "Checkpoints that this node has taken as the leader of group 0, by outcome.");
     add_line(text, "checkpoints_total", "outcome=\"ok\"", metrics->checkpoints_count);
@@ -933,10 +967,12 @@ static void add_etcd_metrics(struct text *text, const struct http_server *server
 void metrics_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
+
     struct http_server *server = exchange->server;
     const struct node_metrics *metrics = node_get_metrics(server->node);
     struct node_status node;
     node_get_status(server->node, &node);
+
     struct text text = respond_make_text(exchange, METRICS_BYTES);
     add_writes(&text, metrics);
     add_reads(&text, metrics);
@@ -957,5 +993,6 @@ void metrics_serve(struct exchange *exchange)
     add_watches(&text, metrics, &node);
     add_process(&text, server);
     add_etcd_metrics(&text, server, metrics, &node);
+
     respond_built(exchange, 200, "text/plain; version=0.0.4; charset=utf-8", &text);
 }

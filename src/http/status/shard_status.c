@@ -56,12 +56,14 @@ static void add_tablet(struct shard_status *shard, const struct http_server *ser
         uint32_t at = member_at(node, tablet->leader);
         if (at < node->members_count) shard->led_counts[at]++;
     }
+
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         uint32_t at = member_at(node, tablet->replicas[i]);
         if (at == node->members_count) continue;
         if (node->is_sharded && node->member_shards[at] != shard->shard)
             member_set_add(&shard->guests, at);
     }
+
     shard->can_lose = TL_MIN(shard->can_lose, tablet_can_lose(server, node, tablet));
     shard->has_sizes = shard->has_sizes && tablet->has_sizes;
     shard->rows_count += tablet->rows_count;
@@ -87,8 +89,10 @@ static uint32_t get_tablets(const struct http_server *server, const struct node_
                             struct node_tablet_status out_tablets[TABLETS_COUNT])
 {
     if (node->is_sharded) return node_get_tablets(server->node, out_tablets);
+
     struct node_group_status group;
     if (!describe_group(server, node, NODE_DATA_GROUP, &group)) return 0;
+
     uint32_t joining_count = count_joining(node, &group.raft.conf);
     struct node_tablet_status *tablet = &out_tablets[0];
     *tablet = (struct node_tablet_status){

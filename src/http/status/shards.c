@@ -121,6 +121,7 @@ void shard_count_keys(struct exchange *exchange, uint32_t shard, exchange_on_cou
         exchange_view(exchange, on_view_of_count);
         return;
     }
+
     struct node_tablet_status tablets[TABLETS_COUNT];
     uint32_t count = node_get_tablets(server->node, tablets);
     uint32_t groups = 0;

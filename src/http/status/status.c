@@ -40,12 +40,14 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_u64(disk, "log_commit_age_ms", node->log_commit_age_ms);
     json_put_bool(disk, "log_commit_slow", node->is_log_commit_slow);
     json_put_u64(disk, "log_commits_slow", metrics->log_commits_slow_count);
+
     json_t *members = json_put_array(disk, "members");
     for (uint32_t i = 0; i < node->members_count && !is_brief; i++) {
         json_t *member = json_add_object(members);
         json_put_string(member, "address", node->members[i].address);
         json_put_u64(member, "log_commit_age_ms", node->member_log_commit_age_ms[i]);
     }
+
     json_put_u64(disk, "log_used_bytes", node->log_used_bytes);
     json_put_u64(disk, "log_limit_bytes", node->log_limit_bytes);
     json_put_u64(disk, "map_limit_bytes", node->map_limit_bytes);
@@ -62,10 +64,12 @@ static void put_maintenance(json_t *root, const struct http_server *server,
     json_put_bool(scrub, "running", node->is_scrubbing);
     json_put_u64(scrub, "completed", metrics->scrubs_count);
     json_put_u64(scrub, "age_s", node->scrub_age_s);
+
     json_put_u64(root, "pages_rewritten", metrics->pages_rewritten_count);
     json_put_u64(root, "tables_damaged", metrics->tables_damaged_count);
     json_put_u64(root, "tables_repaired", metrics->tables_repaired_count);
     json_put_u64(root, "logs_damaged", metrics->logs_damaged_count);
+
     if (node->defrag.number == 0) return;
     json_t *defrag = json_put_object(root, "defrag");
     json_put_u64(defrag, "number", node->defrag.number);
@@ -101,6 +105,7 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "term", status->raft.term);
     json_put_string(group, "leader", describe_address(server, status->raft.leader));
     json_put_bool(group, "has_quorum", status->raft.has_quorum);
+
     json_put_u64(group, "first", status->raft.first);
     json_put_u64(group, "last", status->raft.last);
     json_put_u64(group, "durable", status->raft.durable);
@@ -108,9 +113,11 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "applied", status->raft.applied);
     json_put_u64(group, "flushed", status->flushed);
     json_put_u64(group, "leader_commit", status->raft.leader_commit);
+
     json_put_string(group, "transfer_to", describe_address(server, status->raft.transfer_target));
     json_put_u64(group, "leader_transfers", status->raft.transfers_count);
     json_put_u64(group, "disk_stalls", status->raft.disk_stalls_count);
+
     json_put_u64(group, "revision", status->state.revision);
     json_put_u64(group, "rows", status->state.rows_count);
     if (has_hashes) put_hashes(group, status);
@@ -122,11 +129,13 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "history_first", status->history_first);
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records", group_state_records_count(&status->state));
+
     json_put_u64(group, "memtable_bytes", status->memtable_bytes);
     json_put_u64(group, "memtable_keys", status->memtable_keys_count);
     json_put_u64(group, "memtables_frozen", status->frozen_count);
     json_put_u64(group, "map_used_bytes", status->map_used_bytes);
     json_put_u64(group, "file_bytes", status->file_bytes);
+
     json_put_string(group, "table", describe_table(status));
     json_put_bool(group, "table_checked", !status->is_unchecked);
     json_put_u64(group, "repair_missing_bytes", status->repair_missing_bytes);
@@ -157,6 +166,7 @@ static void put_security(json_t *root, const struct http_server *server)
     json_put_bool(security, "open", http_is_open(server));
     json_t *ids = json_put_array(security, "secrets");
     if (server->options.credentials == NULL) return;
+
     const struct credentials_status *status = credentials_status(server->options.credentials);
     const struct secrets *secrets = &status->secrets;
     for (uint32_t i = 0; i < secrets->count; i++) {
@@ -166,6 +176,7 @@ static void put_security(json_t *root, const struct http_server *server)
     json_put_string(security, "uses", secrets->is_open_first ? "open" : secrets->all[0].id);
     json_put_u64(security, "outdated_connections", pump_count_outdated(server->pump));
     json_put_bool(security, "reload_failed", status->is_reload_failing);
+
     if (!status->is_reload_failing) return;
     static const char *const options[CREDENTIALS_PARTS_COUNT] = {"--secret-file", "--tls-cert",
                                                                  "--tls-client-ca"};
@@ -185,6 +196,7 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
     json_put_string(root, "version", server->options.version);
     json_put_string(root, "address", server->options.address);
     json_put_string(root, "stage", describe_stage(node.stage));
+
     struct node_readiness readiness;
     node_get_readiness(server->node, &readiness);
     json_put_bool(root, "ready", readiness.is_ready);
@@ -194,12 +206,14 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
         node.warning[0] != '\0' ? node.warning : describe_security_warning(server, &node);
     if (warning != NULL) json_put_string(root, "warning", warning);
     if (node.waits_for[0] != '\0') json_put_string(root, "waits_for", node.waits_for);
+
     json_put_store_id(root, "store_id", &node.store_id);
     json_put_store_id(root, "cluster_id", &node.cluster_id);
     json_put_shard(root, shard_of_node(server));
     json_put_u64(root, "uptime_s", uptime_s(server));
     json_put_u64(root, "replayed", node.replayed_count);
     json_put_u64(root, "age_ms", node_age_ms(server->node, describe_data_group(&node)));
+
     describe_queues(server, &node, root, "queues");
     put_disk(root, server, &node, is_brief);
     put_maintenance(root, server, &node);
@@ -208,6 +222,7 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
     if (server->options.has_fault_injection) put_faults(root, server);
     json_put_tentative(root, server, &node);
     describe_transfers(server, root);
+
     json_t *groups = json_put_array(root, "groups");
     for (uint32_t i = 0; i < node.groups_count; i++) {
         struct node_group_status status;
@@ -291,6 +306,7 @@ void admin_serve(struct exchange *exchange)
     /* Without a local replica the status is all zeros. */
     (void)describe_group(server, &node, describe_data_group(&node), &group);
     const struct raft_status *raft = &group.raft;
+
     json_t *root = json_object();
     json_put_string(root, "version", server->options.version);
     json_put_string(root, "revision", "deprecated");
@@ -299,6 +315,7 @@ void admin_serve(struct exchange *exchange)
     json_put_string(root, "leader", describe_address(server, raft->leader));
     json_put_bool(root, "has_quorum", raft->has_quorum);
     put_partners(root, server, &node);
+
     /* This is the last index, not the number of entries kept, so that every write increases it. */
     json_put_u64(root, "log_len", raft->last);
     json_put_u64(root, "last_applied", raft->applied);
@@ -306,6 +323,7 @@ void admin_serve(struct exchange *exchange)
     json_put_u64(root, "leader_commit_idx", raft->leader_commit);
     json_put_u64(root, "raft_term", raft->term);
     put_progress(root, server, raft);
+
     json_put_u64(root, "uptime", uptime_s(server));
     json_put_u64(root, "self_code_version", CODE_VERSION);
     json_put_u64(root, "enabled_code_version", CODE_VERSION);

@@ -69,8 +69,8 @@ void json_put_shard(struct json_t *object, uint32_t shard); /* adds `shard`, or 
 void json_put_groups(struct json_t *object, const char *name, uint64_t groups);
 void json_put_hash(struct json_t *object, const char *name, struct hash128 value);
 void json_put_store_id(struct json_t *object, const char *name, const struct store_id *id);
-/* Returns the object named `name`, which is created if it does not exist; borrowed from `object`.
- */
+/* Returns the object named `name`, which is created if it does not exist. The result is borrowed
+ * from `object`. */
 struct json_t *json_put_object(struct json_t *object, const char *name);
 struct json_t *json_put_array(struct json_t *object, const char *name);
 struct json_t *json_add_object(struct json_t *array);

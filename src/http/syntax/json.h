@@ -30,9 +30,10 @@ struct bytes json_split_first(struct bytes texts, struct bytes *out_rest);
 /* Returns whether a text that passed json_is_valid() is an array of strings. */
 bool json_is_string_list(struct bytes json);
 
+struct json_t;
+
 /* Parses a JSON text of any type. Returns NULL if it is invalid. The caller releases the
  * reference. */
-struct json_t;
 struct json_t *json_parse(struct bytes text);
 /* Like json_parse(), but an object that repeats a name is invalid. */
 struct json_t *json_parse_unique(struct bytes text);

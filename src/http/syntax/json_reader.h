@@ -4,9 +4,15 @@
  *             values have to be checked. Strings without escapes are borrowed from the text.
  * Thread:     pure.
  *
+ * This loop reads an object. The loop for an array is the same without json_reader_name().
+ *
  *   for (json_reader_enter(&reader); json_reader_more(&reader);) {
- *       struct json_string name = json_reader_name(&reader);   objects only ... json_reader_kind(),
- *       then one of the functions that read a value
+ *       struct json_string name = json_reader_name(&reader);
+ *       if (json_string_is(name, "key") && json_reader_kind(&reader) == JSON_KIND_STRING) {
+ *           key = json_reader_string(&reader);
+ *       } else {
+ *           json_reader_skip(&reader);
+ *       }
  *   }
  */
 
@@ -44,6 +50,7 @@ enum json_kind json_reader_kind(struct json_reader *reader);
 void json_reader_enter(struct json_reader *reader);
 /* Returns whether another member or element follows. If none does, leaves the object or array. */
 bool json_reader_more(struct json_reader *reader);
+/* Reads the name of the next member, whose value the caller must then read or skip. */
 struct json_string json_reader_name(struct json_reader *reader);
 
 /* These functions read the next value, which must be of the kind in the function's name. */

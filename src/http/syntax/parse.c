@@ -41,6 +41,7 @@ static bool decode(struct bytes source, size_t *at, size_t end, uint8_t plus, ui
         }
         out_bytes[count++] = byte;
     }
+
     *at = i;
     *out_count = count;
     return true;
@@ -100,6 +101,7 @@ static enum query_error find_pairs(struct bytes query, bool takes_others,
         struct bytes pair = slice(query, 0, find_byte(query, '&'));
         query = slice(query, TL_MIN(pair.count + 1, query.count), query.count);
         if (pair.count == 0) continue;
+
         size_t name_count = find_byte(pair, '=');
         struct query_param *param = find_param(slice(pair, 0, name_count), params, params_count);
         if (param == NULL && takes_others) continue;
@@ -107,6 +109,7 @@ static enum query_error find_pairs(struct bytes query, bool takes_others,
             *out_wrong = slice(pair, 0, name_count);
             return param == NULL ? QUERY_UNKNOWN : QUERY_REPEATED;
         }
+
         param->is_present = true;
         param->value = slice(pair, TL_MIN(name_count + 1, pair.count), pair.count);
     }
