@@ -36,9 +36,9 @@ static void try_chunks(struct bytes whole, struct bytes beginning)
 {
     struct chunks chunks = {0};
     struct chunks divided = {0};
-    chunks_take(&chunks, whole);
-    chunks_take(&divided, beginning);
-    chunks_take(&divided, bytes_skip(whole, beginning.count));
+    chunks_check(&chunks, whole);
+    chunks_check(&divided, beginning);
+    chunks_check(&divided, bytes_skip(whole, beginning.count));
     TL_ASSERT(chunks.state == divided.state);
     TL_ASSERT(chunks.left == divided.left);
 }

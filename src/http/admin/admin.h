@@ -18,13 +18,13 @@
 /* ---- arguments.c: functions with an exchange respond to an invalid request themselves ---- */
 
 /* Parses an integer from 0 to `max`, which is below 2^53. `json` may be NULL. */
-bool admin_take_number(const struct json_t *json, uint64_t max, uint64_t *out_number);
+bool admin_parse_number(const struct json_t *json, uint64_t max, uint64_t *out_number);
 /* Checks that the request is a POST without a query. */
-bool admin_take_post(struct exchange *exchange);
+bool admin_expect_post(struct exchange *exchange);
 /* Checks that the request is a POST without a query, and parses its body {"group": N}. */
-bool admin_take_group(struct exchange *exchange, raft_group *out_group);
+bool admin_expect_group(struct exchange *exchange, raft_group *out_group);
 /* Checks that the request's body is empty or {}. */
-bool admin_take_empty_body(struct exchange *exchange);
+bool admin_expect_empty_body(struct exchange *exchange);
 
 /* ---- members.c: changes for handlers that respond when the change is complete ----
  *

@@ -42,7 +42,7 @@ static const char *own_address(const struct injection *injection)
 /* ---- links ---- */
 
 /* Parses a node's address or port. json_parse() returns every number as a double. */
-static bool take_name(const json_t *to, char out_name[ADDRESS_BYTES_MAX])
+static bool parse_name(const json_t *to, char out_name[ADDRESS_BYTES_MAX])
 {
     double port = json_number_value(to);
     if (json_is_number(to) && port >= 1 && port <= UINT16_MAX) {
@@ -80,7 +80,7 @@ static void set_link_line(struct injection *injection, enum fault_link result, c
 static bool fail_link(struct injection *injection, const json_t *to)
 {
     char name[ADDRESS_BYTES_MAX];
-    if (!take_name(to, name)) return false;
+    if (!parse_name(to, name)) return false;
     enum fault_link result = fault_break_link(injection->server->pump, name);
     set_link_line(injection, result, name, "Broke", "already broken");
     if (result == FAULT_LINK_CHANGED) {
@@ -93,7 +93,7 @@ static bool fail_link(struct injection *injection, const json_t *to)
 static bool fix_link(struct injection *injection, const json_t *to)
 {
     char name[ADDRESS_BYTES_MAX];
-    if (!take_name(to, name)) return false;
+    if (!parse_name(to, name)) return false;
     enum fault_link result = fault_fix_link(injection->server->pump, name);
     set_link_line(injection, result, name, "Fixed", "not broken");
     if (result == FAULT_LINK_CHANGED) {
@@ -105,7 +105,7 @@ static bool fix_link(struct injection *injection, const json_t *to)
 
 /* ---- the process and its disk ---- */
 
-static bool take_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
+static bool parse_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
 {
     double value = json_number_value(ms);
     if (!json_is_number(ms) || value < 0 || value > ms_max) return false;
@@ -118,7 +118,7 @@ static bool take_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
 static bool pause_loop(struct injection *injection, const json_t *ms)
 {
     uint32_t pause_ms;
-    if (!take_ms(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
+    if (!parse_ms(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
     fault_pause(injection->server->pump, pause_ms);
     set_line(injection, "Pausing for %u ms", (unsigned)pause_ms);
     observer_record_fault(injection->server, CLUSTER_EVENT_WARNING, "paused %s for %u ms",
@@ -129,7 +129,7 @@ static bool pause_loop(struct injection *injection, const json_t *ms)
 static bool slow_disk(struct injection *injection, const json_t *ms)
 {
     uint32_t delay_ms;
-    if (!take_ms(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
+    if (!parse_ms(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
     fault_slow_disk(injection->server->pump, delay_ms);
     if (delay_ms > 0) {
         set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
@@ -335,7 +335,7 @@ void faults_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_FAULT);
     } else if (exchange->method != METHOD_POST) {
         respond_method(exchange, "POST");
-    } else if (!exchange_take_query(exchange, &node, 1)) {
+    } else if (!exchange_expect_query(exchange, &node, 1)) {
         return;
     } else if (!node.is_present || text_is(node.value, exchange->server->options.address)) {
         inject_here(exchange, fault);
@@ -356,7 +356,7 @@ static void print_rows(struct exchange *exchange)
 
 static void print_depth(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     const struct http_server *server = exchange->server;
     struct node_status node;
     struct node_group_status group;
@@ -389,7 +389,7 @@ static void put_writes(json_t *root, const struct http_server *server, raft_grou
 
 static void print_queue(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     struct node_status node;
     node_get_status(exchange->server->node, &node);
     json_t *root = json_object();
@@ -400,7 +400,7 @@ static void print_queue(struct exchange *exchange)
 
 static void print_servers(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     struct node_status node;
     node_get_status(exchange->server->node, &node);
     json_t *root = json_object();
@@ -418,7 +418,7 @@ static void print_servers(struct exchange *exchange)
 
 static void print_broken_links(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     json_t *root = json_object();
     describe_broken_links(exchange->server, root, "broken_links");
     respond_document(exchange, 200, root);

@@ -43,8 +43,8 @@ static void on_transferred(struct exchange *exchange, enum tl_err err)
 }
 
 /* Parses the body {"group": 1, "address": "HOST:PORT"}; both fields are optional. */
-static bool take_body(const json_t *root, struct node_leader_transfer *out_transfer,
-                      enum refusal *out_refusal)
+static bool parse_body(const json_t *root, struct node_leader_transfer *out_transfer,
+                       enum refusal *out_refusal)
 {
     const json_t *group = json_object_get(root, "group");
     const json_t *address = json_object_get(root, "address");
@@ -52,7 +52,7 @@ static bool take_body(const json_t *root, struct node_leader_transfer *out_trans
     *out_refusal = REFUSAL_LEADER;
     if (!json_is_object(root) || json_object_size(root) != known_count) return false;
     uint64_t number = NODE_DATA_GROUP;
-    if (group != NULL && !admin_take_number(group, UINT32_MAX, &number)) return false;
+    if (group != NULL && !admin_parse_number(group, UINT32_MAX, &number)) return false;
     out_transfer->group = (raft_group)number;
     if (address == NULL) return true;
     if (!json_is_string(address)) return false;
@@ -71,10 +71,10 @@ void leader_serve(struct exchange *exchange)
     }
     struct node_leader_transfer *transfer = exchange_alloc(exchange, sizeof *transfer);
     memset(transfer, 0, sizeof *transfer);
-    if (!exchange_take_dry_run(exchange, &transfer->is_dry_run)) return;
+    if (!exchange_parse_dry_run(exchange, &transfer->is_dry_run)) return;
     json_t *root = json_parse(exchange->request.body);
     enum refusal refusal;
-    bool is_valid = take_body(root, transfer, &refusal);
+    bool is_valid = parse_body(root, transfer, &refusal);
     json_decref(root);
     if (is_valid) {
         exchange_transfer(exchange, transfer, on_transferred);

@@ -119,8 +119,8 @@ static uint64_t default_group(const struct exchange *exchange)
 
 /* Parses an optional integer parameter. If it is invalid, responds with an error and returns
  * false. */
-static bool take_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
-                        uint64_t max, uint64_t *out_value)
+static bool parse_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
+                         uint64_t max, uint64_t *out_value)
 {
     if (!param->is_present) return true;
     if (parse_u64(param->value, out_value) && *out_value >= min && *out_value <= max) return true;
@@ -132,17 +132,17 @@ static bool take_number(struct exchange *exchange, const struct query_param *par
 }
 
 /* Parses a request for entries. If it is invalid, responds with an error and returns false. */
-static bool take_query(struct exchange *exchange, struct node_log_query *out_query)
+static bool parse_query(struct exchange *exchange, struct node_log_query *out_query)
 {
     enum { GROUP, FROM, LIMIT };
     struct query_param params[] = {{.name = "group"}, {.name = "from"}, {.name = "limit"}};
-    if (!exchange_take_get(exchange, params, TL_COUNT_OF(params))) return false;
+    if (!exchange_expect_get(exchange, params, TL_COUNT_OF(params))) return false;
     uint64_t group = default_group(exchange);
     uint64_t from = 0;
     uint64_t limit = LIMIT_DEFAULT;
-    if (!take_number(exchange, &params[GROUP], 0, UINT32_MAX, &group) ||
-        !take_number(exchange, &params[FROM], 1, UINT64_MAX / 2, &from) ||
-        !take_number(exchange, &params[LIMIT], 1, NODE_LOG_QUERY_ENTRIES_MAX, &limit)) {
+    if (!parse_number(exchange, &params[GROUP], 0, UINT32_MAX, &group) ||
+        !parse_number(exchange, &params[FROM], 1, UINT64_MAX / 2, &from) ||
+        !parse_number(exchange, &params[LIMIT], 1, NODE_LOG_QUERY_ENTRIES_MAX, &limit)) {
         return false;
     }
     *out_query = (struct node_log_query){.group = (raft_group)group,
@@ -155,7 +155,7 @@ static bool take_query(struct exchange *exchange, struct node_log_query *out_que
 void log_serve(struct exchange *exchange)
 {
     struct node_log_query query;
-    if (take_query(exchange, &query)) exchange_query_log(exchange, &query, on_entries);
+    if (parse_query(exchange, &query)) exchange_query_log(exchange, &query, on_entries);
 }
 
 /* ---- /v1/log/raw ---- */
@@ -226,7 +226,7 @@ static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_
 void log_raw_serve(struct exchange *exchange)
 {
     struct node_log_query query;
-    if (!take_query(exchange, &query)) return;
+    if (!parse_query(exchange, &query)) return;
     exchange->raw_log_read = exchange_alloc(exchange, sizeof *exchange->raw_log_read);
     exchange->raw_log_read->query = query;
     exchange->group = query.group;
@@ -269,9 +269,9 @@ static void on_verified(struct exchange *exchange, enum tl_err err,
 void log_verify_serve(struct exchange *exchange)
 {
     struct query_param group_param = {.name = "group"};
-    if (!exchange_take_get(exchange, &group_param, 1)) return;
+    if (!exchange_expect_get(exchange, &group_param, 1)) return;
     uint64_t group = default_group(exchange);
-    if (!take_number(exchange, &group_param, 0, UINT32_MAX, &group)) return;
+    if (!parse_number(exchange, &group_param, 0, UINT32_MAX, &group)) return;
     const struct node_log_query query = {.group = (raft_group)group, .kind = NODE_LOG_VERIFY};
     exchange_query_log(exchange, &query, on_verified);
 }

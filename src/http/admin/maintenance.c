@@ -74,7 +74,7 @@ static void on_members_read(struct exchange *exchange, enum tl_err err, struct v
 
 void upgrade_serve(struct exchange *exchange)
 {
-    if (!admin_take_post(exchange) || !admin_take_empty_body(exchange)) return;
+    if (!admin_expect_post(exchange) || !admin_expect_empty_body(exchange)) return;
     exchange->group = 0;
     exchange->options.consistency = NODE_LINEARIZABLE;
     exchange_view(exchange, on_members_read);
@@ -91,7 +91,7 @@ static void respond_started(struct exchange *exchange, uint64_t number)
 
 void scrub_serve(struct exchange *exchange)
 {
-    if (!admin_take_post(exchange) || !admin_take_empty_body(exchange)) return;
+    if (!admin_expect_post(exchange) || !admin_expect_empty_body(exchange)) return;
     uint64_t number;
     enum tl_err err = node_scrub(exchange->server->node, &number);
     if (err == TL_OK) {
@@ -107,7 +107,7 @@ void defrag_serve(struct exchange *exchange)
         507, "disk_full", "a copy of the table's live data does not fit on this node's disk",
         false};
     raft_group group;
-    if (!admin_take_group(exchange, &group)) return;
+    if (!admin_expect_group(exchange, &group)) return;
     enum tl_err err = node_defrag(exchange->server->node, group);
     if (err != TL_OK) {
         respond_failure(exchange, err == TL_ERR_NO_SPACE ? &full : failure_of_err(err));

@@ -147,7 +147,7 @@ const struct failure *members_failure(struct exchange *exchange, enum tl_err err
     return refusal;
 }
 
-static bool take_body(struct exchange *exchange, json_t **out_root, struct bytes *out_address)
+static bool parse_body(struct exchange *exchange, json_t **out_root, struct bytes *out_address)
 {
     json_t *root = json_parse(exchange->request.body);
     const json_t *address = json_object_get(root, "address");
@@ -167,10 +167,10 @@ void members_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
-    if (!exchange_take_dry_run(exchange, &is_dry_run)) return;
+    if (!exchange_parse_dry_run(exchange, &is_dry_run)) return;
     json_t *root = NULL;
     struct bytes address;
-    if (!take_body(exchange, &root, &address)) {
+    if (!parse_body(exchange, &root, &address)) {
         respond_refusal(exchange, REFUSAL_MEMBER);
         return;
     }
@@ -185,8 +185,8 @@ void member_serve(struct exchange *exchange)
         respond_method(exchange, "PUT, DELETE");
         return;
     }
-    if (!exchange_take_dry_run(exchange, &is_dry_run)) return;
-    const struct failure *failure = exchange_take_short_key(exchange, PREFIX);
+    if (!exchange_parse_dry_run(exchange, &is_dry_run)) return;
+    const struct failure *failure = exchange_parse_short_key(exchange, PREFIX);
     if (failure == NULL && exchange->request.body.count > 0) {
         failure = failure_of_refusal(REFUSAL_BODY);
     }
@@ -202,7 +202,7 @@ void member_serve(struct exchange *exchange)
 
 /* Returns n from the body {"shards": n}, or 0 if the body is invalid. json_parse() returns every
  * number as a double. */
-static uint32_t take_shards_count(struct exchange *exchange)
+static uint32_t parse_shards_count(struct exchange *exchange)
 {
     json_t *root = json_parse(exchange->request.body);
     const json_t *shards = json_object_get(root, "shards");
@@ -222,8 +222,8 @@ void reshard_serve(struct exchange *exchange)
         return;
     }
 
-    if (!exchange_take_flags(exchange, names, flags, TL_COUNT_OF(names))) return;
-    uint32_t shards_count = take_shards_count(exchange);
+    if (!exchange_expect_flags(exchange, names, flags, TL_COUNT_OF(names))) return;
+    uint32_t shards_count = parse_shards_count(exchange);
     if (shards_count == 0) {
         respond_refusal(exchange, REFUSAL_RESHARD);
         return;
@@ -252,11 +252,12 @@ static void on_paused(struct exchange *exchange, enum tl_err err)
 
 void pause_replacement_serve(struct exchange *exchange)
 {
-    if (!admin_take_post(exchange)) return;
+    if (!admin_expect_post(exchange)) return;
     json_t *root = json_parse(exchange->request.body);
     uint64_t seconds = 0;
-    bool is_valid = json_object_size(root) == 1 &&
-                    admin_take_number(json_object_get(root, "seconds"), NODE_PAUSE_S_MAX, &seconds);
+    bool is_valid =
+        json_object_size(root) == 1 &&
+        admin_parse_number(json_object_get(root, "seconds"), NODE_PAUSE_S_MAX, &seconds);
     json_decref(root);
     if (!is_valid) {
         respond_refusal(exchange, REFUSAL_PAUSE);

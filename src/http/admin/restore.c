@@ -44,14 +44,14 @@ static void on_state_read(struct exchange *exchange, enum tl_err err, struct vie
 
 /* Checks that the request is a POST, and parses the group in its query if has_group is set.
  * Responds with an error and returns NULL if the request is invalid. */
-static struct restore_step *take_step(struct exchange *exchange, bool has_group)
+static struct restore_step *create_step(struct exchange *exchange, bool has_group)
 {
     struct query_param group = {.name = "group"};
     if (exchange->method != METHOD_POST) {
         respond_method(exchange, "POST");
         return NULL;
     }
-    if (!exchange_take_query(exchange, &group, has_group ? 1 : 0)) return NULL;
+    if (!exchange_expect_query(exchange, &group, has_group ? 1 : 0)) return NULL;
 
     /* The number of data groups is not known before the node has a cluster. */
     if (!http_has_cluster(exchange->server)) {
@@ -176,7 +176,7 @@ static void run_begin(struct exchange *exchange)
     }
 }
 
-static bool take_name(const json_t *name, struct restore *out_restore)
+static bool parse_name(const json_t *name, struct restore *out_restore)
 {
     if (!json_is_string(name) || json_string_length(name) != RESTORE_NAME_BYTES) return false;
     memcpy(out_restore->name, json_string_value(name), RESTORE_NAME_BYTES);
@@ -188,12 +188,12 @@ static bool take_name(const json_t *name, struct restore *out_restore)
 
 void restore_begin_serve(struct exchange *exchange)
 {
-    struct restore_step *step = take_step(exchange, false);
+    struct restore_step *step = create_step(exchange, false);
     if (step == NULL) return;
     step->restore.stage = RESTORE_RUNNING;
     json_t *root = json_parse(exchange->request.body);
     bool is_valid =
-        json_object_size(root) == 1 && take_name(json_object_get(root, "backup"), &step->restore);
+        json_object_size(root) == 1 && parse_name(json_object_get(root, "backup"), &step->restore);
     json_decref(root);
     if (is_valid) {
         start_step(exchange, run_begin);
@@ -262,7 +262,7 @@ static const char *check_rows(struct exchange *exchange, struct restore_step *st
 
 void restore_rows_serve(struct exchange *exchange)
 {
-    struct restore_step *step = take_step(exchange, true);
+    struct restore_step *step = create_step(exchange, true);
     if (step == NULL) return;
     const struct failure failure = {
         .status = 400, .code = "bad_request", .message = check_rows(exchange, step)};
@@ -302,7 +302,7 @@ static void run_seal(struct exchange *exchange)
 }
 
 /* Parses the text of hash_format(). */
-static bool take_digest(const json_t *digest, struct hash128 *out_digest)
+static bool parse_digest(const json_t *digest, struct hash128 *out_digest)
 {
     const size_t half = (HASH_TEXT_BYTES - 1) / 2;
     if (!json_is_string(digest) || json_string_length(digest) != 2 * half) return false;
@@ -313,7 +313,7 @@ static bool take_digest(const json_t *digest, struct hash128 *out_digest)
 
 void restore_seal_serve(struct exchange *exchange)
 {
-    struct restore_step *step = take_step(exchange, true);
+    struct restore_step *step = create_step(exchange, true);
     if (step == NULL) return;
 
     struct seal *seal = &step->seal;
@@ -321,12 +321,12 @@ void restore_seal_serve(struct exchange *exchange)
     const json_t *time = json_object_get(root, "time_us");
     bool is_valid =
         json_object_size(root) == (time != NULL ? 4 : 3) &&
-        (time == NULL || admin_take_number(time, SEAL_REVISION_LIMIT - 1, &seal->time_us)) &&
-        admin_take_number(json_object_get(root, "rows"), SEAL_REVISION_LIMIT - 1,
-                          &seal->rows_count) &&
-        take_digest(json_object_get(root, "digest"), &seal->rows_digest) &&
-        admin_take_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
-                          &seal->revision);
+        (time == NULL || admin_parse_number(time, SEAL_REVISION_LIMIT - 1, &seal->time_us)) &&
+        admin_parse_number(json_object_get(root, "rows"), SEAL_REVISION_LIMIT - 1,
+                           &seal->rows_count) &&
+        parse_digest(json_object_get(root, "digest"), &seal->rows_digest) &&
+        admin_parse_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
+                           &seal->revision);
     json_decref(root);
 
     if (is_valid) {
@@ -372,7 +372,7 @@ static void run_end(struct exchange *exchange)
 
 void restore_end_serve(struct exchange *exchange)
 {
-    if (take_step(exchange, false) != NULL && admin_take_empty_body(exchange)) {
+    if (create_step(exchange, false) != NULL && admin_expect_empty_body(exchange)) {
         start_step(exchange, run_end);
     }
 }

@@ -122,8 +122,8 @@ static void read_schedules(struct exchange *exchange)
 /* ---- the body: each function removes the field that it has parsed ---- */
 
 /* Parses a required string into a zeroed buffer that holds every valid text. */
-static bool take_text(json_t *root, const char *name, bool (*is_valid)(struct bytes text),
-                      char *out_text)
+static bool parse_text(json_t *root, const char *name, bool (*is_valid)(struct bytes text),
+                       char *out_text)
 {
     const json_t *field = json_object_get(root, name);
     struct bytes text = bytes_make(json_string_value(field), json_string_length(field));
@@ -133,19 +133,19 @@ static bool take_text(json_t *root, const char *name, bool (*is_valid)(struct by
 }
 
 /* Parses an optional number of seconds. *seconds keeps its value if the field is absent. */
-static bool take_seconds(json_t *root, const char *name, uint32_t least, uint32_t most,
-                         uint32_t *seconds)
+static bool parse_seconds(json_t *root, const char *name, uint32_t least, uint32_t most,
+                          uint32_t *seconds)
 {
     const json_t *field = json_object_get(root, name);
     if (field == NULL) return true;
     uint64_t number;
-    if (!admin_take_number(field, most, &number) || number < least) return false;
+    if (!admin_parse_number(field, most, &number) || number < least) return false;
     *seconds = (uint32_t)number;
     return json_object_del(root, name) == 0;
 }
 
 /* Parses the optional flag `archive`. */
-static bool take_archive(json_t *root, struct schedule_id *id)
+static bool parse_archive(json_t *root, struct schedule_id *id)
 {
     const json_t *field = json_object_get(root, "archive");
     id->is_archive = json_is_true(field);
@@ -153,21 +153,21 @@ static bool take_archive(json_t *root, struct schedule_id *id)
 }
 
 /* Parses `name`, which only an archive requires. */
-static bool take_name(json_t *root, struct schedule_id *id)
+static bool parse_name(json_t *root, struct schedule_id *id)
 {
     if (json_object_get(root, "name") == NULL) return !id->is_archive;
-    return take_text(root, "name", schedule_name_is_valid, id->name);
+    return parse_text(root, "name", schedule_name_is_valid, id->name);
 }
 
 static void serve(struct exchange *exchange,
                   bool (*parse)(json_t *root, struct schedule_change *out_change),
                   enum refusal refusal)
 {
-    if (!admin_take_post(exchange)) return;
+    if (!admin_expect_post(exchange)) return;
     exchange->schedule_change = exchange_alloc(exchange, sizeof *exchange->schedule_change);
     json_t *root = json_parse_unique(exchange->request.body);
     bool is_valid = json_is_object(root) && parse(root, exchange->schedule_change);
-    if (is_valid && !take_name(root, &exchange->schedule_change->id)) {
+    if (is_valid && !parse_name(root, &exchange->schedule_change->id)) {
         refusal = REFUSAL_SCHEDULE_NAME;
     } else if (is_valid && json_object_size(root) == 0) {
         refusal = REFUSAL_NONE;
@@ -212,10 +212,10 @@ static bool parse_claim(json_t *root, struct schedule_change *out_change)
 {
     *out_change = (struct schedule_change){.execute = execute_claim,
                                            .claim = {.ttl_s = SCHEDULE_TTL_S_DEFAULT}};
-    return take_text(root, "holder", token_name_is_valid, out_change->claim.holder) &&
-           take_seconds(root, "ttl", 1, SCHEDULE_TTL_S_MAX, &out_change->claim.ttl_s) &&
-           take_seconds(root, "interval", 1, SCHEDULE_INTERVAL_S_MAX, &out_change->interval_s) &&
-           take_archive(root, &out_change->id);
+    return parse_text(root, "holder", token_name_is_valid, out_change->claim.holder) &&
+           parse_seconds(root, "ttl", 1, SCHEDULE_TTL_S_MAX, &out_change->claim.ttl_s) &&
+           parse_seconds(root, "interval", 1, SCHEDULE_INTERVAL_S_MAX, &out_change->interval_s) &&
+           parse_archive(root, &out_change->id);
 }
 
 void schedule_claim_serve(struct exchange *exchange)
@@ -242,8 +242,8 @@ static void execute_release(struct exchange *exchange, const struct schedules *s
 static bool parse_release(json_t *root, struct schedule_change *out_change)
 {
     *out_change = (struct schedule_change){.execute = execute_release};
-    return take_text(root, "holder", token_name_is_valid, out_change->claim.holder) &&
-           take_archive(root, &out_change->id);
+    return parse_text(root, "holder", token_name_is_valid, out_change->claim.holder) &&
+           parse_archive(root, &out_change->id);
 }
 
 void schedule_release_serve(struct exchange *exchange)
@@ -269,11 +269,11 @@ static bool parse_record(json_t *root, struct schedule_change *out_change)
                                            .record = {.interval_s = SCHEDULE_INTERVAL_S_DEFAULT}};
     struct backup_record *record = &out_change->record;
     const json_t *bytes = json_object_get(root, "bytes");
-    return admin_take_number(bytes, SCHEDULE_BACKUP_BYTES_MAX, &record->bytes) &&
+    return admin_parse_number(bytes, SCHEDULE_BACKUP_BYTES_MAX, &record->bytes) &&
            json_object_del(root, "bytes") == 0 &&
-           take_text(root, "destination", schedule_destination_is_valid, record->destination) &&
-           take_seconds(root, "interval", 1, SCHEDULE_INTERVAL_S_MAX, &record->interval_s) &&
-           take_seconds(root, "duration", 0, SCHEDULE_INTERVAL_S_MAX, &out_change->duration_s);
+           parse_text(root, "destination", schedule_destination_is_valid, record->destination) &&
+           parse_seconds(root, "interval", 1, SCHEDULE_INTERVAL_S_MAX, &record->interval_s) &&
+           parse_seconds(root, "duration", 0, SCHEDULE_INTERVAL_S_MAX, &out_change->duration_s);
 }
 
 void schedule_record_serve(struct exchange *exchange)
@@ -297,7 +297,7 @@ static bool parse_archived(json_t *root, struct schedule_change *out_change)
 {
     *out_change = (struct schedule_change){.execute = execute_archived, .id = {.is_archive = true}};
     uint64_t *time_ms = &out_change->record.time_ms;
-    return admin_take_number(json_object_get(root, "time_ms"), TOKEN_TIME_MS_MAX, time_ms) &&
+    return admin_parse_number(json_object_get(root, "time_ms"), TOKEN_TIME_MS_MAX, time_ms) &&
            *time_ms != 0 && json_object_del(root, "time_ms") == 0;
 }
 
@@ -336,7 +336,7 @@ static void execute_forget(struct exchange *exchange, const struct schedules *sc
 static bool parse_forget(json_t *root, struct schedule_change *out_change)
 {
     *out_change = (struct schedule_change){.execute = execute_forget};
-    return take_archive(root, &out_change->id);
+    return parse_archive(root, &out_change->id);
 }
 
 void schedule_forget_serve(struct exchange *exchange)

@@ -21,7 +21,7 @@ static bool parse_body(struct bytes body, raft_group *out_group, uint64_t *out_c
     uint64_t group = 0;
     *out_checkpoint = 0;
     bool is_valid = json_object_size(root) == 1u + (id != NULL) &&
-                    admin_take_number(json_object_get(root, "group"), UINT32_MAX, &group);
+                    admin_parse_number(json_object_get(root, "group"), UINT32_MAX, &group);
     if (is_valid && id != NULL) {
         is_valid =
             json_is_string(id) && group != 0 &&
@@ -35,7 +35,7 @@ static bool parse_body(struct bytes body, raft_group *out_group, uint64_t *out_c
 }
 
 /* Returns whether the cluster can take checkpoints, and otherwise responds. */
-static bool take_checkpoints(struct exchange *exchange)
+static bool require_shards(struct exchange *exchange)
 {
     static const struct failure no_shards = {
         400, "bad_request", "a snapshot can have a checkpoint only in a cluster with shards",
@@ -61,12 +61,12 @@ void snapshots_serve(struct exchange *exchange)
 
     raft_group group;
     uint64_t checkpoint;
-    if (!admin_take_post(exchange)) return;
+    if (!admin_expect_post(exchange)) return;
     if (!parse_body(exchange->request.body, &group, &checkpoint)) {
         respond_failure(exchange, &bad_body);
         return;
     }
-    if (checkpoint != 0 && !take_checkpoints(exchange)) return;
+    if (checkpoint != 0 && !require_shards(exchange)) return;
 
     /* A backup of a partly restored cluster would look complete. */
     if (node_is_restoring(exchange->server->node)) {
@@ -121,7 +121,7 @@ static void serve_chunk(struct exchange *exchange, uint64_t id, struct bytes res
     uint64_t number;
     if (rest.data[0] != '/' || !parse_u64(bytes_skip(rest, 1), &number) || number > UINT32_MAX) {
         respond_refusal(exchange, REFUSAL_SNAPSHOT);
-    } else if (exchange_take_get(exchange, NULL, 0)) {
+    } else if (exchange_expect_get(exchange, NULL, 0)) {
         exchange_read_chunk(exchange, id, (uint32_t)number, on_chunk);
     }
 }
@@ -150,8 +150,8 @@ static void serve_snapshot(struct exchange *exchange, uint64_t id)
         respond_method(exchange, "GET, POST, DELETE");
         return;
     }
-    if (!exchange_take_query(exchange, NULL, 0)) return;
-    if (is_post && !admin_take_empty_body(exchange)) return;
+    if (!exchange_expect_query(exchange, NULL, 0)) return;
+    if (is_post && !admin_expect_empty_body(exchange)) return;
 
     uint64_t checkpoint = 0;
     enum tl_err err = is_post  ? node_backup_claim_checkpoint(node, id, &checkpoint)

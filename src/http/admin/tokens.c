@@ -156,7 +156,7 @@ static struct bytes bytes_of_json(const json_t *string)
     return bytes_make(json_string_value(string), json_string_length(string));
 }
 
-static bool take_grants(const json_t *prefixes, enum right right, struct token *token)
+static bool parse_grants(const json_t *prefixes, enum right right, struct token *token)
 {
     for (size_t i = 0; i < json_array_size(prefixes); i++) {
         const json_t *prefix = json_array_get(prefixes, i);
@@ -169,17 +169,17 @@ static bool take_grants(const json_t *prefixes, enum right right, struct token *
     return prefixes == NULL || json_is_array(prefixes);
 }
 
-static bool take_flag(const json_t *flag, bool *out_is_set)
+static bool parse_flag(const json_t *flag, bool *out_is_set)
 {
     *out_is_set = json_is_true(flag);
     return flag == NULL || json_is_boolean(flag);
 }
 
 /* Parses whole seconds from `least_s` to TOKEN_DURATION_S_MAX. `seconds` may be NULL. */
-static bool take_duration(const json_t *seconds, uint64_t least_s, uint64_t *out_ms)
+static bool parse_duration(const json_t *seconds, uint64_t least_s, uint64_t *out_ms)
 {
     uint64_t number = 0;
-    bool is_valid = admin_take_number(seconds, TOKEN_DURATION_S_MAX, &number) && number >= least_s;
+    bool is_valid = admin_parse_number(seconds, TOKEN_DURATION_S_MAX, &number) && number >= least_s;
     *out_ms = number * 1000u;
     return is_valid;
 }
@@ -202,12 +202,12 @@ static bool parse_token(const json_t *root, struct token *out_token, uint64_t *o
     *out_token = (struct token){.grants_count = 0};
     *out_lifetime_ms = 0;
     return known_count == json_object_size(root) && json_is_string(fields[NAME]) &&
-           take_grants(fields[READ], RIGHT_READ, out_token) &&
-           take_grants(fields[WRITE], RIGHT_WRITE, out_token) &&
-           take_flag(fields[ADMIN], &out_token->is_admin) &&
-           take_flag(fields[BACKUP], &out_token->has_backup) &&
-           take_flag(fields[CERTIFICATE], &out_token->is_certificate) &&
-           (fields[EXPIRES_IN] == NULL || take_duration(fields[EXPIRES_IN], 1, out_lifetime_ms));
+           parse_grants(fields[READ], RIGHT_READ, out_token) &&
+           parse_grants(fields[WRITE], RIGHT_WRITE, out_token) &&
+           parse_flag(fields[ADMIN], &out_token->is_admin) &&
+           parse_flag(fields[BACKUP], &out_token->has_backup) &&
+           parse_flag(fields[CERTIFICATE], &out_token->is_certificate) &&
+           (fields[EXPIRES_IN] == NULL || parse_duration(fields[EXPIRES_IN], 1, out_lifetime_ms));
 }
 
 /* Stores the token unless there are too many. Concurrent requests may together exceed TOKENS_MAX,
@@ -228,7 +228,7 @@ static void on_read_for_create(struct exchange *exchange, enum tl_err err,
 
 static void serve_create(struct exchange *exchange)
 {
-    if (!exchange_take_query(exchange, NULL, 0)) return;
+    if (!exchange_expect_query(exchange, NULL, 0)) return;
     json_t *root = json_parse_unique(exchange->request.body);
     struct token token;
     uint64_t lifetime_ms;
@@ -266,7 +266,7 @@ static void add_time(struct text *text, const char *name, uint64_t time_ms)
 
 static void serve_list(struct exchange *exchange)
 {
-    if (!exchange_take_query(exchange, NULL, 0) || !has_tokens(exchange, TL_OK)) return;
+    if (!exchange_expect_query(exchange, NULL, 0) || !has_tokens(exchange, TL_OK)) return;
 
     const struct token_cache *cache = &exchange->server->tokens;
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
@@ -344,8 +344,8 @@ static void serve_rotate(struct exchange *exchange)
     json_t *root = json_parse_unique(exchange->request.body);
     const json_t *expires_in = json_object_get(root, "expires_in");
     bool is_valid = json_object_size(root) == (expires_in != NULL ? 2 : 1) &&
-                    take_duration(json_object_get(root, "overlap"), 0, &change->overlap_ms) &&
-                    (expires_in == NULL || take_duration(expires_in, 1, &change->lifetime_ms));
+                    parse_duration(json_object_get(root, "overlap"), 0, &change->overlap_ms) &&
+                    (expires_in == NULL || parse_duration(expires_in, 1, &change->lifetime_ms));
     json_decref(root);
     if (is_valid) {
         read_tokens(exchange, on_read_for_rotate);
@@ -359,7 +359,7 @@ static void serve_rotate(struct exchange *exchange)
 void token_serve(struct exchange *exchange)
 {
     /* An error leaves the name empty, which begin_change() refuses. */
-    (void)exchange_take_short_key(exchange, TOKENS_PREFIX);
+    (void)exchange_parse_short_key(exchange, TOKENS_PREFIX);
     struct bytes name = exchange->key;
     size_t suffix_at = name.count - TL_MIN(name.count, strlen(ROTATE_SUFFIX));
     bool is_rotation = name.count > 0 && text_is(bytes_skip(name, suffix_at), ROTATE_SUFFIX);
@@ -368,7 +368,7 @@ void token_serve(struct exchange *exchange)
         respond_method(exchange, is_rotation ? "POST" : "DELETE");
         return;
     }
-    if (!exchange_take_query(exchange, NULL, 0) || !begin_change(exchange, name)) return;
+    if (!exchange_expect_query(exchange, NULL, 0) || !begin_change(exchange, name)) return;
     if (is_rotation) {
         serve_rotate(exchange);
     } else {
@@ -433,7 +433,7 @@ void restore_token_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
-    if (!exchange_take_query(exchange, &name, 1) || !begin_change(exchange, name.value)) return;
+    if (!exchange_expect_query(exchange, &name, 1) || !begin_change(exchange, name.value)) return;
     if (!decode_restored(exchange->request.body, &exchange->token_change->token)) {
         respond_refusal(exchange, REFUSAL_RESTORE_TOKEN);
         return;

@@ -16,13 +16,13 @@ uint64_t causal_time_of(const struct kv_result *result)
     return is_repeated && result->number > 0 ? (uint64_t)result->number : result->time_us;
 }
 
-const struct failure *causal_take_request(struct exchange *exchange, struct bytes key)
+const struct failure *causal_parse_request(struct exchange *exchange, struct bytes key)
 {
     TL_ASSERT(key.count > 0 && key.count <= SHORT_KEY_BYTES_MAX);
     exchange->key = key;
     exchange->ignores_content_headers = true;
     exchange->may_be_tentative = true;
-    const struct failure *failure = exchange_take_options(exchange, NULL);
+    const struct failure *failure = exchange_parse_options(exchange, NULL);
     exchange->options.consistency = NODE_LINEARIZABLE;
     exchange->options.causal_token_us = 0;
     return failure;

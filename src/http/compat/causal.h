@@ -22,7 +22,7 @@ uint64_t causal_time_of(const struct kv_result *result);
 /* Sets the exchange's key, which is borrowed, and parses conditions and the Idempotency-Key from
  * the headers. After that exchange_write() and exchange_read() can be called. Returns the error for
  * an invalid header, otherwise NULL. */
-const struct failure *causal_take_request(struct exchange *exchange, struct bytes key);
+const struct failure *causal_parse_request(struct exchange *exchange, struct bytes key);
 
 /* Adds the row's value as JSON: JSON content as it is, other content as a string. Returns false and
  * adds nothing if other content is not UTF-8. */

@@ -96,8 +96,8 @@ static bool is_object(struct bytes json)
     return json_reader_kind(&reader) == JSON_KIND_OBJECT;
 }
 
-bool key_value_store_take_body(struct exchange *exchange, struct body_field *fields,
-                               size_t fields_count)
+bool key_value_store_parse_body(struct exchange *exchange, struct body_field *fields,
+                                size_t fields_count)
 {
     struct bytes body = exchange->request.body;
     if (body.count == 0) return true;
@@ -219,10 +219,10 @@ static size_t count_points(struct bytes utf8)
 }
 
 /* Parses the key. Returns an error message, or NULL if the key is valid. */
-static const char *take_key(struct exchange *exchange)
+static const char *parse_key(struct exchange *exchange)
 {
     static const char too_long[] = "Key is too long";
-    const struct failure *failure = exchange_take_short_key(exchange, PATH "/");
+    const struct failure *failure = exchange_parse_short_key(exchange, PATH "/");
     if (failure == failure_of_refusal(REFUSAL_SHORT_KEY_LONG)) return too_long;
     if (failure != NULL) return failure->message;
     if (!utf8_is_valid(exchange->key)) return "Key is not UTF-8";
@@ -265,12 +265,12 @@ static void start(struct exchange *exchange, struct bytes value)
 static void serve_key(struct exchange *exchange)
 {
     struct body_field fields[] = {{.name = "value"}, {.name = "causal-metadata"}};
-    if (!key_value_store_take_body(exchange, fields, TL_COUNT_OF(fields))) return;
+    if (!key_value_store_parse_body(exchange, fields, TL_COUNT_OF(fields))) return;
 
     struct bytes value = fields[0].json;
     const char *error = NULL;
     if (exchange->method == METHOD_PUT && value.count == 0) error = "Value is missing";
-    if (error == NULL) error = take_key(exchange);
+    if (error == NULL) error = parse_key(exchange);
     if (error == NULL && !parse_metadata(fields[1].json, &exchange->seen_time_us)) {
         error = "Causal metadata is not valid";
     }
@@ -279,7 +279,7 @@ static void serve_key(struct exchange *exchange)
         return;
     }
 
-    const struct failure *failure = causal_take_request(exchange, exchange->key);
+    const struct failure *failure = causal_parse_request(exchange, exchange->key);
     if (failure == NULL && exchange->method == METHOD_PUT &&
         value.count > exchange->server->options.value_bytes_max) {
         failure = failure_of_refusal(REFUSAL_VALUE_LARGE);

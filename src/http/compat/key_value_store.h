@@ -18,8 +18,8 @@ struct body_field {
 /* Fills the fields from the body. If a name occurs several times, the last value is used; unknown
  * names are ignored. An empty body counts as {}. Responds with an error and returns false if the
  * body is invalid or too large. */
-bool key_value_store_take_body(struct exchange *exchange, struct body_field *fields,
-                               size_t fields_count);
+bool key_value_store_parse_body(struct exchange *exchange, struct body_field *fields,
+                                size_t fields_count);
 
 /* Responds with {"error":error,"message":"Error in METHOD"}, where METHOD is the request's method.
  * `error` must need no JSON escaping. */

@@ -187,7 +187,7 @@ static void on_member_added(struct exchange *exchange, enum tl_err err)
 static void serve_add_member(struct exchange *exchange)
 {
     struct body_field field = {.name = "socket-address"};
-    if (!key_value_store_take_body(exchange, &field, 1)) return;
+    if (!key_value_store_parse_body(exchange, &field, 1)) return;
     struct json_reader reader = json_reader_make(field.json);
     if (field.json.count == 0 || json_reader_kind(&reader) != JSON_KIND_STRING) {
         key_value_store_refuse(exchange, 404, "Socket address wasn't sent");
@@ -247,7 +247,7 @@ static void on_view_of_reshard(struct exchange *exchange, enum tl_err err,
 static void serve_reshard(struct exchange *exchange)
 {
     struct body_field field = {.name = "shard-count"};
-    if (!key_value_store_take_body(exchange, &field, 1)) return;
+    if (!key_value_store_parse_body(exchange, &field, 1)) return;
 
     uint64_t count = 0;
     if (field.json.count == 0) {

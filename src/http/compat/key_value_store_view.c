@@ -89,8 +89,8 @@ static bool is_in_view(const struct exchange *exchange, struct bytes text)
 }
 
 /* Returns the first non-empty string among the fields, decoded; empty if none was sent. */
-static struct bytes take_address(struct exchange *exchange, const struct body_field *fields,
-                                 size_t fields_count)
+static struct bytes parse_address(struct exchange *exchange, const struct body_field *fields,
+                                  size_t fields_count)
 {
     for (size_t i = 0; i < fields_count; i++) {
         if (fields[i].json.count == 0) continue;
@@ -107,8 +107,8 @@ static struct bytes take_address(struct exchange *exchange, const struct body_fi
 static void serve_change(struct exchange *exchange)
 {
     struct body_field fields[] = {{.name = "socket-address"}, {.name = "SA"}};
-    if (!key_value_store_take_body(exchange, fields, TL_COUNT_OF(fields))) return;
-    struct bytes address = take_address(exchange, fields, TL_COUNT_OF(fields));
+    if (!key_value_store_parse_body(exchange, fields, TL_COUNT_OF(fields))) return;
+    struct bytes address = parse_address(exchange, fields, TL_COUNT_OF(fields));
     bool is_put = exchange->method == METHOD_PUT;
     if (address.count == 0) {
         key_value_store_refuse(exchange, 404, "Socket address wasn't sent");

@@ -30,12 +30,12 @@ static void refuse_failure(struct exchange *exchange, const struct failure *fail
     }
 }
 
-static bool take_request(struct exchange *exchange)
+static bool parse_request(struct exchange *exchange)
 {
     struct query_param consistency = {.name = "consistency"};
     const struct failure *failure = exchange_parse_query(exchange, &consistency, 1);
-    if (failure == NULL) failure = exchange_take_short_key(exchange, PREFIX);
-    if (failure == NULL) failure = exchange_take_options(exchange, &consistency);
+    if (failure == NULL) failure = exchange_parse_short_key(exchange, PREFIX);
+    if (failure == NULL) failure = exchange_parse_options(exchange, &consistency);
     if (failure != NULL) refuse_failure(exchange, failure);
     return failure == NULL;
 }
@@ -63,7 +63,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
 
 static void serve_get(struct exchange *exchange)
 {
-    if (take_request(exchange)) exchange_read(exchange, on_row);
+    if (parse_request(exchange)) exchange_read(exchange, on_row);
 }
 
 /* ---- POST ---- */
@@ -139,7 +139,7 @@ static void serve_body(struct exchange *exchange, const json_t *body)
 
 static void serve_post(struct exchange *exchange)
 {
-    if (!take_request(exchange)) return;
+    if (!parse_request(exchange)) return;
     struct bytes body = exchange->request.body;
     json_t *json = NULL;
     if (media_type_is(exchange->options.content_type, CONTENT_TYPE)) {

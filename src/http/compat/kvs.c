@@ -71,7 +71,7 @@ static const struct fields no_fields = {{
 
 /* Finds the fields, without decoding them. A field in the body overrides one in the URL. If the
  * form is invalid, responds with an error and returns false. */
-static bool take_fields(struct exchange *exchange, struct fields *out_fields)
+static bool find_fields(struct exchange *exchange, struct fields *out_fields)
 {
     struct bytes body = exchange->request.body;
     *out_fields = no_fields;
@@ -109,8 +109,8 @@ static bool is_key_character(uint8_t byte)
 }
 
 /* Decodes and checks the key. Returns an error message, or NULL if the key is valid. */
-static const char *take_key(struct exchange *exchange, const struct query_param *field,
-                            struct bytes *out_key)
+static const char *parse_key(struct exchange *exchange, const struct query_param *field,
+                             struct bytes *out_key)
 {
     if (field->value.count == 0) return "key missing";
     if (!decode_short(exchange, field, KEY_CHARACTERS_MAX, out_key)) return bad_form;
@@ -124,7 +124,7 @@ static const char *take_key(struct exchange *exchange, const struct query_param 
 }
 
 /* Parses causal_payload into exchange->seen_time_us. Clients may write dots between the digits. */
-static bool take_payload(struct exchange *exchange, const struct query_param *field)
+static bool parse_payload(struct exchange *exchange, const struct query_param *field)
 {
     struct bytes text;
     uint8_t digits[PAYLOAD_BYTES_MAX];
@@ -304,13 +304,13 @@ void kvs_serve(struct exchange *exchange)
     }
 
     struct fields fields;
-    if (!take_fields(exchange, &fields)) return;
+    if (!find_fields(exchange, &fields)) return;
     struct bytes key;
-    const char *error = take_key(exchange, &fields.all[FIELD_KEY], &key);
+    const char *error = parse_key(exchange, &fields.all[FIELD_KEY], &key);
     if (error == NULL && exchange->method == METHOD_PUT && !fields.all[FIELD_VALUE].is_present) {
         error = "value missing";
     }
-    if (error == NULL && !take_payload(exchange, &fields.all[FIELD_PAYLOAD])) {
+    if (error == NULL && !parse_payload(exchange, &fields.all[FIELD_PAYLOAD])) {
         error = "causal_payload is not valid";
     }
     if (error != NULL) {
@@ -318,7 +318,7 @@ void kvs_serve(struct exchange *exchange)
         return;
     }
 
-    const struct failure *failure = causal_take_request(exchange, key);
+    const struct failure *failure = causal_parse_request(exchange, key);
     if (failure != NULL) {
         fail(exchange, failure);
     } else {
@@ -500,7 +500,7 @@ void kvs_partition_serve(struct exchange *exchange)
     }
 
     struct fields fields;
-    if (!take_fields(exchange, &fields)) return;
+    if (!find_fields(exchange, &fields)) return;
     if (!http_has_cluster(exchange->server)) {
         fail(exchange, failure_of_err(TL_ERR_STARTING));
         return;

@@ -23,7 +23,7 @@ void audit_maybe_end_intervals(struct http_server *server)
 }
 
 /* Counts a refusal, and returns whether it may be logged. */
-static bool take_refusal(struct audit_limit *limit)
+static bool count_refusal(struct audit_limit *limit)
 {
     if (limit->refusals_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
     return ++limit->refusals_count <= AUDIT_REFUSALS_MAX;
@@ -51,7 +51,7 @@ void exchange_begin_audit(struct exchange *exchange, bool is_refused)
     struct http_server *server = exchange->server;
     if (server->options.credentials == NULL) return;
     exchange->is_audited =
-        !is_refused || (exchange->caller != NULL && take_refusal(&server->audit[AUDIT_REQUESTS]));
+        !is_refused || (exchange->caller != NULL && count_refusal(&server->audit[AUDIT_REQUESTS]));
 }
 
 void exchange_audit(struct exchange *exchange, int status)
@@ -79,7 +79,7 @@ void exchange_audit(struct exchange *exchange, int status)
 void audit_certificate(struct http_server *server, const struct http_remote *remote,
                        const char *name, const char *reason)
 {
-    if (!take_refusal(&server->audit[AUDIT_CERTIFICATES])) return;
+    if (!count_refusal(&server->audit[AUDIT_CERTIFICATES])) return;
     char copy[AUDIT_PATH_BYTES];
     copy_for_log(bytes_of(name), copy);
     log_event(LOG_LEVEL_WARN, "audit_certificate_refused", "client=%s%s%s reason=\"%s\"",

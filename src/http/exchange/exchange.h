@@ -751,19 +751,20 @@ void stream_deinit(struct exchange *exchange);
 /* Parses the query string into `params`, which lists the accepted names and may be empty. */
 const struct failure *exchange_parse_query(struct exchange *exchange, struct query_param *params,
                                            size_t params_count);
-bool exchange_take_query(struct exchange *exchange, struct query_param *params,
-                         size_t params_count);
+bool exchange_expect_query(struct exchange *exchange, struct query_param *params,
+                           size_t params_count);
 /* Returns an error that says "the query parameter NAME must be EXPECTED". */
 const struct failure *exchange_wrong_param(struct exchange *exchange, const char *name,
                                            const char *expected);
 /* Checks that the method is GET or HEAD, and parses the query into `params`. */
-bool exchange_take_get(struct exchange *exchange, struct query_param *params, size_t params_count);
+bool exchange_expect_get(struct exchange *exchange, struct query_param *params,
+                         size_t params_count);
 /* Parses a query that may contain only the named flags, each with the value 0 or 1. */
 #define FLAGS_MAX 2u
-bool exchange_take_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
-                         size_t count);
+bool exchange_expect_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
+                           size_t count);
 /* Parses a query that may contain only the flag dry_run, and notes a dry run for the audit log. */
-bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
+bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run);
 /* Returns whether the cluster's format version allows keys above SHORT_KEY_BYTES_MAX. */
 bool exchange_has_long_keys(const struct exchange *exchange);
 /* Returns the failure of a request that needs a higher format version than the node's. */
@@ -771,12 +772,12 @@ const struct failure *exchange_not_enabled(const struct exchange *exchange);
 /* Returns why the cluster does not accept a key or bound of this length, or NULL. */
 const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */
-const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix);
-/* Parses a key like exchange_take_key(), but of at most SHORT_KEY_BYTES_MAX bytes. */
-const struct failure *exchange_take_short_key(struct exchange *exchange, const char *prefix);
+const struct failure *exchange_parse_key(struct exchange *exchange, const char *prefix);
+/* Parses a key like exchange_parse_key(), but of at most SHORT_KEY_BYTES_MAX bytes. */
+const struct failure *exchange_parse_short_key(struct exchange *exchange, const char *prefix);
 /* Fills exchange->options from the headers, and from the query parameter, which may be NULL. */
-const struct failure *exchange_take_options(struct exchange *exchange,
-                                            const struct query_param *consistency);
+const struct failure *exchange_parse_options(struct exchange *exchange,
+                                             const struct query_param *consistency);
 /* Drops the causal token in a sharded cluster, where such tokens have no meaning. */
 void exchange_drop_causal_token(struct exchange *exchange);
 /* Records that the authorized request uses only keys of this group. If the group is a tablet, the

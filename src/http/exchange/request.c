@@ -55,20 +55,21 @@ const struct failure *exchange_parse_query(struct exchange *exchange, struct que
     return end_message(exchange, &message);
 }
 
-bool exchange_take_query(struct exchange *exchange, struct query_param *params, size_t params_count)
+bool exchange_expect_query(struct exchange *exchange, struct query_param *params,
+                           size_t params_count)
 {
     const struct failure *failure = exchange_parse_query(exchange, params, params_count);
     if (failure != NULL) respond_failure(exchange, failure);
     return failure == NULL;
 }
 
-bool exchange_take_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
-                         size_t count)
+bool exchange_expect_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
+                           size_t count)
 {
     struct query_param params[FLAGS_MAX];
     TL_ASSERT(count <= FLAGS_MAX);
     for (size_t i = 0; i < count; i++) params[i] = (struct query_param){.name = names[i]};
-    if (!exchange_take_query(exchange, params, count)) return false;
+    if (!exchange_expect_query(exchange, params, count)) return false;
     for (size_t i = 0; i < count; i++) {
         out_flags[i] = params[i].is_present && text_is(params[i].value, "1");
         if (!params[i].is_present || out_flags[i] || text_is(params[i].value, "0")) continue;
@@ -78,21 +79,21 @@ bool exchange_take_flags(struct exchange *exchange, const char *const *names, bo
     return true;
 }
 
-bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run)
+bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run)
 {
     static const char *const name = "dry_run";
-    if (!exchange_take_flags(exchange, &name, out_is_dry_run, 1)) return false;
+    if (!exchange_expect_flags(exchange, &name, out_is_dry_run, 1)) return false;
     if (*out_is_dry_run) exchange->audited_action = name;
     return true;
 }
 
-bool exchange_take_get(struct exchange *exchange, struct query_param *params, size_t params_count)
+bool exchange_expect_get(struct exchange *exchange, struct query_param *params, size_t params_count)
 {
     if (exchange->method != METHOD_GET && exchange->method != METHOD_HEAD) {
         respond_method(exchange, "GET, HEAD");
         return false;
     }
-    return exchange_take_query(exchange, params, params_count);
+    return exchange_expect_query(exchange, params, params_count);
 }
 
 const struct failure *exchange_not_enabled(const struct exchange *exchange)
@@ -113,7 +114,7 @@ const struct failure *exchange_check_key_bytes(const struct exchange *exchange, 
     return exchange_not_enabled(exchange);
 }
 
-static const struct failure *take_key(struct exchange *exchange, const char *prefix, bool is_short)
+static const struct failure *parse_key(struct exchange *exchange, const char *prefix, bool is_short)
 {
     size_t prefix_bytes = strlen(prefix);
     TL_ASSERT(exchange->path.count >= prefix_bytes);
@@ -130,17 +131,18 @@ static const struct failure *take_key(struct exchange *exchange, const char *pre
     return failure;
 }
 
-const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix)
+const struct failure *exchange_parse_key(struct exchange *exchange, const char *prefix)
 {
-    return take_key(exchange, prefix, false);
+    return parse_key(exchange, prefix, false);
 }
 
-const struct failure *exchange_take_short_key(struct exchange *exchange, const char *prefix)
+const struct failure *exchange_parse_short_key(struct exchange *exchange, const char *prefix)
 {
-    return take_key(exchange, prefix, true);
+    return parse_key(exchange, prefix, true);
 }
 
-static const struct failure *take_consistency(struct request_options *options, struct bytes value)
+static const struct failure *parse_consistency_option(struct request_options *options,
+                                                      struct bytes value)
 {
     if (options->has_consistency || !parse_consistency(value, &options->consistency)) {
         return failure_of_refusal(REFUSAL_CONSISTENCY);
@@ -149,7 +151,7 @@ static const struct failure *take_consistency(struct request_options *options, s
     return NULL;
 }
 
-static const struct failure *take_if_match(struct request_options *options, struct bytes value)
+static const struct failure *parse_if_match(struct request_options *options, struct bytes value)
 {
     if (options->condition != CONDITION_NONE) return failure_of_refusal(REFUSAL_CONDITION);
     if (text_is(value, "*")) {
@@ -163,7 +165,8 @@ static const struct failure *take_if_match(struct request_options *options, stru
     return NULL;
 }
 
-static const struct failure *take_if_none_match(struct request_options *options, struct bytes value)
+static const struct failure *parse_if_none_match(struct request_options *options,
+                                                 struct bytes value)
 {
     if (options->condition != CONDITION_NONE || !text_is(value, "*")) {
         return failure_of_refusal(REFUSAL_CONDITION);
@@ -172,7 +175,7 @@ static const struct failure *take_if_none_match(struct request_options *options,
     return NULL;
 }
 
-static const struct failure *take_idempotency_key(struct exchange *exchange, struct bytes value)
+static const struct failure *parse_idempotency_key(struct exchange *exchange, struct bytes value)
 {
     struct request_options *options = &exchange->options;
     if (options->has_idempotency_key || value.count == 0 ||
@@ -184,7 +187,7 @@ static const struct failure *take_idempotency_key(struct exchange *exchange, str
     return NULL;
 }
 
-static const struct failure *take_sequence(struct request_options *options, struct bytes value)
+static const struct failure *parse_sequence(struct request_options *options, struct bytes value)
 {
     bool is_valid = options->sequence == 0 && parse_u64(value, &options->sequence) &&
                     options->sequence >= 1 && options->sequence <= SEQUENCE_MAX;
@@ -192,7 +195,7 @@ static const struct failure *take_sequence(struct request_options *options, stru
 }
 
 /* Parses the causal token. The node later checks whether it is ahead of the cluster's time. */
-static const struct failure *take_token(struct request_options *options, struct bytes value)
+static const struct failure *parse_causal_token(struct request_options *options, struct bytes value)
 {
     if (options->has_token || !parse_u64(value, &options->causal_token_us)) {
         return failure_of_refusal(REFUSAL_TOKEN);
@@ -201,7 +204,7 @@ static const struct failure *take_token(struct request_options *options, struct 
     return NULL;
 }
 
-static const struct failure *take_content_type(struct request_options *options, struct bytes value)
+static const struct failure *parse_content_type(struct request_options *options, struct bytes value)
 {
     if (options->has_content_type || value.count > CONTENT_TYPE_BYTES_MAX ||
         !media_type_is_valid(value)) {
@@ -212,38 +215,38 @@ static const struct failure *take_content_type(struct request_options *options, 
     return NULL;
 }
 
-static const struct failure *take_field(struct exchange *exchange, const struct http_field *field)
+static const struct failure *parse_field(struct exchange *exchange, const struct http_field *field)
 {
     struct request_options *options = &exchange->options;
     struct bytes name = field->name;
     struct bytes value = text_trim(field->value);
-    if (text_is(name, "trilith-consistency")) return take_consistency(options, value);
-    if (text_is(name, "trilith-causal-token")) return take_token(options, value);
-    if (text_is(name, "idempotency-key")) return take_idempotency_key(exchange, value);
-    if (text_is(name, "trilith-sequence")) return take_sequence(options, value);
+    if (text_is(name, "trilith-consistency")) return parse_consistency_option(options, value);
+    if (text_is(name, "trilith-causal-token")) return parse_causal_token(options, value);
+    if (text_is(name, "idempotency-key")) return parse_idempotency_key(exchange, value);
+    if (text_is(name, "trilith-sequence")) return parse_sequence(options, value);
     if (!exchange->ignores_content_headers) {
-        if (text_is(name, "content-type")) return take_content_type(options, value);
+        if (text_is(name, "content-type")) return parse_content_type(options, value);
         if (text_is(name, "content-encoding") && !text_is_nocase(value, "identity")) {
             return failure_of_refusal(REFUSAL_CONTENT_ENCODING);
         }
     }
     /* Reads ignore conditions here. /v1/kv/{key} checks If-None-Match after reading the row. */
     if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) return NULL;
-    if (text_is(name, "if-match")) return take_if_match(options, value);
-    if (text_is(name, "if-none-match")) return take_if_none_match(options, value);
+    if (text_is(name, "if-match")) return parse_if_match(options, value);
+    if (text_is(name, "if-none-match")) return parse_if_none_match(options, value);
     return NULL;
 }
 
-const struct failure *exchange_take_options(struct exchange *exchange,
-                                            const struct query_param *consistency)
+const struct failure *exchange_parse_options(struct exchange *exchange,
+                                             const struct query_param *consistency)
 {
     const struct failure *failure = NULL;
     if (consistency != NULL && consistency->is_present) {
-        failure = take_consistency(&exchange->options, consistency->value);
+        failure = parse_consistency_option(&exchange->options, consistency->value);
     }
     const struct http_request *request = &exchange->request;
     for (size_t i = 0; i < request->fields_count && failure == NULL; i++) {
-        failure = take_field(exchange, &request->fields[i]);
+        failure = parse_field(exchange, &request->fields[i]);
     }
     if (failure != NULL) return failure;
     bool lacks_key = exchange->options.sequence != 0 && !exchange->options.has_idempotency_key;

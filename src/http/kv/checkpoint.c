@@ -11,7 +11,7 @@ static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisi
                                const raft_index *indexes, uint32_t count)
 {
     bool is_tied = false;
-    (void)kv_take_tie(exchange, &is_tied); /* checkpoint_serve() has checked the header */
+    (void)kv_parse_tie(exchange, &is_tied); /* checkpoint_serve() has checked the header */
     char cluster[RAFT_ID_TEXT_BYTES] = "";
     if (is_tied) raft_id_format(exchange->server->cluster_number, cluster);
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
@@ -57,8 +57,8 @@ static const struct failure *check_request(struct exchange *exchange)
     bool is_tied;
     struct query_param indexes = {.name = "indexes"};
     const struct failure *failure = exchange_parse_query(exchange, &indexes, 1);
-    if (failure == NULL) failure = kv_take_flag(exchange, &indexes, &exchange->wants_indexes);
-    if (failure == NULL) failure = kv_take_tie(exchange, &is_tied);
+    if (failure == NULL) failure = kv_parse_flag(exchange, &indexes, &exchange->wants_indexes);
+    if (failure == NULL) failure = kv_parse_tie(exchange, &is_tied);
     if (failure != NULL) return failure;
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
     return NULL;

@@ -72,15 +72,15 @@ static void start_step(struct exchange *exchange)
     exchange_write_in(exchange, deletion->group, &command, on_step);
 }
 
-static const struct failure *take_request(struct exchange *exchange, struct scan_range *out_range)
+static const struct failure *parse_request(struct exchange *exchange, struct scan_range *out_range)
 {
     struct query_param params[] = {
         {.name = "prefix"}, {.name = "start"}, {.name = "end"}, {.name = "all"}};
     bool is_all = false;
     const struct failure *failure = exchange_parse_query(exchange, params, TL_COUNT_OF(params));
-    if (failure == NULL) failure = exchange_take_options(exchange, NULL);
-    if (failure == NULL) failure = kv_take_range(exchange, params, out_range);
-    if (failure == NULL) failure = kv_take_flag(exchange, &params[3], &is_all);
+    if (failure == NULL) failure = exchange_parse_options(exchange, NULL);
+    if (failure == NULL) failure = kv_parse_range(exchange, params, out_range);
+    if (failure == NULL) failure = kv_parse_flag(exchange, &params[3], &is_all);
     if (failure != NULL) return failure;
     if (exchange->options.condition != CONDITION_NONE) {
         return failure_of_refusal(REFUSAL_NO_CONDITION);
@@ -91,7 +91,7 @@ static const struct failure *take_request(struct exchange *exchange, struct scan
 void delete_range_serve(struct exchange *exchange)
 {
     struct scan_range range;
-    const struct failure *failure = take_request(exchange, &range);
+    const struct failure *failure = parse_request(exchange, &range);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;

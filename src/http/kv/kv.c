@@ -76,10 +76,10 @@ struct params {
 };
 
 /* Parses the key in the path, or else in the query, which proxies do not rewrite. */
-static const struct failure *take_key(struct exchange *exchange, const struct query_param *param)
+static const struct failure *parse_key(struct exchange *exchange, const struct query_param *param)
 {
     if (exchange->path.count > strlen(PREFIX)) {
-        if (!param->is_present) return exchange_take_key(exchange, PREFIX);
+        if (!param->is_present) return exchange_parse_key(exchange, PREFIX);
         return exchange_wrong_param(exchange, param->name, "omitted if the path has a key");
     }
     if (param->value.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
@@ -89,7 +89,7 @@ static const struct failure *take_key(struct exchange *exchange, const struct qu
 }
 
 /* Parses the query, key and options of a write. Responds and returns false if one is invalid. */
-static bool take_request(struct exchange *exchange, struct params *params, struct command *command)
+static bool parse_request(struct exchange *exchange, struct params *params, struct command *command)
 {
     *params = (struct params){{{.name = "key"},
                                {.name = "consistency"},
@@ -102,13 +102,14 @@ static bool take_request(struct exchange *exchange, struct params *params, struc
     size_t params_count = PARAM_CONSISTENCY + 1;
     if (exchange->method == METHOD_PUT) params_count = PARAM_LEASE + 1;
     if (exchange->method == METHOD_POST) params_count = PARAMS_COUNT;
-    if (!exchange_take_query(exchange, params->all, params_count)) return false;
+    if (!exchange_expect_query(exchange, params->all, params_count)) return false;
 
-    const struct failure *failure = take_key(exchange, &params->all[PARAM_KEY]);
-    if (failure == NULL) failure = exchange_take_options(exchange, &params->all[PARAM_CONSISTENCY]);
+    const struct failure *failure = parse_key(exchange, &params->all[PARAM_KEY]);
+    if (failure == NULL)
+        failure = exchange_parse_options(exchange, &params->all[PARAM_CONSISTENCY]);
     if (failure == NULL && command != NULL) {
         failure =
-            kv_take_expiry(exchange, &params->all[PARAM_TTL], &params->all[PARAM_LEASE], command);
+            kv_parse_expiry(exchange, &params->all[PARAM_TTL], &params->all[PARAM_LEASE], command);
     }
     if (failure != NULL) respond_failure(exchange, failure);
     return failure == NULL;
@@ -116,7 +117,7 @@ static bool take_request(struct exchange *exchange, struct params *params, struc
 
 /* Uses the body as the command's value. Responds with an error and returns false if it is too
  * large, or if its Content-Type is JSON and it is not valid JSON. */
-static bool take_value(struct exchange *exchange, struct command *command)
+static bool set_value(struct exchange *exchange, struct command *command)
 {
     command->value = exchange->request.body;
     command->content_type = exchange->options.content_type;
@@ -138,7 +139,7 @@ static void serve_key_put(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.type = COMMAND_PUT};
-    if (!take_request(exchange, &params, &command) || !take_value(exchange, &command)) return;
+    if (!parse_request(exchange, &params, &command) || !set_value(exchange, &command)) return;
     start_write(exchange, &command);
 }
 
@@ -146,13 +147,13 @@ static void serve_key_delete(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.type = COMMAND_DELETE};
-    if (!take_request(exchange, &params, NULL)) return;
+    if (!parse_request(exchange, &params, NULL)) return;
     start_write(exchange, &command);
 }
 
 /* Parses the operation of a POST into `command`. Returns why it is refused, or REFUSAL_NONE. */
-static enum refusal take_op(const struct exchange *exchange, const struct params *params,
-                            struct command *command)
+static enum refusal parse_op(const struct exchange *exchange, const struct params *params,
+                             struct command *command)
 {
     struct bytes op = params->all[PARAM_OP].value;
     const struct query_param *by = &params->all[PARAM_BY];
@@ -176,11 +177,11 @@ static void serve_post(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.by = 0};
-    if (!take_request(exchange, &params, &command)) return;
-    enum refusal refusal = take_op(exchange, &params, &command);
+    if (!parse_request(exchange, &params, &command)) return;
+    enum refusal refusal = parse_op(exchange, &params, &command);
     if (refusal != REFUSAL_NONE) {
         respond_refusal(exchange, refusal);
-    } else if (command.type != COMMAND_APPEND || take_value(exchange, &command)) {
+    } else if (command.type != COMMAND_APPEND || set_value(exchange, &command)) {
         start_write(exchange, &command);
     }
 }
@@ -229,12 +230,12 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
 static void serve_get(struct exchange *exchange)
 {
     struct query_param params[] = {{.name = "key"}, {.name = "consistency"}, {.name = "at"}};
-    if (!exchange_take_query(exchange, params, TL_COUNT_OF(params))) return;
-    const struct failure *failure = take_key(exchange, &params[PARAM_KEY]);
-    if (failure == NULL) failure = exchange_take_options(exchange, &params[PARAM_CONSISTENCY]);
+    if (!exchange_expect_query(exchange, params, TL_COUNT_OF(params))) return;
+    const struct failure *failure = parse_key(exchange, &params[PARAM_KEY]);
+    if (failure == NULL) failure = exchange_parse_options(exchange, &params[PARAM_CONSISTENCY]);
     if (failure == NULL && params[2].is_present) {
         raft_group group = node_group_of_key(exchange->server->node, exchange->key);
-        failure = kv_take_at(exchange, &params[2], group);
+        failure = kv_parse_at(exchange, &params[2], group);
     }
     if (failure != NULL) {
         respond_failure(exchange, failure);

@@ -23,31 +23,31 @@ void lease_serve(struct exchange *exchange);
 /* ---- params.c: each function returns NULL if the parameters are valid ---- */
 
 /* Parses a flag. "name", "name=1" and "name=true" set it; "name=0" and "name=false" do not. */
-const struct failure *kv_take_flag(struct exchange *exchange, const struct query_param *param,
-                                   bool *out_is_set);
+const struct failure *kv_parse_flag(struct exchange *exchange, const struct query_param *param,
+                                    bool *out_is_set);
 /* Builds a range from the three parameters prefix, start and end, in this order. */
-const struct failure *kv_take_range(const struct exchange *exchange,
-                                    const struct query_param params[3],
-                                    struct scan_range *out_range);
+const struct failure *kv_parse_range(const struct exchange *exchange,
+                                     const struct query_param params[3],
+                                     struct scan_range *out_range);
 /* Checks that a cluster with shards can have a lease with this id in `group`. A cluster without
  * shards can have any id. */
 const struct failure *kv_check_lease(const struct exchange *exchange, uint64_t id,
                                      raft_group group);
 /* Sets ttl_s, lease and is_timed of a command for exchange->key. */
-const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
-                                     const struct query_param *lease, struct command *command);
+const struct failure *kv_parse_expiry(struct exchange *exchange, const struct query_param *ttl,
+                                      const struct query_param *lease, struct command *command);
 /* Parses a position for the groups_count data groups from first_group on, and writes their
  * revisions to out_revisions. A position of all tablets is also valid for one tablet. Sets
  * *out_is_tied if the position names its cluster. */
-const struct failure *kv_take_position(struct exchange *exchange, struct bytes text,
-                                       raft_group first_group, uint32_t groups_count,
-                                       uint64_t *out_revisions, bool *out_is_tied);
+const struct failure *kv_parse_position(struct exchange *exchange, struct bytes text,
+                                        raft_group first_group, uint32_t groups_count,
+                                        uint64_t *out_revisions, bool *out_is_tied);
 /* Sets *out_is_tied if the request has the header Trilith-Tie-Positions. */
-const struct failure *kv_take_tie(const struct exchange *exchange, bool *out_is_tied);
+const struct failure *kv_parse_tie(const struct exchange *exchange, bool *out_is_tied);
 /* Sets exchange->options.at for a read of `group`, or of all tablets if that is GROUP_NONE. Must be
- * called after exchange_take_options(). */
-const struct failure *kv_take_at(struct exchange *exchange, const struct query_param *at,
-                                 raft_group group);
+ * called after exchange_parse_options(). */
+const struct failure *kv_parse_at(struct exchange *exchange, const struct query_param *at,
+                                  raft_group group);
 /* Returns the failure for the error of a read or watch that may have a position. */
 const struct failure *kv_failure_of_read(const struct exchange *exchange, enum tl_err err);
 

@@ -152,12 +152,13 @@ static void start_read(struct exchange *exchange, raft_group tablet)
 
 /* Parses the parts common to all lease requests, and checks the caller's rights. Responds with an
  * error and returns false if a check fails. */
-static bool take_request(struct exchange *exchange, struct query_param *params, size_t params_count)
+static bool parse_request(struct exchange *exchange, struct query_param *params,
+                          size_t params_count)
 {
     exchange->lease = exchange_alloc(exchange, sizeof *exchange->lease);
     *exchange->lease = (struct lease){.id = 0};
     const struct failure *failure = exchange_parse_query(exchange, params, params_count);
-    if (failure == NULL) failure = exchange_take_options(exchange, NULL);
+    if (failure == NULL) failure = exchange_parse_options(exchange, NULL);
     if (failure == NULL && exchange->options.condition != CONDITION_NONE) {
         failure = failure_of_refusal(REFUSAL_NO_CONDITION);
     }
@@ -184,7 +185,7 @@ void leases_serve(struct exchange *exchange)
         return;
     }
 
-    if (!take_request(exchange, params, TL_COUNT_OF(params))) return;
+    if (!parse_request(exchange, params, TL_COUNT_OF(params))) return;
     if (!parse_ttl(ttl->value, &exchange->lease->ttl_s)) {
         respond_refusal(exchange, REFUSAL_TTL);
     } else if (tag->is_present && !is_tag(tag->value)) {
@@ -207,7 +208,7 @@ void lease_serve(struct exchange *exchange)
         return;
     }
 
-    if (!take_request(exchange, &after, is_get ? 1 : 0)) return;
+    if (!parse_request(exchange, &after, is_get ? 1 : 0)) return;
     exchange->key = after.value;
     if (!parse_lease(bytes_skip(exchange->path, strlen(LEASES_PREFIX)), &exchange->lease->id)) {
         respond_refusal(exchange, REFUSAL_LEASE_ID);

@@ -3,8 +3,8 @@
 #include "kv.h"
 #include "watch_lines.h"
 
-const struct failure *kv_take_flag(struct exchange *exchange, const struct query_param *param,
-                                   bool *out_is_set)
+const struct failure *kv_parse_flag(struct exchange *exchange, const struct query_param *param,
+                                    bool *out_is_set)
 {
     struct bytes value = param->value;
     *out_is_set = param->is_present && !text_is(value, "0") && !text_is(value, "false");
@@ -14,9 +14,9 @@ const struct failure *kv_take_flag(struct exchange *exchange, const struct query
     return exchange_wrong_param(exchange, param->name, "0 or 1");
 }
 
-const struct failure *kv_take_range(const struct exchange *exchange,
-                                    const struct query_param params[3],
-                                    struct scan_range *out_range)
+const struct failure *kv_parse_range(const struct exchange *exchange,
+                                     const struct query_param params[3],
+                                     struct scan_range *out_range)
 {
     for (size_t i = 0; i < 3; i++) {
         const struct failure *failure = exchange_check_key_bytes(exchange, params[i].value.count);
@@ -35,8 +35,8 @@ const struct failure *kv_check_lease(const struct exchange *exchange, uint64_t i
     return NULL;
 }
 
-const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
-                                     const struct query_param *lease, struct command *command)
+const struct failure *kv_parse_expiry(struct exchange *exchange, const struct query_param *ttl,
+                                      const struct query_param *lease, struct command *command)
 {
     if (ttl->is_present && lease->is_present) return failure_of_refusal(REFUSAL_TTL_AND_LEASE);
     if (ttl->is_present && !parse_ttl(ttl->value, &command->ttl_s)) {
@@ -55,8 +55,8 @@ const struct failure *kv_take_expiry(struct exchange *exchange, const struct que
 
 /* Checks and removes the cluster's id at the end of a tied position. A position of another cluster
  * is well-formed if it fits any cluster, with or without shards. */
-static const struct failure *take_cluster(const struct exchange *exchange, struct bytes *position,
-                                          bool *out_is_tied)
+static const struct failure *strip_cluster(const struct exchange *exchange, struct bytes *position,
+                                           bool *out_is_tied)
 {
     const uint8_t *sign = position->count > 0 ? memchr(position->data, '@', position->count) : NULL;
     if (sign == NULL) return NULL;
@@ -76,11 +76,11 @@ static const struct failure *take_cluster(const struct exchange *exchange, struc
     return NULL;
 }
 
-const struct failure *kv_take_position(struct exchange *exchange, struct bytes text,
-                                       raft_group first_group, uint32_t groups_count,
-                                       uint64_t *out_revisions, bool *out_is_tied)
+const struct failure *kv_parse_position(struct exchange *exchange, struct bytes text,
+                                        raft_group first_group, uint32_t groups_count,
+                                        uint64_t *out_revisions, bool *out_is_tied)
 {
-    const struct failure *failure = take_cluster(exchange, &text, out_is_tied);
+    const struct failure *failure = strip_cluster(exchange, &text, out_is_tied);
     if (failure != NULL) return failure;
     if (watch_position_parse(text, groups_count, out_revisions)) return NULL;
     uint64_t all[TABLETS_COUNT];
@@ -91,7 +91,7 @@ const struct failure *kv_take_position(struct exchange *exchange, struct bytes t
     return NULL;
 }
 
-const struct failure *kv_take_tie(const struct exchange *exchange, bool *out_is_tied)
+const struct failure *kv_parse_tie(const struct exchange *exchange, bool *out_is_tied)
 {
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
         const struct http_field *field = &exchange->request.fields[i];
@@ -102,8 +102,8 @@ const struct failure *kv_take_tie(const struct exchange *exchange, bool *out_is_
     return NULL;
 }
 
-const struct failure *kv_take_at(struct exchange *exchange, const struct query_param *at,
-                                 raft_group group)
+const struct failure *kv_parse_at(struct exchange *exchange, const struct query_param *at,
+                                  raft_group group)
 {
     if (!at->is_present) return NULL;
     if (exchange->options.has_consistency) return failure_of_refusal(REFUSAL_AT_CONSISTENCY);
@@ -112,8 +112,8 @@ const struct failure *kv_take_at(struct exchange *exchange, const struct query_p
     raft_group first = group != GROUP_NONE ? group : NODE_DATA_GROUP;
     bool is_tied;
     exchange->options.at = revisions;
-    return kv_take_position(exchange, at->value, first, group != GROUP_NONE ? 1 : TABLETS_COUNT,
-                            &revisions[first - 1], &is_tied);
+    return kv_parse_position(exchange, at->value, first, group != GROUP_NONE ? 1 : TABLETS_COUNT,
+                             &revisions[first - 1], &is_tied);
 }
 
 const struct failure *kv_failure_of_read(const struct exchange *exchange, enum tl_err err)

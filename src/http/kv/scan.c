@@ -64,7 +64,7 @@ enum {
     PARAMS_COUNT
 };
 
-static bool take_limit(const struct query_param *param, uint32_t *out_limit)
+static bool parse_limit(const struct query_param *param, uint32_t *out_limit)
 {
     uint64_t limit = LIMIT_DEFAULT;
     if (param->is_present && !parse_u64(param->value, &limit)) return false;
@@ -72,11 +72,11 @@ static bool take_limit(const struct query_param *param, uint32_t *out_limit)
     return limit >= 1 && limit <= LIMIT_MAX;
 }
 
-static const struct failure *take_params(struct exchange *exchange,
-                                         const struct query_param *params, struct scan *scan)
+static const struct failure *parse_params(struct exchange *exchange,
+                                          const struct query_param *params, struct scan *scan)
 {
     const struct failure *failure =
-        kv_take_range(exchange, &params[PARAM_PREFIX], &scan->page.range);
+        kv_parse_range(exchange, &params[PARAM_PREFIX], &scan->page.range);
     if (failure != NULL) return failure;
     scan->page.range.after = params[PARAM_AFTER].value;
     failure = exchange_check_key_bytes(exchange, scan->page.range.after.count);
@@ -92,19 +92,19 @@ static const struct failure *take_params(struct exchange *exchange,
         {&params[PARAM_CONTENT_TYPES], &scan->has_content_types},
     };
     for (size_t i = 0; i < TL_COUNT_OF(flags); i++) {
-        failure = kv_take_flag(exchange, flags[i].param, flags[i].out_is_set);
+        failure = kv_parse_flag(exchange, flags[i].param, flags[i].out_is_set);
         if (failure != NULL) return failure;
     }
 
-    if (!take_limit(&params[PARAM_LIMIT], &scan->page.rows_max) ||
+    if (!parse_limit(&params[PARAM_LIMIT], &scan->page.rows_max) ||
         (scan->is_count && params[PARAM_LIMIT].is_present)) {
         return failure_of_refusal(REFUSAL_LIMIT);
     }
     return NULL;
 }
 
-static const struct failure *take_delimiter(struct exchange *exchange,
-                                            const struct query_param *param, struct scan *scan)
+static const struct failure *parse_delimiter(struct exchange *exchange,
+                                             const struct query_param *param, struct scan *scan)
 {
     struct http_server *server = exchange->server;
     scan->page.range.delimiter = param->value;
@@ -130,7 +130,7 @@ static bool is_filled_here(const struct exchange *exchange)
 
 /* Restricts the scan to one group. Without the parameter, exchange->group is unchanged. A local
  * scan of one group is how `trilith export` reads a survivor, which can never catch up. */
-static const struct failure *take_group(struct exchange *exchange, const struct query_param *param)
+static const struct failure *parse_group(struct exchange *exchange, const struct query_param *param)
 {
     uint64_t group = 0;
     uint32_t last = http_is_sharded(exchange->server) ? TABLETS_COUNT : NODE_DATA_GROUP;
@@ -146,7 +146,7 @@ static const struct failure *take_group(struct exchange *exchange, const struct 
 }
 
 /* Parses the request into `scan`. Responds with an error and returns false if it is invalid. */
-static bool take_request(struct exchange *exchange, struct scan *scan)
+static bool parse_request(struct exchange *exchange, struct scan *scan)
 {
     struct query_param params[PARAMS_COUNT] = {
         {.name = "consistency"}, {.name = "prefix"},        {.name = "start"},
@@ -155,12 +155,12 @@ static bool take_request(struct exchange *exchange, struct scan *scan)
         {.name = "group"},       {.name = "content_types"}, {.name = "at"},
         {.name = "delimiter"},
     };
-    if (!exchange_take_query(exchange, params, PARAMS_COUNT)) return false;
-    const struct failure *failure = exchange_take_options(exchange, &params[PARAM_CONSISTENCY]);
-    if (failure == NULL) failure = take_params(exchange, params, scan);
-    if (failure == NULL) failure = take_delimiter(exchange, &params[PARAM_DELIMITER], scan);
-    if (failure == NULL) failure = take_group(exchange, &params[PARAM_GROUP]);
-    if (failure == NULL) failure = kv_take_at(exchange, &params[PARAM_AT], exchange->group);
+    if (!exchange_expect_query(exchange, params, PARAMS_COUNT)) return false;
+    const struct failure *failure = exchange_parse_options(exchange, &params[PARAM_CONSISTENCY]);
+    if (failure == NULL) failure = parse_params(exchange, params, scan);
+    if (failure == NULL) failure = parse_delimiter(exchange, &params[PARAM_DELIMITER], scan);
+    if (failure == NULL) failure = parse_group(exchange, &params[PARAM_GROUP]);
+    if (failure == NULL) failure = kv_parse_at(exchange, &params[PARAM_AT], exchange->group);
     if (failure != NULL) respond_failure(exchange, failure);
     return failure == NULL;
 }
@@ -557,7 +557,7 @@ void scan_serve(struct exchange *exchange)
 
     struct scan *scan = exchange_alloc(exchange, sizeof *scan);
     *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
-    if (!take_request(exchange, scan)) return;
+    if (!parse_request(exchange, scan)) return;
     if (!exchange_authorize_range(exchange, RIGHT_READ, &scan->page.range)) return;
 
     exchange->scan = scan;

@@ -289,8 +289,8 @@ void txn_serve(struct exchange *exchange)
         return;
     }
 
-    if (!exchange_take_query(exchange, NULL, 0)) return;
-    const struct failure *failure = exchange_take_options(exchange, NULL);
+    if (!exchange_expect_query(exchange, NULL, 0)) return;
+    const struct failure *failure = exchange_parse_options(exchange, NULL);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;

@@ -105,7 +105,7 @@ static enum field find_field(struct json_string name)
     return (enum field)field;
 }
 
-static bool take_field(struct parse *parse, struct object *object)
+static bool parse_field(struct parse *parse, struct object *object)
 {
     struct json_string name = json_reader_name(&parse->reader);
     enum field field = find_field(name);
@@ -125,7 +125,7 @@ static bool take_field(struct parse *parse, struct object *object)
     return true;
 }
 
-static bool take_object(struct parse *parse, struct object *out_object)
+static bool parse_object(struct parse *parse, struct object *out_object)
 {
     *out_object = (struct object){.present = 0};
     if (json_reader_kind(&parse->reader) != JSON_KIND_OBJECT) {
@@ -133,7 +133,7 @@ static bool take_object(struct parse *parse, struct object *out_object)
     }
     json_reader_enter(&parse->reader);
     while (json_reader_more(&parse->reader)) {
-        if (!take_field(parse, out_object)) return false;
+        if (!parse_field(parse, out_object)) return false;
     }
     return true;
 }
@@ -148,8 +148,8 @@ static struct bytes plain_string(struct parse *parse, struct json_string string)
 }
 
 /* Decodes the string in `field` with the encoding that the field `encoding` names. */
-static bool take_bytes(struct parse *parse, const struct object *object, enum field field,
-                       enum field encoding, struct bytes *out_bytes)
+static bool decode_field(struct parse *parse, const struct object *object, enum field field,
+                         enum field encoding, struct bytes *out_bytes)
 {
     *out_bytes = plain_string(parse, object->strings[field]);
     if ((object->present & BIT(encoding)) == 0) return true;
@@ -166,10 +166,10 @@ static bool take_bytes(struct parse *parse, const struct object *object, enum fi
     return true;
 }
 
-static bool take_key(struct parse *parse, const struct object *object, struct bytes *out_key)
+static bool parse_key(struct parse *parse, const struct object *object, struct bytes *out_key)
 {
     if ((object->present & BIT(FIELD_KEY)) == 0) return refuse(parse, "key is missing");
-    if (!take_bytes(parse, object, FIELD_KEY, FIELD_KEY_ENCODING, out_key)) return false;
+    if (!decode_field(parse, object, FIELD_KEY, FIELD_KEY_ENCODING, out_key)) return false;
     if (out_key->count == 0) return refuse(parse, "the key is empty");
     if (out_key->count > KEY_BYTES_MAX) return refuse(parse, "the key is longer than 4096 bytes");
     return true;
@@ -186,8 +186,8 @@ static bool has_only(struct parse *parse, const struct object *object, uint32_t 
 
 /* ---- conditions ---- */
 
-static bool take_condition_value(struct parse *parse, const struct object *object,
-                                 struct txn_condition *out_condition)
+static bool parse_condition_value(struct parse *parse, const struct object *object,
+                                  struct txn_condition *out_condition)
 {
     switch (out_condition->type) {
     case TXN_IF_REVISION:
@@ -200,11 +200,11 @@ static bool take_condition_value(struct parse *parse, const struct object *objec
         out_condition->number = object->exists;
         return true;
     default:
-        return take_bytes(parse, object, FIELD_VALUE, FIELD_ENCODING, &out_condition->value);
+        return decode_field(parse, object, FIELD_VALUE, FIELD_ENCODING, &out_condition->value);
     }
 }
 
-static bool take_condition(struct parse *parse, void *item)
+static bool parse_condition(struct parse *parse, void *item)
 {
     static const struct {
         enum field field;
@@ -219,7 +219,7 @@ static bool take_condition(struct parse *parse, void *item)
 
     struct txn_condition *condition = item;
     struct object object;
-    if (!take_object(parse, &object)) return false;
+    if (!parse_object(parse, &object)) return false;
 
     /* The first of these fields decides the kind. has_only() refuses a second one. */
     size_t kind = 0;
@@ -230,13 +230,13 @@ static bool take_condition(struct parse *parse, void *item)
 
     *condition = (struct txn_condition){.type = kinds[kind].type};
     return has_only(parse, &object, kinds[kind].bits) &&
-           take_key(parse, &object, &condition->key) &&
-           take_condition_value(parse, &object, condition);
+           parse_key(parse, &object, &condition->key) &&
+           parse_condition_value(parse, &object, condition);
 }
 
 /* ---- operations ---- */
 
-static bool take_content_type(struct parse *parse, const struct object *object, struct txn_op *op)
+static bool parse_content_type(struct parse *parse, const struct object *object, struct txn_op *op)
 {
     if ((object->present & BIT(FIELD_CONTENT_TYPE)) == 0) return true;
     /* Trim blanks as in a header, because the state machine would not recognize the JSON type after
@@ -258,20 +258,21 @@ static bool take_content_type(struct parse *parse, const struct object *object, 
                      "content_type is application/json, but the value is not valid JSON");
 }
 
-static bool take_value(struct parse *parse, const struct object *object, struct txn_op *op)
+static bool parse_value(struct parse *parse, const struct object *object, struct txn_op *op)
 {
     if ((object->present & BIT(FIELD_VALUE)) == 0) return refuse(parse, "value is missing");
-    if (!take_bytes(parse, object, FIELD_VALUE, FIELD_ENCODING, &op->value)) return false;
+    if (!decode_field(parse, object, FIELD_VALUE, FIELD_ENCODING, &op->value)) return false;
     if (op->value.count > parse->value_bytes_max) {
         return refuse_as(parse, 413, "value_too_large",
                          "the value is larger than --max-value-size");
     }
-    return take_content_type(parse, object, op);
+    return parse_content_type(parse, object, op);
 }
 
-static bool take_operands(struct parse *parse, const struct object *object, struct txn_op *op)
+static bool parse_operands(struct parse *parse, const struct object *object, struct txn_op *op)
 {
-    if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) return take_value(parse, object, op);
+    if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND)
+        return parse_value(parse, object, op);
     if (op->type != COMMAND_INCR) return true;
     op->by = 1;
     return (object->present & BIT(FIELD_BY)) == 0 ||
@@ -279,7 +280,7 @@ static bool take_operands(struct parse *parse, const struct object *object, stru
            refuse(parse, "by must be a 64-bit integer");
 }
 
-static bool take_expiry(struct parse *parse, const struct object *object, struct txn_op *op)
+static bool parse_expiry(struct parse *parse, const struct object *object, struct txn_op *op)
 {
     enum refusal refusal = REFUSAL_NONE;
     uint32_t present = object->present & EXPIRY_BITS;
@@ -294,7 +295,7 @@ static bool take_expiry(struct parse *parse, const struct object *object, struct
     return refusal == REFUSAL_NONE || refuse(parse, failure_of_refusal(refusal)->message);
 }
 
-static bool take_op(struct parse *parse, void *item)
+static bool parse_op(struct parse *parse, void *item)
 {
     static const struct {
         const char *name;
@@ -310,7 +311,7 @@ static bool take_op(struct parse *parse, void *item)
 
     struct txn_op *op = item;
     struct object object;
-    if (!take_object(parse, &object)) return false;
+    if (!parse_object(parse, &object)) return false;
     if ((object.present & BIT(FIELD_OP)) == 0) return refuse(parse, "op is missing");
 
     size_t kind = 0;
@@ -322,8 +323,8 @@ static bool take_op(struct parse *parse, void *item)
 
     *op = (struct txn_op){.type = kinds[kind].type};
     return has_only(parse, &object, kinds[kind].bits | BIT(FIELD_OP)) &&
-           take_key(parse, &object, &op->key) && take_operands(parse, &object, op) &&
-           take_expiry(parse, &object, op);
+           parse_key(parse, &object, &op->key) && parse_operands(parse, &object, op) &&
+           parse_expiry(parse, &object, op);
 }
 
 /* ---- the transaction ---- */
@@ -335,30 +336,32 @@ struct list {
     uint32_t *count;
     uint8_t *items;
     size_t item_bytes;
-    bool (*take)(struct parse *parse, void *item);
+    bool (*parse_item)(struct parse *parse, void *item);
 };
 
-static bool take_list(struct parse *parse, struct list *list)
+static bool parse_list(struct parse *parse, struct list *list)
 {
     if (list->is_present) return refuse_field(parse, bytes_of(list->name), " is repeated");
     list->is_present = true;
     if (json_reader_kind(&parse->reader) != JSON_KIND_ARRAY) {
         return refuse_field(parse, bytes_of(list->name), " must be an array");
     }
+
     parse->list = list->name;
     parse->position = 0;
     json_reader_enter(&parse->reader);
     while (json_reader_more(&parse->reader)) {
         if (parse->position == TXN_LIST_MAX)
             return refuse(parse, "the list has more than 128 elements");
-        if (!list->take(parse, list->items + parse->position * list->item_bytes)) return false;
+        if (!list->parse_item(parse, list->items + parse->position * list->item_bytes))
+            return false;
         *list->count = ++parse->position;
     }
     parse->list = NULL;
     return true;
 }
 
-static bool take_lists(struct parse *parse, struct list *lists, size_t lists_count)
+static bool parse_lists(struct parse *parse, struct list *lists, size_t lists_count)
 {
     if (json_reader_kind(&parse->reader) != JSON_KIND_OBJECT) {
         return refuse(parse, "a transaction must be an object with if, then and else");
@@ -369,7 +372,7 @@ static bool take_lists(struct parse *parse, struct list *lists, size_t lists_cou
         size_t i = 0;
         while (i < lists_count && !json_string_is(name, lists[i].name)) i++;
         if (i == lists_count) return refuse_field(parse, name.raw, " is unknown");
-        if (!take_list(parse, &lists[i])) return false;
+        if (!parse_list(parse, &lists[i])) return false;
     }
     return true;
 }
@@ -403,14 +406,14 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
     };
     struct list lists[] = {
         {"if", false, &txn->conditions_count, (uint8_t *)txn->conditions, sizeof txn->conditions[0],
-         take_condition},
+         parse_condition},
         {"then", false, &txn->ops_count[TXN_THEN], (uint8_t *)txn->ops[TXN_THEN],
-         sizeof txn->ops[0][0], take_op},
+         sizeof txn->ops[0][0], parse_op},
         {"else", false, &txn->ops_count[TXN_ELSE], (uint8_t *)txn->ops[TXN_ELSE],
-         sizeof txn->ops[0][0], take_op},
+         sizeof txn->ops[0][0], parse_op},
     };
 
     parse.reader = json_reader_make(body);
-    bool is_ok = take_lists(&parse, lists, TL_COUNT_OF(lists)) && writes_once(&parse, txn);
+    bool is_ok = parse_lists(&parse, lists, TL_COUNT_OF(lists)) && writes_once(&parse, txn);
     return is_ok ? txn : NULL;
 }

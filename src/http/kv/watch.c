@@ -98,7 +98,7 @@ static bool is_still_allowed(struct exchange *exchange)
 
 /* Copies the watch's positions from the node, except the one with the index `skipped`. Returns
  * whether any position has changed. */
-static bool take_positions(struct exchange *exchange, uint32_t skipped)
+static bool copy_positions(struct exchange *exchange, uint32_t skipped)
 {
     struct watch *watch = exchange->watch;
     bool has_moved = false;
@@ -121,7 +121,7 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
 
     /* The position of the events' own group advances only as they are encoded, so that no line has
      * a position beyond the events that were sent. */
-    (void)take_positions(exchange, place);
+    (void)copy_positions(exchange, place);
 
     if (events.count <= SMALL_EVENTS_BYTES && !stream_is_busy(exchange)) {
         watch_lines_begin(&watch->lines, place, events);
@@ -150,7 +150,7 @@ static void on_end(struct node_watch *node_watch, enum tl_err err)
 static void on_tick(struct exchange *exchange)
 {
     if (!is_still_allowed(exchange)) return;
-    bool has_moved = take_positions(exchange, UINT32_MAX);
+    bool has_moved = copy_positions(exchange, UINT32_MAX);
     /* Ticks are a second apart, so the time is rounded to the nearest second. */
     uint64_t silence_s = (http_now_ns() - exchange->watch->sent_ns + NS_PER_S / 2) / NS_PER_S;
     if (has_moved || silence_s >= exchange->watch->progress_s) {
@@ -257,11 +257,11 @@ enum {
     PARAMS_COUNT
 };
 
-static const struct failure *take_keys(struct exchange *exchange, const struct query_param *params)
+static const struct failure *parse_keys(struct exchange *exchange, const struct query_param *params)
 {
     struct watch *watch = exchange->watch;
     struct node_watch *node_watch = &watch->node_watch;
-    const struct failure *failure = kv_take_range(exchange, params, &watch->range);
+    const struct failure *failure = kv_parse_range(exchange, params, &watch->range);
     if (failure != NULL) return failure;
 
     const struct scan_range *range = &watch->range;
@@ -289,7 +289,7 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
     return NULL;
 }
 
-static const struct failure *take_since(struct exchange *exchange, struct query_param since)
+static const struct failure *parse_since(struct exchange *exchange, struct query_param since)
 {
     struct watch *watch = exchange->watch;
     struct watch_lines *lines = &watch->lines;
@@ -303,18 +303,18 @@ static const struct failure *take_since(struct exchange *exchange, struct query_
 
     watch->has_since = since.is_present;
     lines->positions_count = watch->node_watch.groups_count;
-    const struct failure *failure = kv_take_tie(exchange, &lines->is_tied);
+    const struct failure *failure = kv_parse_tie(exchange, &lines->is_tied);
     if (failure != NULL || !since.is_present) return failure;
     bool is_tied = false;
-    failure = kv_take_position(exchange, since.value, watch->node_watch.first_group,
-                               lines->positions_count, lines->positions, &is_tied);
+    failure = kv_parse_position(exchange, since.value, watch->node_watch.first_group,
+                                lines->positions_count, lines->positions, &is_tied);
     lines->is_tied |= is_tied;
     return failure;
 }
 
 /* Parses the progress interval. A header carries it, because older nodes refuse an unknown query
  * parameter. */
-static const struct failure *take_progress(struct exchange *exchange)
+static const struct failure *parse_progress(struct exchange *exchange)
 {
     uint64_t seconds = PROGRESS_S_MAX;
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
@@ -329,7 +329,7 @@ static const struct failure *take_progress(struct exchange *exchange)
     return NULL;
 }
 
-static const struct failure *take_request(struct exchange *exchange)
+static const struct failure *parse_request(struct exchange *exchange)
 {
     struct watch *watch = exchange->watch;
     struct event_filter *filter = &watch->node_watch.filter;
@@ -340,12 +340,12 @@ static const struct failure *take_request(struct exchange *exchange)
 
     const struct failure *failure = exchange_parse_query(exchange, params, PARAMS_COUNT);
     if (failure == NULL)
-        failure = kv_take_flag(exchange, &params[PARAM_PREVIOUS], &filter->has_previous);
+        failure = kv_parse_flag(exchange, &params[PARAM_PREVIOUS], &filter->has_previous);
     if (failure == NULL)
-        failure = kv_take_flag(exchange, &params[PARAM_KEYS_ONLY], &filter->has_no_values);
-    if (failure == NULL) failure = take_keys(exchange, params);
-    if (failure == NULL) failure = take_since(exchange, params[PARAM_SINCE]);
-    if (failure == NULL) failure = take_progress(exchange);
+        failure = kv_parse_flag(exchange, &params[PARAM_KEYS_ONLY], &filter->has_no_values);
+    if (failure == NULL) failure = parse_keys(exchange, params);
+    if (failure == NULL) failure = parse_since(exchange, params[PARAM_SINCE]);
+    if (failure == NULL) failure = parse_progress(exchange);
 
     watch->lines.has_no_values = filter->has_no_values;
     watch->lines.is_event_stream = exchange_accepts(exchange, "text/event-stream");
@@ -365,7 +365,7 @@ void watch_serve(struct exchange *exchange)
     exchange->watch = exchange_alloc(exchange, sizeof *exchange->watch);
     *exchange->watch = (struct watch){
         .node_watch = {.on_events = on_events, .on_end = on_end, .context = exchange}};
-    const struct failure *failure = take_request(exchange);
+    const struct failure *failure = parse_request(exchange);
     if (failure != NULL) {
         respond_failure(exchange, failure);
     } else if (exchange_authorize_range(exchange, RIGHT_READ, &exchange->watch->range)) {

@@ -7,7 +7,7 @@
  *
  * Invariants:
  * (1) a round has at most one inquiry under way for each member
- * (2) a cached reply has passed take_reply()
+ * (2) a cached reply has passed parse_reply()
  * (3) no inquiry refers to an exchange: waiting requests poll, so they may end at any time
  */
 
@@ -149,8 +149,8 @@ static bool split_reply(struct bytes reply, struct bytes *out_samples, struct by
     return out_samples->count > 0 && out_raft->count > 0;
 }
 
-static bool take_reply(enum inquiry_kind kind, struct bytes reply, struct bytes *out_samples,
-                       struct bytes *out_raft)
+static bool parse_reply(enum inquiry_kind kind, struct bytes reply, struct bytes *out_samples,
+                        struct bytes *out_raft)
 {
     if (kind == INQUIRY_EVENTS) return cluster_events_are_valid(reply);
     return json_is_valid(reply) && split_reply(reply, out_samples, out_raft);
@@ -165,7 +165,7 @@ static void respondent_end(struct round *round, struct respondent *respondent, e
     struct bytes samples = bytes_make(NULL, 0);
     struct bytes raft = bytes_make(NULL, 0);
     if (reply != NULL && (respondent->group != round->group ||
-                          !take_reply(round->kind, buf_bytes(reply), &samples, &raft))) {
+                          !parse_reply(round->kind, buf_bytes(reply), &samples, &raft))) {
         buf_release(TL_TAKE(&reply));
         end = INQUIRY_LOST;
     }

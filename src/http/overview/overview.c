@@ -72,7 +72,7 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
 
 void overview_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     inquirer_ask(exchange, INQUIRY_REPORT, 0, on_reports, NULL);
 }
 
@@ -96,8 +96,8 @@ static void on_histories(struct exchange *exchange, struct round *round, const v
 }
 
 /* Parses an optional number. Responds with an error and returns false if it is out of range. */
-static bool take_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
-                        uint64_t max, const char *expected, uint64_t *value)
+static bool parse_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
+                         uint64_t max, const char *expected, uint64_t *value)
 {
     if (!param->is_present) return true;
     if (parse_u64(param->value, value) && *value >= min && *value <= max) return true;
@@ -110,8 +110,8 @@ void overview_history_serve(struct exchange *exchange)
     _Static_assert(TABLETS_COUNT == 24, "the message names it");
     struct query_param param = {.name = "group"};
     uint64_t group = NODE_DATA_GROUP;
-    if (!exchange_take_get(exchange, &param, 1) ||
-        !take_number(exchange, &param, 0, TABLETS_COUNT, "a number from 0 to 24", &group)) {
+    if (!exchange_expect_get(exchange, &param, 1) ||
+        !parse_number(exchange, &param, 0, TABLETS_COUNT, "a number from 0 to 24", &group)) {
         return;
     }
     inquirer_ask(exchange, INQUIRY_HISTORY, (raft_group)group, on_histories, NULL);
@@ -238,11 +238,11 @@ void events_serve(struct exchange *exchange)
     struct query_param params[] = {{.name = "since"}, {.name = "limit"}};
     struct events_query *query = exchange_alloc(exchange, sizeof *query);
     *query = (struct events_query){.limit = EVENTS_LIMIT_DEFAULT};
-    if (!exchange_take_get(exchange, params, TL_COUNT_OF(params)) ||
-        !take_number(exchange, &params[0], 0, UINT64_MAX, "a time in milliseconds since 1970",
-                     &query->since_ms) ||
-        !take_number(exchange, &params[1], 1, EVENTS_LIMIT_MAX, "a number from 1 to 1000",
-                     &query->limit)) {
+    if (!exchange_expect_get(exchange, params, TL_COUNT_OF(params)) ||
+        !parse_number(exchange, &params[0], 0, UINT64_MAX, "a time in milliseconds since 1970",
+                      &query->since_ms) ||
+        !parse_number(exchange, &params[1], 1, EVENTS_LIMIT_MAX, "a number from 1 to 1000",
+                      &query->limit)) {
         return;
     }
     inquirer_ask(exchange, INQUIRY_EVENTS, 0, on_events, query);

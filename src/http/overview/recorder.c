@@ -153,7 +153,7 @@ static uint64_t rate_of(uint64_t count, uint64_t span_ms)
 }
 
 /* Returns a histogram of the log commits since the previous call. */
-static struct histogram take_commits(struct http_server *server)
+static struct histogram sample_commits(struct http_server *server)
 {
     const struct histogram *all = &pump_get_metrics(server->pump)->log_commit_us;
     struct histogram *earlier = &server->recorder->commits_us;
@@ -183,7 +183,7 @@ void recorder_sample(struct http_server *server)
     uint64_t now_ns = http_now_ns();
     uint64_t span_ms = TL_MAX((now_ns - recorder->sampled_ns) / NS_PER_MS, SAMPLE_INTERVAL_MS);
     const struct http_traffic *traffic = &server->traffic;
-    const struct histogram commits_us = take_commits(server);
+    const struct histogram commits_us = sample_commits(server);
 
     recorder->samples[recorder->samples_count++ % SAMPLES_MAX] = (struct sample){
         .time_ms = http_clock_ms(),

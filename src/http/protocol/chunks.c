@@ -10,7 +10,7 @@ static bool is_text(uint8_t byte)
     return (byte >= ' ' && byte != 0x7f) || byte == '\t';
 }
 
-static void take_digit(struct chunks *chunks, uint8_t byte)
+static void scan_digit(struct chunks *chunks, uint8_t byte)
 {
     int digit = hex_digit(byte);
     if (digit >= 0) {
@@ -27,21 +27,21 @@ static void take_digit(struct chunks *chunks, uint8_t byte)
 
 /* Handles a byte within a line. The next state is state_of_cr after a CR, state_of_text after text,
  * and CHUNKS_WRONG after any other byte. */
-static void take_text(struct chunks *chunks, uint8_t byte, enum chunks_state state_of_text,
+static void scan_text(struct chunks *chunks, uint8_t byte, enum chunks_state state_of_text,
                       enum chunks_state state_of_cr)
 {
     chunks->state = byte == '\r' ? state_of_cr : is_text(byte) ? state_of_text : CHUNKS_WRONG;
 }
 
-static void take_byte(struct chunks *chunks, uint8_t byte)
+static void scan_byte(struct chunks *chunks, uint8_t byte)
 {
     switch (chunks->state) {
     case CHUNKS_SIZE:
     case CHUNKS_DIGITS:
-        take_digit(chunks, byte);
+        scan_digit(chunks, byte);
         return;
     case CHUNKS_EXTENSION:
-        take_text(chunks, byte, CHUNKS_EXTENSION, CHUNKS_SIZE_LF);
+        scan_text(chunks, byte, CHUNKS_EXTENSION, CHUNKS_SIZE_LF);
         return;
     case CHUNKS_SIZE_LF:
         chunks->state = byte != '\n'       ? CHUNKS_WRONG
@@ -55,10 +55,10 @@ static void take_byte(struct chunks *chunks, uint8_t byte)
         chunks->state = byte == '\n' ? CHUNKS_SIZE : CHUNKS_WRONG;
         return;
     case CHUNKS_TRAILER:
-        take_text(chunks, byte, CHUNKS_TRAILER_LINE, CHUNKS_END_LF);
+        scan_text(chunks, byte, CHUNKS_TRAILER_LINE, CHUNKS_END_LF);
         return;
     case CHUNKS_TRAILER_LINE:
-        take_text(chunks, byte, CHUNKS_TRAILER_LINE, CHUNKS_TRAILER_LF);
+        scan_text(chunks, byte, CHUNKS_TRAILER_LINE, CHUNKS_TRAILER_LF);
         return;
     case CHUNKS_TRAILER_LF:
         chunks->state = byte == '\n' ? CHUNKS_TRAILER : CHUNKS_WRONG;
@@ -71,10 +71,10 @@ static void take_byte(struct chunks *chunks, uint8_t byte)
     case CHUNKS_WRONG:
         break;
     }
-    TL_ASSERT(false); /* chunks_take() handles the remaining states */
+    TL_ASSERT(false); /* chunks_check() handles the remaining states */
 }
 
-void chunks_take(struct chunks *chunks, struct bytes received)
+void chunks_check(struct chunks *chunks, struct bytes received)
 {
     while (received.count > 0 && chunks->state != CHUNKS_END && chunks->state != CHUNKS_WRONG) {
         size_t count = 1;
@@ -84,7 +84,7 @@ void chunks_take(struct chunks *chunks, struct bytes received)
             chunks->left -= count;
             if (chunks->left == 0) chunks->state = CHUNKS_DATA_CR;
         } else {
-            take_byte(chunks, received.data[0]);
+            scan_byte(chunks, received.data[0]);
         }
         received = bytes_skip(received, count);
     }

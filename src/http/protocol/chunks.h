@@ -36,6 +36,6 @@ struct chunks {
 
 /* Checks the next bytes of a body. `chunks` is all zeros before the first call. Stops at
  * CHUNKS_END, ignoring what follows, and at CHUNKS_WRONG. */
-void chunks_take(struct chunks *chunks, struct bytes received);
+void chunks_check(struct chunks *chunks, struct bytes received);
 
 #endif

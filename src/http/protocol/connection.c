@@ -35,18 +35,19 @@
 #define ABORTED_CREDIT_BYTES (16u * 1024u * 1024u)
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
-struct connection *http_connection_of_tcp(void *tcp)
+struct http_connection *http_connection_of_tcp(void *tcp)
 {
     /* tcp->data belongs to h2o. */
-    struct connection *connection = TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp);
+    struct http_connection *connection =
+        TL_CONTAINER_OF((uv_tcp_t *)tcp, struct http_connection, tcp);
     TL_ASSERT(connection->magic == CONNECTION_MAGIC);
     return connection;
 }
 
-struct connection *http_connection_of_request(const h2o_req_t *req)
+struct http_connection *http_connection_of_request(const h2o_req_t *req)
 {
     const h2o_socket_t *socket = req->conn->callbacks->get_socket(req->conn);
-    return TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
+    return TL_CAST(http_connection, socket->on_close.data, CONNECTION_MAGIC);
 }
 
 static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
@@ -57,7 +58,7 @@ static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
 
 /* ---- memory held for clients ---- */
 
-static size_t held_bytes_of(const struct connection *connection)
+static size_t held_bytes_of(const struct http_connection *connection)
 {
     if (connection->is_aborted && !connection->is_admitted) return 0;
     if (connection->http2 != NULL) return http2_held_bytes(connection->http2);
@@ -73,7 +74,7 @@ static size_t held_bytes_of(const struct connection *connection)
 /* Updates the place of an HTTP/2 connection in http1->holding. Such a connection may hold memory
  * for days. It is listed only while the server waits for its client, so that it does not hide slow
  * clients from http_reserve_memory(). */
-static void list_http2(struct connection *connection)
+static void list_http2(struct http_connection *connection)
 {
     uint64_t since_ms = http2_waiting_since_ms(connection->http2);
     if (since_ms == UINT64_MAX) {
@@ -98,7 +99,7 @@ static void maybe_trim_heap(struct http_server *server, size_t added_bytes)
     (void)malloc_trim(0);
 }
 
-void http_connection_count(struct connection *connection)
+void http_connection_count(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     size_t bytes = held_bytes_of(connection);
@@ -131,7 +132,7 @@ void http_connection_count(struct connection *connection)
     }
 }
 
-void http_connection_wait(struct connection *connection)
+void http_connection_wait(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     connection->waiting_since_ms = uv_now(server->loop);
@@ -139,20 +140,20 @@ void http_connection_wait(struct connection *connection)
         move_to_end(&server->http1->holding, &connection->holding);
 }
 
-void http_connection_begin_stream(struct connection *connection)
+void http_connection_begin_stream(struct http_connection *connection)
 {
     move_to_end(&connection->server->http1->streaming, &connection->link);
     (void)http_input_start(connection); /* after a failure, the next write fails too */
 }
 
-void http_connection_place(struct connection *connection, bool is_working)
+void http_connection_place(struct http_connection *connection, bool is_working)
 {
     struct http1 *http1 = connection->server->http1;
     move_to_end(is_working ? &http1->streaming : &http1->connections, &connection->link);
 }
 
 /* Returns whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
-static bool is_slow(const struct connection *connection)
+static bool is_slow(const struct http_connection *connection)
 {
     if (connection->http2 != NULL) {
         uint64_t since_ms = http2_waiting_since_ms(connection->http2);
@@ -171,7 +172,7 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
     h2o_linklist_t *link = server->http1->holding.next;
     for (uint32_t i = 0; i < SLOW_CLIENT_CHECKS_MAX && link != &server->http1->holding; i++) {
         if (server->held_bytes - server->http1->aborted_bytes + bytes <= bytes_max) break;
-        struct connection *connection = TL_CONTAINER_OF(link, struct connection, holding);
+        struct http_connection *connection = TL_CONTAINER_OF(link, struct http_connection, holding);
         link = link->next;
         if (is_slow(connection)) http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     }
@@ -179,7 +180,8 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
     return server->held_bytes - credit_bytes + bytes <= bytes_max;
 }
 
-bool http_connection_reserve(const struct connection *connection, size_t bytes, size_t bytes_max)
+bool http_connection_reserve(const struct http_connection *connection, size_t bytes,
+                             size_t bytes_max)
 {
     if (connection->is_admitted) return http_reserve_memory(connection->server, bytes, bytes_max);
     return held_bytes_of(connection) + bytes <= HTTP_STRANGER_BYTES_MAX;
@@ -187,8 +189,8 @@ bool http_connection_reserve(const struct connection *connection, size_t bytes, 
 
 /* ---- the end of a connection ---- */
 
-static bool refuse_the_rest(struct connection *connection);
-static void continue_as_http2(struct connection *connection);
+static bool refuse_the_rest(struct http_connection *connection);
+static void continue_as_http2(struct http_connection *connection);
 
 static void shut_down(const uv_tcp_t *tcp, int how)
 {
@@ -203,7 +205,8 @@ void http_connections_announce_stop(const struct http_server *server)
     const h2o_linklist_t *lists[] = {&server->http1->connections, &server->http1->streaming};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
-            struct http2_session *session = TL_CONTAINER_OF(link, struct connection, link)->http2;
+            struct http2_session *session =
+                TL_CONTAINER_OF(link, struct http_connection, link)->http2;
             if (session != NULL) http2_announce_stop(session);
         }
     }
@@ -214,7 +217,8 @@ void http_connections_shut_down(const struct http_server *server, int how)
     const h2o_linklist_t *lists[] = {&server->http1->connections, &server->http1->streaming};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
-            struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
+            struct http_connection *connection =
+                TL_CONTAINER_OF(link, struct http_connection, link);
             /* A stranger would have to wait for its turn to notice the shutdown. */
             if (admission_contains(&connection->stranger) &&
                 (how == SHUT_RDWR || !connection->has_received)) {
@@ -231,7 +235,7 @@ void http_connections_shut_down(const struct http_server *server, int how)
 
 static void on_connection_closed(uv_handle_t *handle)
 {
-    struct connection *connection = http_connection_of_tcp(handle);
+    struct http_connection *connection = http_connection_of_tcp(handle);
     struct http_server *server = connection->server;
 
     /* In these two cases h2o has closed only its own descriptor, and the connection continues on a
@@ -262,12 +266,12 @@ static void on_connection_closed(uv_handle_t *handle)
     server->http1->on_connection_closed(server);
 }
 
-void http_connection_close(struct connection *connection)
+void http_connection_close(struct http_connection *connection)
 {
     uv_close((uv_handle_t *)&connection->tcp, on_connection_closed);
 }
 
-static void end_refusal(struct connection *connection)
+static void end_refusal(struct http_connection *connection)
 {
     h2o_timeout_unlink(&connection->refusal_timeout);
     uv_close((uv_handle_t *)&connection->tcp, on_connection_closed);
@@ -275,10 +279,10 @@ static void end_refusal(struct connection *connection)
 
 static void on_refusal_timeout(h2o_timeout_entry_t *entry)
 {
-    end_refusal(TL_CONTAINER_OF(entry, struct connection, refusal_timeout));
+    end_refusal(TL_CONTAINER_OF(entry, struct http_connection, refusal_timeout));
 }
 
-void http_connection_discard(struct connection *connection)
+void http_connection_discard(struct http_connection *connection)
 {
     uint8_t *discarded = connection->server->http1->input;
     if (http_input_receive(connection, discarded, HTTP_PIECE_BYTES) < 0) end_refusal(connection);
@@ -288,7 +292,7 @@ void http_connection_discard(struct connection *connection)
  * may lose the response (RFC 9112 9.6). So the connection of a refused request is closed for
  * sending only, and further input is discarded until the client closes it too, for a second at
  * most. Returns false if the connection has ended already. */
-static bool refuse_the_rest(struct connection *connection)
+static bool refuse_the_rest(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     uv_tcp_t *tcp = &connection->tcp;
@@ -309,7 +313,7 @@ static bool refuse_the_rest(struct connection *connection)
 }
 
 /* Duplicates the descriptor for refuse_the_rest(), because h2o closes its own. */
-static void keep_for_refusal(struct connection *connection)
+static void keep_for_refusal(struct http_connection *connection)
 {
     int fd;
     if (uv_fileno((uv_handle_t *)&connection->tcp, &fd) != 0) return;
@@ -318,7 +322,7 @@ static void keep_for_refusal(struct connection *connection)
 }
 
 /* Responds to a request that has not arrived completely, which h2o cannot do while it reads. */
-static void send_refusal(struct connection *connection, const struct failure *failure)
+static void send_refusal(struct http_connection *connection, const struct failure *failure)
 {
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
@@ -348,7 +352,7 @@ static void send_refusal(struct connection *connection, const struct failure *fa
 }
 
 /* Makes the current or next write fail, upon which h2o frees the request and closes the socket. */
-static void fail_writes(struct connection *connection)
+static void fail_writes(struct http_connection *connection)
 {
     shut_down(&connection->tcp, SHUT_RDWR);
     http_link(&connection->server->http1->failing, &connection->failing);
@@ -360,7 +364,8 @@ void http_connections_resume_aborted(struct http_server *server)
     h2o_linklist_init_anchor(&due);
     h2o_linklist_insert_list(&due, &server->http1->failing);
     while (!h2o_linklist_is_empty(&due)) {
-        struct connection *connection = TL_CONTAINER_OF(due.next, struct connection, failing);
+        struct http_connection *connection =
+            TL_CONTAINER_OF(due.next, struct http_connection, failing);
         move_to_end(&server->http1->failing, &connection->failing);
         struct exchange *exchange = connection->exchange;
         if (exchange != NULL && exchange->has_responded && exchange->waiting == EXCHANGE_PAUSED)
@@ -368,7 +373,7 @@ void http_connections_resume_aborted(struct http_server *server)
     }
 }
 
-void http_connection_abort(struct connection *connection, const struct failure *failure)
+void http_connection_abort(struct http_connection *connection, const struct failure *failure)
 {
     TL_ASSERT(!connection->is_aborted);
     if (connection->http2 != NULL) {
@@ -394,7 +399,7 @@ void http_connection_abort(struct connection *connection, const struct failure *
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
 }
 
-void http_connection_drop(struct connection *connection)
+void http_connection_drop(struct http_connection *connection)
 {
     h2o_socket_t *socket = connection->socket;
     TL_ASSERT(h2o_socket_is_reading(socket));
@@ -402,7 +407,7 @@ void http_connection_drop(struct connection *connection)
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
 }
 
-void http_connection_cut(struct connection *connection)
+void http_connection_cut(struct http_connection *connection)
 {
     if (connection->refused_fd >= 0) (void)close(connection->refused_fd);
     connection->refused_fd = -1;
@@ -426,7 +431,7 @@ void http_connection_cut(struct connection *connection)
  * is recognized by the number of bytes that were sent after the last response to a request. */
 static void on_socket_closed(void *memory)
 {
-    struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
+    struct http_connection *connection = TL_CAST(http_connection, memory, CONNECTION_MAGIC);
     size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
     http_unlink(&connection->written);
     http_unlink(&connection->failing);
@@ -444,7 +449,7 @@ static void on_socket_closed(void *memory)
 
 /* h2o waits for more input until it has the four bytes "PRI ". It cannot release a socket without
  * closing it, so the connection continues on a duplicate of the descriptor. */
-bool http_connection_maybe_switch(struct connection *connection)
+bool http_connection_maybe_switch(struct http_connection *connection)
 {
     const h2o_buffer_t *input = connection->socket->input;
     struct bytes received = bytes_make(input->bytes, input->size);
@@ -461,7 +466,7 @@ bool http_connection_maybe_switch(struct connection *connection)
 }
 
 /* Starts the HTTP/2 session on the duplicated descriptor, after h2o has closed the original. */
-static void continue_as_http2(struct connection *connection)
+static void continue_as_http2(struct http_connection *connection)
 {
     struct buf *preface = TL_TAKE(&connection->preface);
     int err = uv_tcp_init(connection->server->loop, &connection->tcp);
@@ -478,7 +483,7 @@ static void continue_as_http2(struct connection *connection)
 
 /* ---- requests as they arrive ---- */
 
-void http_connection_take_input(struct connection *connection, size_t new_bytes)
+void http_connection_scan_input(struct http_connection *connection, size_t new_bytes)
 {
     const h2o_buffer_t *input = connection->socket->input;
     struct head *head = &connection->head;
@@ -493,12 +498,12 @@ void http_connection_take_input(struct connection *connection, size_t new_bytes)
         checked_bytes = head->bytes;
     }
     if (!head->is_chunked) return;
-    chunks_take(&connection->chunks, bytes_skip(request, checked_bytes));
+    chunks_check(&connection->chunks, bytes_skip(request, checked_bytes));
     if (connection->chunks.state != CHUNKS_WRONG) return;
     connection->failure = failure_of_refusal(REFUSAL_CHUNKS);
 }
 
-const struct failure *http_connection_check(const struct connection *connection)
+const struct failure *http_connection_check(const struct http_connection *connection)
 {
     const struct head *head = &connection->head;
     if (connection->failure != NULL) return connection->failure;
@@ -510,7 +515,7 @@ const struct failure *http_connection_check(const struct connection *connection)
 
 /* Removes the text up to and including `end` from *rest, and returns it without `end`. Returns an
  * empty text if `end` does not occur. */
-static struct bytes take_until(struct bytes *rest, char end)
+static struct bytes read_until(struct bytes *rest, char end)
 {
     const uint8_t *found = rest->count > 0 ? memchr(rest->data, end, rest->count) : NULL;
     if (found == NULL) return bytes_make(NULL, 0);
@@ -523,13 +528,13 @@ static struct bytes take_until(struct bytes *rest, char end)
 static struct bytes find_target(const h2o_buffer_t *input)
 {
     struct bytes rest = bytes_make(input->bytes, TL_MIN(input->size, HEAD_BYTES_MAX));
-    (void)take_until(&rest, ' ');
-    return take_until(&rest, ' ');
+    (void)read_until(&rest, ' ');
+    return read_until(&rest, ' ');
 }
 
 /* Refuses a partly received body if it is too large for its resource or for the remaining
  * memory. */
-static void check_body(struct connection *connection)
+static void check_body(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     const h2o_buffer_t *input = connection->socket->input;
@@ -548,7 +553,7 @@ static void check_body(struct connection *connection)
 
 /* Authenticates the caller before a large body arrives, so that only an admitted caller can make
  * the node buffer it. The router authenticates the caller again when the request is complete. */
-static void maybe_check_caller(struct connection *connection)
+static void maybe_check_caller(struct http_connection *connection)
 {
     const struct head *head = &connection->head;
     if (connection->failure != NULL || !head->has_large_body || connection->is_caller_checked) {
@@ -574,7 +579,7 @@ static void maybe_check_caller(struct connection *connection)
     connection->failure = failure_of_refusal(refusal);
 }
 
-bool http_connection_check_caller(struct connection *connection)
+bool http_connection_check_caller(struct http_connection *connection)
 {
     bool is_head_only = connection->socket->input->size == connection->head.bytes;
     if (connection->failure != NULL || !is_head_only) return true;
@@ -584,7 +589,7 @@ bool http_connection_check_caller(struct connection *connection)
     return false;
 }
 
-void http_connection_check_input(struct connection *connection)
+void http_connection_check_input(struct http_connection *connection)
 {
     TL_ASSERT(h2o_socket_is_reading(connection->socket));
     maybe_check_caller(connection);
@@ -597,7 +602,7 @@ void http_connection_check_input(struct connection *connection)
 
 /* ---- the end of a request ---- */
 
-bool http_connection_is_lost(struct connection *connection)
+bool http_connection_is_lost(struct http_connection *connection)
 {
     bool has_read = connection->has_read;
     connection->has_read = false;
@@ -614,7 +619,7 @@ bool http_connection_is_lost(struct connection *connection)
 void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
 {
     (void)logger;
-    struct connection *connection = http_connection_of_request(req);
+    struct http_connection *connection = http_connection_of_request(req);
     connection->responded_bytes = connection->socket->bytes_written;
     connection->has_had_request = true; /* h2o may have refused the request without a handler */
     connection->waiting_since_ms = uv_now(connection->server->loop);
@@ -644,9 +649,9 @@ static void set_limits(const uv_tcp_t *tcp)
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
 }
 
-static struct connection *connection_create(struct http_server *server)
+static struct http_connection *connection_create(struct http_server *server)
 {
-    struct connection *connection = calloc(1, sizeof *connection);
+    struct http_connection *connection = calloc(1, sizeof *connection);
     TL_ASSERT(connection != NULL);
     connection->magic = CONNECTION_MAGIC;
     connection->server = server;
@@ -665,7 +670,7 @@ static bool close_idlest(struct http_server *server)
 {
     h2o_linklist_t *link = server->http1->connections.next;
     for (uint32_t i = 0; i < SLOW_CLIENT_CHECKS_MAX && link != &server->http1->connections; i++) {
-        struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
+        struct http_connection *connection = TL_CONTAINER_OF(link, struct http_connection, link);
         link = link->next;
         bool has_owner = connection->socket != NULL || connection->http2 != NULL;
         if (!has_owner || connection->is_aborted || !is_slow(connection)) continue;
@@ -689,7 +694,7 @@ static bool close_another(struct http_server *server)
 
 void http_connection_accept(struct http_server *server, uv_stream_t *listener)
 {
-    struct connection *connection = connection_create(server);
+    struct http_connection *connection = connection_create(server);
     uv_stream_t *stream = (uv_stream_t *)&connection->tcp;
     if (!admission_accept(listener, &connection->tcp)) {
         server->counters.accept_failures_count++;

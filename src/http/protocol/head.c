@@ -54,7 +54,7 @@ static void count_field(struct bytes line, struct head_fields *fields)
 
 /* Removes a line from the beginning of `rest`, and stores it without its CR LF. Returns false if
  * the line is incomplete or does not end with CR LF. */
-static bool take_line(struct bytes *rest, struct bytes *out_line)
+static bool read_line(struct bytes *rest, struct bytes *out_line)
 {
     const uint8_t *end = rest->count > 0 ? memchr(rest->data, '\n', rest->count) : NULL;
     if (end == NULL || end == rest->data || end[-1] != '\r') return false;
@@ -64,7 +64,7 @@ static bool take_line(struct bytes *rest, struct bytes *out_line)
     return true;
 }
 
-/* Returns the error after take_line() has failed, or NULL if the line is only incomplete. */
+/* Returns the error after read_line() has failed, or NULL if the line is only incomplete. */
 static const struct failure *refuse_line(struct bytes received, struct bytes rest)
 {
     bool has_end = rest.count > 0 && memchr(rest.data, '\n', rest.count) != NULL;
@@ -85,13 +85,13 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
     struct bytes line;
     struct head_fields fields = {.authorization = bytes_make(received.data, 0)};
 
-    if (!take_line(&rest, &request_line)) return refuse_line(received, rest);
+    if (!read_line(&rest, &request_line)) return refuse_line(received, rest);
     /* An empty line may precede the request (RFC 9112 2.2). */
-    if (request_line.count == 0 && !take_line(&rest, &request_line))
+    if (request_line.count == 0 && !read_line(&rest, &request_line))
         return refuse_line(received, rest);
 
     for (;;) {
-        if (!take_line(&rest, &line)) return refuse_line(received, rest);
+        if (!read_line(&rest, &line)) return refuse_line(received, rest);
         if (line.count == 0) break;
         bool is_folded = is_blank(line.data[0]);
         if (is_folded) return failure_of_refusal(REFUSAL_HEAD_LINE);
@@ -131,7 +131,7 @@ void head_move_blanks(uint8_t *data, const struct head *head)
 {
     struct bytes rest = bytes_make(data, head->bytes);
     bool is_header = false; /* the request line comes first */
-    for (struct bytes line; take_line(&rest, &line);) {
+    for (struct bytes line; read_line(&rest, &line);) {
         if (line.count == 0) continue;
         if (is_header) move_blanks(data + (line.data - data), line.count);
         is_header = true;

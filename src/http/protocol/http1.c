@@ -14,7 +14,7 @@
 struct http1_exchange {
     struct exchange exchange;
     h2o_req_t *req; /* the request in whose pool this struct is allocated */
-    struct connection *connection;
+    struct http_connection *connection;
     h2o_generator_t generator;
 };
 
@@ -105,14 +105,14 @@ static void count_memory(struct exchange *exchange)
 static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, size_t bytes,
                            size_t bytes_max)
 {
-    const struct connection *connection = http1_of(exchange)->connection;
+    const struct http_connection *connection = http1_of(exchange)->connection;
     size_t counted_bytes = TL_MIN(old_bytes, connection->held_bytes);
     return http_connection_reserve(connection, bytes - counted_bytes, bytes_max);
 }
 
 static bool has_next(const struct exchange *exchange)
 {
-    const struct connection *connection = http1_of(exchange)->connection;
+    const struct http_connection *connection = http1_of(exchange)->connection;
     size_t request_bytes = connection->head.bytes + exchange->request.body.count;
     return !connection->head.is_chunked && connection->socket->input->size > request_bytes;
 }
@@ -134,7 +134,7 @@ static void dispose(void *memory)
     http1->connection->exchange = NULL;
 }
 
-static struct exchange *create_exchange(struct connection *connection, h2o_req_t *req)
+static struct exchange *create_exchange(struct http_connection *connection, h2o_req_t *req)
 {
     const h2o_headers_t *headers = &req->headers;
     struct http_field *fields = NULL;
@@ -166,7 +166,7 @@ static struct exchange *create_exchange(struct connection *connection, h2o_req_t
 static int on_request(h2o_handler_t *handler, h2o_req_t *req)
 {
     (void)handler;
-    struct connection *connection = http_connection_of_request(req);
+    struct http_connection *connection = http_connection_of_request(req);
     connection->has_had_request = true;
     if (http_connection_is_lost(connection)) { /* its pipelined requests are dropped too */
         connection->server->counters.abandoned_count++;

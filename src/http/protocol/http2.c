@@ -1,7 +1,7 @@
 /* http2.c - opens HTTP/2 sessions, runs them in each turn, and closes them.
  *
  * h2o accepts every connection, and hands it over when its plaintext begins with "PRI ". The
- * session continues on a duplicate of the descriptor, with the same struct connection, so the
+ * session continues on a duplicate of the descriptor, with the same struct http_connection, so the
  * limits on memory and connections in connection.c apply to both protocols.
  *
  * A stopping server sends GOAWAY twice (RFC 9113 6.8). The first one tells the client to send no
@@ -41,7 +41,7 @@
 
 size_t http2_held_bytes(const struct http2_session *session)
 {
-    const struct connection *connection = session->connection;
+    const struct http_connection *connection = session->connection;
     size_t bytes = session->calls_bytes + session->library_bytes;
     if (connection->is_admitted)
         bytes -= TL_MIN(session->library_bytes, (size_t)LIBRARY_BASE_BYTES);
@@ -155,7 +155,7 @@ static void on_linger_over(h2o_timeout_entry_t *entry)
  * discards input for up to a second. */
 static void end_session(struct http2_session *session, bool lingers)
 {
-    struct connection *connection = session->connection;
+    struct http_connection *connection = session->connection;
     connection->is_aborted = true;
     while (!h2o_linklist_is_empty(&session->calls)) {
         http2_call_destroy(TL_CONTAINER_OF(session->calls.next, struct http2_call, link));
@@ -229,7 +229,7 @@ static bool submit_settings(struct http2_session *session)
                                                              HTTP2_SESSION_WINDOW_BYTES) == 0;
 }
 
-void http2_session_open(struct connection *connection, struct bytes received)
+void http2_session_open(struct http_connection *connection, struct bytes received)
 {
     struct http_server *server = connection->server;
     struct http2_session *session = calloc(1, sizeof *session);
@@ -303,7 +303,7 @@ static void place_connection(struct http2_session *session)
  * not wait for the large ones of other clients. */
 static bool run_session(struct http2_session *session, size_t *budget_bytes)
 {
-    struct connection *connection = session->connection;
+    struct http_connection *connection = session->connection;
     http2_requests_serve(session);
     if (credentials_has_client_expired(connection->tls)) http2_stop(session);
     if (session->is_ending && !connection->is_aborted) end_streams(session);
@@ -354,9 +354,9 @@ void http2_end_writes(struct http_server *server)
 
 /* Runs a session, and removes it from its list. Returns whether the session must run again in the
  * next turn. A stranger waits among the other strangers instead. */
-static bool take_turn(struct http2_session *session, size_t *budget_bytes)
+static bool run_turn(struct http2_session *session, size_t *budget_bytes)
 {
-    struct connection *connection = session->connection;
+    struct http_connection *connection = session->connection;
     if (session->frames == NULL) {
         h2o_linklist_unlink(&session->active);
         if (session->is_broken) close_socket(session);
@@ -384,7 +384,7 @@ bool http2_on_turn(struct http_server *server)
     do {
         struct http2_session *session = TL_CONTAINER_OF(due.next, struct http2_session, active);
         h2o_linklist_t *list = budget_bytes > 0 ? &served : active;
-        if (take_turn(session, &budget_bytes)) h2o_linklist_insert(list, &session->active);
+        if (run_turn(session, &budget_bytes)) h2o_linklist_insert(list, &session->active);
     } while (!h2o_linklist_is_empty(&due) && uv_hrtime() < deadline_ns);
 
     /* Sessions for which this turn had no time go first in the next one. */

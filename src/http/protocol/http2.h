@@ -54,7 +54,7 @@ struct http2 {
 
 struct http2_session {
     uint32_t magic;
-    struct connection *connection;
+    struct http_connection *connection;
     struct http_server *server;
     nghttp2_session *frames; /* owned; NULL once the session has ended and its socket is closing */
     h2o_linklist_t active;   /* the link in http2->active */

@@ -23,7 +23,7 @@ struct http2_spare {
     struct http2_spare *next;
 };
 
-static void *take_block(struct http2 *http2, size_t bytes)
+static void *allocate_block(struct http2 *http2, size_t bytes)
 {
     if (spares_count_max == 0 || bytes > (HTTP2_SPARE_LISTS - 1) * HTTP2_SPARE_STEP_BYTES) {
         return malloc(bytes);
@@ -39,7 +39,7 @@ static void *take_block(struct http2 *http2, size_t bytes)
 static void *library_malloc(size_t bytes, void *context)
 {
     struct http2_session *session = http2_session_of(context);
-    void *block = take_block(session->server->http2, bytes);
+    void *block = allocate_block(session->server->http2, bytes);
     session->library_bytes += malloc_usable_size(block);
     return block;
 }

@@ -205,7 +205,7 @@ static bool grow_body(struct http2_call *call, size_t count)
     return true;
 }
 
-static void take_data(struct http2_call *call, struct bytes data)
+static void append_data(struct http2_call *call, struct bytes data)
 {
     struct http2_session *session = call->session;
     call->received_bytes += data.count;
@@ -351,7 +351,7 @@ static int on_data(nghttp2_session *frames, uint8_t flags, int32_t id, const uin
     if (nghttp2_session_consume_connection(frames, count) != 0) return NGHTTP2_ERR_CALLBACK_FAILURE;
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || call->head.failure != NULL || call->has_ended || count == 0) return 0;
-    if (!session->connection->is_aborted) take_data(call, bytes_make(data, count));
+    if (!session->connection->is_aborted) append_data(call, bytes_make(data, count));
     return 0;
 }
 

@@ -222,7 +222,7 @@ static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, si
                            size_t bytes_max)
 {
     const struct http2_call *call = call_of(exchange);
-    const struct connection *connection = call->session->connection;
+    const struct http_connection *connection = call->session->connection;
     size_t counted_bytes = TL_MIN(old_bytes, call->held_bytes);
     if (bytes <= HTTP_SMALL_BYTES &&
         call->session->calls_bytes + bytes - counted_bytes <= HTTP2_ASSURED_BYTES)

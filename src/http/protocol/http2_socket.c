@@ -60,7 +60,7 @@ static void parse_records(struct http2_session *session, uint64_t deadline_ns)
 /* Returns whether the session has input that has left the socket and is not parsed yet. */
 static bool has_input(const struct http2_session *session)
 {
-    const struct connection *connection = session->connection;
+    const struct http_connection *connection = session->connection;
     return !connection->is_aborted && (session->unparsed != NULL ||
                                        (connection->tls != NULL && tls_has_input(connection->tls)));
 }
@@ -68,7 +68,7 @@ static bool has_input(const struct http2_session *session)
 /* Reads from the socket. An aborted session discards the bytes. */
 static void receive(struct http2_session *session, uint64_t deadline_ns)
 {
-    struct connection *connection = session->connection;
+    struct http_connection *connection = session->connection;
     uint8_t *buffer = session->server->http1->input;
     ssize_t count = http_input_receive(connection, buffer, HTTP_PIECE_BYTES);
     if (count < 0) http2_break(session);
@@ -82,7 +82,7 @@ static void receive(struct http2_session *session, uint64_t deadline_ns)
 
 void http2_socket_read(struct http2_session *session, uint64_t deadline_ns)
 {
-    struct connection *connection = session->connection;
+    struct http_connection *connection = session->connection;
     if (!has_input(session)) {
         receive(session, deadline_ns);
     } else if (session->unparsed != NULL) {
@@ -103,7 +103,7 @@ void http2_socket_read(struct http2_session *session, uint64_t deadline_ns)
 
 static void on_rest_written(uv_write_t *request, int status)
 {
-    struct connection *connection = http_connection_of_tcp(request->handle);
+    struct http_connection *connection = http_connection_of_tcp(request->handle);
     buf_release(TL_TAKE(&connection->records));
     if (uv_is_closing((const uv_handle_t *)request->handle)) return;
     if (status != 0) http2_break(connection->http2);
@@ -115,7 +115,7 @@ static void on_rest_written(uv_write_t *request, int status)
  * failed. Uses send(), which costs less than libuv's write; see socket.c. */
 static bool write_socket(struct http2_session *session, struct bytes bytes)
 {
-    struct connection *connection = session->connection;
+    struct http_connection *connection = session->connection;
     uv_stream_t *stream = (uv_stream_t *)&connection->tcp;
     uv_os_fd_t fd;
     if (uv_fileno((const uv_handle_t *)stream, &fd) != 0) return false;

@@ -17,7 +17,7 @@
  * calls, but libuv repeats its poll as long as 1,024 sockets are ready. */
 #define POLLED_UNREAD_MAX 512u
 
-ssize_t http_input_receive(struct connection *connection, void *out_bytes, size_t capacity)
+ssize_t http_input_receive(struct http_connection *connection, void *out_bytes, size_t capacity)
 {
     capacity = TL_MIN(capacity, connection->is_admitted ? HTTP_PIECE_BYTES : STRANGER_READ_BYTES);
     uv_os_fd_t fd;
@@ -29,7 +29,7 @@ ssize_t http_input_receive(struct connection *connection, void *out_bytes, size_
     return -1;
 }
 
-static void read_step(struct connection *connection)
+static void read_step(struct http_connection *connection)
 {
     bool is_admitted = connection->is_admitted;
     uint64_t work_ns = http_stranger_begin_work(connection);
@@ -45,7 +45,7 @@ static void read_step(struct connection *connection)
     http_stranger_end_work(connection, work_ns);
 }
 
-void http_input_enqueue(struct connection *connection)
+void http_input_enqueue(struct http_connection *connection)
 {
     struct http1 *http1 = connection->server->http1;
     if (admission_contains(&connection->stranger)) {
@@ -60,7 +60,7 @@ void http_input_enqueue(struct connection *connection)
     http_server_stay_awake(connection->server);
 }
 
-void http_input_forget(struct connection *connection)
+void http_input_forget(struct http_connection *connection)
 {
     if (!h2o_linklist_is_linked(&connection->unread)) return;
     h2o_linklist_unlink(&connection->unread);
@@ -79,7 +79,7 @@ static void on_readable(uv_stream_t *stream, ssize_t count, const uv_buf_t *buff
 {
     (void)count;
     (void)buffer;
-    struct connection *connection = http_connection_of_tcp(stream);
+    struct http_connection *connection = http_connection_of_tcp(stream);
     const struct http1 *http1 = connection->server->http1;
     if (connection->is_admitted && http1->unread_count == 0 &&
         http1->input_ns < HTTP_INPUT_TURN_NS) {
@@ -89,13 +89,13 @@ static void on_readable(uv_stream_t *stream, ssize_t count, const uv_buf_t *buff
     }
 }
 
-bool http_input_start(struct connection *connection)
+bool http_input_start(struct http_connection *connection)
 {
     int err = uv_read_start((uv_stream_t *)&connection->tcp, allocate_nothing, on_readable);
     return err == 0 || err == UV_EALREADY;
 }
 
-static void resume(struct connection *connection)
+static void resume(struct http_connection *connection)
 {
     if (uv_is_closing((const uv_handle_t *)&connection->tcp)) return;
     (void)http_input_start(connection); /* if this fails, so does the read */
@@ -108,8 +108,8 @@ void http_input_on_turn(struct http_server *server)
     struct admission *strangers = &http1->strangers;
     http1->input_ns = 0;
     while (http1->unread_count > 0 && http1->input_ns < HTTP_INPUT_TURN_NS) {
-        struct connection *connection =
-            TL_CONTAINER_OF(http1->unread.next, struct connection, unread);
+        struct http_connection *connection =
+            TL_CONTAINER_OF(http1->unread.next, struct http_connection, unread);
         http_input_forget(connection);
         resume(connection);
     }
@@ -118,10 +118,10 @@ void http_input_on_turn(struct http_server *server)
         http_connection_accept(server, listener);
     }
 
-    struct connection *unparked = http_strangers_unpark(server);
+    struct http_connection *unparked = http_strangers_unpark(server);
     if (unparked != NULL) resume(unparked);
     for (struct admission_entry *entry; (entry = admission_dequeue(strangers)) != NULL;) {
-        resume(TL_CONTAINER_OF(entry, struct connection, stranger));
+        resume(TL_CONTAINER_OF(entry, struct http_connection, stranger));
     }
 
     /* The strangers' turn begins here, so that their output counts against their next input. */

@@ -69,7 +69,7 @@ struct http1 {
 
 /* An accepted connection. It is owned by h2o, or by its HTTP/2 session after a switch. When the
  * owner closes the connection, it is removed from the server's list. */
-struct connection {
+struct http_connection {
     uint32_t magic;
     uv_tcp_t tcp;
     struct http_server *server; /* outlives the connection */
@@ -148,98 +148,99 @@ void http_connections_announce_stop(const struct http_server *server);
  * sent, so it gets a GOAWAY instead of SHUT_RD. */
 void http_connections_shut_down(const struct http_server *server, int how);
 /* Returns the connection that contains the uv_tcp_t, which may be passed as any handle type. */
-struct connection *http_connection_of_tcp(void *tcp);
-struct connection *http_connection_of_request(const h2o_req_t *req);
+struct http_connection *http_connection_of_tcp(void *tcp);
+struct http_connection *http_connection_of_request(const h2o_req_t *req);
 /* h2o calls this logger when the response has been sent, or the connection ends. */
 void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req);
 /* Checks the last `new_bytes` in the socket's buffer, which holds the request as far as it has
  * arrived. The check comes before h2o sees the bytes, because h2o decodes chunks in place. */
-void http_connection_take_input(struct connection *connection, size_t new_bytes);
+void http_connection_scan_input(struct http_connection *connection, size_t new_bytes);
 /* Authenticates the sender of a large body before h2o sees the headers, to which h2o might respond
  * with 100 Continue. Returns false if the connection was aborted. */
-bool http_connection_check_caller(struct connection *connection);
+bool http_connection_check_caller(struct http_connection *connection);
 /* Aborts the connection if its request is invalid or too large. Called while h2o waits for more
  * input. */
-void http_connection_check_input(struct connection *connection);
+void http_connection_check_input(struct http_connection *connection);
 /* Updates held_bytes after the connection's input buffer or exchange has changed. */
-void http_connection_count(struct connection *connection);
+void http_connection_count(struct http_connection *connection);
 /* Moves the connection to http1->streaming, and watches for the client to disconnect. */
-void http_connection_begin_stream(struct connection *connection);
+void http_connection_begin_stream(struct http_connection *connection);
 /* Records that the server begins to wait for the client now. */
-void http_connection_wait(struct connection *connection);
+void http_connection_wait(struct http_connection *connection);
 /* Returns why the request that has just arrived is ambiguous, or NULL if it is not. */
-const struct failure *http_connection_check(const struct connection *connection);
+const struct failure *http_connection_check(const struct http_connection *connection);
 /* Returns, at the start of a request, whether the client has disconnected. */
-bool http_connection_is_lost(struct connection *connection);
+bool http_connection_is_lost(struct http_connection *connection);
 /* Closes the connection. A request that has not arrived completely gets `failure` as its
  * response. */
-void http_connection_abort(struct connection *connection, const struct failure *failure);
+void http_connection_abort(struct http_connection *connection, const struct failure *failure);
 /* Resumes the paused responses of aborted connections, so that h2o fails and frees them.
  * They would otherwise keep their memory until all earlier paused exchanges have had a turn. */
 void http_connections_resume_aborted(struct http_server *server);
 /* Closes a connection from which h2o is reading, without a response. */
-void http_connection_drop(struct connection *connection);
+void http_connection_drop(struct http_connection *connection);
 /* Closes a connection in any state, without sending anything. */
-void http_connection_cut(struct connection *connection);
+void http_connection_cut(struct http_connection *connection);
 /* Reads and discards the input that follows a refused request. */
-void http_connection_discard(struct connection *connection);
+void http_connection_discard(struct http_connection *connection);
 /* Takes the connection away from h2o if its input begins with the HTTP/2 preface. Returns whether
  * it did. */
-bool http_connection_maybe_switch(struct connection *connection);
+bool http_connection_maybe_switch(struct http_connection *connection);
 /* Moves an HTTP/2 connection to the end of http1->streaming if is_working, and otherwise of
  * http1->connections. */
-void http_connection_place(struct connection *connection, bool is_working);
+void http_connection_place(struct http_connection *connection, bool is_working);
 /* Closes the socket of a session that has ended, and then destroys the session. */
-void http_connection_close(struct connection *connection);
+void http_connection_close(struct http_connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
  * slow clients if that is necessary. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
 /* Returns whether a connection may allocate `bytes`: within the limit of one stranger, or else as
  * by http_reserve_memory(). */
-bool http_connection_reserve(const struct connection *connection, size_t bytes, size_t bytes_max);
+bool http_connection_reserve(const struct http_connection *connection, size_t bytes,
+                             size_t bytes_max);
 
 /* ---- input.c ---- */
 
 /* Makes the loop read the connection whenever it has input. Returns false if the socket has
  * failed. */
-bool http_input_start(struct connection *connection);
+bool http_input_start(struct http_connection *connection);
 /* Makes a later turn read the connection, even if no input arrives. */
-void http_input_enqueue(struct connection *connection);
+void http_input_enqueue(struct http_connection *connection);
 /* Removes a closed connection from the queue. */
-void http_input_forget(struct connection *connection);
+void http_input_forget(struct http_connection *connection);
 /* Reads from the socket without blocking. Returns the number of bytes, 0 if none have arrived, and
  * -1 at the end of the input or after an error. */
-ssize_t http_input_receive(struct connection *connection, void *out_bytes, size_t capacity);
+ssize_t http_input_receive(struct http_connection *connection, void *out_bytes, size_t capacity);
 /* Reads the queued connections and accepts postponed ones, as far as the turn's time allows. */
 void http_input_on_turn(struct http_server *server);
 
 /* ---- strangers.c ---- */
 
 /* Makes an accepted connection a stranger, and evicts another if there are too many. */
-void http_stranger_add(struct connection *connection);
-void http_stranger_remove(struct connection *connection);
+void http_stranger_add(struct http_connection *connection);
+void http_stranger_remove(struct http_connection *connection);
 /* Queues a stranger for its next step. */
-void http_stranger_enqueue(struct connection *connection);
+void http_stranger_enqueue(struct http_connection *connection);
 /* Ends the limits of a stranger. Does nothing for an admitted connection. */
-void http_stranger_admit(struct connection *connection);
+void http_stranger_admit(struct http_connection *connection);
 /* Admits a stranger whose request has valid credentials. Returns why they are refused, or
  * REFUSAL_NONE, which an admitted connection always gets. */
-enum refusal http_stranger_identify(struct connection *connection,
+enum refusal http_stranger_identify(struct http_connection *connection,
                                     const struct http_request *request);
 /* Evicts the oldest stranger of the address that has the most. There must be a stranger. */
 void http_strangers_evict_one(struct http_server *server);
 /* Returns whether the first bytes of a stranger may be read. Otherwise they begin a TLS handshake
  * for which there is no memory, and the connection is parked until there is. */
-bool http_stranger_may_begin(struct connection *connection);
+bool http_stranger_may_begin(struct http_connection *connection);
 /* Returns a parked connection that the caller must read now, or NULL if there is no time or no
  * memory for another handshake. */
-struct connection *http_strangers_unpark(struct http_server *server);
+struct http_connection *http_strangers_unpark(struct http_server *server);
 /* Returns whether http_strangers_unpark() is worth calling. */
 bool http_strangers_can_unpark(const struct http_server *server);
 /* These functions enclose work for a connection. If it is a stranger, the time is charged, and
  * strangers that exceed the memory limits are evicted, possibly this one. */
-uint64_t http_stranger_begin_work(const struct connection *connection);
-void http_stranger_end_work(struct connection *connection, uint64_t began_ns);
+uint64_t http_stranger_begin_work(const struct http_connection *connection);
+void http_stranger_end_work(struct http_connection *connection, uint64_t began_ns);
 
 /* ---- http2.c ---- */
 
@@ -250,7 +251,7 @@ void http2_end_writes(struct http_server *server);
 /* Starts waiting requests, and sends the output of the turn. Returns whether work is left. */
 bool http2_on_turn(struct http_server *server);
 /* Creates the session in connection->http2. `received` is the plaintext that has arrived so far. */
-void http2_session_open(struct connection *connection, struct bytes received);
+void http2_session_open(struct http_connection *connection, struct bytes received);
 void http2_session_destroy(struct http2_session *session);
 /* Reads and parses input until about deadline_ns (uv_hrtime()), and starts the requests in it. */
 void http2_socket_read(struct http2_session *session, uint64_t deadline_ns);
@@ -272,15 +273,15 @@ void http2_stop(struct http2_session *session);
 
 /* Starts TLS on a connection whose first byte begins a TLS handshake. If the node has no TLS, the
  * connection stays plain, and h2o responds with 400. */
-void http_tls_begin(struct connection *connection);
+void http_tls_begin(struct http_connection *connection);
 /* Decrypts bytes from the socket into h2o's buffer, and returns the size of the plaintext. Returns
  * 0 during the handshake, and if the connection was closed. */
-size_t http_tls_receive(struct connection *connection, struct bytes arrived);
+size_t http_tls_receive(struct http_connection *connection, struct bytes arrived);
 /* Sends the output of the TLS session, and returns whether the kernel has accepted all of it. */
-bool http_tls_send_now(struct connection *connection);
+bool http_tls_send_now(struct http_connection *connection);
 /* Sends the TLS close_notify alert, if the connection has TLS and no write is in progress. */
-void http_tls_end(struct connection *connection);
-void http_tls_on_closed(struct connection *connection);
+void http_tls_end(struct http_connection *connection);
+void http_tls_on_closed(struct http_connection *connection);
 
 /* ---- socket.c ---- */
 
@@ -288,7 +289,7 @@ void http_tls_on_closed(struct connection *connection);
  * not. */
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
 /* Reads input for h2o until about deadline_ns (uv_hrtime()). */
-void http_socket_read(struct connection *connection, uint64_t deadline_ns);
+void http_socket_read(struct http_connection *connection, uint64_t deadline_ns);
 /* Calls h2o's write callback for each socket whose write has completed since the last call. */
 void http_socket_end_writes(struct http_server *server);
 /* Sends the responses that have been created since the last call. */

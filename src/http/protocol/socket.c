@@ -23,7 +23,7 @@
 
 /* Checks the input after h2o has seen it. While h2o waits for more, no handler runs that could
  * refuse the request. */
-static void check_input(struct connection *connection)
+static void check_input(struct http_connection *connection)
 {
     bool is_over = connection->socket == NULL || connection->is_aborted;
     if (is_over) return; /* h2o has closed the connection, or will */
@@ -32,20 +32,20 @@ static void check_input(struct connection *connection)
 
 /* Checks the last new_bytes of h2o's buffer and passes them to h2o, or reports the end of the
  * input. */
-static void pass_input(struct connection *connection, size_t new_bytes, bool has_ended)
+static void pass_input(struct http_connection *connection, size_t new_bytes, bool has_ended)
 {
     h2o_socket_t *socket = connection->socket;
     if (new_bytes > 0 && http_connection_maybe_switch(connection)) return;
     connection->has_read = true;
     socket->bytes_read = new_bytes;
-    http_connection_take_input(connection, new_bytes);
+    http_connection_scan_input(connection, new_bytes);
     if (new_bytes > 0 && !http_connection_check_caller(connection)) return;
     socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
     http_connection_count(connection);
     check_input(connection);
 }
 
-static void pass_plaintext(struct connection *connection, size_t new_bytes)
+static void pass_plaintext(struct http_connection *connection, size_t new_bytes)
 {
     if (new_bytes > 0) {
         pass_input(connection, new_bytes, false);
@@ -57,7 +57,7 @@ static void pass_plaintext(struct connection *connection, size_t new_bytes)
 
 /* Passes bytes to h2o that have been read into the shared buffer. They are encrypted, or the first
  * of their connection. */
-static void take_shared(struct connection *connection, struct bytes arrived)
+static void pass_shared(struct http_connection *connection, struct bytes arrived)
 {
     if (!connection->has_received) {
         connection->has_received = true;
@@ -82,7 +82,7 @@ static void take_shared(struct connection *connection, struct bytes arrived)
 }
 
 /* Reads from the socket once. Returns whether the socket probably has more input. */
-static bool read_once(struct connection *connection)
+static bool read_once(struct http_connection *connection)
 {
     h2o_buffer_t **input = &connection->socket->input;
     bool is_shared = connection->tls != NULL || !connection->has_received;
@@ -96,7 +96,7 @@ static bool read_once(struct connection *connection)
         return false;
     }
     if (is_shared) {
-        take_shared(connection, bytes_make(space.base, (size_t)count));
+        pass_shared(connection, bytes_make(space.base, (size_t)count));
     } else {
         (*input)->size += (size_t)count;
         pass_input(connection, (size_t)count, false);
@@ -108,7 +108,7 @@ static bool read_once(struct connection *connection)
  * because the request points into h2o's buffer, which may move when it grows. During a stream or an
  * unlimited wait any input means that the client has disconnected, because no further request would
  * get a response. */
-void http_socket_read(struct connection *connection, uint64_t deadline_ns)
+void http_socket_read(struct http_connection *connection, uint64_t deadline_ns)
 {
     if (!h2o_socket_is_reading(connection->socket)) {
         (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
@@ -124,12 +124,13 @@ void http_socket_read(struct connection *connection, uint64_t deadline_ns)
 
 void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
 {
-    struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
+    struct http_connection *connection =
+        TL_CAST(http_connection, socket->on_close.data, CONNECTION_MAGIC);
     connection->socket = socket;
     socket->_cb.read = on_read;
     (void)http_input_start(connection); /* after a failure, h2o's timeout closes the connection */
     /* The beginning of the next request may have arrived with the previous request. */
-    if (connection->head.bytes == 0) http_connection_take_input(connection, socket->input->size);
+    if (connection->head.bytes == 0) http_connection_scan_input(connection, socket->input->size);
     http_connection_count(connection);
 }
 
@@ -141,7 +142,7 @@ void h2o_socket_read_stop(h2o_socket_t *socket)
 
 /* ---- writing ---- */
 
-static void end_write(struct connection *connection)
+static void end_write(struct http_connection *connection)
 {
     h2o_socket_t *socket = connection->socket;
     h2o_socket_cb on_written = TL_TAKE(&socket->_cb.write);
@@ -155,7 +156,7 @@ static void end_write(struct connection *connection)
 
 static void on_rest_written(uv_write_t *request, int status)
 {
-    struct connection *connection = http_connection_of_tcp(request->handle);
+    struct http_connection *connection = http_connection_of_tcp(request->handle);
     if (connection->socket == NULL) return; /* h2o has closed the connection */
     if (status != 0) connection->write_error = h2o_socket_error_io;
     buf_release(TL_TAKE(&connection->records));
@@ -204,7 +205,7 @@ static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count
 
 /* Writes the parts, and queues what the kernel does not accept. Returns 1 if on_rest_written will
  * be called, 0 if everything was sent, and otherwise libuv's error. */
-static int write_parts(struct connection *connection, const h2o_iovec_t *parts, size_t count,
+static int write_parts(struct http_connection *connection, const h2o_iovec_t *parts, size_t count,
                        size_t bytes)
 {
     uv_stream_t *stream = (uv_stream_t *)&connection->tcp;
@@ -219,7 +220,8 @@ static int write_parts(struct connection *connection, const h2o_iovec_t *parts, 
 
 /* Encrypts the parts and writes them, with the same result as write_parts(). The parts contain at
  * most one piece of a body. */
-static int write_encrypted(struct connection *connection, const h2o_iovec_t *parts, size_t count)
+static int write_encrypted(struct http_connection *connection, const h2o_iovec_t *parts,
+                           size_t count)
 {
     struct bytes plaintext[HTTP_PARTS_MAX];
     for (size_t i = 0; i < count; i++) plaintext[i] = bytes_make(parts[i].base, parts[i].len);
@@ -238,7 +240,7 @@ static int write_encrypted(struct connection *connection, const h2o_iovec_t *par
 }
 
 /* Sends what the kernel accepts at once, which usually is everything. */
-static void begin_write(struct connection *connection)
+static void begin_write(struct http_connection *connection)
 {
     const h2o_iovec_t *parts = connection->parts;
     size_t count = connection->parts_count;
@@ -259,16 +261,19 @@ static void begin_write(struct connection *connection)
 void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
                       h2o_socket_cb on_written)
 {
-    struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
+    struct http_connection *connection =
+        TL_CAST(http_connection, socket->on_close.data, CONNECTION_MAGIC);
     TL_ASSERT(socket->ssl == NULL);
     TL_ASSERT(socket->_cb.write == NULL);
     TL_ASSERT(count <= HTTP_PARTS_MAX);
+
     socket->_cb.write = on_written;
     for (size_t i = 0; i < count; i++) {
         connection->parts[i] = parts[i];
         socket->bytes_written += parts[i].len;
     }
     connection->parts_count = count;
+
     if (connection->exchange != NULL && connection->exchange->on_written != NULL) {
         begin_write(connection);
     } else {
@@ -281,7 +286,8 @@ void http_socket_send_responses(struct http_server *server)
 {
     h2o_linklist_t *unsent = &server->http1->unsent;
     while (!h2o_linklist_is_empty(unsent)) {
-        struct connection *connection = TL_CONTAINER_OF(unsent->next, struct connection, written);
+        struct http_connection *connection =
+            TL_CONTAINER_OF(unsent->next, struct http_connection, written);
         h2o_linklist_unlink(&connection->written);
         uint64_t began_ns = http_stranger_begin_work(connection);
         begin_write(connection);
@@ -296,7 +302,8 @@ void http_socket_end_writes(struct http_server *server)
     /* Writes that complete from now on wait for the next turn. */
     h2o_linklist_insert_list(&written, &server->http1->written);
     while (!h2o_linklist_is_empty(&written)) {
-        struct connection *connection = TL_CONTAINER_OF(written.next, struct connection, written);
+        struct http_connection *connection =
+            TL_CONTAINER_OF(written.next, struct http_connection, written);
         h2o_linklist_unlink(&connection->written);
         end_write(connection);
     }
@@ -313,7 +320,7 @@ static void on_trial_closed(uv_handle_t *handle)
  * socket that is not open, on a temporary loop. */
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault)
 {
-    struct connection connection = {
+    struct http_connection connection = {
         .magic = CONNECTION_MAGIC, .server = server, .is_admitted = true};
     uv_loop_t loop;
     int err = uv_loop_init(&loop);

@@ -26,9 +26,9 @@
 enum stranger_kind { STRANGER_HTTP1, STRANGER_HTTP2, STRANGER_TLS };
 _Static_assert(STRANGER_TLS + 1 == ADMISSION_KINDS_COUNT, "each kind has its queue");
 
-static struct connection *connection_of(struct admission_entry *entry)
+static struct http_connection *connection_of(struct admission_entry *entry)
 {
-    return TL_CONTAINER_OF(entry, struct connection, stranger);
+    return TL_CONTAINER_OF(entry, struct http_connection, stranger);
 }
 
 static size_t bytes_max_of(const struct http_server *server)
@@ -36,13 +36,13 @@ static size_t bytes_max_of(const struct http_server *server)
     return TL_MIN(server->options.held_bytes_max / 2, (size_t)HTTP_STRANGERS_BYTES_MAX);
 }
 
-void http_stranger_remove(struct connection *connection)
+void http_stranger_remove(struct http_connection *connection)
 {
     admission_remove(&connection->server->http1->strangers, &connection->stranger);
     http_unlink(&connection->parked);
 }
 
-static void evict(struct connection *connection)
+static void evict(struct http_connection *connection)
 {
     struct http_counters *counters = &connection->server->counters;
     counters->strangers_evicted_count++;
@@ -59,7 +59,7 @@ void http_strangers_evict_one(struct http_server *server)
     evict(connection_of(admission_choose_victim(&server->http1->strangers)));
 }
 
-void http_stranger_add(struct connection *connection)
+void http_stranger_add(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     if (server->http1->strangers.count == HTTP_STRANGERS_MAX) http_strangers_evict_one(server);
@@ -67,7 +67,7 @@ void http_stranger_add(struct connection *connection)
 }
 
 /* Returns the kind of a connection by its first bytes, which stay in the socket. */
-static enum stranger_kind peek_kind(const struct connection *connection)
+static enum stranger_kind peek_kind(const struct http_connection *connection)
 {
     uv_os_fd_t fd;
     uint8_t first[sizeof HTTP2_FIRST_BYTES - 1] = {0};
@@ -79,7 +79,7 @@ static enum stranger_kind peek_kind(const struct connection *connection)
     return memcmp(first, HTTP2_FIRST_BYTES, sizeof first) == 0 ? STRANGER_HTTP2 : STRANGER_HTTP1;
 }
 
-void http_stranger_enqueue(struct connection *connection)
+void http_stranger_enqueue(struct http_connection *connection)
 {
     struct admission_entry *entry = &connection->stranger;
     if (entry->queued.is_linked) return;
@@ -90,7 +90,7 @@ void http_stranger_enqueue(struct connection *connection)
     if (!admission_has_work(strangers)) exchanges_wake_later(connection->server);
 }
 
-void http_stranger_admit(struct connection *connection)
+void http_stranger_admit(struct http_connection *connection)
 {
     if (connection->is_admitted) return;
     connection->is_admitted = true;
@@ -99,7 +99,7 @@ void http_stranger_admit(struct connection *connection)
     http_connection_count(connection);
 }
 
-enum refusal http_stranger_identify(struct connection *connection,
+enum refusal http_stranger_identify(struct http_connection *connection,
                                     const struct http_request *request)
 {
     if (connection->is_admitted) return REFUSAL_NONE;
@@ -112,7 +112,7 @@ enum refusal http_stranger_identify(struct connection *connection,
 
 /* ---- memory for handshakes ---- */
 
-static bool is_in_crowd(const struct connection *connection)
+static bool is_in_crowd(const struct http_connection *connection)
 {
     return connection->stranger.source->count > CROWD_COUNT;
 }
@@ -120,7 +120,7 @@ static bool is_in_crowd(const struct connection *connection)
 /* Returns whether the strangers have so much memory that the handshake of `waiter` should not
  * begin. Some memory is left for the handshakes that have begun, and a crowd leaves some more for
  * other addresses. */
-static bool is_memory_short(const struct connection *waiter)
+static bool is_memory_short(const struct http_connection *waiter)
 {
     const struct http_server *server = waiter->server;
     size_t eighths = is_in_crowd(waiter) ? 5 : 7;
@@ -129,7 +129,8 @@ static bool is_memory_short(const struct connection *waiter)
 
 /* Returns whether a stranger may well be a legitimate client that needs a little more time, so that
  * the handshake of `waiter` should not evict it. */
-static bool is_spared(const struct connection *connection, const struct connection *waiter)
+static bool is_spared(const struct http_connection *connection,
+                      const struct http_connection *waiter)
 {
     const struct admission_entry *entry = &connection->stranger;
     bool are_equal_crowds = is_in_crowd(connection) && is_in_crowd(waiter) &&
@@ -142,11 +143,11 @@ static bool is_spared(const struct connection *connection, const struct connecti
 
 /* Evicts strangers until there is memory for the handshake of `waiter`. Returns false if the next
  * victim is spared. */
-static bool free_memory_for(const struct connection *waiter)
+static bool free_memory_for(const struct http_connection *waiter)
 {
     struct http_server *server = waiter->server;
     while (is_memory_short(waiter)) {
-        struct connection *victim =
+        struct http_connection *victim =
             connection_of(admission_choose_holder(&server->http1->strangers));
         if (is_spared(victim, waiter)) return false;
         evict(victim);
@@ -154,7 +155,7 @@ static bool free_memory_for(const struct connection *waiter)
     return true;
 }
 
-bool http_stranger_may_begin(struct connection *connection)
+bool http_stranger_may_begin(struct http_connection *connection)
 {
     struct http1 *http1 = connection->server->http1;
     if (h2o_linklist_is_linked(&connection->parked)) { /* chosen by http_strangers_unpark() */
@@ -171,23 +172,23 @@ bool http_stranger_may_begin(struct connection *connection)
 }
 
 /* Returns the newest parked connection of the address that has the fewest connections. */
-static struct connection *choose_parked(const struct http1 *http1)
+static struct http_connection *choose_parked(const struct http1 *http1)
 {
-    struct connection *chosen = NULL;
+    struct http_connection *chosen = NULL;
     for (h2o_linklist_t *link = http1->parked.prev; link != &http1->parked; link = link->prev) {
-        struct connection *connection = TL_CONTAINER_OF(link, struct connection, parked);
+        struct http_connection *connection = TL_CONTAINER_OF(link, struct http_connection, parked);
         if (chosen == NULL || connection->stranger.source->count < chosen->stranger.source->count)
             chosen = connection;
     }
     return chosen;
 }
 
-struct connection *http_strangers_unpark(struct http_server *server)
+struct http_connection *http_strangers_unpark(struct http_server *server)
 {
     struct http1 *http1 = server->http1;
     if (!http_strangers_can_unpark(server)) return NULL;
     uint64_t began_ns = clock_thread_cpu_ns();
-    struct connection *connection = choose_parked(http1);
+    struct http_connection *connection = choose_parked(http1);
     bool has_memory = free_memory_for(connection);
     if (!has_memory) http1->unpark_retry_ms = uv_now(server->loop) + UNPARK_RETRY_MS;
     admission_charge(&http1->strangers, &connection->stranger, clock_thread_cpu_ns() - began_ns);
@@ -203,12 +204,12 @@ bool http_strangers_can_unpark(const struct http_server *server)
 
 /* ---- work ---- */
 
-uint64_t http_stranger_begin_work(const struct connection *connection)
+uint64_t http_stranger_begin_work(const struct http_connection *connection)
 {
     return connection->is_admitted ? 0 : clock_thread_cpu_ns();
 }
 
-void http_stranger_end_work(struct connection *connection, uint64_t began_ns)
+void http_stranger_end_work(struct http_connection *connection, uint64_t began_ns)
 {
     if (began_ns == 0) return;
     struct http_server *server = connection->server;

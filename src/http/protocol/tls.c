@@ -6,7 +6,7 @@
 
 #include "protocol.h"
 
-static void fail_handshake(struct connection *connection, enum handshake_result result)
+static void fail_handshake(struct http_connection *connection, enum handshake_result result)
 {
     connection->server->counters.handshakes[result]++;
     h2o_timeout_unlink(&connection->handshake_timeout);
@@ -15,10 +15,11 @@ static void fail_handshake(struct connection *connection, enum handshake_result 
 
 static void on_handshake_timeout(h2o_timeout_entry_t *entry)
 {
-    fail_handshake(TL_CONTAINER_OF(entry, struct connection, handshake_timeout), HANDSHAKE_TIMEOUT);
+    fail_handshake(TL_CONTAINER_OF(entry, struct http_connection, handshake_timeout),
+                   HANDSHAKE_TIMEOUT);
 }
 
-void http_tls_begin(struct connection *connection)
+void http_tls_begin(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     struct http1 *http1 = server->http1;
@@ -33,7 +34,7 @@ void http_tls_begin(struct connection *connection)
 }
 
 /* Continues the TLS handshake, and returns whether it is complete. May close the connection. */
-static bool continue_handshake(struct connection *connection)
+static bool continue_handshake(struct http_connection *connection)
 {
     struct http_server *server = connection->server;
     enum tls_state state = tls_handshake(connection->tls);
@@ -49,7 +50,7 @@ static bool continue_handshake(struct connection *connection)
     return true;
 }
 
-size_t http_tls_receive(struct connection *connection, struct bytes arrived)
+size_t http_tls_receive(struct http_connection *connection, struct bytes arrived)
 {
     struct tls *tls = connection->tls;
     tls_feed(tls, arrived);
@@ -70,7 +71,7 @@ size_t http_tls_receive(struct connection *connection, struct bytes arrived)
     return 0;
 }
 
-bool http_tls_send_now(struct connection *connection)
+bool http_tls_send_now(struct http_connection *connection)
 {
     struct buf *records = tls_take_output(connection->tls);
     if (records == NULL) return true;
@@ -80,14 +81,14 @@ bool http_tls_send_now(struct connection *connection)
     return is_sent;
 }
 
-void http_tls_end(struct connection *connection)
+void http_tls_end(struct http_connection *connection)
 {
     if (connection->tls == NULL || connection->records != NULL) return;
     tls_end(connection->tls);
     (void)http_tls_send_now(connection); /* the client may have disconnected */
 }
 
-void http_tls_on_closed(struct connection *connection)
+void http_tls_on_closed(struct http_connection *connection)
 {
     if (h2o_timeout_is_linked(&connection->handshake_timeout)) {
         connection->server->counters.handshakes[HANDSHAKE_FAILED]++;

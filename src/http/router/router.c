@@ -181,7 +181,7 @@ bool router_streams_body(const struct http_request *request)
     return etcd_streams_body(request, path);
 }
 
-static const struct route *take_route(struct exchange *exchange)
+static const struct route *resolve_route(struct exchange *exchange)
 {
     split_target(exchange->request.target, &exchange->path, &exchange->query);
     const struct route *route = etcd_is_grpc(exchange) ? grpc_route_of(exchange->path)
@@ -194,7 +194,7 @@ static const struct route *take_route(struct exchange *exchange)
 
 void router_refuse(struct exchange *exchange, const struct failure *failure)
 {
-    (void)take_route(exchange);
+    (void)resolve_route(exchange);
     respond_failure(exchange, failure);
 }
 
@@ -298,7 +298,7 @@ static bool is_misdirected(const struct exchange *exchange)
 void router_serve(struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
-    const struct route *route = take_route(exchange);
+    const struct route *route = resolve_route(exchange);
     enum need need = need_of(exchange, route);
     enum refusal denial = check_access(exchange, need);
     if (denial == REFUSAL_NONE && is_misdirected(exchange)) {

@@ -399,7 +399,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
 
 void cluster_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     respond_document(exchange, 200, cluster_describe(exchange->server, false));
 }
 
@@ -430,6 +430,6 @@ json_t *tablets_describe(const struct http_server *server)
 
 void tablets_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     respond_document(exchange, 200, tablets_describe(exchange->server));
 }

@@ -10,7 +10,7 @@
 void livez_serve(struct exchange *exchange)
 {
     struct query_param verbose = {.name = "verbose"};
-    if (!exchange_take_get(exchange, &verbose, 1)) return;
+    if (!exchange_expect_get(exchange, &verbose, 1)) return;
     respond_text(exchange, 200, verbose.is_present ? "[+]ping ok\nok\n" : "ok\n");
 }
 
@@ -106,7 +106,7 @@ static void add_groups(struct text *text, const char *label, uint64_t groups)
 void readyz_serve(struct exchange *exchange)
 {
     struct query_param verbose = {.name = "verbose"};
-    if (!exchange_take_get(exchange, &verbose, 1)) return;
+    if (!exchange_expect_get(exchange, &verbose, 1)) return;
 
     struct health health;
     get_health(exchange->server, &health);

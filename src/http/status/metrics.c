@@ -966,7 +966,7 @@ static void add_etcd_metrics(struct text *text, const struct http_server *server
 
 void metrics_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
 
     struct http_server *server = exchange->server;
     const struct node_metrics *metrics = node_get_metrics(server->node);

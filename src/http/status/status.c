@@ -235,7 +235,7 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
 
 void status_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     respond_document(exchange, 200,
                      status_describe(exchange->server, exchange_is_admin(exchange), false));
 }
@@ -298,7 +298,7 @@ static uint64_t state_number(enum raft_role role)
 
 void admin_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     const struct http_server *server = exchange->server;
     struct node_status node;
     struct node_group_status group;

@@ -42,7 +42,7 @@ void ui_serve(struct exchange *exchange)
     const struct ui_file *file = find_file(bytes_skip(exchange->path, strlen(UI_PREFIX)));
     if (file == NULL) {
         respond_refusal(exchange, REFUSAL_ROUTE);
-    } else if (exchange_take_get(exchange, NULL, 0)) {
+    } else if (exchange_expect_get(exchange, NULL, 0)) {
         respond_header(exchange, "Content-Security-Policy", bytes_of(CONTENT_POLICY));
         respond_header(exchange, "X-Content-Type-Options", bytes_of("nosniff"));
         exchange->is_body_static = true;
@@ -53,7 +53,7 @@ void ui_serve(struct exchange *exchange)
 /* The location is relative, so that the dashboard also works under a proxy's path prefix. */
 void ui_enter(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
+    if (!exchange_expect_get(exchange, NULL, 0)) return;
     respond_header(exchange, "Location", bytes_of("ui/"));
     respond_empty(exchange, 302);
 }
@@ -62,7 +62,7 @@ void root_serve(struct exchange *exchange)
 {
     if (exchange_is_from_browser(exchange)) {
         ui_enter(exchange);
-    } else if (exchange_take_get(exchange, NULL, 0)) {
+    } else if (exchange_expect_get(exchange, NULL, 0)) {
         respond_text(exchange, 200, "trilith: see /v1/status, /v1/cluster, /metrics, /readyz\n");
     }
 }

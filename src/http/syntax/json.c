@@ -24,14 +24,14 @@ static void skip_blanks(struct scan *scan)
 }
 
 /* Steps over `byte` if it is next. */
-static bool take(struct scan *scan, uint8_t byte)
+static bool scan_byte(struct scan *scan, uint8_t byte)
 {
     if (scan->at == scan->end || *scan->at != byte) return false;
     scan->at++;
     return true;
 }
 
-static bool take_word(struct scan *scan, const char *word)
+static bool scan_word(struct scan *scan, const char *word)
 {
     size_t count = strlen(word);
     if ((size_t)(scan->end - scan->at) < count || memcmp(scan->at, word, count) != 0) return false;
@@ -39,25 +39,25 @@ static bool take_word(struct scan *scan, const char *word)
     return true;
 }
 
-static bool take_digits(struct scan *scan)
+static bool scan_digits(struct scan *scan)
 {
     const uint8_t *begin = scan->at;
     while (scan->at < scan->end && *scan->at >= '0' && *scan->at <= '9') scan->at++;
     return scan->at > begin;
 }
 
-static bool take_number(struct scan *scan)
+static bool scan_number(struct scan *scan)
 {
-    (void)take(scan, '-'); /* the sign is optional */
-    if (!take(scan, '0') && !take_digits(scan)) return false;
-    if (take(scan, '.') && !take_digits(scan)) return false;
-    if (!take(scan, 'e') && !take(scan, 'E')) return true;
-    if (!take(scan, '+')) (void)take(scan, '-'); /* the sign is optional */
-    return take_digits(scan);
+    (void)scan_byte(scan, '-'); /* the sign is optional */
+    if (!scan_byte(scan, '0') && !scan_digits(scan)) return false;
+    if (scan_byte(scan, '.') && !scan_digits(scan)) return false;
+    if (!scan_byte(scan, 'e') && !scan_byte(scan, 'E')) return true;
+    if (!scan_byte(scan, '+')) (void)scan_byte(scan, '-'); /* the sign is optional */
+    return scan_digits(scan);
 }
 
 /* Scans the four hex digits of a UTF-16 code unit. */
-static bool take_unit(struct scan *scan, uint32_t *out_unit)
+static bool scan_unit(struct scan *scan, uint32_t *out_unit)
 {
     uint32_t unit = 0;
     if (scan->end - scan->at < 4) return false;
@@ -71,20 +71,20 @@ static bool take_unit(struct scan *scan, uint32_t *out_unit)
 }
 
 /* Scans the rest of an escape after its backslash. */
-static bool take_escape(struct scan *scan)
+static bool scan_escape(struct scan *scan)
 {
     if (scan->at == scan->end) return false;
     uint8_t kind = *scan->at++;
     if (kind != 'u') return kind != 0 && strchr("\"\\/bfnrt", kind) != NULL;
     uint32_t unit;
-    if (!take_unit(scan, &unit) || (unit >= 0xdc00 && unit <= 0xdfff)) return false;
+    if (!scan_unit(scan, &unit) || (unit >= 0xdc00 && unit <= 0xdfff)) return false;
     if (unit < 0xd800 || unit > 0xdfff) return true;
-    return take_word(scan, "\\u") && take_unit(scan, &unit) && unit >= 0xdc00 && unit <= 0xdfff;
+    return scan_word(scan, "\\u") && scan_unit(scan, &unit) && unit >= 0xdc00 && unit <= 0xdfff;
 }
 
-static bool take_string(struct scan *scan)
+static bool scan_string(struct scan *scan)
 {
-    if (!take(scan, '"')) return false;
+    if (!scan_byte(scan, '"')) return false;
     const uint8_t *begin = scan->at;
     for (;;) {
         scan->at += json_plain_run(scan->at, (size_t)(scan->end - scan->at));
@@ -92,24 +92,24 @@ static bool take_string(struct scan *scan)
         uint8_t byte = *scan->at++;
         /* A multibyte UTF-8 sequence never contains a quote or a backslash. */
         if (byte == '"') return utf8_is_valid(bytes_make(begin, (size_t)(scan->at - 1 - begin)));
-        if (byte < 0x20 || (byte == '\\' && !take_escape(scan))) return false;
+        if (byte < 0x20 || (byte == '\\' && !scan_escape(scan))) return false;
     }
 }
 
-static bool take_scalar(struct scan *scan)
+static bool scan_scalar(struct scan *scan)
 {
     if (scan->at == scan->end) return false;
     switch (*scan->at) {
     case '"':
-        return take_string(scan);
+        return scan_string(scan);
     case 't':
-        return take_word(scan, "true");
+        return scan_word(scan, "true");
     case 'f':
-        return take_word(scan, "false");
+        return scan_word(scan, "false");
     case 'n':
-        return take_word(scan, "null");
+        return scan_word(scan, "null");
     default:
-        return take_number(scan);
+        return scan_number(scan);
     }
 }
 
@@ -132,41 +132,41 @@ static bool push(struct scan *scan, bool is_object)
 }
 
 /* Scans a member's name and its colon. */
-static bool take_name(struct scan *scan)
+static bool scan_name(struct scan *scan)
 {
     skip_blanks(scan);
-    if (!take_string(scan)) return false;
+    if (!scan_string(scan)) return false;
     skip_blanks(scan);
-    return take(scan, ':');
+    return scan_byte(scan, ':');
 }
 
 /* Scans a complete scalar or empty container (*out_is_whole), or the beginning of a container up to
  * its first value. */
-static bool take_value_begin(struct scan *scan, bool *out_is_whole)
+static bool scan_value_begin(struct scan *scan, bool *out_is_whole)
 {
     skip_blanks(scan);
-    bool is_object = take(scan, '{');
-    if (!is_object && !take(scan, '[')) {
+    bool is_object = scan_byte(scan, '{');
+    if (!is_object && !scan_byte(scan, '[')) {
         *out_is_whole = true;
-        return take_scalar(scan);
+        return scan_scalar(scan);
     }
     if (!push(scan, is_object)) return false;
     skip_blanks(scan);
-    *out_is_whole = take(scan, is_object ? '}' : ']');
+    *out_is_whole = scan_byte(scan, is_object ? '}' : ']');
     if (*out_is_whole) scan->depth--;
-    return *out_is_whole || !is_object || take_name(scan);
+    return *out_is_whole || !is_object || scan_name(scan);
 }
 
 /* Scans the closing brackets after a value, up to a comma (*out_is_done false) or the end of the
  * outermost value. */
-static bool take_value_end(struct scan *scan, bool *out_is_done)
+static bool scan_value_end(struct scan *scan, bool *out_is_done)
 {
     for (;;) {
         skip_blanks(scan);
         *out_is_done = scan->depth == 0;
         if (*out_is_done) return true;
-        if (take(scan, ',')) return !is_in_object(scan) || take_name(scan);
-        if (!take(scan, is_in_object(scan) ? '}' : ']')) return false;
+        if (scan_byte(scan, ',')) return !is_in_object(scan) || scan_name(scan);
+        if (!scan_byte(scan, is_in_object(scan) ? '}' : ']')) return false;
         scan->depth--;
     }
 }
@@ -182,10 +182,10 @@ static size_t measure(struct bytes text, uint32_t depth_max)
     scan.depth = 0; /* is_object needs no initialization, because push() sets each bit */
     for (;;) {
         bool is_whole = false;
-        if (!take_value_begin(&scan, &is_whole)) return 0;
+        if (!scan_value_begin(&scan, &is_whole)) return 0;
         if (!is_whole) continue;
         bool is_done = false;
-        if (!take_value_end(&scan, &is_done)) return 0;
+        if (!scan_value_end(&scan, &is_done)) return 0;
         if (is_done) return (size_t)(scan.at - text.data);
     }
 }
@@ -225,15 +225,15 @@ bool json_is_string_list(struct bytes json)
     scan.at = json.data;
     scan.end = json.data + json.count;
     skip_blanks(&scan);
-    if (!take(&scan, '[')) return false;
+    if (!scan_byte(&scan, '[')) return false;
     skip_blanks(&scan);
-    if (take(&scan, ']')) return true;
+    if (scan_byte(&scan, ']')) return true;
     for (;;) {
         skip_blanks(&scan);
-        if (!take_string(&scan)) return false;
+        if (!scan_string(&scan)) return false;
         skip_blanks(&scan);
-        if (take(&scan, ']')) return true;
-        if (!take(&scan, ',')) return false;
+        if (scan_byte(&scan, ']')) return true;
+        if (!scan_byte(&scan, ',')) return false;
     }
 }
 

@@ -26,7 +26,7 @@ static void skip_blanks(struct json_reader *reader)
 }
 
 /* Skips blanks, then consumes and returns the next byte. */
-static uint8_t take(struct json_reader *reader)
+static uint8_t next_byte(struct json_reader *reader)
 {
     skip_blanks(reader);
     uint8_t byte = peek(reader);
@@ -56,7 +56,7 @@ enum json_kind json_reader_kind(struct json_reader *reader)
 
 void json_reader_enter(struct json_reader *reader)
 {
-    uint8_t byte = take(reader);
+    uint8_t byte = next_byte(reader);
     TL_ASSERT(byte == '{' || byte == '[');
 }
 
@@ -74,7 +74,7 @@ bool json_reader_more(struct json_reader *reader)
 
 struct json_string json_reader_string(struct json_reader *reader)
 {
-    uint8_t quote = take(reader);
+    uint8_t quote = next_byte(reader);
     TL_ASSERT(quote == '"');
     struct json_string string = {.raw = bytes_make(reader->at, 0)};
     for (;;) {
@@ -93,7 +93,7 @@ struct json_string json_reader_name(struct json_reader *reader)
 {
     skip_blanks(reader);
     struct json_string name = json_reader_string(reader);
-    uint8_t colon = take(reader);
+    uint8_t colon = next_byte(reader);
     TL_ASSERT(colon == ':');
     return name;
 }
@@ -105,7 +105,7 @@ static bool is_in_word(uint8_t byte)
 }
 
 /* Consumes and returns a number, true, false or null. */
-static struct bytes take_word(struct json_reader *reader)
+static struct bytes read_word(struct json_reader *reader)
 {
     skip_blanks(reader);
     struct bytes word = bytes_make(reader->at, 0);
@@ -116,12 +116,12 @@ static struct bytes take_word(struct json_reader *reader)
 
 struct bytes json_reader_number(struct json_reader *reader)
 {
-    return take_word(reader);
+    return read_word(reader);
 }
 
 bool json_reader_bool(struct json_reader *reader)
 {
-    return text_is(take_word(reader), "true");
+    return text_is(read_word(reader), "true");
 }
 
 void json_reader_skip(struct json_reader *reader)
@@ -133,7 +133,7 @@ void json_reader_skip(struct json_reader *reader)
         if (byte == '"') {
             (void)json_reader_string(reader); /* brackets in a string do not count */
         } else if (is_in_word(byte)) {
-            (void)take_word(reader);
+            (void)read_word(reader);
         } else {
             if (byte == '{' || byte == '[') depth++;
             if (byte == '}' || byte == ']') depth--;

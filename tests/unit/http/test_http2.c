@@ -136,7 +136,7 @@ Test(http2, idle_session_gets_a_goaway_and_ends)
     expect_frame(fd, NGHTTP2_HEADERS, false);
     expect_frame(fd, NGHTTP2_DATA, true);
     struct http2_session *session =
-        TL_CONTAINER_OF(server->http1->connections.next, struct connection, link)->http2;
+        TL_CONTAINER_OF(server->http1->connections.next, struct http_connection, link)->http2;
     session->last_call_ms -= HTTP_IDLE_TIMEOUT_MS;
     h2o_timeout_unlink(&session->timeout);
     session->timeout.cb(&session->timeout);

@@ -45,15 +45,15 @@ static void assert_overloaded(int fd)
 }
 
 /* Makes the server believe that it has waited a long time for this connection's client. */
-static void make_slow(struct connection *connection)
+static void make_slow(struct http_connection *connection)
 {
     connection->waiting_since_ms = 0;
 }
 
-static struct connection *oldest_of(h2o_linklist_t *list, size_t offset)
+static struct http_connection *oldest_of(h2o_linklist_t *list, size_t offset)
 {
     cr_assert_not(h2o_linklist_is_empty(list));
-    return (struct connection *)(void *)((char *)list->next - offset);
+    return (struct http_connection *)(void *)((char *)list->next - offset);
 }
 
 static void close_all(const int *fds, size_t count)
@@ -89,7 +89,7 @@ Test(http_connection, an_upload_that_has_stalled_gives_way_to_a_new_one)
 {
     int fds[UPLOADS_MAX];
     fill_with_uploads(fds, "");
-    make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
+    make_slow(oldest_of(&server->http1->holding, offsetof(struct http_connection, holding)));
     int fd = stall("/v1/kv/k", "", 600000);
     assert_overloaded(fds[0]);
     fds[0] = fd;
@@ -111,7 +111,7 @@ Test(http_connection, a_request_that_the_node_has_not_completed_does_not_give_wa
     client_send(fd, text, strlen(text));
     client_send(fd, blanks, sizeof blanks);
     for (int i = 0; i < 1000 && fake.writes_count == 0; i++) server_turn();
-    make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
+    make_slow(oldest_of(&server->http1->holding, offsetof(struct http_connection, holding)));
     server->options.held_bytes_max = server->held_bytes;
     assert_overloaded(stall("/v1/kv/k", "", 600000));
     fake.is_held = false;
@@ -171,7 +171,7 @@ Test(http_connection, a_response_that_is_not_taken_counts_and_gives_way, .timeou
     cr_assert_not_null(strstr(body_of(response), "\"overloaded\""));
     cr_assert_eq(fake.lent_count, lent_count, "a value without memory was read and checked");
 
-    make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
+    make_slow(oldest_of(&server->http1->holding, offsetof(struct http_connection, holding)));
     cr_assert_eq(request("GET", "/v1/kv/k", "", NULL)->status, 200);
     uint32_t reads_count = fake.reads_count;
     for (int i = 0; i < 100; i++) server_turn();
@@ -186,7 +186,8 @@ static size_t response_bytes_in_memory(void)
     size_t bytes = 0;
     h2o_linklist_t *list = &server->http1->connections;
     for (h2o_linklist_t *link = list->next; link != list; link = link->next) {
-        const struct exchange *exchange = TL_CONTAINER_OF(link, struct connection, link)->exchange;
+        const struct exchange *exchange =
+            TL_CONTAINER_OF(link, struct http_connection, link)->exchange;
         if (exchange != NULL) bytes += exchange->response_bytes;
     }
     return bytes;
@@ -211,7 +212,7 @@ static void make_all_slow(void)
 {
     h2o_linklist_t *list = &server->http1->holding;
     for (h2o_linklist_t *link = list->next; link != list; link = link->next) {
-        make_slow(TL_CONTAINER_OF(link, struct connection, holding));
+        make_slow(TL_CONTAINER_OF(link, struct http_connection, holding));
     }
 }
 
@@ -328,8 +329,8 @@ Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
     client_send(fd, malformed, strlen(malformed));
     fake.is_held = false;
     fake_turn();
-    struct connection *connection =
-        oldest_of(&server->http1->connections, offsetof(struct connection, link));
+    struct http_connection *connection =
+        oldest_of(&server->http1->connections, offsetof(struct http_connection, link));
     cr_assert(connection->exchange->has_responded);
     http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     for (int i = 0; i < 100 && server->connections_count > 0; i++) server_turn();
@@ -463,7 +464,7 @@ Test(http_connection, a_refusal_that_waits_to_be_sent_holds_no_memory)
     fake.is_held = false;
     fake_turn(); /* Complete the read without running the event loop, so no response is sent yet. */
     const struct exchange *exchange =
-        oldest_of(&server->http1->connections, offsetof(struct connection, link))->exchange;
+        oldest_of(&server->http1->connections, offsetof(struct http_connection, link))->exchange;
     cr_assert(exchange->has_responded);
     cr_assert_eq(server->counters.requests[exchange->family][exchange->method][429 - STATUS_MIN],
                  1);
@@ -493,7 +494,7 @@ Test(http_connection, one_that_has_been_idle_is_closed_for_a_new_one)
         fds[i] = client_connect();
         server_turn();
     }
-    make_slow(oldest_of(&server->http1->connections, offsetof(struct connection, link)));
+    make_slow(oldest_of(&server->http1->connections, offsetof(struct http_connection, link)));
     cr_assert_eq(request("GET", "/livez", "", NULL)->status, 200);
     cr_assert(client_sees_end(fds[0]));
     close_all(fds, TL_COUNT_OF(fds));
