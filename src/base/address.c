@@ -36,6 +36,7 @@ static bool parse_port(const char *text, size_t count, uint16_t *out_port)
 
 enum tl_err address_parse(struct bytes text, struct address *out_address)
 {
+    /* The port follows the last colon, because an IPv6 host contains colons too. */
     const char *at = (const char *)text.data;
     size_t colon = text.count;
     while (colon > 0 && at[colon - 1] != ':') colon--;
@@ -46,6 +47,7 @@ enum tl_err address_parse(struct bytes text, struct address *out_address)
     if (!parse_port(at + colon, text.count - colon, &address.port)) {
         return TL_ERR_INVALID;
     }
+
     size_t host_count = colon - 1;
     bool is_bracketed = host_count >= 2 && at[0] == '[' && at[host_count - 1] == ']';
     if (is_bracketed) {
@@ -55,12 +57,14 @@ enum tl_err address_parse(struct bytes text, struct address *out_address)
     if (host_count == 0 || host_count >= sizeof address.host) {
         return TL_ERR_INVALID;
     }
+
     for (size_t i = 0; i < host_count; i++) {
         if (!is_host_character(at[i], is_bracketed)) {
             return TL_ERR_INVALID;
         }
         address.host[i] = at[i];
     }
+
     *out_address = address;
     return TL_OK;
 }
@@ -86,6 +90,7 @@ enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_p
         address_is_wildcard(&address)) {
         return TL_ERR_INVALID;
     }
+
     uint16_t peer_port = 0;
     if (slash < text.count) {
         const char *port = (const char *)text.data + slash + 1;
@@ -95,6 +100,7 @@ enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_p
     } else if (address.port + ADDRESS_PEER_PORT_OFFSET <= UINT16_MAX) {
         peer_port = (uint16_t)(address.port + ADDRESS_PEER_PORT_OFFSET);
     }
+
     size_t colon = slash;
     while (text.data[colon - 1] != ':') colon--;
     char peer_address[ADDRESS_HOST_BYTES_MAX + 16];
@@ -103,9 +109,11 @@ enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_p
     if (length < 0 || (size_t)length >= TL_MIN(buffer_bytes, sizeof peer_address)) {
         return TL_ERR_INVALID;
     }
+
     memcpy(out_address, text.data, slash);
     out_address[slash] = '\0';
     memcpy(out_peer_address, peer_address, (size_t)length + 1);
+    /* The default peer port would exceed 65535: the text names a node, but not how to reach it. */
     if (peer_port == 0) out_peer_address[0] = '\0';
     return TL_OK;
 }

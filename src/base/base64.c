@@ -35,6 +35,7 @@ bool base64_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count)
            source.data[digits_count - 1] == '=') {
         digits_count--;
     }
+
     uint32_t bits = 0;
     uint32_t bits_count = 0;
     size_t count = 0;
@@ -48,6 +49,8 @@ bool base64_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count)
         out_bytes[count++] = (uint8_t)(bits >> bits_count);
         bits &= (1u << bits_count) - 1;
     }
+
+    /* Leftover bits must be 0, so that the same bytes have only one encoding (RFC 4648 3.5). */
     if (bits != 0) return false;
     *out_count = count;
     return true;

@@ -11,6 +11,7 @@ static bool parse(struct bytes text, uint64_t default_unit_ms, uint64_t *out_ms)
         uint64_t ms;
     } units[] = {{"", default_unit_ms}, {"ms", 1},      {"s", 1000},
                  {"m", 60000},          {"h", 3600000}, {"d", 86400000}};
+
     uint64_t number = 0;
     size_t at = 0;
     for (; at < text.count && text.data[at] >= '0' && text.data[at] <= '9'; at++) {
@@ -19,6 +20,7 @@ static bool parse(struct bytes text, uint64_t default_unit_ms, uint64_t *out_ms)
             return false;
         }
     }
+
     for (size_t i = 0; at > 0 && i < TL_COUNT_OF(units); i++) {
         if (!bytes_equal(bytes_skip(text, at), bytes_of(units[i].name))) continue;
         return !__builtin_mul_overflow(number, units[i].ms, out_ms);

@@ -90,10 +90,12 @@ bool fault_command_parse(int words_count, char *const *words, struct fault_comma
 {
     size_t i = words_count > 0 ? find(words[0]) : COMMANDS_COUNT;
     if (i == COMMANDS_COUNT) return false;
+
     enum argument argument = commands[i].argument;
     struct fault_command command = {.method = argument == ARGUMENT_VIEW ? "GET" : "POST",
                                     .ends_process = argument == ARGUMENT_NONE};
     (void)text_format(command.path, sizeof command.path, "%s", commands[i].path);
+
     if (words_count != (argument == ARGUMENT_NONE ? 1 : 2)) return false;
     if (argument != ARGUMENT_NONE && !take_argument(argument, words[1], &command)) return false;
     *out_command = command;

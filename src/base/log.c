@@ -146,11 +146,13 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
     if (level < settings.level_min) {
         return;
     }
+
     char pairs[LINE_BYTES_MAX] = "";
     if (format != NULL) {
         (void)vsnprintf(pairs, sizeof pairs, format, args);
         replace_unprintable(pairs);
     }
+
     struct timespec now;
     (void)clock_gettime(CLOCK_REALTIME, &now); /* cannot fail with a valid clock and pointer */
     struct tm utc;
@@ -168,6 +170,7 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
     line_add_text(&line, settings.is_json ? "\",\"event\":\"" : " event=");
     line_add_text(&line, event);
     line_add_text(&line, settings.is_json ? "\"" : "");
+
     if (settings.is_json) {
         if (settings.node != NULL) {
             line_add_json_pair(&line, "node", 4, settings.node, strlen(settings.node));
@@ -182,6 +185,8 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
         line_add_text(&line, pairs[0] != '\0' ? " " : "");
         line_add_text(&line, pairs);
     }
+
+    /* A single write keeps the lines of different threads apart. */
     line.text[line.count++] = '\n';
     bool is_written = write(settings.fd, line.text, line.count) >= 0;
     if (!is_written && errno == EAGAIN) atomic_fetch_add(&dropped_count, 1);
