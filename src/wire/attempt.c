@@ -58,7 +58,8 @@ static void write_verdict(struct buf *value, const struct verdict *verdict)
     write_block(value, verdict->positions);
 }
 
-/* Returns whether an operation of a part can end with this status, or a whole branch of it. */
+/* Returns whether a branch of a part can end with this status: KV_TXN, or the failure of an
+ * operation. */
 static bool is_branch_status(enum kv_status status)
 {
     return status >= KV_NOT_INTEGER && status <= KV_TXN_TOO_LARGE && kv_status_is_recorded(status);
@@ -94,6 +95,7 @@ struct buf *attempt_step_encode(enum command_type type, const struct attempt_ste
         bytes += VERDICT_HEAD_BYTES + step->verdicts[i].results.count +
                  step->verdicts[i].positions.count;
     }
+
     struct buf *value = buf_create(bytes);
     attempt_id_put(value->data, step->id);
     value->count = ATTEMPT_ID_BYTES;
@@ -101,6 +103,7 @@ struct buf *attempt_step_encode(enum command_type type, const struct attempt_ste
     write_u8(value, (uint8_t)step->wait);
     write_u8(value, (uint8_t)step->outcome);
     write_u8(value, step->conditions_hold);
+
     for (uint32_t i = 0; i < verdicts_count; i++) write_verdict(value, &step->verdicts[i]);
     write_bytes(value, step->part);
     return value;
@@ -112,16 +115,21 @@ static bool decode_step(const struct command *command, struct attempt_step *out_
     struct reader reader = reader_make(command->value);
     const uint8_t *head = read_bytes(&reader, STEP_HEAD_BYTES).data;
     if (reader.failed) return false;
+
     const uint8_t *fields = head + ATTEMPT_ID_BYTES;
     *out_step = (struct attempt_step){.id = attempt_id_get(head),
                                       .home = fields[0],
                                       .wait = (enum prepare_wait)fields[1],
                                       .outcome = (enum attempt_outcome)fields[2],
                                       .conditions_hold = fields[3] == 1};
+
     bool is_prepare = command->type == COMMAND_PREPARE, is_decide = command->type == COMMAND_DECIDE;
     for (uint32_t i = 0; i < TXN_BRANCHES_COUNT && is_decide; i++)
         read_verdict(&reader, &out_step->verdicts[i]);
     if (is_prepare || is_decide) out_step->part = read_bytes(&reader, reader_left(&reader));
+
+    /* Only a PREPARE has a home and a wait, only a FINISH an outcome, and only a DECIDE
+     * conditions_hold. In other steps these fields must be 0 (FORMAT.md 17). */
     bool has_valid_home =
         is_prepare ? fields[0] >= 1 && fields[0] <= TABLETS_COUNT : fields[0] == 0;
     return reader_is_done(&reader) && out_step->id.start_us < ATTEMPT_START_LIMIT &&
@@ -157,6 +165,7 @@ static bool step_is_valid(const struct command *command)
     if (command->type == COMMAND_RESOLVE) return true;
     if (command->type == COMMAND_FINISH)
         return command->is_timed == (step.outcome != ATTEMPT_ABORTED);
+
     struct txn *part = decode_part(step.part);
     bool is_valid = part != NULL;
     if (is_valid && command->type == COMMAND_DECIDE) {
@@ -228,6 +237,7 @@ void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes)
     put_u32(out_bytes + ITEM_AT_BRANCH, item->branch);
     if (item->part.count > 0)
         memcpy(out_bytes + ATTEMPT_ITEM_HEAD_BYTES, item->part.data, item->part.count);
+
     struct bytes whole = bytes_make(out_bytes, attempt_item_bytes(item));
     put_u64(out_bytes + ITEM_AT_CHECKSUM, hash_checksum(bytes_skip(whole, ITEM_AT_INDEX)));
 }
@@ -254,6 +264,7 @@ enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
         get_u64(value.data + ITEM_AT_CHECKSUM) != hash_checksum(bytes_skip(value, ITEM_AT_INDEX))) {
         return TL_ERR_CORRUPT;
     }
+
     *out_item = (struct attempt_item){
         .kind = (enum env_key_kind)env_key.data[0],
         .id = attempt_id_get(env_key.data + 1),

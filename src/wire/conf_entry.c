@@ -46,6 +46,7 @@ bool raft_conf_is_valid(const struct raft_conf *conf)
         !add_part(conf->learners, conf->learners_count, seen, &seen_count)) {
         return false;
     }
+
     for (uint32_t i = 0; i < conf->learners_count; i++) {
         for (uint32_t k = 0; k < conf->voters_count; k++) {
             if (conf->learners[i] == conf->voters[k]) {
@@ -62,6 +63,7 @@ struct buf *conf_entry_create(const struct raft_conf *conf)
     uint32_t ids_count = conf->voters_count + conf->outgoing_count + conf->learners_count;
     struct buf *entry = entry_create(ENTRY_CONF, CONF_HEAD_BYTES + 8u * ids_count);
     entry->count = ENTRY_HEADER_BYTES;
+
     write_u8(entry, CONF_FORMAT);
     write_u8(entry, CONF_KIND);
     write_u8(entry, (uint8_t)conf->voters_count);
@@ -70,6 +72,7 @@ struct buf *conf_entry_create(const struct raft_conf *conf)
     write_u8(entry, 0);
     write_u16(entry, 0);
     write_u64(entry, conf->epoch);
+
     for (uint32_t i = 0; i < conf->voters_count; i++) write_u64(entry, conf->voters[i]);
     for (uint32_t i = 0; i < conf->outgoing_count; i++) write_u64(entry, conf->outgoing[i]);
     for (uint32_t i = 0; i < conf->learners_count; i++) write_u64(entry, conf->learners[i]);
@@ -94,12 +97,14 @@ static enum tl_err decode_conf(struct bytes payload, struct raft_conf *out_conf)
     uint16_t zero_16 = read_u16(&reader);
     conf.epoch = read_u64(&reader);
     if (reader.failed || zero_16 != 0 || !are_counts_valid(&conf)) return TL_ERR_INVALID;
+
     for (uint32_t i = 0; i < conf.voters_count; i++) conf.voters[i] = read_u64(&reader);
     for (uint32_t i = 0; i < conf.outgoing_count; i++) conf.outgoing[i] = read_u64(&reader);
     for (uint32_t i = 0; i < conf.learners_count; i++) conf.learners[i] = read_u64(&reader);
     if (!reader_is_done(&reader) || !raft_conf_is_valid(&conf)) {
         return TL_ERR_INVALID;
     }
+
     *out_conf = conf;
     return TL_OK;
 }
@@ -111,6 +116,7 @@ static enum tl_err decode_genesis(struct bytes payload, struct raft_conf *out_co
     if (err != TL_OK) {
         return err;
     }
+
     struct raft_conf conf = {.epoch = 0};
     for (uint32_t i = 0; i < genesis.members_count; i++) {
         raft_id id = store_id_raft(&genesis.members[i].store_id);
@@ -120,6 +126,7 @@ static enum tl_err decode_genesis(struct bytes payload, struct raft_conf *out_co
             conf.voters[conf.voters_count++] = id;
         }
     }
+
     TL_ASSERT(raft_conf_is_valid(&conf));
     *out_conf = conf;
     return TL_OK;

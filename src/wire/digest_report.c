@@ -31,6 +31,7 @@ enum tl_err digest_report_decode(struct reader *reader, struct digest_report *ou
     if (reader->failed || report.points_count < 1 || report.points_count > DIGEST_POINTS_MAX) {
         return TL_ERR_INVALID;
     }
+
     raft_index previous = 0;
     for (uint32_t i = 0; i < report.points_count; i++) {
         struct digest_point *point = &report.points[i];
@@ -42,6 +43,7 @@ enum tl_err digest_report_decode(struct reader *reader, struct digest_report *ou
         point->digest = hash_get(digest.data);
         previous = point->index;
     }
+
     *out_report = report;
     return TL_OK;
 }

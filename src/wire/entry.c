@@ -75,6 +75,7 @@ enum tl_err entry_decode(struct bytes source, struct entry_header *out_header)
     if (source.count < ENTRY_HEADER_BYTES) {
         return TL_ERR_CORRUPT;
     }
+
     const uint8_t *at = source.data;
     if (at[AT_FORMAT] != ENTRY_FORMAT || !is_entry_type(at[AT_TYPE])) {
         return TL_ERR_CORRUPT;
@@ -83,6 +84,7 @@ enum tl_err entry_decode(struct bytes source, struct entry_header *out_header)
         get_u64(at + AT_ZERO_56) != 0) {
         return TL_ERR_CORRUPT;
     }
+
     struct entry_header header = {
         .type = (enum entry_type)at[AT_TYPE],
         .group = get_u32(at + AT_GROUP),
@@ -99,6 +101,7 @@ enum tl_err entry_decode(struct bytes source, struct entry_header *out_header)
     if (header.index == 0 || header.term == 0 || header.time_us > ENTRY_TIME_MAX_US) {
         return TL_ERR_CORRUPT;
     }
+
     *out_header = header;
     return TL_OK;
 }

@@ -30,6 +30,7 @@ bool event_next(struct reader *events, struct event *out_event)
     if (events->failed || reader_left(events) == 0) return false;
     const uint8_t *head = read_bytes(events, EVENT_HEAD_BYTES).data;
     if (events->failed) return false;
+
     uint16_t flags = get_u16(head + 8);
     out_event->revision = get_u64(head);
     out_event->is_previous_dropped = (flags & FLAG_PREVIOUS_DROPPED) != 0;
@@ -37,6 +38,7 @@ bool event_next(struct reader *events, struct event *out_event)
     out_event->key = read_bytes(events, get_u16(head + 10));
     out_event->row = read_bytes(events, get_u32(head + 12));
     out_event->previous = read_bytes(events, get_u32(head + 16));
+
     if (flags > (FLAG_PREVIOUS_DROPPED | FLAG_EXPIRED) || out_event->key.count == 0 ||
         out_event->key.count > KEY_BYTES_MAX) {
         events->failed = true;
@@ -58,6 +60,7 @@ bool events_are_valid(struct bytes events, uint64_t after, uint64_t last)
     for (struct event event; event_next(&reader, &event);) {
         if (event.revision <= after || event.revision > last) return false;
         if (!row_is_valid(event.row) || !row_is_valid(event.previous)) return false;
+        /* The next event may belong to the same revision. */
         after = event.revision - 1;
     }
     return reader_is_done(&reader);
@@ -72,6 +75,7 @@ void history_item_seal(const struct history_item *item, uint8_t out_key[HISTORY_
     out_key[0] = (uint8_t)item->kind;
     put_u64_be(out_key + 1, item->first);
     for (uint32_t i = 0; i < 4; i++) out_key[9 + i] = (uint8_t)(item->part >> (24 - 8 * i));
+
     put_u64(value, env_key_checksum(bytes_make(out_key, HISTORY_KEY_BYTES)));
     put_u64(value + ITEM_AT_LAST, item->last);
     put_u64(value + ITEM_AT_PARTS_COUNT, item->parts_count);
@@ -97,6 +101,7 @@ enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
         get_u64(value.data + ITEM_AT_CHECKSUM) != hash_checksum(bytes_skip(value, ITEM_AT_LAST))) {
         return TL_ERR_CORRUPT;
     }
+
     item.kind = (enum env_key_kind)env_key.data[0];
     item.last = get_u64(value.data + ITEM_AT_LAST);
     item.parts_count = get_u32(value.data + ITEM_AT_PARTS_COUNT);
@@ -105,6 +110,7 @@ enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
         get_u64(value.data + ITEM_AT_PARTS_COUNT) > UINT32_MAX) {
         return TL_ERR_CORRUPT;
     }
+
     *out_item = item;
     return TL_OK;
 }
@@ -122,6 +128,9 @@ void event_filter_set_range(struct event_filter *filter, struct bytes prefix, st
     TL_ASSERT(prefix.count <= KEY_BYTES_MAX);
     filter->start = bytes_compare(prefix, start) > 0 ? prefix : start;
     filter->end = end;
+
+    /* The keys with the prefix end before its successor: the prefix without trailing 0xff bytes,
+     * with its last byte incremented. If no byte is left, the prefix sets no upper bound. */
     while (prefix.count > 0 && prefix.data[prefix.count - 1] == UINT8_MAX) prefix.count--;
     if (prefix.count == 0) return;
     memcpy(space, prefix.data, prefix.count);
@@ -137,6 +146,8 @@ void event_filter_set_key(struct event_filter *filter, struct bytes key, uint8_t
         event_filter_set_range(filter, key, key, bytes_make(NULL, 0), space);
         return;
     }
+
+    /* No key sorts between this key and the same key followed by a zero byte. */
     memcpy(space, key.data, key.count);
     space[key.count] = 0;
     filter->start = key;

@@ -39,23 +39,30 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
                     struct bytes *out_content_type, struct bytes *out_value)
 {
     if (rows->failed || reader_left(rows) == 0) return false;
+
     *out_key = read_block(rows);
     struct bytes row = read_block(rows);
     bool is_key = out_key->count > 0 && out_key->count <= KEY_BYTES_MAX;
+
+    /* A key with an empty row is a folder. */
     if (!rows->failed && is_key && row.count == 0) {
         *out_header = (struct row_header){.revision = 0};
         *out_content_type = *out_value = row;
         return true;
     }
+
     if (rows->failed || !is_key || row_decode(row, false, out_header) != TL_OK) {
         rows->failed = true;
         return false;
     }
+
+    /* A page may omit a row's value, but never only a part of it. */
     bool is_whole = row.count == row_bytes(out_header);
     if (!is_whole && row.count != ROW_HEADER_BYTES + (size_t)out_header->content_type_bytes) {
         rows->failed = true;
         return false;
     }
+
     *out_content_type = row_content_type(row, out_header);
     *out_value = is_whole ? row_value(row, out_header) : bytes_make(NULL, 0);
     if (expiry_is_set(out_header->expiry)) out_header->ttl_s = read_u64(rows);
@@ -125,6 +132,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if (is_page && fetch->omits_large_values) flags |= FLAG_NO_LARGE_VALUES;
     if (fetch->is_at) flags |= FLAG_AT;
     if (is_page && fetch->delimiter.count > 0) flags |= FLAG_DELIMITER;
+
     size_t keys_bytes = fetch->key.count + fetch->prefix.count + fetch->start.count +
                         fetch->end.count + fetch->after.count;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX - 4u * KEY_BYTES_MAX + keys_bytes);
@@ -135,6 +143,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     write_u8(frame, flags);
     write_u16(frame, fetch->tenant);
     write_u32(frame, is_page ? fetch->rows_max : 0);
+
     if (is_events) {
         write_key(frame, fetch->start);
         write_key(frame, fetch->end);
@@ -151,6 +160,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     }
     if ((flags & FLAG_DELIMITER) != 0) write_block(frame, fetch->delimiter);
     if (is_events || fetch->is_at) write_u64(frame, fetch->position);
+
     frame_seal(frame, FRAME_FETCH);
     return frame;
 }
@@ -171,6 +181,7 @@ struct buf *fetch_encode_short(const struct fetch *fetch)
         fetch->after.count > SHORT_KEY_BYTES_MAX || fetch->delimiter.count > 0) {
         return NULL;
     }
+
     uint8_t spaces[2][SHORT_KEY_BYTES_MAX];
     struct fetch shortened = *fetch;
     shortened.start = shorten(fetch->start, spaces[0]);
@@ -223,6 +234,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     if (reader.failed || kind < FETCH_ROW || kind > FETCH_LEASE || fetch.tenant >= TENANTS_COUNT) {
         return TL_ERR_INVALID;
     }
+
     fetch.kind = (enum fetch_kind)kind;
     if (fetch.kind == FETCH_EVENTS) {
         fetch.start = read_key(&reader);
@@ -244,6 +256,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     if (!reader_is_done(&reader) || fetch.group == 0 || !matches_kind(&fetch, flags)) {
         return TL_ERR_INVALID;
     }
+
     fetch.is_reverse = (flags & FLAG_REVERSE) != 0;
     fetch.has_no_values = (flags & FLAG_NO_VALUES) != 0;
     fetch.has_previous = (flags & FLAG_PREVIOUS) != 0;
@@ -281,6 +294,7 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
     const struct fetch_result *result = fetch_has_result(reply->err) ? &reply->result : &none;
     TL_ASSERT(reply->err == TL_OK || result->rows_count + result->rows.count == 0);
     struct buf *frame = frame_begin(REPLY_HEAD_BYTES + REPLY_RECORD_BYTES + result->rows.count);
+
     write_u64(frame, reply->request_id);
     write_u32(frame, (uint32_t)reply->err);
     write_u32(frame, (result->is_last ? REPLY_FLAG_LAST : 0) |
@@ -291,6 +305,7 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
     write_u64(frame, result->revision);
     write_u64(frame, result->time_us);
     write_u64(frame, result->rows_count);
+
     if (result->has_record) write_record(frame, &result->record);
     write_bytes(frame, result->rows);
     frame_seal(frame, FRAME_FETCH_REPLY);
@@ -332,14 +347,18 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     result->has_record = flags == REPLY_FLAG_RECORD;
     result->has_events = flags == REPLY_FLAG_EVENTS;
     result->has_lease = flags == REPLY_FLAG_LEASE;
+
     result->applied = read_u64(&reader);
     result->revision = read_u64(&reader);
     result->time_us = read_u64(&reader);
     result->rows_count = read_u64(&reader);
     if (result->has_record) read_record(&reader, &result->record);
     result->rows = read_bytes(&reader, reader_left(&reader));
+
+    /* The flags exclude one another. */
     if (reader.failed || (flags > REPLY_FLAG_RECORD && !result->has_events && !result->has_lease))
         return TL_ERR_INVALID;
+
     bool is_valid = reply.err == TL_OK ? rows_are_valid(result)
                                        : lacks_rows(result, fetch_has_result(reply.err));
     if (!is_valid) return TL_ERR_INVALID;
@@ -363,6 +382,7 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
     if (fetch->is_at && result->revision != fetch->position) return false;
     if (result->has_events != (fetch->kind == FETCH_EVENTS)) return false;
     if (result->has_lease != (fetch->kind == FETCH_LEASE)) return false;
+
     switch (fetch->kind) {
     case FETCH_LEASE:
         return true; /* fetch_reply_decode() has checked the page */

@@ -46,6 +46,8 @@ static void append(struct reassembly *reassembly, struct bytes part)
 {
     size_t needed = reassembly->count + part.count;
     if (needed > reassembly->capacity) {
+        /* Memory grows with the bytes that have arrived, not with the length that the sender
+         * claims. */
         size_t capacity = TL_MAX(TL_MAX(needed, 2 * reassembly->capacity), (size_t)CAPACITY_FIRST);
         reassembly->capacity = TL_MIN(capacity, reassembly->frame_bytes);
         reassembly->bytes = realloc(reassembly->bytes, reassembly->capacity);
@@ -63,9 +65,11 @@ enum tl_err reassembly_add(struct reassembly *reassembly, enum frame_type type, 
     if (is_first != (reassembly->count == 0) || part.count == 0) return TL_ERR_INVALID;
     if (is_first && begin(reassembly, part) != TL_OK) return TL_ERR_INVALID;
     if (part.count > reassembly->frame_bytes - reassembly->count) return TL_ERR_INVALID;
+
     append(reassembly, part);
     check(reassembly);
     if (reassembly->count < reassembly->frame_bytes) return TL_ERR_NOT_FOUND;
+
     struct bytes payload =
         bytes_make(reassembly->bytes + FRAME_HEADER_BYTES, reassembly->header.payload_bytes);
     if (!frame_payload_is_valid(&reassembly->header, payload)) return TL_ERR_INVALID;

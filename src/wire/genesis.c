@@ -177,6 +177,7 @@ bool genesis_is_valid(const struct genesis *genesis)
         return false;
     }
     if (!are_counts_valid(genesis) || encoded_bytes(genesis) > GENESIS_BYTES_MAX) return false;
+
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         const struct member *member = &genesis->members[i];
         if (genesis_ids_clash(genesis, store_id_raft(&member->store_id), RAFT_ID_NONE)) {
@@ -188,6 +189,7 @@ bool genesis_is_valid(const struct genesis *genesis)
             }
         }
     }
+
     return !genesis_is_sharded(genesis) || shards_are_valid(genesis);
 }
 
@@ -212,6 +214,7 @@ struct buf *genesis_encode(const struct genesis *genesis)
     bool with_traits = has_traits(genesis);
     struct buf *entry = entry_create(ENTRY_GENESIS, encoded_bytes(genesis));
     entry->count = ENTRY_HEADER_BYTES;
+
     write_u8(entry, genesis_is_sharded(genesis) ? GENESIS_FORMAT_SHARDED : GENESIS_FORMAT);
     write_u8(entry, 0);
     write_u8(entry, genesis->formats);
@@ -222,6 +225,7 @@ struct buf *genesis_encode(const struct genesis *genesis)
     write_u16(entry, genesis->replicas_count);
     store_id_write(entry, &genesis->cluster_id);
     write_u64(entry, genesis->time_us);
+
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         const struct member *member = &genesis->members[i];
         store_id_write(entry, &member->store_id);
@@ -229,6 +233,7 @@ struct buf *genesis_encode(const struct genesis *genesis)
         write_block(entry, bytes_of(member->peer_address));
         if (with_traits) member_traits_write(entry, member);
     }
+
     TL_ASSERT(entry->count == entry->capacity);
     return entry;
 }
@@ -257,6 +262,7 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
     genesis.replicas_count = read_u16(&reader);
     store_id_read(&reader, &genesis.cluster_id);
     genesis.time_us = read_u64(&reader);
+
     uint8_t expected = genesis_is_sharded(&genesis) ? GENESIS_FORMAT_SHARDED : GENESIS_FORMAT;
     if (reader.failed || format != expected || zero_1 != 0 || flags > FLAG_TRAITS) {
         return TL_ERR_INVALID;
@@ -264,6 +270,7 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
     if (genesis.members_count > SHARDED_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
+
     for (uint32_t i = 0; i < genesis.members_count; i++) {
         struct member *member = &genesis.members[i];
         store_id_read(&reader, &member->store_id);
@@ -273,10 +280,13 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
             return TL_ERR_INVALID;
         }
     }
+
+    /* A genesis has only one encoding, so the flag may be set only if some member has traits. */
     if (!reader_is_done(&reader) || !genesis_is_valid(&genesis) ||
         has_traits(&genesis) != (flags == FLAG_TRAITS)) {
         return TL_ERR_INVALID;
     }
+
     *out_genesis = genesis;
     return TL_OK;
 }
@@ -303,6 +313,7 @@ struct buf *bootstrap_message_encode(const struct bootstrap_message *message)
     size_t peer_address_bytes = strlen(message->peer_address);
     struct buf *buf = buf_create(BOOTSTRAP_HEAD_BYTES + 4 + address_bytes + 4 + peer_address_bytes +
                                  4 + message->placement.count + traits_bytes);
+
     uint8_t seeds_hash[HASH_BYTES];
     hash_put(seeds_hash, message->seeds_hash);
     write_u8(buf, BOOTSTRAP_FORMAT);
@@ -313,10 +324,12 @@ struct buf *bootstrap_message_encode(const struct bootstrap_message *message)
     store_id_write(buf, &message->store_id);
     store_id_write(buf, &message->cluster_id);
     write_bytes(buf, bytes_make(seeds_hash, sizeof seeds_hash));
+
     write_block(buf, bytes_make(message->address, address_bytes));
     write_block(buf, bytes_make(message->peer_address, peer_address_bytes));
     write_block(buf, message->placement);
     if (traits_bytes > 0) member_traits_write(buf, &sender);
+
     TL_ASSERT(buf->count == buf->capacity);
     return buf;
 }
@@ -337,11 +350,13 @@ enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_messa
         message.status > JOIN_STATUS_LAST) {
         return TL_ERR_INVALID;
     }
+
     message.seeds_hash = hash_get(seeds_hash.data);
     if (!address_read(&reader, message.address) || !address_read(&reader, message.peer_address)) {
         return TL_ERR_INVALID;
     }
     message.placement = read_block(&reader);
+
     if (flags == FLAG_TRAITS) {
         struct member sender;
         if (!member_traits_read(&reader, &sender) || !member_has_traits(&sender)) {
@@ -350,6 +365,7 @@ enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_messa
         memcpy(message.zone, sender.zone, sizeof message.zone);
         message.is_non_voting = sender.is_non_voting;
     }
+
     if (!reader_is_done(&reader) || store_id_raft(&message.store_id) == RAFT_ID_NONE) {
         return TL_ERR_INVALID;
     }

@@ -37,11 +37,13 @@ enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry)
     store_id_read(&reader, &inquiry.from);
     store_id_read(&reader, &inquiry.to);
     inquiry.body = read_bytes(&reader, reader_left(&reader));
+
     if (reader.failed || kind < INQUIRY_REPORT || kind > INQUIRY_STOPPING) return TL_ERR_INVALID;
     if (inquiry.group >= (kind == INQUIRY_HISTORY ? GENESIS_GROUPS_MAX : 1u) ||
         inquiry.body.count > (kind == INQUIRY_FAULT ? INQUIRY_BODY_BYTES_MAX : 0u)) {
         return TL_ERR_INVALID;
     }
+
     inquiry.kind = (enum inquiry_kind)kind;
     *out_inquiry = inquiry;
     return TL_OK;
@@ -94,11 +96,13 @@ enum tl_err cluster_event_decode(struct reader *reader, struct cluster_event *ou
     uint16_t text_bytes = read_u16(reader);
     event.kind = read_bytes(reader, kind_bytes);
     event.text = read_bytes(reader, text_bytes);
+
     if (reader->failed || level > CLUSTER_EVENT_ERROR ||
         event.time_ms > CLUSTER_EVENT_TIME_MS_MAX || !is_kind(event.kind) ||
         !is_sentence(event.text)) {
         return TL_ERR_INVALID;
     }
+
     event.level = (enum cluster_event_level)level;
     *out_event = event;
     return TL_OK;

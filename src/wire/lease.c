@@ -125,6 +125,7 @@ struct bytes lease_encode(const struct lease *lease, uint8_t out_space[LEASE_BYT
     if (lease->owner.count > 0) {
         memcpy(out_space + LEASE_HEAD_BYTES, lease->owner.data, lease->owner.count);
     }
+
     struct bytes value = bytes_make(out_space, LEASE_HEAD_BYTES + lease->owner.count);
     put_u64(out_space + AT_CHECKSUM, hash_checksum(bytes_skip(value, AT_TTL)));
     return value;
@@ -140,6 +141,7 @@ enum tl_err lease_decode(struct bytes env_key, struct bytes value, struct lease 
         get_u64(value.data + AT_CHECKSUM) != hash_checksum(bytes_skip(value, AT_TTL))) {
         return TL_ERR_CORRUPT;
     }
+
     uint64_t flags = get_u64(value.data + AT_FLAGS);
     lease.ttl_s = get_u64(value.data + AT_TTL);
     lease.deadline_us = get_u64(value.data + AT_DEADLINE);
@@ -147,6 +149,7 @@ enum tl_err lease_decode(struct bytes env_key, struct bytes value, struct lease 
     lease.owner = bytes_skip(value, LEASE_HEAD_BYTES);
     if (flags > FLAG_REVOKED || lease.ttl_s < 1 || lease.ttl_s > LEASE_TTL_S_MAX)
         return TL_ERR_CORRUPT;
+
     *out_lease = lease;
     return TL_OK;
 }
@@ -171,6 +174,7 @@ bool lease_page_decode(struct bytes source, struct lease_page *out_page)
 {
     *out_page = (struct lease_page){.has_more = false};
     if (source.count == 0) return true;
+
     struct reader reader = reader_make(source);
     out_page->lease.ttl_s = read_u64(&reader);
     out_page->remaining_s = read_u64(&reader);
@@ -178,6 +182,7 @@ bool lease_page_decode(struct bytes source, struct lease_page *out_page)
     out_page->has_more = has_more == 1;
     out_page->lease.owner = read_block(&reader);
     if (reader.failed || out_page->lease.ttl_s == 0 || has_more > 1) return false;
+
     out_page->keys = bytes_skip(source, source.count - reader_left(&reader));
     uint32_t count = 0;
     for (; reader_left(&reader) > 0 && count < LEASE_PAGE_KEYS_MAX; count++) {

@@ -134,6 +134,7 @@ bool placement_is_valid(const struct placement *placement)
         placement->removed_count > PLACEMENT_REMOVED_MAX) {
         return false;
     }
+
     uint32_t active_count = 0;
     uint32_t voters_count = 0;
     for (uint32_t i = 0; i < placement->members_count; i++) {
@@ -152,6 +153,7 @@ bool placement_is_valid(const struct placement *placement)
         active_count += member->role == MEMBER_ACTIVE;
         voters_count += placement_member_votes(member);
     }
+
     return voters_count > 0 && voters_count <= RAFT_MEMBERS_MAX &&
            shards_are_valid(placement, active_count);
 }
@@ -178,6 +180,7 @@ struct buf *placement_first_entry(const struct placement *placement, raft_group 
     if (group == 0 || !genesis_is_sharded(&placement->genesis)) {
         return genesis_entry(&placement->genesis, group);
     }
+
     TL_ASSERT(group <= TABLETS_COUNT);
     const struct tablet *tablet = &placement->tablets[group - 1];
     struct raft_conf conf = {.voters_count = tablet->replicas_count};
@@ -185,6 +188,7 @@ struct buf *placement_first_entry(const struct placement *placement, raft_group 
         /* with joined = 0, the replica id is the store id */
         conf.voters[i] = tablet->replicas[i].store;
     }
+
     struct buf *entry = conf_entry_create_first(&conf, placement->genesis.formats);
     struct entry_header header = {
         .group = group, .index = 1, .term = 1, .time_us = placement->genesis.time_us};
@@ -246,6 +250,7 @@ struct buf *placement_encode(const struct placement *placement)
     struct bytes payload = entry_payload(genesis);
     bool is_extended = placement_is_extended(placement);
     struct buf *buf = buf_create(encoded_bytes(placement, payload, is_extended));
+
     write_u8(buf, format_of(&placement->genesis));
     write_u8(buf, is_extended ? FLAG_EXTENDED : 0);
     write_u16(buf, 0);
@@ -255,6 +260,7 @@ struct buf *placement_encode(const struct placement *placement)
     write_u32(buf, placement->removed_count);
     write_block(buf, payload);
     buf_release(genesis);
+
     for (uint32_t i = 0; i < placement->members_count; i++) {
         write_member(buf, &placement->members[i]);
     }
@@ -265,6 +271,7 @@ struct buf *placement_encode(const struct placement *placement)
         write_tablet(buf, &placement->tablets[i]);
     }
     if (is_extended) write_extension(buf, placement);
+
     TL_ASSERT(buf->count == buf->capacity);
     return buf;
 }
@@ -319,6 +326,9 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
     out_placement->members_count = read_u32(&reader);
     out_placement->removed_count = read_u32(&reader);
     struct bytes genesis = read_block(&reader);
+
+    /* The counts are checked here, before placement_is_valid(), because the loops below fill arrays
+     * of a fixed size. */
     if (reader.failed || flags > FLAG_EXTENDED || zero_2 != 0 ||
         out_placement->members_count > CLUSTER_MEMBERS_MAX ||
         out_placement->removed_count > PLACEMENT_REMOVED_MAX ||
@@ -326,6 +336,7 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
         format != format_of(&out_placement->genesis)) {
         return TL_ERR_INVALID;
     }
+
     for (uint32_t i = 0; i < out_placement->members_count; i++) {
         if (!read_member(&reader, &out_placement->members[i])) {
             return TL_ERR_INVALID;
@@ -334,16 +345,20 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
     for (uint32_t i = 0; i < out_placement->removed_count; i++) {
         out_placement->removed[i] = read_u64(&reader);
     }
+
     memset(out_placement->tablets, 0, sizeof out_placement->tablets);
     for (uint32_t i = 0; i < tablets_count(out_placement); i++) {
         if (!read_tablet(&reader, &out_placement->tablets[i])) {
             return TL_ERR_INVALID;
         }
     }
+
     memset(out_placement->vacancies, 0, sizeof out_placement->vacancies);
     out_placement->paused_until_us = 0;
     bool is_extended = flags == FLAG_EXTENDED;
     if (is_extended && !read_extension(&reader, out_placement)) return TL_ERR_INVALID;
+
+    /* A placement has only one encoding, so it may have the extension only if it needs it. */
     bool is_valid = reader_is_done(&reader) && placement_is_valid(out_placement) &&
                     is_extended == placement_is_extended(out_placement);
     return is_valid ? TL_OK : TL_ERR_INVALID;

@@ -57,14 +57,13 @@ void raft_message_encode(const struct raft_message *message, struct buf *buf)
     write_u64(buf, message->hint_term);
     write_u32(buf, message->entries_count);
     write_u32(buf, (uint32_t)bytes);
+
     for (uint32_t i = 0; i < message->entries_count; i++) {
         write_bytes(buf, buf_bytes(message->entries[i]));
     }
 }
 
-/* Reads all fields before the entries. out_message->entries_count is the unchecked number of
- * entries.
- */
+/* Reads all fields before the entries. The caller must check out_message->entries_count. */
 static enum tl_err decode_head(struct reader *reader, struct raft_message *out_message,
                                uint32_t *out_entries_bytes)
 {
@@ -86,6 +85,7 @@ static enum tl_err decode_head(struct reader *reader, struct raft_message *out_m
     message.hint_term = read_u64(reader);
     message.entries_count = read_u32(reader);
     uint32_t entries_bytes_claimed = read_u32(reader);
+
     if (reader->failed || zero != 0 || (flags & ~(FLAG_GRANTED | FLAG_FORCED)) != 0) {
         return TL_ERR_INVALID;
     }
@@ -95,6 +95,7 @@ static enum tl_err decode_head(struct reader *reader, struct raft_message *out_m
     if (message.from == RAFT_ID_NONE || message.to == RAFT_ID_NONE) {
         return TL_ERR_INVALID;
     }
+
     message.granted = (flags & FLAG_GRANTED) != 0;
     message.is_forced = (flags & FLAG_FORCED) != 0;
     message.reject = (enum raft_reject)reject;
@@ -116,6 +117,7 @@ static enum tl_err decode_entry(struct reader *reader, const struct raft_message
     if (reader->failed || entry_decode(source, &header) != TL_OK) {
         return TL_ERR_INVALID;
     }
+
     /* If the expected index has wrapped, it is 0, which entry_decode() has refused. */
     if (header.group != message->group || header.index != index) {
         return TL_ERR_INVALID;
@@ -123,6 +125,7 @@ static enum tl_err decode_entry(struct reader *reader, const struct raft_message
     if (header.term < term_min || header.term > message->term) {
         return TL_ERR_INVALID;
     }
+
     *out_entry = buf_copy(source);
     return TL_OK;
 }
@@ -155,6 +158,7 @@ enum tl_err raft_message_decode(struct reader *reader, struct raft_message *out_
     if (err != TL_OK) {
         return err;
     }
+
     uint32_t claimed = message.entries_count;
     message.entries_count = 0;
     struct bytes source = read_bytes(reader, bytes);
@@ -165,6 +169,7 @@ enum tl_err raft_message_decode(struct reader *reader, struct raft_message *out_
     if (claimed > RAFT_MESSAGE_ENTRIES_MAX || claimed > bytes / ENTRY_HEADER_BYTES) {
         return TL_ERR_INVALID;
     }
+
     if (claimed == 0) {
         if (bytes != 0) {
             return TL_ERR_INVALID;

@@ -24,16 +24,19 @@ static const char *check_item(struct bytes env_key, struct bytes row, struct loa
         traits->is_timed = true;
         return lease_decode(env_key, row, &lease) == TL_OK ? NULL : "a lease is invalid";
     }
+
     if (env_key.data[0] == ENV_KEY_RECORD) {
         traits->has_records = true;
         return record_is_valid(env_key, row) ? NULL : "an idempotency record is invalid";
     }
+
     if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row, a lease or a record";
     if (row_decode(row, true, &header) != TL_OK) return "the header of a row is invalid";
     traits->is_timed |= expiry_is_set(header.expiry);
     if (header.revision >= SEAL_REVISION_LIMIT || header.version >= SEAL_REVISION_LIMIT) {
         return "the revision and the version of a row must be below 2^53";
     }
+
     if (!env_key_is_valid(env_key, row)) return "the key of a row fails its checksum";
     return row_value_is_valid(row, &header) ? NULL : "the value of a row fails its checksum";
 }

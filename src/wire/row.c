@@ -178,6 +178,7 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
     put_u64(at + ROW_AT_DEADLINE, header->expiry.deadline_us);
     put_u64(at + ROW_AT_VALUE_CHECKSUM, header->value_checksum);
     put_u64(at + AT_KEY_CHECKSUM, header->key_checksum);
+
     header->header_checksum = checksum_of(bytes_make(at, ROW_AT_CHECKSUM), content_type);
     put_u64(at + ROW_AT_CHECKSUM, header->header_checksum);
     if (content_type.count > 0) {
@@ -195,6 +196,7 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
     if (err != TL_OK) {
         return err;
     }
+
     struct row_header header = {
         .flags = at[ROW_AT_FLAGS],
         .time_us = get_u64(at + ROW_AT_TIME),
@@ -210,6 +212,8 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         .value_checksum = get_u64(at + ROW_AT_VALUE_CHECKSUM),
         .header_checksum = get_u64(at + ROW_AT_CHECKSUM),
     };
+
+    /* The lengths are checked before the checksum, which needs them to find the content type. */
     if (header.content_type_bytes > CONTENT_TYPE_BYTES_MAX ||
         header.value_bytes > VALUE_BYTES_MAX ||
         row.count < ROW_HEADER_BYTES + header.content_type_bytes ||
@@ -220,10 +224,13 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         checksum_of(bytes_make(at, ROW_AT_CHECKSUM), row_content_type(row, &header))) {
         return TL_ERR_CORRUPT;
     }
+
+    /* The checksum matches, so unexpected fields come from a newer version and are not damage. */
     bool has_both = header.expiry.deadline_us != 0 && header.expiry.lease != 0;
     if (header.flags != 0 || has_both || get_u64(at + AT_ZERO_80) != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
+
     *out_header = header;
     return TL_OK;
 }
@@ -275,6 +282,7 @@ void record_encode(const struct record *record, uint8_t *out_bytes)
     put_u64(out_bytes + RECORD_AT_NUMBER, (uint64_t)record->number);
     put_u32(out_bytes + RECORD_AT_RESULTS_BYTES, (uint32_t)record->results.count);
     put_u64(out_bytes + AT_KEY_CHECKSUM, record->key_checksum);
+
     put_u64(out_bytes + RECORD_AT_CHECKSUM,
             checksum_of(bytes_make(out_bytes, RECORD_AT_CHECKSUM), record->results));
     if (record->results.count > 0) {
@@ -292,6 +300,7 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
     if (err != TL_OK) {
         return err;
     }
+
     struct bytes results = bytes_make(at + RECORD_BYTES, source.count - RECORD_BYTES);
     if (get_u32(at + RECORD_AT_RESULTS_BYTES) != results.count ||
         get_u64(at + RECORD_AT_CHECKSUM) !=
@@ -302,6 +311,7 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
         get_u32(at + RECORD_AT_ZERO_68) != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
+
     *out_record = (struct record){
         .fingerprint = hash_get(at + RECORD_AT_FINGERPRINT),
         .key_checksum = get_u64(at + AT_KEY_CHECKSUM),
@@ -381,6 +391,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
     put_u64(out_bytes + STATE_AT_RECORDS_FIRST, state->records_first);
     put_u64(out_bytes + STATE_AT_RECORDS_NEXT, state->records_next);
     out_bytes[STATE_AT_FORMATS] = (uint8_t)state->formats;
+
     if (extension_bytes > 0) {
         put_u64(out_bytes + STATE_AT_LEASE_TIME, state->lease_time_us);
         put_u64(out_bytes + STATE_AT_DEADLINES_COUNT, state->deadlines_count);
@@ -394,6 +405,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_FENCE, state->fence_us);
         put_u64(out_bytes + STATE_AT_HOLD, state->hold_id);
     }
+
     if (conf.count > 0) {
         memcpy(out_bytes + STATE_AT_REST + extension_bytes, conf.data, conf.count);
     }
@@ -412,6 +424,7 @@ static enum tl_err decode_rest(struct bytes source, struct group_state *state,
     }
     *out_conf = bytes_skip(source, conf_at);
     if (conf_at == STATE_AT_REST) return TL_OK;
+
     const uint8_t *at = source.data;
     if (!is_zero(at + STATE_AT_ZERO_216, conf_at - STATE_AT_ZERO_216)) return TL_ERR_NEWER_FORMAT;
     state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
@@ -439,6 +452,7 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
     if (err != TL_OK) {
         return err;
     }
+
     struct bytes rest = bytes_skip(source, STATE_AT_REST);
     if (rest.count != get_u32(at + STATE_AT_REST_BYTES) ||
         get_u64(at + STATE_AT_CHECKSUM) != checksum_of(bytes_make(at, STATE_AT_CHECKSUM), rest)) {
@@ -449,6 +463,7 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         !is_zero(at + STATE_AT_ZERO_113, STATE_AT_CHECKSUM - STATE_AT_ZERO_113)) {
         return TL_ERR_NEWER_FORMAT;
     }
+
     struct group_state state = {
         .index = get_u64(at + STATE_AT_INDEX),
         .term = get_u64(at + STATE_AT_TERM),
@@ -462,6 +477,7 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         .records_next = get_u64(at + STATE_AT_RECORDS_NEXT),
         .formats = at[STATE_AT_FORMATS],
     };
+
     if (formats_is_too_old(state.formats)) return TL_ERR_OLDER_FORMAT;
     err = decode_rest(source, &state, out_conf);
     if (err == TL_OK && !group_state_records_are_valid(&state)) return TL_ERR_CORRUPT;

@@ -59,6 +59,7 @@ struct buf *schedule_encode(const struct schedule *schedule)
     struct bytes destination = bytes_of(schedule->last.destination);
     struct bytes name = bytes_of(schedule->id.name);
     struct buf *value = buf_create(FIXED_BYTES_MAX + holder.count + destination.count + name.count);
+
     write_u8(value, format_of(schedule));
     write_u64(value, schedule->last.time_ms);
     write_u64(value, schedule->last.bytes);
@@ -69,6 +70,7 @@ struct buf *schedule_encode(const struct schedule *schedule)
     write_bytes(value, holder);
     write_u16(value, (uint16_t)destination.count);
     write_bytes(value, destination);
+
     if (is_named(schedule)) {
         write_u16(value, (uint16_t)name.count);
         write_bytes(value, name);
@@ -87,12 +89,14 @@ enum tl_err schedule_decode(struct bytes value, struct schedule *out_schedule)
     schedule.claim.ttl_s = read_u32(&reader);
     struct bytes holder = read_bytes(&reader, read_u8(&reader));
     struct bytes destination = read_bytes(&reader, read_u16(&reader));
+
     if (format != FORMAT_UNNAMED) {
         struct bytes name = read_bytes(&reader, read_u16(&reader));
         if (!schedule_name_is_valid(name)) return TL_ERR_INVALID;
         memcpy(schedule.id.name, name.data, name.count);
         schedule.id.is_archive = format == FORMAT_ARCHIVE;
     }
+
     if (!reader_is_done(&reader) || format != format_of(&schedule) ||
         TL_MAX(schedule.last.time_ms, schedule.claim.time_ms) > TOKEN_TIME_MS_MAX ||
         schedule.last.bytes > SCHEDULE_BACKUP_BYTES_MAX ||
@@ -101,6 +105,7 @@ enum tl_err schedule_decode(struct bytes value, struct schedule *out_schedule)
         (destination.count > 0 && !schedule_destination_is_valid(destination))) {
         return TL_ERR_INVALID;
     }
+
     if (holder.count > 0) memcpy(schedule.claim.holder, holder.data, holder.count);
     if (destination.count > 0)
         memcpy(schedule.last.destination, destination.data, destination.count);

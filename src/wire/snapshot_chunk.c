@@ -72,6 +72,7 @@ enum tl_err snapshot_chunk_decode(struct bytes source, struct snapshot_chunk *ou
     if (at[AT_FORMAT] != SNAPSHOT_CHUNK_FORMAT) {
         return at[AT_FORMAT] == 0 ? TL_ERR_INVALID : TL_ERR_NEWER_FORMAT;
     }
+
     struct bytes payload =
         bytes_make(at + SNAPSHOT_CHUNK_HEADER_BYTES, source.count - SNAPSHOT_CHUNK_HEADER_BYTES);
     if (get_u32(at + AT_PAYLOAD_BYTES) != payload.count || get_u32(at + AT_ZERO_44) != 0 ||
@@ -79,6 +80,7 @@ enum tl_err snapshot_chunk_decode(struct bytes source, struct snapshot_chunk *ou
         !hash_equal(hash_get(at + AT_CHECKSUM), checksum_of(at, payload))) {
         return TL_ERR_INVALID;
     }
+
     *out_chunk = (struct snapshot_chunk){
         .id = hash_get(at + AT_ID),
         .group = get_u32(at + AT_GROUP),
@@ -96,12 +98,14 @@ struct buf *snapshot_info_encode(const struct snapshot_info *info, size_t head_b
                                  GROUP_STATE_BYTES_MAX);
     uint8_t *header = buf->data + head_bytes;
     uint8_t *payload = header + SNAPSHOT_CHUNK_HEADER_BYTES;
+
     put_u64(payload + INFO_AT_ITEMS_COUNT, info->items_count);
     put_u64(payload + INFO_AT_BYTES, info->bytes);
     put_u32(payload + INFO_AT_CHUNKS_COUNT, info->chunks_count);
     put_u32(payload + INFO_AT_CHUNK_LIMIT, info->chunk_limit);
     size_t state_bytes = group_state_encode(&info->state, bytes_make(info->conf, info->conf_bytes),
                                             payload + INFO_AT_STATE);
+
     const struct snapshot_chunk chunk = {
         .id = info->id,
         .group = info->group,
@@ -136,6 +140,7 @@ enum tl_err snapshot_info_decode(struct bytes source, struct snapshot_info *out_
         chunk.payload.count < INFO_AT_STATE) {
         return TL_ERR_INVALID;
     }
+
     const uint8_t *at = chunk.payload.data;
     struct bytes state = bytes_make(at + INFO_AT_STATE, chunk.payload.count - INFO_AT_STATE);
     struct snapshot_info info = {
@@ -146,14 +151,17 @@ enum tl_err snapshot_info_decode(struct bytes source, struct snapshot_info *out_
         .items_count = get_u64(at + INFO_AT_ITEMS_COUNT),
         .bytes = get_u64(at + INFO_AT_BYTES),
     };
+
     struct bytes conf;
     err = group_state_decode(state, &info.state, &conf);
     if (err != TL_OK) {
         return err == TL_ERR_NEWER_FORMAT || err == TL_ERR_OLDER_FORMAT ? err : TL_ERR_INVALID;
     }
+
     if (!is_plausible(&info) || !hash_equal(info.id, id_of(info.group, info.chunk_limit, state))) {
         return TL_ERR_INVALID;
     }
+
     info.conf_bytes = (uint32_t)conf.count;
     if (conf.count > 0) memcpy(info.conf, conf.data, conf.count);
     *out_info = info;

@@ -70,6 +70,7 @@ struct buf *token_encode(const struct token *token)
         TL_ASSERT(token->grants[i].prefix.count <= SHORT_KEY_BYTES_MAX);
         bytes += GRANT_HEAD_BYTES + token->grants[i].prefix.count;
     }
+
     struct buf *value = buf_create(bytes);
     write_u8(value, has_times(token) ? FORMAT_TIMED : FORMAT_PLAIN);
     write_u8(value,
@@ -77,6 +78,7 @@ struct buf *token_encode(const struct token *token)
                        (token->is_certificate ? FLAG_CERTIFICATE : 0)));
     write_u8(value, (uint8_t)token->grants_count);
     write_bytes(value, bytes_make(token->digest, TOKEN_DIGEST_BYTES));
+
     for (uint32_t i = 0; i < token->grants_count; i++) {
         const struct grant *grant = &token->grants[i];
         write_u8(value, (uint8_t)grant->right);
@@ -107,6 +109,7 @@ enum tl_err token_decode(struct bytes value, struct token *out_token)
         return TL_ERR_INVALID;
     }
     memcpy(token.digest, digest.data, TOKEN_DIGEST_BYTES);
+
     for (uint32_t i = 0; i < token.grants_count; i++) {
         uint8_t right = read_u8(&reader);
         struct bytes prefix = read_bytes(&reader, read_u16(&reader));
@@ -115,6 +118,7 @@ enum tl_err token_decode(struct bytes value, struct token *out_token)
         }
         token.grants[i] = (struct grant){.right = (enum right)right, .prefix = prefix};
     }
+
     if (format == FORMAT_TIMED && !read_times(&reader, &token)) return TL_ERR_INVALID;
     if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_token = token;
@@ -151,6 +155,7 @@ bool token_retire_text(struct token *token, uint64_t now_ms, uint64_t overlap_ms
     uint64_t end_ms = TL_MIN(now_ms + overlap_ms, end_of(token));
     struct earlier_text current = {.end_ms = UINT64_MAX};
     memcpy(current.digest, token->digest, TOKEN_DIGEST_BYTES);
+
     struct earlier_text kept[TOKEN_EARLIER_MAX];
     uint32_t count = 0;
     for (uint32_t i = 0; i <= token->earlier_count; i++) {
@@ -160,6 +165,7 @@ bool token_retire_text(struct token *token, uint64_t now_ms, uint64_t overlap_ms
         if (count == TOKEN_EARLIER_MAX) return false;
         kept[count++] = text;
     }
+
     memcpy(token->earlier, kept, count * sizeof kept[0]);
     token->earlier_count = count;
     return true;

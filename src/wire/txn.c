@@ -158,6 +158,10 @@ static uint32_t find_in_sorted(const struct write *writes, uint32_t count, uint3
             }
             continue;
         }
+
+        /* A single key conflicts with a range that contains it, and with a write of the same key,
+         * which the sort has made adjacent. Writes at one position may be in different branches of
+         * a nested transaction, so writes_key_twice() checks them separately. */
         const struct write *range = is_beside_last ? last : other;
         if (range != NULL && bytes_are_within(write->op->key, range->op->key, range->op->value))
             found = TL_MIN(found, TL_MAX(write->position, range->position));
@@ -174,6 +178,7 @@ uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count)
     uint32_t count = 0;
     for (uint32_t i = 0; i < ops_count; i++) count = add_writes(&ops[i], i, NULL, count);
     if (ops_count < 2 || count < 2) return ops_count;
+
     struct write *writes = malloc(count * sizeof *writes);
     TL_ASSERT(writes != NULL);
     count = 0;
@@ -255,15 +260,18 @@ static bool op_is_valid(const struct txn_op *op)
                                      : key_is_valid(op->key) && op->value.count <= KEY_BYTES_MAX;
         return has_valid_lengths && flags_of(op) == 0 && op->content_type.count == 0 && op->by == 0;
     }
+
     if (!keeping_is_valid(op)) return false;
     bool has_value = op->type == COMMAND_PUT || op->type == COMMAND_APPEND;
     bool is_known = has_value || op->type == COMMAND_DELETE || op->type == COMMAND_INCR ||
                     op->type == COMMAND_GET;
+
     bool may_be_timed = has_value || op->type == COMMAND_INCR;
     if (is_timed(op) &&
         (!may_be_timed || op->ttl_s > TTL_S_MAX || (op->ttl_s != 0 && op->lease != 0))) {
         return false;
     }
+
     return is_known && key_is_valid(op->key) && op->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
            (has_value ||
             (op->value.count == 0 && op->content_type.count == 0 && !op->value_is_json)) &&
@@ -324,6 +332,7 @@ static void encode_op(const struct txn_op *op, struct buf *buf)
     write_u32(buf, (uint32_t)value_bytes_of(op));
     write_u64(buf, (uint64_t)op->by);
     if (is_timed(op)) write_u64(buf, op->ttl_s | op->lease);
+
     write_bytes(buf, op->key);
     write_bytes(buf, op->content_type);
     if (op->type == COMMAND_TXN) {
@@ -392,6 +401,7 @@ static bool decode_op(struct reader *reader, struct txn_op *out_op)
     out_op->key = read_bytes(reader, key_bytes);
     out_op->content_type = read_bytes(reader, content_type_bytes);
     out_op->value = read_bytes(reader, value_bytes);
+
     out_op->value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
     out_op->keeps_value = (flags & FLAG_KEEPS_VALUE) != 0;
     out_op->keeps_expiry = (flags & FLAG_KEEPS_EXPIRY) != 0;
@@ -409,15 +419,22 @@ static bool decode_txn(struct bytes source, uint32_t depth, uint32_t *items_coun
     ops_count[TXN_THEN] = read_u16(&reader);
     ops_count[TXN_ELSE] = read_u16(&reader);
     uint16_t zero_6 = read_u16(&reader);
+
+    /* The limits are checked before the allocation and the recursion, because the bytes are
+     * untrusted. */
     *items_count += conditions_count + ops_count[TXN_THEN] + ops_count[TXN_ELSE];
     if (reader.failed || zero_6 != 0 || depth > TXN_DEPTH_MAX || *items_count > TXN_ITEMS_MAX) {
         return false;
     }
+
+    /* The counts in txn grow item by item, so that txn_destroy() sees only initialized operations
+     * after a failure. */
     struct txn *txn = txn_create(conditions_count, ops_count[TXN_THEN], ops_count[TXN_ELSE]);
     *out_txn = txn;
     while (txn->conditions_count < conditions_count) {
         if (!decode_condition(&reader, &txn->conditions[txn->conditions_count++])) return false;
     }
+
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         while (txn->ops_count[branch] < ops_count[branch]) {
             struct txn_op *op = &txn->ops[branch][txn->ops_count[branch]++];
@@ -473,6 +490,7 @@ static void add_key(struct txn_traits *traits, struct bytes key)
 static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_traits *traits)
 {
     traits->depth = TL_MAX(traits->depth, depth);
+
     add_list(traits, txn->conditions_count);
     traits->conditions_count += txn->conditions_count;
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
@@ -484,6 +502,7 @@ static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_tra
         add_key(traits, condition->key);
         add_key(traits, condition->end);
     }
+
     uint32_t steps_max = 0;
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         uint32_t steps_count = txn->ops_count[branch];
@@ -503,6 +522,7 @@ static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_tra
             if (op->type == COMMAND_DELETE_RANGE) add_key(traits, op->value);
             if (op->type == COMMAND_TXN) steps_count += add_traits(op->nested, depth + 1, traits);
         }
+        /* Only one of the two branches is executed. */
         steps_max = TL_MAX(steps_max, steps_count);
     }
     return steps_max;

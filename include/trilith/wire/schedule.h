@@ -80,7 +80,7 @@ bool schedule_is_taken(const struct schedule *schedule, const struct backup_clai
 /* Returns true unless the last backup began in the interval that contains `now_ms`. Intervals are
  * counted from 1970, so that a late backup does not delay the next. `interval_s` is not 0. */
 bool schedule_is_due(const struct schedule *schedule, uint64_t now_ms, uint32_t interval_s);
-/* Returns the seconds between the beginning of the last backup and `now_ms`, whichever is earlier.
+/* Returns the seconds between the beginning of the last backup and `now_ms`, in either direction.
  * The schedule must have a backup. */
 uint64_t schedule_age_s(const struct schedule *schedule, uint64_t now_ms);
 /* Returns whether the schedule's record is too old, or missing. */
