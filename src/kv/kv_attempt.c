@@ -57,6 +57,7 @@ static void index_item(struct kv_attempts *attempts, const struct attempt_item *
     attempts->last = attempt;
     struct kv_attempt **inserted = tsearch(attempt, &attempts->tree, compare_attempts);
     TL_ASSERT(inserted != NULL && *inserted == attempt);
+
     if (item->kind != ENV_KEY_INTENT) return;
     const struct command part = command_of_intent(item);
     lock_set_add(&attempts->locks, &part, item->index);
@@ -103,6 +104,7 @@ enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table)
     static const uint8_t kind = ENV_KEY_INTENT;
     _Static_assert(ENV_KEY_COMMIT == ENV_KEY_INTENT + 1, "one walk finds both kinds");
     if (state->attempts.is_loaded) return TL_OK;
+
     struct loading loading = {.attempts = &state->attempts};
     enum tl_err err = kv_table_walk(table, bytes_make(&kind, 1), load_item, &loading);
     if (err == TL_OK && (loading.is_damaged || loading.counts[true] != state->group.intents_count ||
@@ -110,6 +112,7 @@ enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table)
         state->fault_reason = "an intent or a commit record is missing, or failed its check";
         err = TL_ERR_CORRUPT;
     }
+
     if (err != TL_OK) kv_attempts_clear(&state->attempts);
     state->attempts.is_loaded = err == TL_OK;
     return err;
@@ -224,21 +227,27 @@ static enum tl_err vote(struct kv_apply *apply, const struct command *command,
     struct buf *results[TXN_BRANCHES_COUNT] = {NULL, NULL};
     enum txn_branch first;
     enum tl_err err = kv_txn_choose(apply, command, part, &first);
+
+    /* Even if the conditions hold here, they may fail in another tablet. So `else` always needs a
+     * vote. */
     for (enum txn_branch branch = first; branch <= TXN_ELSE && err == TL_OK; branch++) {
         struct kv_branch run = {
             .ops = part->ops[branch], .ops_count = part->ops_count[branch], .is_dry = true};
         struct kv_result planned = {.status = KV_TXN};
         err = kv_txn_run(apply, command, &run, &planned);
+        /* The next run replaces the entry's results, so the vote needs a reference of its own. */
         if (planned.results_buf != NULL) results[branch] = buf_acquire(planned.results_buf);
         votes[branch] = (struct vote){.status = planned.status,
                                       .position = (uint32_t)planned.number,
                                       .effect_bytes = (uint32_t)run.effect_bytes,
                                       .results = planned.results};
     }
+
     if (err == TL_OK) {
         result->flags = first == TXN_ELSE ? KV_RESULT_ELSE : 0;
         kv_apply_set_results(apply, votes_encode(votes), result);
     }
+
     buf_release(results[TXN_THEN]);
     buf_release(results[TXN_ELSE]);
     return err;
@@ -253,14 +262,18 @@ static enum tl_err prepare(struct kv_apply *apply, const struct command *command
         apply->attempts->parts_bytes + step.part.count > KV_INTENTS_BYTES_MAX) {
         return TL_OK;
     }
+
     result->status = KV_LOCKED;
     if (find_attempt(apply->attempts, ENV_KEY_INTENT, step.id) != NULL) return TL_OK;
+
+    /* Voting changes no state, so a replica on which no request waits skips it. */
     struct txn *part = txn_of_command(command);
     bool is_due;
     enum tl_err err = find_due_key(apply, part, &is_due);
     if (err == TL_OK && !is_due && apply->needs_results) err = vote(apply, command, part, result);
     txn_destroy(part);
     if (err != TL_OK || is_due) return err;
+
     result->status = KV_PREPARED;
     store_item(apply, &(struct attempt_item){.kind = ENV_KEY_INTENT,
                                              .id = step.id,
@@ -279,6 +292,7 @@ static enum tl_err finish(struct kv_apply *apply, const struct command *command,
     struct kv_attempt *attempt = find_attempt(apply->attempts, ENV_KEY_INTENT, step.id);
     result->status = attempt != NULL ? KV_DELETED : KV_NOT_FOUND;
     if (attempt == NULL) return TL_OK;
+
     uint8_t space[ATTEMPT_KEY_BYTES];
     struct bytes env_key = attempt_key_make(ENV_KEY_INTENT, step.id, space), value;
     struct attempt_item intent;
@@ -288,6 +302,7 @@ static enum tl_err finish(struct kv_apply *apply, const struct command *command,
         return kv_apply_corrupt(apply, "an intent is missing, or failed its check");
     }
     if (err != TL_OK) return err;
+
     const struct command own = command_of_intent(&intent);
     if (step.outcome != ATTEMPT_ABORTED) {
         struct txn *part = txn_of_command(&own);
@@ -299,6 +314,7 @@ static enum tl_err finish(struct kv_apply *apply, const struct command *command,
         txn_destroy(part);
         if (err != TL_OK) return err;
     }
+
     lock_set_remove(&apply->attempts->locks, &own);
     apply->attempts->parts_bytes -= intent.part.count;
     delete_item(apply, attempt, value);
@@ -329,6 +345,9 @@ static enum tl_err run_branch(struct kv_apply *apply, const struct command *comm
     run.effect_bytes = run.is_dry ? 0 : verdict->effect_bytes;
     enum tl_err err = kv_txn_run(apply, command, &run, result);
     if (err != TL_OK) return err;
+
+    /* Report the failure that comes first in the client's transaction. For that, the position
+     * within the home's part is converted to a position within the whole branch. */
     if (result->status != KV_TXN) result->number = verdict->positions.data[result->number];
     if (run.is_dry && (result->status == KV_TXN || verdict->position < result->number)) {
         result->status = verdict->status;
@@ -336,6 +355,7 @@ static enum tl_err run_branch(struct kv_apply *apply, const struct command *comm
         result->results = bytes_make(NULL, 0);
         result->results_buf = NULL;
     }
+
     if (result->status == KV_TXN && command->has_idempotency_key)
         set_recorded_results(apply, verdict, result->results);
     return TL_OK;
@@ -353,8 +373,10 @@ static enum tl_err decide(struct kv_apply *apply, const struct command *command,
         result->number = (int64_t)apply->group.fence_us;
         return TL_OK;
     }
+
     result->status = KV_TOO_MANY_ATTEMPTS;
     if (apply->group.commits_count >= KV_COMMITS_MAX) return TL_OK;
+
     struct txn *part = txn_of_command(command);
     enum txn_branch branch = TXN_ELSE;
     enum tl_err err = step.conditions_hold ? kv_txn_choose(apply, command, part, &branch) : TL_OK;
@@ -363,6 +385,7 @@ static enum tl_err decide(struct kv_apply *apply, const struct command *command,
     if (err == TL_OK) err = run_branch(apply, command, run, verdict, result);
     txn_destroy(part);
     if (branch == TXN_ELSE) result->flags |= KV_RESULT_ELSE;
+
     if (err != TL_OK || result->status != KV_TXN || verdict->writers == 0) return err;
     result->flags |= KV_RESULT_COMMITTED;
     store_item(apply, &(struct attempt_item){.kind = ENV_KEY_COMMIT,

@@ -25,6 +25,7 @@ enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
     if (!old.exists) return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
+
     size_t bytes = old.header.value_bytes + key_excess_bytes(key.count);
     if (deletion->bytes + bytes > KV_DELETION_BYTES_MAX) return TL_OK;
     deletion->bytes += bytes;
@@ -65,6 +66,7 @@ enum tl_err kv_deletion_add_range(struct kv_apply *apply, struct kv_deletion *de
     if (range->start.count > 0) {
         memcpy(start + range->prefix.count, range->start.data, range->start.count);
     }
+
     struct range_walk walk = {.apply = apply, .deletion = deletion, .range = range};
     enum tl_err err = kv_table_walk(
         apply->table, bytes_make(start, range->prefix.count + range->start.count), on_item, &walk);
@@ -98,6 +100,7 @@ enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *comman
     struct kv_deletion *deletion = kv_deletion_create();
     enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &result->results);
     if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
+
     result->status = KV_DELETED;
     result->number = deletion->count;
     result->revision = apply->group.revision;

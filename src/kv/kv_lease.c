@@ -83,6 +83,7 @@ void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const st
     struct group_state *group = &apply->group;
     uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     struct bytes env_key = lease_key_make(old->lease.id, no_key, key_buffer);
+
     if (old->exists) {
         digest_remove(&group->records_digest, record_element(env_key, old->value));
         group->leases_count--;
@@ -97,6 +98,7 @@ void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const st
     } else {
         kv_table_delete(apply->table, apply->index, env_key);
     }
+
     uint8_t old_buffer[ENV_KEY_BYTES_MAX];
     uint8_t new_buffer[ENV_KEY_BYTES_MAX];
     index_replace(apply, deadline_key_of(old->exists ? &old->lease : NULL, old_buffer),
@@ -180,6 +182,9 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
     struct kv_lease old;
     uint64_t id = lease_id_make((uint32_t)command->by, apply->group.chain_hash.low);
     if (command->lease != 0) id = command->lease;
+
+    /* If the id is in use, a generated id gives way to the next one, but an id that the client has
+     * chosen fails. */
     result->status = KV_CONDITION_FAILED;
     for (;; id++) {
         enum tl_err err = kv_lease_read(apply, id, &old);
@@ -187,6 +192,7 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
         if (!old.exists) break;
         if (command->lease != 0) return TL_OK;
     }
+
     const struct lease lease = {
         .id = id,
         .ttl_s = command->ttl_s,
@@ -239,6 +245,7 @@ static enum tl_err revoke(struct kv_apply *apply, const struct kv_lease *old,
         free(deletion);
         return TL_OK;
     }
+
     if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
     if (err == TL_OK) end_lease(apply, old, is_whole, true);
     result->status = KV_DELETED;
@@ -286,13 +293,18 @@ static bool on_deadline(void *context, struct bytes env_key, struct bytes value)
     tick->is_damaged = !deadline_key_parse(env_key, &deadline) ||
                        (!is_deleted && !env_key_is_valid(env_key, value));
     if (tick->is_damaged) return false;
+
     bool is_due = deadline.time_us <= tick->apply->group.lease_time_us;
     if (is_deleted && (is_due || ++tick->skipped_count < SKIPPED_MAX)) return true;
+
+    /* A locked key stays. The keys of a lease are not known yet; expire_lease() checks their
+     * locks. */
     if (is_due && deadline.lease == 0 &&
         lock_set_has(&tick->apply->attempts->locks, deadline.key)) {
         tick->locked_us = TL_MIN(tick->locked_us, deadline.time_us);
         return true;
     }
+
     if (!is_due || tick->due_count == KV_DELETION_KEYS_MAX) {
         tick->next_us = deadline.time_us;
         return false;
@@ -323,16 +335,20 @@ static enum tl_err expire_lease(struct tick *tick, struct kv_deletion *deletion,
     enum tl_err err = kv_lease_read(apply, id, &old);
     if (err != TL_OK) return err;
     if (!old.exists) return kv_apply_corrupt(apply, "the lease of a deadline is missing");
+
     uint32_t count_before = deletion->count;
     size_t bytes_before = deletion->bytes;
     err = add_lease_keys(apply, deletion, id, !old.lease.is_revoked, out_is_done);
     if (err != TL_OK) return err;
+
     if (has_locked_key(apply, deletion, count_before)) {
+        /* Skip the whole lease, but let the tick continue with the later deadlines. */
         deletion->count = count_before;
         deletion->bytes = bytes_before;
         tick->locked_us = TL_MIN(tick->locked_us, old.lease.deadline_us);
         *out_is_done = true;
     } else if (!*out_is_done && count_before > 0) {
+        /* The keys may fit into the next tick, which starts with an empty deletion. */
         deletion->count = count_before;
     } else {
         end_lease(apply, &old, *out_is_done, old.lease.is_revoked);
@@ -355,6 +371,9 @@ static enum tl_err expire_due(struct kv_apply *apply, struct tick *tick,
         apply->first_deadline_us = TL_MIN(apply->first_deadline_us, deadline->time_us); /* L3 */
         break;
     }
+
+    /* A deadline that was skipped because of a lock does not make another tick due, but the next
+     * search must still find it. */
     apply->tick_deadline_us = apply->first_deadline_us;
     apply->first_deadline_us = TL_MIN(apply->first_deadline_us, tick->locked_us); /* L3 */
     return kv_deletion_execute(apply, deletion);

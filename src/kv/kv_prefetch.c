@@ -77,6 +77,7 @@ static void add_records(struct prefetch *prefetch, const struct kv_state *state,
     uint8_t record_key[1 + HASH_BYTES] = {ENV_KEY_RECORD};
     hash_put(record_key + 1, key);
     prefetch_add_key(prefetch, bytes_make(record_key, sizeof record_key));
+
     uint64_t oldest = TL_MAX(state->group.records_first, state->oldest_record_position);
     uint64_t end = oldest + (index - state->group.index) * RECORD_EVICT_MAX;
     uint64_t first = TL_MAX(*queue_position, oldest);
@@ -121,6 +122,7 @@ static void add_conditions(struct prefetch *prefetch, const struct txn *txn)
                                                             .bytes_max = TXN_COMPARED_BYTES_MAX,
                                                             .has_no_values = !compares_value});
     }
+
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             const struct txn_op *op = &txn->ops[branch][i];
@@ -163,8 +165,10 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
         command_decode(entry_payload(entry), &command) != TL_OK) {
         return;
     }
+
     if (command.has_idempotency_key)
         add_records(prefetch, state, index, command.idempotency_key, queue_position);
+
     if (command.type == COMMAND_TICK) {
         add_numbered(prefetch, ENV_KEY_DEADLINE, state->first_deadline_us,
                      TL_MAX(state->group.lease_time_us, command.stamp_us) + 1);

@@ -74,6 +74,7 @@ static enum tl_err queue_find(struct kv_apply *apply, uint64_t position, struct 
     const struct group_state *group = &apply->group;
     TL_ASSERT(position >= group->records_first && position < group->records_next);
     *out_queued = (struct queued){.position = 0};
+
     uint8_t buffer[QUEUE_KEY_BYTES];
     struct first_item first = {.env_key = queue_key(position, buffer)};
     enum tl_err err = kv_table_get(apply->table, first.env_key, &first.value);
@@ -81,12 +82,15 @@ static enum tl_err queue_find(struct kv_apply *apply, uint64_t position, struct 
         err = kv_table_walk(apply->table, first.env_key, take_first_item, &first);
     }
     if (err != TL_OK) return err;
+
+    /* Each position that was skipped must be one of the counted holes. */
     bool is_item = first.env_key.count == QUEUE_KEY_BYTES && first.env_key.data[0] == ENV_KEY_QUEUE;
     out_queued->position = is_item ? get_u64_be(first.env_key.data + 1) : UINT64_MAX;
     if (first.value.count == 0 || out_queued->position >= group->records_next ||
         out_queued->position - position > group->record_holes_count) {
         return kv_apply_corrupt(apply, "the queue of idempotency records lacks an item");
     }
+
     if (queue_item_decode(first.value, &out_queued->item) != TL_OK) {
         return kv_apply_corrupt(apply, "the queue of idempotency records failed its check");
     }
@@ -148,17 +152,20 @@ static enum tl_err evict(struct kv_apply *apply, const struct queued *oldest)
     enum tl_err err = kv_records_find(apply, oldest->item.key, &old);
     if (err != TL_OK) return err;
     if (!old.exists) return kv_apply_corrupt(apply, "an idempotency record is missing");
+
     uint64_t holes_count = oldest->position - group->records_first;
     uint64_t sessions_count = old.record.sequence != 0;
     if (old.record.position != oldest->position || holes_count > group->record_holes_count ||
         sessions_count > group->sessions_count) {
         return kv_apply_corrupt(apply, "an idempotency record failed its check");
     }
+
     uint8_t buffer[RECORD_KEY_BYTES];
     struct bytes env_key = record_key(old.key, buffer);
     digest_remove(&group->records_digest, record_element(env_key, old.value));
     kv_table_delete(apply->table, apply->index, env_key);
     queue_delete(apply, oldest->position);
+
     group->records_first = oldest->position + 1;
     group->record_holes_count -= holes_count;
     group->sessions_count -= sessions_count;
@@ -190,12 +197,14 @@ enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *comma
     enum tl_err err = evict_some(apply, command);
     uint64_t excess = count_excess(apply, command);
     if (err != TL_OK || excess == 0) return err;
+
     /* With holes, this is an older item than the last one that must be evicted. The client then
      * retries too early, and learns a later time. */
     struct queued last;
     err = queue_find_oldest(apply, &last);
     if (err == TL_OK && excess > 1) err = queue_find(apply, last.position + excess - 1, &last);
     if (err != TL_OK) return err;
+
     uint64_t since_us = TL_MAX(last.item.time_us, apply->group.records_restored_us);
     uint64_t free_us = since_us + RECORD_KEEP_MIN_US + 1;
     result->status = KV_TOO_MANY_RECORDS;
@@ -214,9 +223,12 @@ static bool store(struct kv_apply *apply, const struct kv_record *old, struct re
     struct bytes env_key = record_key(old->key, buffer);
     record->time_us = apply->time_us;
     record->key_checksum = env_key_checksum(env_key);
+
+    /* A session keeps its place in the queue as long as its rounded time stays the same. */
     record->position = old->record.position;
     bool is_appended =
         !old->exists || record_queue_time_us(record) != record_queue_time_us(&old->record);
+
     if (old->exists) {
         digest_remove(&group->records_digest, record_element(env_key, old->value));
     } else {
@@ -227,6 +239,7 @@ static bool store(struct kv_apply *apply, const struct kv_record *old, struct re
         group->record_holes_count++;
     }
     if (is_appended) queue_append(apply, old->key, record);
+
     size_t bytes = record_bytes(record);
     uint8_t *at = kv_table_put(apply->table, apply->index, env_key, bytes, old->value.count);
     record_encode(record, at);
@@ -249,12 +262,14 @@ enum tl_err kv_records_write(struct kv_apply *apply, const struct command *comma
         .version = result->version,
         .number = result->number,
     };
+
     /* There are many records, and each is kept for minutes, so large results are not stored. But
      * a repeated range deletion would end early without the key at which it continues. */
     struct bytes results =
         apply->recorded_results != NULL ? buf_bytes(apply->recorded_results) : result->results;
     if (results.count <= RECORD_RESULTS_BYTES_MAX || command->type == COMMAND_DELETE_RANGE)
         record.results = results;
+
     bool has_moved = store(apply, old, &record) && old->exists;
     /* Without this, old records would remain as long as all writes are in existing sessions. */
     return has_moved ? evict_some(apply, NULL) : TL_OK;

@@ -16,10 +16,12 @@ static enum tl_err load_row(struct kv_apply *apply, struct bytes env_key, struct
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
+
     struct row_header header;
     err = row_decode(row, true, &header);
     TL_ASSERT(err == TL_OK); /* command_decode() has checked the items */
     kv_expiry_change(apply, key, old.header.expiry, header.expiry);
+
     if (old.exists) {
         digest_remove(&group->rows_digest, row_element(key, old.row));
     } else {
@@ -50,6 +52,7 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
         result->status = KV_CONDITION_FAILED;
         return TL_OK;
     }
+
     result->status = KV_CREATED;
     struct reader reader = reader_make(command->value);
     enum tl_err err = TL_OK;
@@ -87,18 +90,22 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
     struct seal seal;
     enum tl_err err = seal_decode(command->value, &seal);
     TL_ASSERT(err == TL_OK); /* command_decode() has checked the value */
+
     result->status = KV_CONDITION_FAILED;
     if (group->rows_count != seal.rows_count || !hash_equal(group->rows_digest, seal.rows_digest)) {
         return;
     }
+
     if (group->revision == command->condition_revision) {
         /* The loaded deadlines assume a lease clock of 0; with a later clock they would expire
          * early. */
         if (group->lease_time_us > 0 && group->deadlines_count > 0) return;
         apply->revision = sealed_revision(apply, &seal);
         group->revision = apply->revision;
+
         /* Clients can retry only from now on, so the age of the loaded records counts from now. */
         group->records_restored_us = apply->time_us;
+
         /* The loaded rows have no events, so no watch can continue across the seal. */
         if (apply->history != NULL) history_skip(apply->history, group->revision - 1);
         if (apply->deletions != NULL) history_skip(apply->deletions, group->revision - 1);
@@ -117,6 +124,7 @@ void kv_restore_execute(const struct group_state *group, const struct attempt_it
         buf_release(TL_TAKE(row));
         return;
     }
+
     /* The row is locked, so no other change of it can have had the next revision. */
     struct kv_apply apply = {
         .group = *group, .time_us = group->time_us, .revision = group->revision + 1};
@@ -124,6 +132,7 @@ void kv_restore_execute(const struct group_state *group, const struct attempt_it
     struct kv_row old = {.exists = *row != NULL};
     if (old.exists) old.row = buf_bytes(*row);
     if (old.exists && row_decode(old.row, true, &old.header) != TL_OK) return;
+
     const struct command part = {.origin = intent->origin,
                                  .value_bytes_max = intent->value_bytes_max};
     const struct command command = kv_txn_op_command(&part, op);
@@ -131,6 +140,7 @@ void kv_restore_execute(const struct group_state *group, const struct attempt_it
     enum kv_status status;
     enum tl_err err = kv_row_new_value(&apply, &command, &old, &value, &status);
     if (err != TL_OK || (status != KV_CREATED && status != KV_REPLACED)) return;
+
     struct row_header header = kv_row_new_header(&apply, &command, &old, &value);
     struct buf *written = buf_create(row_bytes(&header));
     kv_row_encode(&header, &value, written->data);

@@ -10,6 +10,7 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
     *out_old = (struct kv_row){.exists = false};
     apply->cost_bytes +=
         KV_ROW_COST_BYTES * (1 + key_excess_bytes(key.count) / SHORT_KEY_BYTES_MAX);
+
     enum tl_err err =
         kv_table_get(apply->table, env_key_make(ENV_KEY_ROW, key, buffer), &out_old->row);
     if (err == TL_ERR_NOT_FOUND) {
@@ -18,6 +19,7 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
     if (err != TL_OK) {
         return err;
     }
+
     err = row_decode(out_old->row, true, &out_old->header);
     if (err == TL_ERR_CORRUPT) {
         return kv_apply_corrupt(apply, "a row's header failed its check");
@@ -85,6 +87,7 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
     TL_ASSERT(kv_value_bytes(value) <= VALUE_BYTES_MAX);
     TL_ASSERT(value->content_type.count <= CONTENT_TYPE_BYTES_MAX);
     TL_ASSERT(result->status == (old->exists ? KV_REPLACED : KV_CREATED));
+
     struct group_state *group = &apply->group;
     group->revision = apply->revision;
     uint8_t key_buffer[ENV_KEY_BYTES_MAX];
@@ -122,12 +125,14 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
     if (group->rows_count == 0) {
         return kv_apply_corrupt(apply, "there are more rows than the stored count says");
     }
+
     digest_remove(&group->rows_digest, row_element(key, old->row));
     add_event(apply, key, bytes_make(NULL, 0), old, is_expired);
     if (apply->deletions != NULL) {
         history_add(apply->deletions, &(struct event){.revision = apply->revision, .key = key});
     }
     kv_expiry_change(apply, key, old->header.expiry, (struct expiry){0, 0});
+
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, key, buffer));
     group->rows_count--;
@@ -156,18 +161,22 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
 {
     result->status = old->exists ? KV_REPLACED : KV_NOT_FOUND;
     if (!old->exists) return TL_OK;
+
     struct row_header header = old->header;
     struct bytes value;
     enum tl_err err = kv_expiry_choose(apply, command, old, &header.expiry, &result->status);
     if (err != TL_OK || result->status != KV_REPLACED) return err;
     err = kv_row_value(apply, old, &value);
     if (err != TL_OK) return err;
+
+    /* Only the expiry changes. The row keeps its revision and version, and watches get no event. */
     uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_buffer);
     uint8_t *row =
         kv_table_put(apply->table, apply->index, env_key, old->row.count, old->row.count);
     memcpy(row, old->row.data, old->row.count);
     row_encode_head(&header, row_content_type(old->row, &old->header), row);
+
     digest_remove(&apply->group.rows_digest, row_element(command->key, old->row));
     digest_add(&apply->group.rows_digest,
                row_element(command->key, bytes_make(row, old->row.count)));
@@ -200,6 +209,7 @@ enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *comma
         }
         present.content_type = row_content_type(old->row, &old->header);
     }
+
     switch (command->type) {
     case COMMAND_PUT:
         *out_status = kv_value_put(command, &present, out_value);
@@ -217,6 +227,7 @@ enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *comma
         TL_ASSERT(false); /* the other commands write no value */
         break;
     }
+
     if (*out_status == KV_CREATED) TL_ASSERT(!old->exists);
     if (*out_status == KV_REPLACED) TL_ASSERT(old->exists);
     return kv_expiry_choose(apply, command, old, &out_value->expiry, out_status);

@@ -92,12 +92,14 @@ static enum tl_err do_key_request(struct kv_apply *apply, const struct command *
     if (err != TL_OK) {
         return err;
     }
+
     result->revision = old.exists ? old.header.revision : 0;
     result->version = old.exists ? old.header.version : 0;
     if (!condition_holds(command, &old)) {
         result->status = KV_CONDITION_FAILED;
         return TL_OK;
     }
+
     if (command->type == COMMAND_DELETE) {
         return kv_row_delete(apply, command, &old, result);
     }
@@ -152,6 +154,7 @@ static void result_from_record(const struct command *command, const struct recor
         result->status = KV_KEY_REUSED;
         return;
     }
+
     result->status = (enum kv_status)record->status;
     result->flags = (uint8_t)(record->result_flags | KV_RESULT_REPLAYED);
     result->revision = record->revision;
@@ -168,13 +171,18 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     struct kv_record old;
     enum tl_err err = kv_records_find(apply, command->idempotency_key, &old);
     if (err != TL_OK) return err;
+
+    /* Only a later request of a session replaces a record. Any other request that finds a record is
+     * a retry, or is refused. */
     bool is_next = old.record.sequence != 0 && command->sequence > old.record.sequence;
     if (old.exists && !is_next) {
         result_from_record(command, &old.record, result);
         return TL_OK;
     }
+
     if (!old.exists) err = kv_records_admit(apply, command, result);
     if (err != TL_OK || result->status == KV_TOO_MANY_RECORDS) return err;
+
     err = do_request(apply, command, result);
     if (err == TL_OK && kv_status_is_recorded(result->status))
         err = kv_records_write(apply, command, &old, result);
@@ -199,6 +207,7 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
         result->status = KV_LOCKED;
         return TL_OK;
     }
+
     apply->has_unblocked = command->type == COMMAND_FINISH || command->type == COMMAND_HOLD ||
                            command->type == COMMAND_RELEASE || command->type == COMMAND_TICK;
     switch (command->type) {
@@ -228,15 +237,18 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
     if (command_decode(payload, &command) != TL_OK) {
         return refuse_entry(apply, "a log entry's command does not decode");
     }
+
     struct kv_result result = {.index = apply->index, .time_us = apply->group.time_us};
     apply->needs_results = out_result != NULL || command.has_idempotency_key;
     apply->cost_bytes += payload.count;
     apply->is_stamped = command.is_timed;
     apply->group.lease_time_us = TL_MAX(apply->group.lease_time_us, command.stamp_us);
+
     enum tl_err err = do_command(apply, &command, &result);
     if (err != TL_OK) {
         return err;
     }
+
     TL_ASSERT(kv_status_is_valid(result.status)); /* K4 */
     result.group_revision = apply->group.revision;
     if (out_result != NULL) *out_result = result;
@@ -253,6 +265,7 @@ static enum tl_err apply_entry(struct kv_apply *apply, const struct buf *entry,
     if (apply->group.formats > FORMATS_NEWEST) {
         return refuse_entry(apply, "a log entry has the mark of a newer version");
     }
+
     switch (entry_type_of(entry)) {
     case ENTRY_GENESIS:
         if (apply->index != 1) {
@@ -296,6 +309,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     apply.group.time_us = apply.time_us;
     apply.group.chain_hash = entry_hash(entry);
     kv_apply_check(&apply);
+
     CRASH_POINT("apply-begun");
     err = apply_entry(&apply, entry, out_result);
     if (err != TL_OK) {
@@ -303,6 +317,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         state->is_entry_invalid = apply.is_entry_invalid;
         return err;
     }
+
     kv_apply_check(&apply);
     TL_ASSERT(group_state_records_count(&state->group) <=
               group_state_records_count(&apply.group) + RECORD_EVICT_MAX); /* K3 */
@@ -314,6 +329,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     state->first_deadline_us = apply.first_deadline_us;
     state->tick_deadline_us = apply.tick_deadline_us;
     state->oldest_record_position = apply.oldest_record_position;
+
     kv_table_publish(table, apply.index);
     kv_state_check(state);
     return TL_OK;

@@ -153,6 +153,7 @@ static enum tl_err choose_steps(struct plan *plan, const struct txn *txn,
                                   : compare_key(plan, condition, condition->key, &holds);
         if (err != TL_OK || has_compared_too_much(plan)) return err;
     }
+
     enum txn_branch branch = *out_branch = holds ? TXN_THEN : TXN_ELSE;
     for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
         struct step *step = &plan->steps[plan->steps_count++];
@@ -225,6 +226,7 @@ static enum tl_err add_deleted_span(struct plan *plan, struct step *step)
 {
     const struct span own = {step->op->key, step->op->value};
     if (!bytes_are_within(own.start, own.start, own.end)) return TL_OK;
+
     struct span merged = own;
     struct bytes rest = own.start; /* the start of the next gap; empty if there is none */
     uint32_t first = find_deleted(plan, own.start), end = first;
@@ -238,6 +240,7 @@ static enum tl_err add_deleted_span(struct plan *plan, struct step *step)
         }
         rest = earlier->end;
     }
+
     bool has_rest = rest.count > 0 && bytes_are_within(rest, rest, own.end);
     if (!has_rest) merged.end = rest;
     memmove(&plan->deleted[first + 1], &plan->deleted[end],
@@ -256,6 +259,7 @@ static enum tl_err plan_delete_range(struct plan *plan, struct step *step)
         plan->deleted = malloc(plan->steps_count * sizeof plan->deleted[0]);
         TL_ASSERT(plan->deleted != NULL);
     }
+
     const struct kv_deletion *deletion = plan->deletion;
     step->deleted_first = deletion->count;
     step->result.status = KV_DELETED;
@@ -325,6 +329,7 @@ static enum tl_err plan_steps(struct plan *plan, struct kv_result *result)
         if (err != TL_OK) {
             return err;
         }
+
         result->number = position++;
         result->status = step->result.status;
         if (!step_succeeds(step)) {
@@ -335,6 +340,7 @@ static enum tl_err plan_steps(struct plan *plan, struct kv_result *result)
             return TL_OK;
         }
     }
+
     TL_ASSERT(plan->effect_bytes <= TXN_EFFECT_BYTES_MAX); /* X2 */
     result->number = 0;
     result->status = KV_TXN;
@@ -353,6 +359,7 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
         return kv_deletion_execute_part(apply, plan->deletion, step->deleted_first,
                                         (uint32_t)step->result.number);
     }
+
     const struct command single = kv_txn_op_command(plan->command, op);
     struct kv_result result = {.status = step->result.status};
     enum tl_err err = TL_OK;
@@ -364,6 +371,7 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
     } else {
         kv_row_write(apply, &single, &step->old, &step->value, &result);
     }
+
     step->result.status = result.status;
     step->result.revision = result.revision;
     step->result.version = result.version;
@@ -405,9 +413,13 @@ static enum tl_err execute(struct plan *plan, struct kv_result *result)
         result->number = TXN_FAILED_IN_CONDITIONS;
         return TL_OK;
     }
+
+    /* Nothing is written until every step has been planned, because writes cannot be undone
+     * (X1). */
     enum tl_err err = plan_steps(plan, result);
     if (err != TL_OK) return err;
     if (plan->branch == TXN_ELSE) result->flags |= KV_RESULT_ELSE;
+
     for (uint32_t i = 0; i < plan->steps_count && result->status == KV_TXN; i++) {
         if (plan->is_dry) {
             predict_step(&plan->steps[i]);
@@ -416,6 +428,7 @@ static enum tl_err execute(struct plan *plan, struct kv_result *result)
         }
         if (err != TL_OK) return err;
     }
+
     if (result->status == KV_TXN && apply->needs_results) {
         kv_apply_set_results(apply, encode_results(apply, plan), result);
     }

@@ -54,12 +54,14 @@ static bool is_json_type(struct bytes content_type)
     if (content_type.count < json.count) {
         return false;
     }
+
     for (size_t i = 0; i < json.count; i++) {
         uint8_t c = content_type.data[i];
         if ((c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c) != json.data[i]) {
             return false;
         }
     }
+
     size_t at = json.count;
     while (at < content_type.count &&
            (content_type.data[at] == ' ' || content_type.data[at] == '\t')) {
@@ -80,10 +82,12 @@ static size_t escape_end(struct bytes text, size_t at)
     if (at + 1 >= text.count) {
         return 0;
     }
+
     uint8_t c = text.data[at + 1];
     if (c != 0 && strchr("\"\\/bfnrt", c) != NULL) {
         return at + 2;
     }
+
     if (c != 'u' || text.count - at < 6) {
         return 0;
     }
@@ -101,6 +105,7 @@ static size_t string_end(struct bytes text, size_t at)
     if (at >= text.count || text.data[at] != '"') {
         return 0;
     }
+
     at++;
     while (at < text.count) {
         uint8_t c = text.data[at];
@@ -145,6 +150,7 @@ static bool is_string_list(struct bytes text)
     if (is_empty) {
         return true;
     }
+
     size_t at = skip_space(text, 0) + 1;
     for (;;) {
         at = string_end(text, skip_space(text, at));
@@ -270,11 +276,13 @@ static bool integer_parse(struct bytes text, int64_t *out_number)
     if (text.count == 0 || text.count > KV_INTEGER_TEXT_BYTES_MAX) {
         return false;
     }
+
     bool is_negative = text.data[0] == '-';
     size_t at = is_negative || text.data[0] == '+' ? 1 : 0;
     if (at == text.count) {
         return false;
     }
+
     /* The number is accumulated as a negative value, because INT64_MIN has no positive
      * counterpart. */
     int64_t number = 0;
@@ -288,6 +296,7 @@ static bool integer_parse(struct bytes text, int64_t *out_number)
             return false;
         }
     }
+
     if (!is_negative && __builtin_sub_overflow((int64_t)0, number, &number)) {
         return false;
     }
@@ -325,6 +334,7 @@ enum kv_status kv_value_increment(const struct command *command, const struct kv
         }
         out_value->content_type = present->content_type;
     }
+
     if (__builtin_add_overflow(number, command->by, &number)) {
         return KV_OVERFLOW;
     }
