@@ -50,6 +50,7 @@ static void check_monotone(struct raft *raft)
     }
     TL_ASSERT(raft->commit >= raft->checked.commit);
     TL_ASSERT(raft->applied >= raft->checked.applied);
+
     raft->checked.term = raft->term;
     raft->checked.vote = raft->vote;
     raft->checked.commit = raft->commit;
@@ -93,6 +94,7 @@ static void raft_check(struct raft *raft)
 {
     check_monotone(raft); /* T1, C1, C2, L1: term, commit and applied index never decrease */
     check_role(raft);
+
     TL_ASSERT(raft->commit <= raft->log.last); /* C1: only entries in the log are committed */
     /* C2: only committed and durable entries are applied. */
     TL_ASSERT(raft->applied <= TL_MIN(raft->commit, raft->ops.durable));
@@ -101,6 +103,7 @@ static void raft_check(struct raft *raft)
     TL_ASSERT(raft->log.base.index <= raft->applied);
     if (raft->commit == raft->log.last) TL_ASSERT(raft->uncommitted_bytes == 0);
     raft_check_membership(raft);
+
     if (raft->role != RAFT_LEADER) {
         return;
     }
@@ -138,6 +141,7 @@ struct raft *raft_create(const struct raft_options *options)
     create_check_options(options);
     struct raft *raft = calloc(1, sizeof *raft);
     TL_ASSERT(raft != NULL);
+
     raft->self = options->self;
     raft->group = options->group;
     raft->election_timeout_ns = options->election_timeout_ns;
@@ -151,13 +155,16 @@ struct raft *raft_create(const struct raft_options *options)
     raft->inflight_bytes_max = or_default(options->inflight_bytes_max, RAFT_INFLIGHT_BYTES_MAX);
     raft->uncommitted_bytes_max =
         or_default(options->uncommitted_bytes_max, RAFT_UNCOMMITTED_BYTES_MAX);
+
     prng_init(&raft->prng, options->seed);
     raft_reads_init(raft, options->seed);
+
     raft->term = options->hard_state.term;
     raft->vote = options->hard_state.vote;
     raft->commit = TL_MAX(options->hard_state.commit, options->applied);
     raft->applied = options->applied;
     raft->leader_commit = raft->commit;
+
     raft_log_init(&raft->log, &options->base, options->entries, options->entries_count,
                   options->last_index, or_default(options->cache_bytes_max, RAFT_CACHE_BYTES_MAX));
     /* L4: no entry has a term above the current term. */
@@ -165,10 +172,12 @@ struct raft *raft_create(const struct raft_options *options)
     for (raft_index i = raft->commit + 1; i <= raft->log.last; i++) {
         raft->uncommitted_bytes += raft_log_entry(&raft->log, i)->count;
     }
+
     raft_ops_init(raft, options);
     raft_membership_init(raft, &options->conf);
     raft->messages = calloc(RAFT_OUTPUT_MESSAGES_MAX, sizeof *raft->messages);
     TL_ASSERT(raft->messages != NULL);
+
     raft_update_evictable(raft);
     raft_check(raft);
     return raft;
@@ -282,9 +291,11 @@ void raft_advance(struct raft *raft, uint64_t now_ns)
         raft->is_started = true;
         raft_reset_election_timer(raft);
     }
+
     if (raft->role == RAFT_LEADER) {
         raft_transfer_advance(raft);
     }
+    /* The role is tested again, because a leader with a stalled disk may just have stepped down. */
     if (raft->role == RAFT_LEADER) {
         raft_advance_leader(raft);
     } else if (raft->now_ns >= raft->election_deadline_ns && raft->ops.count == 0 &&
@@ -293,6 +304,7 @@ void raft_advance(struct raft *raft, uint64_t now_ns)
          * not lead, and its own delay does not mean that the leader is silent (LogCabin #200). */
         raft_campaign(raft);
     }
+
     raft_reads_advance(raft);
     raft_check(raft);
 }
@@ -448,12 +460,14 @@ void raft_append_done(struct raft *raft, uint64_t sequence)
 {
     raft_ops_done(raft, sequence);
     raft_update_evictable(raft);
+
     bool has_voted_durably =
         raft->ops.durable_term == raft->term && raft->ops.durable_vote == raft->self;
     if (raft->role == RAFT_CANDIDATE && has_voted_durably && !raft->has_own_vote) {
         raft->has_own_vote = true;
         raft_count_votes(raft);
     }
+
     if (raft->role == RAFT_LEADER) {
         raft_maybe_commit(raft);
     } else if (!raft->is_leader_lost) {
@@ -515,6 +529,7 @@ void raft_peer_lost(struct raft *raft, raft_id peer_id)
         /* The appends in flight were lost with the connection. */
         raft_peer_to_probe(peer, peer->match + 1);
     }
+
     if (raft->role == RAFT_FOLLOWER && raft->leader == peer_id && peer_id != RAFT_ID_NONE) {
         /* Campaign soon, but after a random delay, because all followers lose their connection to
          * the leader at the same moment (cockroach #128642). */
@@ -534,6 +549,7 @@ static uint64_t deadline_of(const struct raft *raft)
     if (raft->is_output_short || raft_ops_can_issue(raft)) {
         return raft->now_ns;
     }
+
     uint64_t deadline_ns = raft_reads_deadline_ns(raft);
     if (raft->role == RAFT_LEADER) {
         deadline_ns = TL_MIN(deadline_ns, raft->heartbeat_ns);
@@ -568,6 +584,10 @@ const struct raft_output *raft_output(struct raft *raft)
     struct raft_output *output = &raft->output;
     output->log_reads_count = 0;
     output->snapshots_count = 0;
+
+    /* The order matters: a leadership check for reads begins before the appends are sent, so that
+     * they carry its sequence number. raft_reads_ask() then sends only the heartbeats that are
+     * still needed. */
     raft_membership_step(raft);
     raft_reads_begin(raft);
     raft_replicate(raft);
@@ -647,6 +667,7 @@ void raft_get_runs(const struct raft *raft, struct raft_runs *out_runs)
         newest_first[count] = (struct raft_run){.first = first, .term = term};
         last = first - 1;
     }
+
     *out_runs = (struct raft_runs){.count = count};
     for (uint32_t i = 0; i < count; i++) out_runs->all[i] = newest_first[count - 1 - i];
 }
@@ -660,6 +681,7 @@ void raft_get_status(const struct raft *raft, struct raft_status *out_status)
     out_status->has_quorum = raft_hears_quorum(raft);
     out_status->lacks_leader =
         raft->leader == RAFT_ID_NONE || (!out_status->has_quorum && !raft_can_campaign(raft));
+
     out_status->first = raft->log.base.index + 1;
     out_status->last = raft->log.last;
     out_status->durable = raft->ops.durable;
@@ -669,11 +691,13 @@ void raft_get_status(const struct raft *raft, struct raft_status *out_status)
     out_status->last_time_us = raft_log_last_time_us(&raft->log);
     out_status->uncommitted_bytes = raft->uncommitted_bytes;
     out_status->memory_bytes = raft->log.bytes;
+
     out_status->conf = raft->conf;
     out_status->conf_index = raft->conf_index;
     out_status->is_conf_committed = raft->conf_index <= raft->commit;
     out_status->is_installing = raft->install.state != RAFT_INSTALL_NONE;
     out_status->transfer_target = raft->transfer.target;
+
     out_status->elections_started_count = raft->elections_started_count;
     out_status->elections_won_count = raft->elections_won_count;
     out_status->leader_changes_count = raft->leader_changes_count;
@@ -683,6 +707,7 @@ void raft_get_status(const struct raft *raft, struct raft_status *out_status)
     out_status->transfers_count = raft->transfers_count;
     out_status->disk_stalls_count = raft->disk_stalls_count;
     out_status->installs_count = raft->installs_count;
+
     out_status->peers_count = 0;
     if (raft->role == RAFT_LEADER) {
         status_peers(raft, out_status);

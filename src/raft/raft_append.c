@@ -94,6 +94,7 @@ static enum verdict classify_entry(const struct raft *raft, const struct buf *en
     raft_index index = entry_index(entry);
     const struct raft_log *log = &raft->log;
     TL_ASSERT(index <= log->last + 1);
+
     if (index <= log->last) {
         const struct buf *held = raft_log_entry(log, index);
         if (held == NULL) {
@@ -103,13 +104,17 @@ static enum verdict classify_entry(const struct raft *raft, const struct buf *en
         if (entry_term(held) == entry_term(entry)) {
             return hash_equal(entry_hash(held), entry_hash(entry)) ? SAME : BROKEN;
         }
+        /* An entry of another term would replace this one, and committed entries never change
+         * (L2). */
         if (index <= raft->commit) {
             return BROKEN;
         }
     }
+
     if (!entry_hash_is_valid(buf_bytes(entry), raft_log_hash(log, index - 1))) {
         return BROKEN;
     }
+
     if (raft->is_log_full) {
         return LOG_FULL;
     }

@@ -192,10 +192,12 @@ static void become_candidate(struct raft *raft, bool is_forced)
     TL_ASSERT(raft->role != RAFT_LEADER);
     /* S1: a node does not campaign while it installs a snapshot. */
     TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE);
+
     set_term(raft, raft->term + 1);
     raft->vote = raft->self;
     raft->elections_started_count++;
     start_tally(raft, RAFT_CANDIDATE);
+
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         raft_id to = raft->peers[i].id;
         if (raft_conf_is_voter(&raft->conf, to)) {
@@ -295,6 +297,7 @@ static void step_vote(struct raft *raft, const struct raft_message *request)
         }
         raft_become_follower(raft, request->term, RAFT_ID_NONE);
     }
+
     TL_ASSERT(request->term == raft->term); /* step_older_term() handles older terms */
     struct raft_message reply = raft_message_make(raft, RAFT_VOTE_REPLY, request->from);
     bool is_free = raft->vote == RAFT_ID_NONE && raft->leader == RAFT_ID_NONE;

@@ -52,6 +52,7 @@ void raft_log_init(struct raft_log *log, const struct raft_base *base, struct bu
     TL_ASSERT(last >= base->index);
     TL_ASSERT(last - base->index >= entries_count);
     if (last > base->index) TL_ASSERT(entries_count > 0);
+
     *log = (struct raft_log){
         .base = *base,
         .first = last - entries_count + 1,
@@ -59,6 +60,7 @@ void raft_log_init(struct raft_log *log, const struct raft_base *base, struct bu
         .evictable = last - entries_count,
         .cache_bytes_max = cache_bytes_max,
     };
+
     log->ring = calloc(RAFT_LOG_RING_ENTRIES, sizeof *log->ring);
     TL_ASSERT(log->ring != NULL);
     for (uint32_t i = 0; i < entries_count; i++) {

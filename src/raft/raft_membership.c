@@ -109,15 +109,18 @@ static void update_peers(struct raft *raft)
         kept_count++;
     }
     raft->peers_count = kept_count;
+
     for (uint32_t i = 0; i < TL_COUNT_OF(confs); i++) {
         add_peers(raft, confs[i]->voters, confs[i]->voters_count);
         add_peers(raft, confs[i]->outgoing, confs[i]->outgoing_count);
         add_peers(raft, confs[i]->learners, confs[i]->learners_count);
     }
+
     raft->has_departing = false;
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         raft->has_departing |= !raft_conf_is_member(confs[0], raft->peers[i].id);
     }
+
     bool is_target_peer = raft_peer_find(raft, raft->transfer.target) != NULL;
     /* The target of a leadership transfer must stay a peer to get its TIMEOUT_NOW. */
     TL_ASSERT(raft->transfer.target == RAFT_ID_NONE || is_target_peer);
@@ -178,6 +181,7 @@ raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_u
         /* The log must not grow during a leadership transfer. */
         TL_ASSERT(raft->transfer.target == RAFT_ID_NONE);
     }
+
     struct entry_header header = {
         .group = raft->group,
         .index = raft->log.last + 1,
@@ -221,6 +225,8 @@ void raft_membership_on_commit(struct raft *raft, raft_index commit_before)
         raft->conf_committed_ns = raft->now_ns;
         return;
     }
+
+    /* The newest configuration is not committed yet, but an earlier one may now be. */
     const struct buf *entry = find_conf(raft, commit_before + 1, raft->commit);
     if (entry != NULL) {
         raft->conf_committed = conf_of(entry);
@@ -298,15 +304,21 @@ enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
     if (target->outgoing_count > 0 || !raft_conf_is_valid(&next)) {
         return TL_ERR_INVALID;
     }
+
     enum tl_err err = raft_may_propose(raft, ENTRY_HEADER_BYTES);
     if (err != TL_OK) {
         return err;
     }
+
+    /* Only one change may be in progress (M2). Until this leader has committed an entry of its own
+     * term, a change by an earlier leader could still win, and the quorums of the two need not
+     * overlap. */
     if (raft->conf.outgoing_count > 0 || raft->conf_index > raft->commit ||
         raft_log_term(&raft->log, raft->commit) != raft->term) {
         return TL_ERR_BUSY;
     }
     if (next.epoch < raft->conf.epoch) return TL_ERR_STALE;
+
     if (!is_same_voters(&next, &raft->conf)) {
         next.outgoing_count = raft->conf.voters_count;
         memcpy(next.outgoing, raft->conf.voters, sizeof next.outgoing);
@@ -315,9 +327,11 @@ enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
         !are_new_voters_learners(raft, target)) {
         return TL_ERR_INVALID;
     }
+
     if (!can_take_over(raft, target)) {
         return TL_ERR_NO_QUORUM;
     }
+
     *out_index = raft_append_own(raft, conf_entry_create(&next), time_us);
     *out_term = raft->term;
     return TL_OK;

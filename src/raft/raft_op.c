@@ -172,11 +172,15 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
         raft_send(raft, message);
         return;
     }
+
+    /* The message waits for the write that makes all changes so far durable: the next write if some
+     * changes have not been issued, and otherwise the newest write in flight. */
     uint32_t *group_count = &ops->after_next_count;
     if (!is_dirty) {
         TL_ASSERT(ops->after_next_count == 0);
         group_count = &op_at(ops, ops->count - 1)->after_count;
     }
+
     if (raft_send_after_merge(ops, message, *group_count)) {
         return;
     }
@@ -264,6 +268,7 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
     if (!raft_ops_can_issue(raft)) {
         return NULL;
     }
+
     bool is_install = is_install_due(raft);
     uint32_t entries_count = next_entries_count(raft);
     uint32_t taken = 0;
@@ -289,6 +294,7 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
     };
     ops->issued_last = last;
     ops->truncate_from = 0;
+
     if (is_install) {
         TL_ASSERT(entries_count == 0);
         /* Earlier log writes contain the term and vote, and the commit index is optional. */
@@ -296,12 +302,16 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
         op->op.install = &raft->install.install;
         raft->install.state = RAFT_INSTALL_ISSUED;
     }
+
     if (op->op.has_hard_state) {
         op->op.hard_state = (struct raft_hard_state){
             .term = raft->term, .vote = raft->vote, .commit = writable_commit(raft, last)};
         TL_ASSERT(op->op.hard_state.commit >= ops->hard_issued.commit);
         ops->hard_issued = op->op.hard_state;
     }
+
+    /* A write has a limited number of entries. If some are left over, the waiting messages may
+     * depend on them, and wait for a later write. */
     if (!raft_ops_is_dirty(raft)) {
         op->after_count = ops->after_next_count;
         ops->after_next_count = 0;
@@ -336,10 +346,12 @@ void raft_ops_done(struct raft *raft, uint64_t sequence)
         ops->durable_term = op->op.hard_state.term;
         ops->durable_vote = op->op.hard_state.vote;
     }
+
     if (op->op.install != NULL) {
         TL_ASSERT(ops->count == 1);
         raft_install_done(raft);
     }
+
     for (uint32_t i = 0; i < op->after_count; i++) {
         /* (1) The queue of waiting messages contains the messages of the completed log write. */
         TL_ASSERT(ops->after_count > ops->after_next_count);
@@ -347,6 +359,7 @@ void raft_ops_done(struct raft *raft, uint64_t sequence)
         ops->after_first = (ops->after_first + 1) % RAFT_AFTER_MESSAGES_MAX;
         ops->after_count--;
     }
+
     ops->first = (ops->first + 1) % RAFT_OPS_IN_FLIGHT_MAX;
     ops->count--;
     raft_ops_check(raft);

@@ -48,6 +48,7 @@ static void raft_peer_check(const struct raft *raft, const struct raft_peer *pee
     } else {
         TL_ASSERT(peer->inflight_bytes == 0);
     }
+
     /* P3: sending pauses only while the leader probes for the index where the logs match. */
     TL_ASSERT(!peer->is_paused || peer->state == RAFT_PROBE);
     /* P4: the commit index, sequence number and time recorded for a peer are never ahead of the
@@ -280,10 +281,9 @@ static bool lacks_commit(const struct raft *raft, const struct raft_peer *peer)
     return peer->commit_sent < TL_MIN(raft->commit, peer->match);
 }
 
-/* Schedules a heartbeat that tells peers the new commit index. It is normally delayed,
- * and skipped if an append has carried the index by then. It is due at once
- * if no append is likely to follow: all entries are committed, and the commit index has been
- * advancing only rarely. */
+/* Schedules a heartbeat that tells peers the new commit index. It is normally delayed, and skipped
+ * if an append has carried the index by then. It is due at once if no append is likely to follow:
+ * all entries are committed, and the commit index has been advancing only rarely. */
 static void schedule_commit_notify(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
@@ -350,6 +350,7 @@ static void step_mismatch(struct raft *raft, struct raft_peer *peer,
         peer->is_snapshot_due = next <= raft->log.base.index;
         return;
     }
+
     /* Ignore the rejection of an append that newer acknowledgements have overtaken. */
     bool is_late = peer->state == RAFT_REPLICATE ? reply->index <= peer->match
                                                  : reply->index + 1 != peer->next;
@@ -379,11 +380,13 @@ static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
     raft_peer_to_probe(peer, TL_MAX(peer->match + 1, TL_MIN(reply->index + 1, raft->log.last + 1)));
     /* Send no appends to the peer until the next heartbeat. */
     pause_probe(raft, peer, RAFT_NUMBER_MAX, 0);
+
     if (raft_has_quorum(raft, is_chain_broken_at)) {
         raft->is_chain_broken = true;
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
     }
+
     /* Ask the caller to check on disk this leader's entry that the peer could not accept. Its hash
      * is computed from the previous entry's hash, so the check covers that hash, too. */
     raft_index index = reply->hint_index + 1;
@@ -410,6 +413,7 @@ static void step_ack(struct raft *raft, struct raft_peer *peer, raft_index match
         }
         raft_maybe_commit(raft);
     }
+
     if (peer->state == RAFT_PROBE && peer->is_paused && match >= peer->probe_last) {
         /* The peer has accepted the whole probing append, so its log matches and has free
          * capacity. */
@@ -417,6 +421,7 @@ static void step_ack(struct raft *raft, struct raft_peer *peer, raft_index match
     } else if (peer->state == RAFT_NEEDS_SNAPSHOT && match >= raft->log.base.index) {
         raft_peer_to_probe(peer, peer->match + 1);
     }
+
     if (lacks_commit(raft, peer)) {
         schedule_commit_notify(raft);
     }
@@ -431,6 +436,7 @@ void raft_step_append_reply(struct raft *raft, const struct raft_message *reply)
         raft->messages_dropped_count++;
         return;
     }
+
     hear_peer(raft, peer, reply->sequence);
     switch (reply->reject) {
     case RAFT_REJECT_NONE:
@@ -456,8 +462,13 @@ void raft_step_heartbeat_reply(struct raft *raft, const struct raft_message *rep
         raft->messages_dropped_count++;
         return;
     }
+
     hear_peer(raft, peer, reply->sequence);
     if (may_probe_be_lost(raft, peer)) peer->is_paused = false;
+
+    /* Lost appends would keep the window full, so free a slot. If the peer has made no progress
+     * since its last heartbeat reply, send even an empty append: its reply either acknowledges the
+     * entries or starts a probe. */
     if (peer->state == RAFT_REPLICATE && peer->match < raft->log.last) {
         while (inflight_is_full(raft, peer)) inflight_remove_first(peer);
         if (peer->match == peer->match_at_heartbeat) {
@@ -466,6 +477,7 @@ void raft_step_heartbeat_reply(struct raft *raft, const struct raft_message *rep
     } else if (peer->state == RAFT_NEEDS_SNAPSHOT) {
         peer->is_append_due = true;
     }
+
     peer->match_at_heartbeat = peer->match;
     raft_peer_check(raft, peer);
 }
@@ -492,12 +504,14 @@ static void send_append(struct raft *raft, struct raft_peer *peer, raft_index pr
     TL_ASSERT(raft->role == RAFT_LEADER);
     TL_ASSERT(previous + entries_count <= raft->log.last);
     TL_ASSERT(entries_count <= raft->append_entries_max);
+
     struct raft_message message = raft_message_make(raft, RAFT_APPEND, peer->id);
     message.index = previous;
     message.log_term = previous_term;
     message.commit = raft->commit;
     message.sequence = raft->reads.sequence;
     message.entries_count = entries_count;
+
     uint64_t bytes = 0;
     if (entries_count > 0) {
         message.entries = malloc(entries_count * sizeof(struct buf *));
@@ -507,6 +521,7 @@ static void send_append(struct raft *raft, struct raft_peer *peer, raft_index pr
             bytes += entries[i]->count;
         }
     }
+
     raft_index last = previous + entries_count;
     peer->sequence_sent = raft->reads.sequence;
     peer->commit_sent = TL_MAX(peer->commit_sent, TL_MIN(raft->commit, last));
@@ -518,6 +533,7 @@ static void send_append(struct raft *raft, struct raft_peer *peer, raft_index pr
         inflight_add(raft, peer, last, bytes);
         peer->next = last + 1;
     }
+
     raft_peer_check(raft, peer);
     raft_send(raft, &message);
 }
@@ -564,6 +580,7 @@ static void read_log_or_need_snapshot(struct raft *raft, struct raft_peer *peer)
         inflight_clear(peer);
         return;
     }
+
     if (peer->log_read_first != 0) {
         return;
     }
@@ -605,6 +622,7 @@ void raft_replicate(struct raft *raft)
     if (raft->role != RAFT_LEADER) {
         return;
     }
+
     bool is_commit_known = true;
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         struct raft_peer *peer = &raft->peers[i];
@@ -618,15 +636,18 @@ void raft_replicate(struct raft *raft)
                 raft->is_output_short = raft->is_output_short || !is_reported;
                 break;
             }
+
             if (!has_message_capacity(raft)) {
                 raft->is_output_short = true;
                 return;
             }
+
             if (peer->state == RAFT_NEEDS_SNAPSHOT) {
                 const struct raft_base *base = &raft->log.base;
                 send_append(raft, peer, base->index, base->term, NULL, 0);
                 break;
             }
+
             bool is_in_memory =
                 raft_log_has(&raft->log, peer->next - 1) &&
                 (peer->next > raft->log.last || raft_log_entry(&raft->log, peer->next) != NULL);
@@ -641,6 +662,7 @@ void raft_replicate(struct raft *raft)
         }
         is_commit_known = is_commit_known && !lacks_commit(raft, peer);
     }
+
     if (is_commit_known) raft->commit_notify_ns = 0;
 }
 
@@ -651,6 +673,7 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
     if (peer == NULL || peer->log_read_first == 0) {
         return; /* the peer was removed during the disk read, and perhaps added again */
     }
+
     raft_index first = peer->log_read_first;
     peer->log_read_first = 0;
     bool is_wanted = raft->role == RAFT_LEADER && peer->state != RAFT_NEEDS_SNAPSHOT &&
@@ -658,6 +681,7 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
     if (!is_wanted || !has_message_capacity(raft)) {
         return;
     }
+
     if (entries_count == 0) {
         raft_peer_to_probe(peer, first);
         /* The disk read found nothing, because compaction has deleted the entries. Retry at the
@@ -665,6 +689,7 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
         pause_probe(raft, peer, RAFT_NUMBER_MAX, 0);
         return;
     }
+
     bool has_previous = entry_index(entries[0]) == first - 1;
     TL_ASSERT(entries_count > has_previous);
     if (!has_previous && entry_index(entries[0]) != first) {
@@ -674,6 +699,7 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
         /* The previous entry's term is unknown, because the log was compacted during the read. */
         return;
     }
+
     raft_term previous_term =
         has_previous ? entry_term(entries[0]) : raft_log_term(&raft->log, first - 1);
     entries += has_previous;
@@ -718,6 +744,7 @@ void raft_advance_leader(struct raft *raft)
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
     }
+
     if (raft->now_ns >= raft->heartbeat_ns) {
         schedule_heartbeat(raft);
         raft->commit_notify_ns = 0; /* heartbeats carry the commit index, too */

@@ -109,6 +109,7 @@ enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender, const struc
     if (!raft_snapshot_is_wanted(raft, base->index)) {
         return TL_ERR_STALE;
     }
+
     bool keeps_suffix = has_last_entry(raft, base);
     if (keeps_suffix && !hash_equal(raft_log_hash(&raft->log, base->index), base->hash)) {
         raft->chain_mismatches_count++;
@@ -117,6 +118,7 @@ enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender, const struc
     if (makes_shorter(raft, base, keeps_suffix) && raft->leader != sender) {
         return TL_ERR_NO_LEADER;
     }
+
     if (raft->role != RAFT_FOLLOWER || base->term > raft->term) {
         raft_become_follower(raft, TL_MAX(raft->term, base->term), RAFT_ID_NONE);
     }

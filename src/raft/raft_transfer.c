@@ -43,6 +43,9 @@ static raft_id best_target(const struct raft *raft)
         if (!may_take_over(raft, peer)) {
             continue;
         }
+
+        /* A healthy disk counts for more than a longer log, because the target must write its vote
+         * before it can win. */
         bool is_better = best == NULL;
         if (best != NULL && has_healthy_disk(raft, peer) != has_healthy_disk(raft, best)) {
             is_better = has_healthy_disk(raft, peer);
@@ -96,12 +99,14 @@ void raft_transfer_step(struct raft *raft)
     if (target == RAFT_ID_NONE || raft->now_ns < raft->transfer.next_ns) {
         return;
     }
+
     TL_ASSERT(raft->role == RAFT_LEADER); /* T4: only a leader transfers leadership */
     struct raft_peer *peer = raft_peer_find(raft, target);
     TL_ASSERT(peer != NULL);
     if (peer->match < raft->log.last) {
         return;
     }
+
     /* TIMEOUT_NOW is repeated at every heartbeat interval, in case it is lost. */
     raft->transfer.next_ns = raft->now_ns + raft->heartbeat_interval_ns;
     peer->timeout_now_term = raft->term;

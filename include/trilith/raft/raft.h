@@ -9,8 +9,8 @@
  * Errors:     raft_message() accepts any input: no decodable message can stop the core, except
  *             where a safety property is already broken (two leaders of one term), which is
  *             asserted.
- * Limits:     the RAFT_*_MAX below. No allocation after raft_create() except for message entry
- *             arrays.
+ * Limits:     the RAFT_*_MAX below. No allocation after raft_create() except for the entry arrays
+ *             of messages, the core's own log entries, and the list of peers.
  *
  * One turn of the host:
  *     raft_set_disk_began() when it has changed; raft_advance(now); any of the other inputs
