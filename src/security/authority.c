@@ -34,12 +34,14 @@ static EVP_PKEY *import_key(const BIGNUM *scalar, const uint8_t point[POINT_BYTE
         OSSL_PARAM_BLD_push_BN(builder, OSSL_PKEY_PARAM_PRIV_KEY, scalar) == 1 &&
         OSSL_PARAM_BLD_push_octet_string(builder, OSSL_PKEY_PARAM_PUB_KEY, point, POINT_BYTES) == 1;
     OSSL_PARAM *params = is_built ? OSSL_PARAM_BLD_to_param(builder) : NULL;
+
     EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_name(NULL, "EC", NULL);
     EVP_PKEY *key = NULL;
     if (params != NULL && context != NULL && EVP_PKEY_fromdata_init(context) == 1) {
         /* key stays NULL on failure */
         (void)EVP_PKEY_fromdata(context, &key, EVP_PKEY_KEYPAIR, params);
     }
+
     EVP_PKEY_CTX_free(context);
     OSSL_PARAM_free(params);
     OSSL_PARAM_BLD_free(builder);
@@ -52,6 +54,7 @@ static EVP_PKEY *make_authority_key(const struct secret *secret)
     EC_POINT *point = group != NULL ? EC_POINT_new(group) : NULL;
     BIGNUM *scalar = BN_bin2bn(secret->authority_key, SECRET_KEY_BYTES, NULL);
     BN_CTX *scratch = BN_CTX_new();
+
     uint8_t encoded[POINT_BYTES];
     bool is_computed = point != NULL && scalar != NULL && scratch != NULL &&
                        BN_nnmod(scalar, scalar, EC_GROUP_get0_order(group), scratch) == 1 &&
@@ -59,6 +62,7 @@ static EVP_PKEY *make_authority_key(const struct secret *secret)
                        EC_POINT_point2oct(group, point, POINT_CONVERSION_UNCOMPRESSED, encoded,
                                           sizeof encoded, scratch) == sizeof encoded;
     EVP_PKEY *key = is_computed ? import_key(scalar, encoded) : NULL;
+
     BN_CTX_free(scratch);
     BN_clear_free(scalar);
     EC_POINT_free(point);
@@ -140,6 +144,7 @@ bool authority_issue(const struct secret *secret, const char *const *hosts, size
     X509 *ca = make_authority(secret, ca_key);
     EVP_PKEY *key = EVP_PKEY_Q_keygen(NULL, NULL, "EC", CURVE);
     X509 *node = X509_new();
+
     bool is_issued =
         ca != NULL && key != NULL && node != NULL && describe(node, ca, "Trilith node", key) &&
         add_extension(node, ca, NID_basic_constraints, "critical,CA:FALSE") &&
@@ -148,9 +153,11 @@ bool authority_issue(const struct secret *secret, const char *const *hosts, size
         add_extension(node, ca, NID_subject_key_identifier, "hash") &&
         add_extension(node, ca, NID_authority_key_identifier, "keyid") &&
         add_hosts(node, hosts, hosts_count) && X509_sign(node, ca_key, EVP_sha256()) > 0;
+
     X509_free(ca);
     EVP_PKEY_free(ca_key);
     ERR_clear_error();
+
     if (!is_issued) {
         X509_free(node);
         EVP_PKEY_free(key);
@@ -172,6 +179,7 @@ char *secrets_authorities_pem(const struct secrets *secrets)
         X509_free(ca);
         EVP_PKEY_free(key);
     }
+
     char *text = NULL;
     long count = is_written ? BIO_get_mem_data(memory, &text) : 0;
     char *pem = count > 0 ? strndup(text, (size_t)count) : NULL;

@@ -168,12 +168,14 @@ static int on_chain(X509_STORE_CTX *check, void *context)
     if (!is_cheap_key(X509_get0_pubkey(X509_STORE_CTX_get0_cert(check)))) {
         tls->refusal = "the key of the client's certificate is invalid or too large";
     }
+
     const STACK_OF(X509) *chain = X509_STORE_CTX_get0_untrusted(check); /* includes the leaf */
     for (int i = 0; i < sk_X509_num(chain) && tls->refusal == NULL; i++) {
         if (has_relative_point(sk_X509_value(chain, i))) {
             tls->refusal = "a client certificate has a relative CRL distribution point";
         }
     }
+
     if (tls->refusal == NULL) return SSL_set1_groups_list(ssl, TLS_CERTIFICATE_GROUPS) == 1;
     X509_STORE_CTX_set_error(check, X509_V_ERR_CERT_REJECTED); /* selects the alert */
     return 0;

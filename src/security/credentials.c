@@ -267,12 +267,14 @@ const char *credentials_client_name(const struct credentials *credentials, struc
         tls->verified_phase == validity_phase_at(tls->client_validity, now_s)) {
         return tls->client_name;
     }
+
     tls->client_name[0] = '\0';
     tls->client_error = X509_V_ERR_UNSPECIFIED;
     if (credentials->clients != NULL && verify_client(credentials, tls, now_s)) {
         copy_common_name(certificate, tls->client_name);
     }
     ERR_clear_error();
+
     tls->verified_generation = credentials->status.generation;
     tls->verified_phase = validity_phase_at(tls->client_validity, now_s);
     return tls->client_name;
@@ -297,6 +299,7 @@ struct tls_trust *credentials_trust_self(const struct credentials *credentials)
         free(pem);
         return trust;
     }
+
     BIO *text = BIO_new(BIO_s_mem());
     char *pem = NULL;
     bool is_written =
@@ -381,11 +384,13 @@ static enum tl_err use_certificate(SSL_CTX *context, const struct credentials *c
     const struct file *chain_file = &files[FILE_CERTIFICATE];
     STACK_OF(X509) *chain = tls_parse_certificates(chain_file->text);
     if (chain == NULL) return refuse(chain_file, "the file must have PEM certificates", out_fault);
+
     *out_validity = validity_of(chain);
     time_t now_s = time(NULL);
     enum validity_phase phase = validity_phase_at(*out_validity, now_s);
     X509 *leaf = sk_X509_shift(chain);
     EVP_PKEY *key = tls_parse_key(files[FILE_KEY].text);
+
     enum tl_err err = TL_OK;
     if (phase != VALIDITY_CURRENT &&
         validity_phase_at(credentials->validity, now_s) == VALIDITY_CURRENT) {
@@ -397,6 +402,7 @@ static enum tl_err use_certificate(SSL_CTX *context, const struct credentials *c
     } else if (SSL_CTX_use_cert_and_key(context, leaf, key, chain, 1) != 1) {
         err = refuse(chain_file, "a key or a signature is too weak, or not supported", out_fault);
     }
+
     EVP_PKEY_free(key);
     X509_free(leaf);
     sk_X509_pop_free(chain, X509_free);
@@ -414,6 +420,7 @@ static enum tl_err configure_clients(SSL_CTX *context, const struct credentials 
         long rc = SSL_CTX_set1_groups_list(context, TLS_EXCHANGE_GROUPS_P384);
         TL_ASSERT(rc == 1);
     }
+
     const struct file *client_ca = &files[FILE_CLIENT_CA];
     if (client_ca->path != NULL) {
         if (client_ca->text != NULL &&
@@ -422,6 +429,7 @@ static enum tl_err configure_clients(SSL_CTX *context, const struct credentials 
         }
         client_chain_request(context);
     }
+
     if (files[FILE_CERTIFICATE].text != NULL) {
         return use_certificate(context, credentials, files, out_validity, out_fault);
     }
@@ -438,6 +446,7 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
     SSL_CTX *clients = NULL;
     struct validity validity = {0};
     enum tl_err err = TL_OK;
+
     if (!secrets_parse(secret->text, secret->bytes, &status.secrets, message)) {
         err = refuse(secret, message, out_fault);
     } else if (status.secrets.count > 0 || files[FILE_CERTIFICATE].text != NULL) {
@@ -445,6 +454,7 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
         err = configure_clients(clients, credentials, files, &status.secrets.all[0], &validity,
                                 out_fault);
     }
+
     if (err == TL_OK) {
         SSL_CTX_free(credentials->clients); /* sessions have their own references */
         credentials->clients = TL_TAKE(&clients);
@@ -452,6 +462,7 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
         credentials->status = status;
         credentials->status.expiry_s = validity.end_s;
     }
+
     SSL_CTX_free(clients);
     OPENSSL_cleanse(&status, sizeof status);
     return err;
@@ -483,6 +494,7 @@ static enum tl_err load_files(struct credentials *credentials, enum file_kind be
     struct file *present = credentials->files;
     struct file files[FILES_COUNT];
     memcpy(files, present, sizeof files);
+
     enum tl_err err = TL_OK;
     bool is_changed = false;
     for (enum file_kind i = begin; i < end; i++) {
@@ -493,7 +505,10 @@ static enum tl_err load_files(struct credentials *credentials, enum file_kind be
             present[i].text == NULL || !bytes_equal(bytes_make(files[i].text, files[i].bytes),
                                                     bytes_make(present[i].text, present[i].bytes));
     }
+
     if (err == TL_OK && is_changed) err = use_files(credentials, files, out_fault);
+
+    /* Keep the new texts after a success, and the old texts after an error. */
     for (enum file_kind i = begin; i < end; i++) {
         const struct file *unused = err == TL_OK ? &present[i] : &files[i];
         secret_text_free(unused->text, unused->bytes);
@@ -511,15 +526,20 @@ enum tl_err credentials_reload(struct credentials *credentials, struct tl_fault 
         struct tl_fault *fault = &credentials->faults[part];
         *fault = (struct tl_fault){.reason = ""};
         enum tl_err err = load_files(credentials, first_files[part], first_files[part + 1], fault);
+
+        /* The dates are checked on every reload, because a certificate expires without any change
+         * to its file. */
         const struct file *chain_file = &credentials->files[FILE_CERTIFICATE];
         if (err == TL_OK && part == CREDENTIALS_PART_CERTIFICATE && chain_file->text != NULL) {
             err = check_phase(chain_file, validity_phase_at(credentials->validity, time(NULL)),
                               fault);
         }
+
         if (err == TL_OK || first_err != TL_OK) continue;
         first_err = err;
         if (out_fault != NULL) *out_fault = *fault;
     }
+
     credentials->status.is_reload_failing = first_err != TL_OK;
     credentials->status.lacks_certificate =
         credentials->options.certificate_file != NULL &&
@@ -551,6 +571,7 @@ enum tl_err credentials_open(const struct credentials_options *options,
     TL_ASSERT(options->secret_file != NULL);
     TL_ASSERT((options->certificate_file == NULL) == (options->key_file == NULL));
     TL_ASSERT(options->hosts_count <= CREDENTIALS_HOSTS_MAX);
+
     struct credentials *credentials = calloc(1, sizeof *credentials);
     TL_ASSERT(credentials != NULL);
     credentials->options = *options;
@@ -559,11 +580,15 @@ enum tl_err credentials_open(const struct credentials_options *options,
     credentials->files[FILE_CERTIFICATE].path = options->certificate_file;
     credentials->files[FILE_KEY].path = options->key_file;
     credentials->files[FILE_CLIENT_CA].path = options->client_ca_file;
+
+    /* Only the secret file is required. Until the other files are usable, the secret signs the
+     * node's certificate and no client CA is trusted. */
     enum tl_err err = credentials_reload(credentials, out_fault);
     if (credentials_fault(credentials, CREDENTIALS_PART_SECRET) != NULL) {
         credentials_close(credentials);
         return err;
     }
+
     *out_credentials = credentials;
     return TL_OK;
 }

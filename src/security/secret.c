@@ -109,21 +109,25 @@ static const char *add_line(struct secrets *secrets, const char *line, size_t co
     for (; count > 0 && is_blank(line[0]); count--) line++;
     while (count > 0 && is_blank(line[count - 1])) count--;
     if (count == 0) return NULL;
+
     if (secrets->count + (secrets->has_open ? 1 : 0) == SECRET_LINES_MAX) {
         return "is too many; a secret file has at most three lines";
     }
+
     if (count == strlen(OPEN_LINE) && memcmp(line, OPEN_LINE, count) == 0) {
         if (secrets->has_open) return repeated;
         secrets->has_open = true;
         secrets->is_open_first = secrets->count == 0;
         return NULL;
     }
+
     uint8_t key[SECRET_KEY_BYTES];
     if (!parse_hex(line, count, key)) return "must be 64 hex digits or the word `open`";
     struct secret *secret = &secrets->all[secrets->count];
     bool is_derived = derive_keys(key, secret);
     OPENSSL_cleanse(key, sizeof key);
     if (!is_derived) return "cannot be used, because OpenSSL has no HMAC-SHA-256";
+
     for (uint32_t i = 0; i < secrets->count; i++) {
         if (strcmp(secrets->all[i].id, secret->id) == 0) return repeated;
     }
@@ -158,6 +162,7 @@ static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes
         return refuse(out_message, "the path is not a regular file");
     }
     if (out_mode != NULL) *out_mode = status.st_mode & ACCESSPERMS;
+
     while (*out_bytes <= bytes_max) {
         ssize_t count = read(fd, text + *out_bytes, bytes_max + 1 - *out_bytes);
         if (count == 0) return true;
@@ -173,12 +178,14 @@ char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mo
                        char out_message[SECRET_MESSAGE_BYTES])
 {
     *out_bytes = 0;
+    /* O_NONBLOCK keeps open() from waiting if the path is a named pipe. */
     int fd = open(path, O_RDONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
     char *text = fd >= 0 ? malloc(bytes_max + 1) : NULL;
     if (text == NULL) (void)refuse(out_message, "the file cannot be read: %s", strerror(errno));
     bool is_read =
         text != NULL && read_regular(fd, text, bytes_max, out_bytes, out_mode, out_message);
     if (fd >= 0) (void)close(fd); /* opened for reading: no write can be lost */
+
     if (is_read) {
         text[*out_bytes] = '\0';
         return text;

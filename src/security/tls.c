@@ -125,6 +125,7 @@ struct tls *tls_create(SSL_CTX *context, bool is_server)
     static CRYPTO_ONCE once = CRYPTO_ONCE_STATIC_INIT;
     int rc = CRYPTO_THREAD_run_once(&once, create_bio_method);
     TL_ASSERT(rc == 1);
+
     struct tls *tls = calloc(1, sizeof *tls);
     TL_ASSERT(tls != NULL);
     tls->ssl = SSL_new(context);
@@ -135,6 +136,7 @@ struct tls *tls_create(SSL_CTX *context, bool is_server)
     SSL_set_bio(tls->ssl, bio, bio);
     rc = SSL_set_app_data(tls->ssl, tls);
     TL_ASSERT(rc == 1);
+
     if (is_server) {
         SSL_set_accept_state(tls->ssl);
         tls->hellos_left = 2; /* a second ClientHello follows a HelloRetryRequest */
@@ -220,6 +222,7 @@ static void scan_records(struct tls *tls, struct bytes received)
             (void)take_header_byte(records, received.data[i], TLS_RECORD_HEADER_BYTES, 2);
             continue;
         }
+
         records->left_bytes--;
         if (records->header[0] != SSL3_RT_HANDSHAKE || tls->hellos_left == 0) continue;
         if (messages->left_bytes > 0) {
@@ -246,6 +249,7 @@ enum tls_state tls_handshake(struct tls *tls)
 {
     if (tls->state == TLS_HANDSHAKING && tls->refusal != NULL) fail(tls, tls->refusal);
     if (tls->state != TLS_HANDSHAKING) return tls->state;
+
     reserve(&tls->output, HANDSHAKE_OUTPUT_BYTES);
     ERR_clear_error();
     int rc = SSL_do_handshake(tls->ssl);
@@ -271,11 +275,13 @@ size_t tls_read(struct tls *tls, uint8_t *out_bytes, size_t capacity)
 {
     TL_ASSERT(capacity > 0);
     if (tls->state != TLS_ESTABLISHED) return 0;
+
     size_t count = 0;
     if (SSL_read_ex(tls->ssl, out_bytes, capacity, &count) == 1) {
         tls->read_bytes += count;
         return count;
     }
+
     int error = SSL_get_error(tls->ssl, 0);
     if (error == SSL_ERROR_ZERO_RETURN) {
         tls->state = TLS_ENDED;
@@ -304,6 +310,9 @@ bool tls_write(struct tls *tls, const struct bytes *parts, size_t parts_count)
     size_t bytes = 0;
     for (size_t i = 0; i < parts_count; i++) bytes += parts[i].count;
     reserve(&tls->output, bytes + (bytes / TLS_RECORD_BYTES + 1) * RECORD_OVERHEAD_BYTES);
+
+    /* Small parts are copied together, so that they share a record. A full record within one part
+     * is encrypted without a copy. */
     uint8_t joined[TLS_RECORD_BYTES];
     size_t joined_count = 0;
     for (size_t i = 0; i < parts_count; i++) {
@@ -319,6 +328,7 @@ bool tls_write(struct tls *tls, const struct bytes *parts, size_t parts_count)
             rest = bytes_skip(rest, count);
         }
     }
+
     write_records(tls, bytes_make(joined, joined_count));
     return tls->state != TLS_FAILED;
 }
@@ -360,6 +370,7 @@ STACK_OF(X509) * tls_parse_certificates(const char *pem)
         int count = sk_X509_push(certificates, each);
         TL_ASSERT(count > 0);
     }
+
     bool is_at_end = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE;
     ERR_clear_error();
     BIO_free(text);
