@@ -67,6 +67,7 @@ static void address_list_fill(struct address_list *list, const struct addrinfo *
     const struct addrinfo *first = infos;
     while (first != NULL && !is_usable(first)) first = first->ai_next;
     if (first == NULL) return;
+
     int family = first->ai_family;
     const struct addrinfo *same = first;
     const struct addrinfo *other = first;

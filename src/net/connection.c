@@ -33,12 +33,14 @@ void connection_check(const struct connection *connection)
     TL_ASSERT(connection->state <= CONNECTION_CLOSING);
     TL_ASSERT(connection->received_count <= connection->received_capacity);
     for (uint32_t i = 0; i < CONNECTION_LANES_COUNT; i++) lane_check(&connection->lanes[i]);
+
     const struct piece *piece = &connection->piece;
     if (piece->bytes > 0) {
         TL_ASSERT(connection->lanes[piece->lane].count > 0);
         TL_ASSERT(piece->sent < piece->head_bytes + piece->bytes);
     }
     if (connection->is_writing) TL_ASSERT(piece->bytes > 0 || connection->records != NULL);
+
     if (connection->state == CONNECTION_UP) {
         TL_ASSERT(connection->has_tcp);
         TL_ASSERT(connection->link != NULL);
@@ -57,21 +59,25 @@ struct connection *connection_create(struct transport *transport, enum connectio
                                      const char *address)
 {
     TL_ASSERT(!transport->is_closing);
+
     struct connection *connection = calloc(1, sizeof *connection);
     TL_ASSERT(connection != NULL);
     connection->magic = CONNECTION_MAGIC;
     connection->purpose = purpose;
     connection->transport = transport;
     (void)text_format(connection->address, sizeof connection->address, "%s", address);
+
     for (uint32_t i = 0; i < CONNECTION_LANES_COUNT; i++) {
         struct lane *lane = &connection->lanes[i];
         lane->frames = malloc(PUMP_QUEUE_FRAMES_MAX * sizeof lane->frames[0]);
         TL_ASSERT(lane->frames != NULL);
     }
+
     int rc = uv_timer_init(transport->loop, &connection->deadline);
     TL_ASSERT(rc == 0);
     connection->deadline.data = connection;
     connection->users_count = 1;
+
     connection->next = transport->connections;
     if (connection->next != NULL) {
         connection->next->previous = connection;
@@ -141,14 +147,19 @@ void connection_close(struct connection *connection)
         return;
     }
     connection_check(connection);
+
     admission_remove(&connection->transport->strangers, &connection->stranger);
     if (connection->endpoint != NULL) {
         endpoint_release(TL_TAKE(&connection->endpoint));
     }
+
     connection->state = CONNECTION_CLOSING;
     connection->link = NULL;
     connection->probed = NULL;
     transport_forget(connection->transport, connection);
+
+    /* The struct is freed only when the last of its handles has closed, so callers may still use
+     * it. */
     if (connection->has_tcp) {
         connection->has_tcp = false;
         uv_close((uv_handle_t *)&connection->tcp, on_handle_closed);
@@ -162,9 +173,12 @@ void connection_end(struct connection *connection, enum connection_end how)
     if (connection->state == CONNECTION_CLOSING) {
         return;
     }
+
     if (connection->state == CONNECTION_GREETING && connection->endpoint != NULL) {
         endpoint_failed(connection->endpoint, connection_where(connection));
     }
+
+    /* connection_close() clears these fields and the state, so they are read first. */
     struct transport *transport = connection->transport;
     struct link *link = connection->link;
     struct peer *probed = connection->probed;
@@ -174,6 +188,7 @@ void connection_end(struct connection *connection, enum connection_end how)
         transport->pump->metrics.connect_failures_count++;
     }
     connection_close(connection); /* the struct stays allocated until its handles have closed */
+
     if (link != NULL) {
         link_on_end(link, connection, how);
     } else if (probed != NULL) {
@@ -286,12 +301,14 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
         connection_reject_secret(connection);
         return;
     }
+
     if (connection->state != CONNECTION_UP) {
         uint64_t began_ns = clock_thread_cpu_ns();
         handshake_on_frame(connection, type, payload);
         connection_charge(connection, began_ns);
         return;
     }
+
     enum tl_err err = TL_ERR_INVALID;
     transport->was_accepted |= type != FRAME_HELLO;
     if (type == FRAME_HELLO) {
@@ -302,6 +319,7 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
         err = node_on_frame(transport->node, connection->link->peer->id, type, payload);
         pump_wake(transport->pump);
     }
+
     if (err != TL_OK) {
         connection_reject(connection, &transport->pump->metrics.garbage_count, "invalid_frame");
     }
@@ -320,21 +338,27 @@ static enum tl_err frame_take(struct connection *connection, struct bytes left,
     if (left.count < FRAME_HEADER_BYTES) {
         return TL_ERR_NOT_FOUND;
     }
+
     struct frame_header header;
     if (frame_header_decode(left.data, &header) != TL_OK) {
         return TL_ERR_INVALID;
     }
+
+    /* Until the other side has identified itself, it must not make this node allocate a large
+     * buffer. */
     size_t payload_bytes_max = connection->state == CONNECTION_UP ? FRAME_PAYLOAD_BYTES_MAX
                                                                   : CONNECTION_STRANGER_BYTES_MAX;
     if (connection->purpose == CONNECTION_INQUIRY) payload_bytes_max = INQUIRY_REPLY_BYTES_MAX;
     if (header.payload_bytes > payload_bytes_max) {
         return TL_ERR_INVALID;
     }
+
     size_t frame_bytes = FRAME_HEADER_BYTES + (size_t)header.payload_bytes;
     if (left.count < frame_bytes) {
         connection->received_needed = frame_bytes;
         return TL_ERR_NOT_FOUND;
     }
+
     struct bytes payload = bytes_make(left.data + FRAME_HEADER_BYTES, header.payload_bytes);
     if (!frame_payload_is_valid(&header, payload)) {
         return TL_ERR_INVALID;
@@ -360,6 +384,8 @@ static void received_keep(struct connection *connection, size_t begin)
 static void frames_handle(struct connection *connection)
 {
     size_t begin = 0;
+    /* Handling a frame may close, silence or pause the connection, so each iteration checks
+     * again. */
     while (connection->state != CONNECTION_CLOSING && !connection->is_silenced) {
         if (link_holds_back(connection)) break;
         struct bytes left =
@@ -374,10 +400,12 @@ static void frames_handle(struct connection *connection)
                               "garbage");
             return;
         }
+
         begin += FRAME_HEADER_BYTES + header.payload_bytes;
         on_frame(connection, header.type,
                  bytes_make(left.data + FRAME_HEADER_BYTES, header.payload_bytes));
     }
+
     if (connection->state != CONNECTION_CLOSING) {
         received_keep(connection, begin);
     }
@@ -394,12 +422,14 @@ static void record_partial(struct connection *connection, size_t count)
         connection->partial_since_ns = 0;
         return;
     }
+
     uint64_t now_ns = clock_boottime_ns();
     if (connection->partial_since_ns == 0) {
         connection->partial_since_ns = now_ns;
         connection->partial_bytes = 0;
     }
     connection->partial_bytes += count;
+
     uint64_t allowed_ns = CONNECTION_PARTIAL_NS +
                           connection->partial_bytes * 1000000000u / CONNECTION_PARTIAL_BYTES_PER_S;
     if (now_ns - connection->partial_since_ns <= allowed_ns) {
@@ -435,9 +465,11 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
         return;
     }
     if (connection->is_silenced || count == 0) return;
+
     connection_check(connection);
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
     if (connection_take_bytes(connection, (size_t)count)) frames_handle(connection);
+
     if (connection->state == CONNECTION_UP) {
         connection->link->peer->process.heard_ns = clock_boottime_ns();
         record_partial(connection, (size_t)count);
@@ -479,6 +511,7 @@ static void tcp_set_options(struct connection *connection)
     /* A failure to enable keepalive is ignored, because Raft's timeouts also detect a dead peer. */
     unsigned scale = transport_scale(connection->transport);
     (void)uv_tcp_keepalive(&connection->tcp, 1, KEEPALIVE_S * (2 * scale - 1));
+
     uv_os_fd_t fd;
     rc = uv_fileno((uv_handle_t *)&connection->tcp, &fd);
     TL_ASSERT(rc == 0);
@@ -489,6 +522,7 @@ static void tcp_set_options(struct connection *connection)
      * connection, so errors in setting them are ignored. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
     (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &user_timeout_ms, sizeof user_timeout_ms);
+
     /* Limit the unsent bytes in the kernel's buffer. Otherwise it grows to megabytes, which take
      * seconds to send on a slow link, and which urgent frames cannot overtake. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
@@ -534,6 +568,7 @@ static bool is_to_itself(struct connection *connection)
         uv_fileno((uv_handle_t *)&connection->tcp, &fd) != 0) {
         return false;
     }
+
     const struct linger reset = {.l_onoff = 1, .l_linger = 0};
     /* If SO_LINGER cannot be set, the port is merely released later. */
     (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
@@ -650,6 +685,7 @@ void connection_start(struct connection *connection)
         connection_set_deadline(connection, PUMP_CONNECT_TIMEOUT_MS);
         return;
     }
+
     connection->endpoint = endpoint_acquire(&connection->transport->resolver, connection->address);
     if (connection->endpoint == NULL) {
         connection_end(connection, END_LOST);
@@ -684,14 +720,17 @@ void connection_accept(struct transport *transport, uv_stream_t *listener)
         connection_close(connection);
         return;
     }
+
     name_stranger(connection);
     transport->pump->metrics.connections_accepted_count++;
+
     /* In a large cluster, the connections of the peers alone could reach the usual limit. */
     uint32_t extra_count = (transport_scale(transport) - 1) * RAFT_MEMBERS_MAX * PEER_CLASSES_COUNT;
     if (transport->strangers.count >= PUMP_STRANGERS_MAX + extra_count) {
         struct admission_entry *victim = admission_choose_victim(&transport->strangers);
         connection_reject(TL_CONTAINER_OF(victim, struct connection, stranger), NULL, "too_many");
     }
+
     admission_add(&transport->strangers, &connection->stranger, &connection->tcp);
     tcp_set_options(connection);
     begin(connection);

@@ -91,6 +91,7 @@ bool connection_take_bytes(struct connection *connection, size_t count)
     bool is_first = !connection->has_received;
     connection->has_received = true;
     if (is_first && is_accepted && !take_first_byte(connection, arrived.data[0])) return false;
+
     /* Without TLS, the first frame has to wait like a TLS handshake, because anyone can send an
      * inquiry or a bootstrap message. */
     bool is_handshake = connection->state == CONNECTION_GREETING;
@@ -100,12 +101,14 @@ bool connection_take_bytes(struct connection *connection, size_t count)
         tls_feed(connection->tls, arrived);
         is_handshake = tls_state(connection->tls) == TLS_HANDSHAKING;
     }
+
     if (is_accepted && is_handshake &&
         !admission_may_continue(&connection->transport->strangers, &connection->stranger)) {
         int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
         TL_ASSERT(rc == 0);
         return false;
     }
+
     if (connection->tls != NULL) connection_tls_continue(connection);
     return true;
 }

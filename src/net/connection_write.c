@@ -88,10 +88,12 @@ bool connection_queue(struct connection *connection, enum connection_lane name, 
     TL_ASSERT(connection->state < CONNECTION_CLOSING);
     TL_ASSERT(frame->count >= FRAME_HEADER_BYTES);
     TL_ASSERT(frame->count <= FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX);
+
     if (connection->is_silenced) { /* a simulated network partition drops the frame */
         buf_release(frame);
         return true;
     }
+
     struct lane *lane = &connection->lanes[name];
     size_t bytes = connection->lanes[LANE_URGENT].bytes + connection->lanes[LANE_IN_ORDER].bytes;
     if (lane->count == PUMP_QUEUE_FRAMES_MAX || bytes + frame->count > PUMP_QUEUE_BYTES_MAX) {
@@ -99,6 +101,7 @@ bool connection_queue(struct connection *connection, enum connection_lane name, 
         buf_release(frame);
         return false;
     }
+
     lane_push(lane, frame);
     transport_mark_dirty(connection->transport, connection);
     connection_check(connection);
@@ -161,6 +164,7 @@ static uint32_t pieces_gather(const struct connection *connection, size_t bytes_
     for (uint32_t i = 0; i < CONNECTION_LANES_COUNT; i++) {
         cursors[i] = (struct lane_cursor){.i = 0, .offset = connection->lanes[i].offset};
     }
+
     uint32_t count = 0;
     size_t bytes = 0;
     const struct piece *begun = &connection->piece;
@@ -169,6 +173,7 @@ static uint32_t pieces_gather(const struct connection *connection, size_t bytes_
         pieces[count++] = *begun;
         cursor_pass(&cursors[begun->lane], &connection->lanes[begun->lane], begun->bytes);
     }
+
     for (uint32_t i = 0; i < CONNECTION_LANES_COUNT; i++) {
         const struct lane *lane = &connection->lanes[i];
         while (cursors[i].i < lane->count && count < GATHER_PIECES_MAX && bytes < bytes_max) {
@@ -196,11 +201,13 @@ static uint32_t pieces_ranges(const struct piece *pieces, uint32_t count, uv_buf
                                                      (unsigned)(piece->head_bytes - sent));
             sent = piece->head_bytes;
         }
+
         sent -= piece->head_bytes;
         out_ranges[ranges_count++] =
             uv_buf_init((char *)(uintptr_t)piece->data + sent, (unsigned)(piece->bytes - sent));
         bytes += piece_left(piece);
     }
+
     *out_bytes = bytes;
     return ranges_count;
 }
@@ -251,6 +258,7 @@ static void on_written(uv_write_t *request, int status)
         connection_end(connection, END_LOST);
         return;
     }
+
     connection_check(connection);
     TL_ASSERT(connection->is_writing);
     connection->is_writing = false;
@@ -261,6 +269,7 @@ static void on_written(uv_write_t *request, int status)
         const struct piece piece = connection->piece;
         piece_end(connection, &piece);
     }
+
     connection_flush(connection);
 }
 
@@ -332,15 +341,19 @@ static size_t send_encrypted(struct connection *connection)
     size_t bytes;
     uint32_t count = pieces_gather(connection, RECORDS_BYTES_MAX, pieces);
     uint32_t parts_count = pieces_ranges(pieces, count, ranges, &bytes);
+
+    /* The gathered pieces may exceed the limit. The excess stays queued, and is encrypted later. */
     bytes = 0;
     for (uint32_t i = 0; i < parts_count; i++) {
         parts[i] = bytes_make(ranges[i].base, TL_MIN(ranges[i].len, RECORDS_BYTES_MAX - bytes));
         bytes += parts[i].count;
     }
+
     if (!tls_write(connection->tls, parts, parts_count)) {
         connection_end(connection, END_LOST);
         return 0;
     }
+
     /* Remove the bytes that were just encrypted from the send queues. */
     (void)pieces_consume(connection, pieces, count, bytes);
     send_records(connection);
@@ -356,10 +369,12 @@ void connection_flush(struct connection *connection)
 {
     connection_check(connection);
     if (connection->is_silenced) return;
+
     struct tls *tls = connection->tls;
     /* Sends pending TLS handshake messages. */
     if (tls != NULL && can_send(connection)) send_records(connection);
     if (tls != NULL && (tls_state(tls) == TLS_HANDSHAKING || tls_state(tls) == TLS_FAILED)) return;
+
     for (size_t flushed_bytes = 0; can_send(connection) && !is_queue_empty(connection);) {
         if (flushed_bytes >= FLUSH_BYTES_MAX) {
             transport_flush_later(connection->transport, connection);
@@ -368,6 +383,7 @@ void connection_flush(struct connection *connection)
         flushed_bytes += tls != NULL ? send_encrypted(connection)
                                      : send_plain(connection, FLUSH_BYTES_MAX - flushed_bytes);
     }
+
     if (connection->state == CONNECTION_DRAINING && connection_is_flushed(connection)) {
         connection_end(connection, END_DONE);
     } else if (connection->state == CONNECTION_UP) {

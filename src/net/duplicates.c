@@ -48,6 +48,7 @@ enum process_verdict duplicates_judge(struct peer *peer, uint16_t tag)
 {
     struct peer_process *process = &peer->process;
     if (tag == process->tag) return PROCESS_ACCEPTED;
+
     uint64_t now_ns = clock_boottime_ns();
     bool is_large = peer->transport->members_count > SMALL_CLUSTER_MAX;
     uint64_t silence_ns = is_large ? SILENCE_LARGE_NS : SILENCE_NS;
@@ -56,6 +57,7 @@ enum process_verdict duplicates_judge(struct peer *peer, uint16_t tag)
     /* A process that has run beside the connected process does not get in during its pauses. */
     process->has_overlapped = is_repeated && (process->has_overlapped || has_sent_since);
     bool is_defended = process->has_overlapped || now_ns - process->heard_ns < silence_ns;
+
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
         const struct connection *connection = peer->links[i].connection;
         /* Unread bytes mean that this node has paused, not the peer. */

@@ -102,6 +102,7 @@ enum fault_link fault_break_link(struct pump *pump, const char *name)
     if (found != FAULT_LINK_CHANGED) return found;
     if (broken_find(broken, member.peer_address) != NULL) return FAULT_LINK_UNCHANGED;
     if (broken->count == TL_COUNT_OF(broken->members)) return FAULT_LINK_TOO_MANY;
+
     broken->members[broken->count++] = member;
     struct connection *next;
     for (struct connection *each = transport->connections; each != NULL; each = next) {
@@ -123,6 +124,7 @@ enum fault_link fault_fix_link(struct pump *pump, const char *name)
     if (found != FAULT_LINK_CHANGED) return found;
     struct member *entry = broken_find(broken, member.peer_address);
     if (entry == NULL) return FAULT_LINK_UNCHANGED;
+
     *entry = broken->members[--broken->count];
     struct connection *next;
     for (struct connection *each = transport->connections; each != NULL; each = next) {

@@ -69,10 +69,12 @@ static const char *hello_refusal_reason(const struct connection *connection,
     if (!store_id_equal(&hello->to, &transport->self)) {
         return "meant_for_another_store";
     }
+
     struct peer *peer = transport_find(transport, store_id_raft(&hello->from));
     if (peer == NULL || !store_id_equal(&peer->member.store_id, &hello->from)) {
         return "unknown_store";
     }
+
     if (connection->purpose == CONNECTION_LINK) {
         if (peer != connection->link->peer || hello->class != connection->link->class) {
             return "not_whom_we_called";
@@ -146,6 +148,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
         refuse(connection, hello, is_foreign ? &metrics->foreign_cluster_count : NULL, reason);
         return;
     }
+
     if (link_is_broken(transport, peer->member.peer_address)) {
         connection_silence(connection);
         return;
@@ -156,6 +159,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
         refuse_process(connection, hello, verdict);
         return;
     }
+
     int rc = uv_timer_stop(&connection->deadline);
     TL_ASSERT(rc == 0);
     struct link *link = &peer->links[hello->class];
@@ -165,6 +169,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
         admission_admit(&transport->strangers, &connection->stranger);
         send_hello(connection, link, is_successor);
     }
+
     connection->features = hello->features & HELLO_FEATURES;
     connection->state = CONNECTION_UP;
     connection_worked(connection);
@@ -185,12 +190,14 @@ static void on_bootstrap(struct connection *connection, struct bytes payload)
         connection_silence(connection);
         return;
     }
+
     struct buf *reply = node_on_bootstrap(transport->node, payload);
     pump_wake(transport->pump);
     if (reply == NULL) {
         connection_reject(connection, &transport->pump->metrics.garbage_count, "invalid_bootstrap");
         return;
     }
+
     bool is_queued = connection_queue(connection, LANE_URGENT, reply);
     TL_ASSERT(is_queued);
     connection->state = CONNECTION_DRAINING;
@@ -240,5 +247,7 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             return;
         }
     }
+
+    /* Every frame that the connection's purpose and state allow has been handled above. */
     connection_reject(connection, &transport->pump->metrics.garbage_count, "unexpected_frame");
 }

@@ -23,6 +23,7 @@ void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inq
         notify(transport, id, INQUIRY_UNREACHABLE, bytes_make(NULL, 0));
         return;
     }
+
     struct inquiry addressed = *inquiry;
     addressed.cluster_id = transport->cluster_id;
     addressed.from = transport->self;
@@ -70,6 +71,7 @@ void inquiry_on_frame(struct connection *connection, struct bytes payload)
         connection_reject(connection, NULL, "inquiry_of_stranger");
         return;
     }
+
     const struct inquiry_handlers *handlers = &transport->inquiries;
     struct buf *reply =
         handlers->on_inquiry != NULL ? handlers->on_inquiry(handlers->context, &inquiry) : NULL;
@@ -78,6 +80,7 @@ void inquiry_on_frame(struct connection *connection, struct bytes payload)
         connection_end(connection, END_DONE);
         return;
     }
+
     struct buf *frame = frame_create(FRAME_INQUIRY_REPLY, buf_bytes(reply));
     buf_release(reply);
     bool is_queued = connection_queue(connection, LANE_URGENT, frame);

@@ -94,6 +94,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
 {
     const char *name = host != NULL ? host : LISTEN_EVERYWHERE;
     if (strcmp(name, LISTEN_EVERYWHERE) == 0) host = NULL;
+
     struct address_list list = {.count = 0};
     int rc = address_list_resolve(host, port, AI_PASSIVE, &list);
     if (rc != 0) {
@@ -101,6 +102,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
                      (unsigned)port, gai_strerror(rc));
         return TL_ERR_NOT_FOUND;
     }
+
     struct listen_sockets sockets = {.count = 0};
     int reason = listen_at_all(&list, port, &sockets);
     if (reason != 0) {
@@ -111,6 +113,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
         if (reason == EACCES || reason == EPERM) return TL_ERR_INVALID;
         return reason == EADDRINUSE ? TL_ERR_IN_USE : TL_ERR_FULL;
     }
+
     *out_sockets = sockets;
     return TL_OK;
 }

@@ -68,12 +68,14 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         struct job_list part = {NULL, NULL};
         uint32_t ops_count;
         struct log_op *ops = gather(writer, jobs, &part, &ops_count);
+
         struct tl_fault fault = {.index = 0};
         uint64_t began_ns = clock_boottime_ns();
         enum tl_err err = log_store_commit(writer->store, ops, ops_count, &fault);
         if (slow_since_ns == 0) slow_since_ns = clock_boottime_ns();
         apply_delay(writer, slow_since_ns);
         uint64_t duration_ns = clock_boottime_ns() - began_ns;
+
         if (ops == writer->ops) {
             scatter(writer, &part);
         }
@@ -84,6 +86,7 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
                 job->fault = fault;
             }
         }
+
         /* Return the jobs to the event loop, even after an error. After an error the log store
          * refuses all further writes, and the node ends the process when it receives the first
          * failed job. */

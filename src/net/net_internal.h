@@ -6,7 +6,7 @@
  *             pump_io.c   the callbacks through which the node does I/O
  *             thread.c    starts a thread that receives no signals
  *             worker.c    a worker thread with its job queue, and the list of completed jobs
- *             log_writer.c, flusher.c, background.c, snapshots.c   the four worker threads
+ *             log_writer.c, flusher.c, background.c, snapshots.c, prefetcher.c   the worker threads
  *             transport.c the list of peers, the listening sockets, and the sending of frames
  *             peer.c      maintains the three connections to a peer, one per kind of traffic
  *             connection.c, connection_write.c, connection_tls.c, handshake.c   one TCP connection

@@ -37,6 +37,7 @@ static void peer_check(const struct peer *peer)
         TL_ASSERT(link->peer == peer);
         TL_ASSERT((uint32_t)link->class == i);
         TL_ASSERT(link->backoff_ms >= PUMP_BACKOFF_MIN_MS);
+
         if (link->connection != NULL) {
             TL_ASSERT(link->connection->link == link);
             TL_ASSERT(link->connection->state == CONNECTION_UP);
@@ -49,6 +50,7 @@ static void peer_check(const struct peer *peer)
             TL_ASSERT(peer->is_connector);
             TL_ASSERT(link->attempt->link == link);
         }
+
         if (peer->is_removed) {
             TL_ASSERT(link->connection == NULL);
             TL_ASSERT(link->attempt == NULL);
@@ -118,6 +120,7 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
     peer->id = store_id_raft(&member->store_id);
     peer->is_connector = store_id_compare(&transport->self, &member->store_id) < 0;
     pump_hold(transport->pump);
+
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
         struct link *link = &peer->links[i];
         link->magic = LINK_MAGIC;
@@ -132,6 +135,7 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
         link->backoff.data = link;
         peer->timers_open_count++;
     }
+
     peer_check(peer);
     link_try(&peer->links[PEER_CLASS_RAFT]);
     return peer;
@@ -158,6 +162,7 @@ void peer_destroy(struct peer *peer)
     if (peer->probe != NULL) {
         connection_close(TL_TAKE(&peer->probe));
     }
+
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
         struct link *link = &peer->links[i];
         bool was_up = link->connection != NULL;
@@ -168,6 +173,7 @@ void peer_destroy(struct peer *peer)
         }
         uv_close((uv_handle_t *)&link->backoff, on_backoff_closed);
     }
+
     peer_check(peer);
 }
 
@@ -243,16 +249,19 @@ void link_on_up(struct link *link, struct connection *connection, bool is_succes
     if (link->attempt == connection) {
         link->attempt = NULL;
     }
+
     if (is_successor) {
         link_hand_over(link, connection);
         peer_check(peer);
         return;
     }
+
     if (link->connection != NULL) {
         /* Drop the old connection: the peer would not have connected again if it still worked. */
         link_close(link);
         node_on_peer_down(peer->transport->node, peer->id, link->class, false);
     }
+
     link->connection = connection;
     connection->link = link;
     connection->up_since_ns = clock_boottime_ns();
@@ -260,6 +269,7 @@ void link_on_up(struct link *link, struct connection *connection, bool is_succes
     if (connection->tag != peer->process.tag) peer_change_process(peer, link, connection->tag);
     node_on_peer_up(peer->transport->node, peer->id, link->class, connection->features);
     pump_wake(peer->transport->pump);
+
     if (link->class == PEER_CLASS_RAFT) {
         link_try(&peer->links[PEER_CLASS_BULK]);
         link_try(&peer->links[PEER_CLASS_FORWARD]);
@@ -302,6 +312,7 @@ static void link_on_lost(struct link *link, const struct connection *connection)
     link_close(link);
     node_on_peer_down(peer->transport->node, peer->id, link->class, false);
     pump_wake(peer->transport->pump);
+
     if (!peer->is_connector) {
         peer_probe(peer);
         return;
@@ -321,6 +332,8 @@ void link_on_end(struct link *link, struct connection *connection, enum connecti
         TL_ASSERT(link->connection == connection || link->predecessor == connection);
         link_on_lost(link, connection);
     } else if (link->connection != NULL && link->connection->has_peer_finished) {
+        /* The successor has failed after the peer stopped sending on the old connection, so neither
+         * can be used. */
         link_on_lost(link, link->connection);
     } else {
         link->attempt = NULL;

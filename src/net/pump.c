@@ -118,16 +118,19 @@ static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
     int rc = uv_timer_init(pump->loop, &pump->stop_timer);
     TL_ASSERT(rc == 0);
     pump_hold_handle(pump, (uv_handle_t *)&pump->stop_timer);
+
     err = transport_start(&pump->transport, sockets);
     if (err != TL_OK) {
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen for peers");
         return err;
     }
+
     err = log_reader_create(node_log_store(pump->node), &pump->background.reader);
     if (err != TL_OK) {
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot create a reader for the log");
         return err;
     }
+
     pump->log_writer.store = node_log_store(pump->node);
     for (uint32_t i = 0; i < PUMP_WORKERS_COUNT && err == TL_OK; i++)
         err = worker_start(pump->workers[i]);
@@ -218,9 +221,11 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
         pump_destroy(pump);
         return err;
     }
+
     pump->transport.node = pump->node;
     pump->transport.credentials = options->credentials;
     record_seeds(&pump->transport, &options->node);
+
     struct listen_sockets sockets = {.count = 0};
     err = bind_peers(options, node_peer_address(pump->node), &sockets, out_fault);
     if (err == TL_OK) {
@@ -232,6 +237,7 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
         pump_abandon(pump);
         return err;
     }
+
     pump_check(pump);
     *out_pump = pump;
     return TL_OK;
@@ -346,8 +352,11 @@ void pump_destroy(struct pump *pump)
     }
     TL_ASSERT(pump->magic == PUMP_MAGIC);
     TL_ASSERT(pump->holds_count == 0);
+
+    /* The reader uses the node's log store, so it is destroyed first. */
     log_reader_destroy(TL_TAKE(&pump->background.reader));
     node_close(TL_TAKE(&pump->node));
+
     jobs_discard(&pump->completions.done);
     for (uint32_t i = 0; i < PUMP_WORKERS_COUNT; i++) {
         jobs_discard(&pump->workers[i]->queue);
@@ -357,6 +366,7 @@ void pump_destroy(struct pump *pump)
         pump->jobs_free = job->next;
         free(job);
     }
+
     int rc = pthread_mutex_destroy(&pump->completions.lock);
     TL_ASSERT(rc == 0);
     pump->magic = 0;

@@ -77,6 +77,7 @@ static void *lookup_main(void *context)
     if (address_list_resolve(lookup->address.host, lookup->address.port, 0, &lookup->list) != 0) {
         lookup->list.count = 0;
     }
+
     mailbox_lock(mailbox);
     if (mailbox->async != NULL) {
         lookup->next = mailbox->lookups;
@@ -97,9 +98,11 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
     lookup->mailbox = resolver->mailbox;
     lookup->address = endpoint->address;
     memcpy(lookup->text, endpoint->text, sizeof lookup->text);
+
     mailbox_lock(resolver->mailbox);
     resolver->mailbox->users_count++;
     mailbox_unlock(resolver->mailbox);
+
     pthread_t thread;
     if (thread_start(&thread, "name lookup", lookup_main, lookup) != TL_OK) {
         mailbox_lock(resolver->mailbox);
@@ -108,6 +111,7 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
         free(lookup);
         return false;
     }
+
     int rc = pthread_detach(thread);
     TL_ASSERT(rc == 0);
     return true;
@@ -147,6 +151,7 @@ static struct endpoint *endpoint_create(struct resolver *resolver, const char *t
     struct address address;
     if (address_parse(bytes_of(text), &address) != TL_OK) return NULL;
     if (resolver->endpoints_count == ENDPOINTS_MAX && !endpoint_evict(resolver)) return NULL;
+
     struct endpoint *endpoint = calloc(1, sizeof *endpoint);
     TL_ASSERT(endpoint != NULL);
     (void)text_format(endpoint->text, sizeof endpoint->text, "%s", text);
@@ -164,6 +169,7 @@ struct endpoint *endpoint_acquire(struct resolver *resolver, const char *text)
     struct endpoint *endpoint = endpoint_find(resolver, text);
     if (endpoint == NULL) endpoint = endpoint_create(resolver, text);
     if (endpoint == NULL) return NULL;
+
     endpoint->users_count++;
     endpoint->used_ns = clock_boottime_ns();
     bool is_fresh = endpoint->looked_up_ns != 0 &&
@@ -244,15 +250,18 @@ void resolver_close(struct transport *transport)
     struct resolver *resolver = &transport->resolver;
     struct mailbox *mailbox = TL_TAKE(&resolver->mailbox);
     if (mailbox == NULL) return; /* the resolver was never opened */
+
     mailbox_lock(mailbox);
     mailbox->async = NULL;
     struct lookup *lookups = TL_TAKE(&mailbox->lookups);
     mailbox_release(mailbox);
+
     while (lookups != NULL) {
         struct lookup *lookup = lookups;
         lookups = lookup->next;
         free(lookup);
     }
+
     while (resolver->endpoints_count > 0) {
         struct endpoint *endpoint = resolver->endpoints[--resolver->endpoints_count];
         TL_ASSERT(endpoint->users_count == 0);

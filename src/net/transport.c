@@ -316,15 +316,18 @@ void transport_work(struct transport *transport)
     if (transport->is_closing) {
         return;
     }
+
     if (transport->is_members_changed) {
         peers_renew(transport);
     }
+
     while (transport->asks != NULL) {
         struct connection *ask = transport->asks;
         transport->asks = ask->next_dirty;
         ask->next_dirty = NULL;
         connection_start(ask);
     }
+
     transport->turn++;
     if (transport->has_held_reads) {
         transport->has_held_reads = false;
@@ -334,6 +337,9 @@ void transport_work(struct transport *transport)
             connection_resume_reads(each);
         }
     }
+
+    /* Connections that used up their share in the previous call may send again. Those that use it
+     * up below return to dirty_later, so the last loop ends. */
     struct connection *later = TL_TAKE(&transport->dirty_later);
     while (later != NULL) {
         struct connection *connection = later;
@@ -341,6 +347,7 @@ void transport_work(struct transport *transport)
         connection->is_dirty = false;
         transport_mark_dirty(transport, connection);
     }
+
     while (transport->dirty != NULL) {
         struct connection *connection = transport->dirty;
         transport->dirty = connection->next_dirty;

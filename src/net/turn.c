@@ -60,6 +60,7 @@ static void turn(struct pump *pump)
     if (pump->stage >= PUMP_ENDING_WORKERS) {
         return;
     }
+
     check_deadline(pump);
     if (pump->is_turn_due) {
         record_work(pump);
@@ -68,6 +69,7 @@ static void turn(struct pump *pump)
         (void)pump_is_cold(pump); /* keeps the count of faults current */
     }
     transport_work(&pump->transport);
+
     if (pump->on_handed_over != NULL && node_is_handed_over(pump->node)) {
         TL_TAKE (&pump->on_handed_over)(pump->on_handed_over_context);
     }
@@ -134,6 +136,8 @@ static void on_prepare(uv_prepare_t *handle)
         transport_resume_handshakes(&pump->transport);
         transport_work(&pump->transport);
     }
+
+    /* The poll must not block while work is left, because no event may arrive to end it. */
     check_deadline(pump);
     int rc = 0;
     bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL ||
@@ -146,6 +150,7 @@ static void on_prepare(uv_prepare_t *handle)
         arm_timer(pump);
     }
     TL_ASSERT(rc == 0);
+
     if (pump->work_since_ns != 0) {
         uint64_t length_ns = clock_boottime_ns() - pump->work_since_ns;
         histogram_add(&pump->metrics.loop_lag_us, length_ns / 1000u);
@@ -218,6 +223,7 @@ enum tl_err turns_open(struct pump *pump)
         return TL_ERR_FULL;
     }
     pump_hold_handle(pump, (uv_handle_t *)&pump->timer);
+
     if (uv_async_init(pump->loop, &pump->completions.async, on_completions) != 0) {
         return TL_ERR_FULL;
     }
@@ -226,6 +232,7 @@ enum tl_err turns_open(struct pump *pump)
     if (rc != 0) {
         return TL_ERR_FULL;
     }
+
     /* The libuv calls below cannot fail: they only add the handles to lists of the event loop. */
     rc = uv_prepare_init(pump->loop, &pump->prepare);
     TL_ASSERT(rc == 0);
@@ -236,6 +243,7 @@ enum tl_err turns_open(struct pump *pump)
     rc = uv_idle_init(pump->loop, &pump->idle);
     TL_ASSERT(rc == 0);
     pump_hold_handle(pump, (uv_handle_t *)&pump->idle);
+
     rc = uv_prepare_start(&pump->prepare, on_prepare);
     TL_ASSERT(rc == 0);
     rc = uv_check_start(&pump->check, on_check);

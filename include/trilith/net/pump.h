@@ -1,9 +1,9 @@
 /* pump.h - runs a node in production: threads, queues, the uv loop and peer connections.
  *
  * Role:       Implements node_io with a log writer thread, a flusher thread, a background thread, a
- *             thread for snapshots, a peer transport with three connections for each pair of nodes,
- *             and a timer. Runs node_turn() once in each turn of the loop. No lower layer uses
- *             threads or locks.
+ *             thread for snapshots, prefetcher threads, a peer transport with three connections for
+ *             each pair of nodes, and a timer. Runs node_turn() once in each turn of the loop. No
+ *             lower layer uses threads or locks.
  * Thread:     the loop thread (the one that runs the uv loop).
  * Errors:     pump_open() returns those of node_open() and listen_sockets_open(), with a message in
  *             *out_fault. Later storage errors end the process with exit code 4 (node_io.fail).
