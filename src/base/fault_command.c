@@ -58,7 +58,7 @@ static bool is_made_of(const char *word, const char *characters)
     return count > 0 && count <= WORD_BYTES_MAX && strspn(word, characters) == count;
 }
 
-static bool take_argument(enum argument argument, const char *word, struct fault_command *command)
+static bool parse_argument(enum argument argument, const char *word, struct fault_command *command)
 {
     size_t path_count = strlen(command->path);
     bool is_on = strcmp(word, "on") == 0;
@@ -97,7 +97,7 @@ bool fault_command_parse(int words_count, char *const *words, struct fault_comma
     (void)text_format(command.path, sizeof command.path, "%s", commands[i].path);
 
     if (words_count != (argument == ARGUMENT_NONE ? 1 : 2)) return false;
-    if (argument != ARGUMENT_NONE && !take_argument(argument, words[1], &command)) return false;
+    if (argument != ARGUMENT_NONE && !parse_argument(argument, words[1], &command)) return false;
     *out_command = command;
     return true;
 }

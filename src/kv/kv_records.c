@@ -60,7 +60,7 @@ struct first_item {
     struct bytes value;
 };
 
-static bool take_first_item(void *context, struct bytes env_key, struct bytes value)
+static bool on_first_item(void *context, struct bytes env_key, struct bytes value)
 {
     if (value.data == NULL) return true; /* The item has been deleted since the last flush. */
     *(struct first_item *)context = (struct first_item){env_key, value};
@@ -79,7 +79,7 @@ static enum tl_err queue_find(struct kv_apply *apply, uint64_t position, struct 
     struct first_item first = {.env_key = queue_key(position, buffer)};
     enum tl_err err = kv_table_get(apply->table, first.env_key, &first.value);
     if (err == TL_ERR_NOT_FOUND) {
-        err = kv_table_walk(apply->table, first.env_key, take_first_item, &first);
+        err = kv_table_walk(apply->table, first.env_key, on_first_item, &first);
     }
     if (err != TL_OK) return err;
 

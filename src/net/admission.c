@@ -206,7 +206,7 @@ bool admission_may_accept_another(struct admission *admission, const uv_stream_t
     return true;
 }
 
-uv_stream_t *admission_take_listener(struct admission *admission)
+uv_stream_t *admission_dequeue_listener(struct admission *admission)
 {
     while (admission->postponed_count > 0) {
         uv_stream_t *listener = admission->postponed[--admission->postponed_count];

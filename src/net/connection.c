@@ -27,7 +27,7 @@ static void lane_check(const struct lane *lane)
     TL_ASSERT(lane->offset <= lane->bytes);
 }
 
-void connection_check(const struct connection *connection)
+void connection_check(const struct peer_connection *connection)
 {
     TL_ASSERT(connection->magic == CONNECTION_MAGIC);
     TL_ASSERT(connection->state <= CONNECTION_CLOSING);
@@ -55,12 +55,12 @@ void connection_check(const struct connection *connection)
     }
 }
 
-struct connection *connection_create(struct transport *transport, enum connection_purpose purpose,
-                                     const char *address)
+struct peer_connection *connection_create(struct transport *transport,
+                                          enum connection_purpose purpose, const char *address)
 {
     TL_ASSERT(!transport->is_closing);
 
-    struct connection *connection = calloc(1, sizeof *connection);
+    struct peer_connection *connection = calloc(1, sizeof *connection);
     TL_ASSERT(connection != NULL);
     connection->magic = CONNECTION_MAGIC;
     connection->purpose = purpose;
@@ -87,7 +87,7 @@ struct connection *connection_create(struct transport *transport, enum connectio
     return connection;
 }
 
-static void connection_unuse(struct connection *connection)
+static void connection_unuse(struct peer_connection *connection)
 {
     TL_ASSERT(connection->users_count > 0);
     connection->users_count--;
@@ -108,25 +108,25 @@ static void connection_unuse(struct connection *connection)
 
 static void on_handle_closed(uv_handle_t *handle)
 {
-    struct connection *connection = TL_CAST(connection, handle->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, handle->data, CONNECTION_MAGIC);
     connection_unuse(connection);
 }
 
-static bool connection_is_stranger(const struct connection *connection)
+static bool connection_is_stranger(const struct peer_connection *connection)
 {
     return connection->purpose == CONNECTION_ACCEPTED &&
            (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_DRAINING);
 }
 
 /* Returns the address that is being tried, or is connected to. */
-static const union socket_address *connection_where(const struct connection *connection)
+static const union socket_address *connection_where(const struct peer_connection *connection)
 {
     TL_ASSERT(connection->tried_count > 0);
     uint32_t place = connection->first + connection->tried_count - 1;
     return &connection->addresses.at[place % connection->addresses.count];
 }
 
-void connection_worked(struct connection *connection)
+void connection_worked(struct peer_connection *connection)
 {
     /* Only connections that this node opened have an endpoint (a cached DNS result). */
     if (connection->endpoint != NULL) {
@@ -134,14 +134,14 @@ void connection_worked(struct connection *connection)
     }
 }
 
-void connection_wrong_node(struct connection *connection)
+void connection_wrong_node(struct peer_connection *connection)
 {
     if (connection->endpoint != NULL) {
         endpoint_failed(connection->endpoint, connection_where(connection));
     }
 }
 
-void connection_close(struct connection *connection)
+void connection_close(struct peer_connection *connection)
 {
     if (connection->state == CONNECTION_CLOSING) {
         return;
@@ -168,7 +168,7 @@ void connection_close(struct connection *connection)
     connection_check(connection);
 }
 
-void connection_end(struct connection *connection, enum connection_end how)
+void connection_end(struct peer_connection *connection, enum connection_end how)
 {
     if (connection->state == CONNECTION_CLOSING) {
         return;
@@ -203,7 +203,7 @@ void connection_end(struct connection *connection, enum connection_end how)
     }
 }
 
-void connection_reject(struct connection *connection, uint64_t *counter, const char *reason)
+void connection_reject(struct peer_connection *connection, uint64_t *counter, const char *reason)
 {
     struct transport *transport = connection->transport;
     transport->pump->metrics.connections_refused_count++;
@@ -214,11 +214,11 @@ void connection_reject(struct connection *connection, uint64_t *counter, const c
     connection_end(connection, END_REJECTED);
 }
 
-static void connect_failed(struct connection *connection, int reason);
+static void connect_failed(struct peer_connection *connection, int reason);
 
 static void on_deadline(uv_timer_t *timer)
 {
-    struct connection *connection = TL_CAST(connection, timer->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, timer->data, CONNECTION_MAGIC);
     if (connection->is_silenced) {
         connection_end(connection, END_LOST);
     } else if (connection_is_stranger(connection)) {
@@ -230,7 +230,7 @@ static void on_deadline(uv_timer_t *timer)
     }
 }
 
-void connection_set_deadline(struct connection *connection, uint64_t timeout_ms)
+void connection_set_deadline(struct peer_connection *connection, uint64_t timeout_ms)
 {
     /* libuv's cached time may be old, which would shorten the timeout. */
     uv_update_time(connection->transport->loop);
@@ -238,7 +238,7 @@ void connection_set_deadline(struct connection *connection, uint64_t timeout_ms)
     TL_ASSERT(rc == 0);
 }
 
-void connection_silence(struct connection *connection)
+void connection_silence(struct peer_connection *connection)
 {
     if (connection->state < CONNECTION_GREETING) { /* the handshake has not begun */
         connection_end(connection, END_LOST);
@@ -254,7 +254,7 @@ void connection_silence(struct connection *connection)
  * that sends megabytes does not delay the others. */
 #define READ_BYTES_MAX (128u * 1024u)
 
-void connection_reserve(struct connection *connection, size_t capacity)
+void connection_reserve(struct peer_connection *connection, size_t capacity)
 {
     if (connection->received_capacity >= capacity) return;
     connection->received = realloc(connection->received, capacity);
@@ -265,7 +265,7 @@ void connection_reserve(struct connection *connection, size_t capacity)
 static void on_alloc(uv_handle_t *handle, size_t suggested_bytes, uv_buf_t *out_buffer)
 {
     (void)suggested_bytes;
-    struct connection *connection = TL_CAST(connection, handle->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, handle->data, CONNECTION_MAGIC);
     size_t wanted = TL_MAX((size_t)CONNECTION_RECEIVE_BYTES, connection->received_needed);
     connection_reserve(connection, wanted);
     size_t free_bytes = connection->received_capacity - connection->received_count;
@@ -276,7 +276,8 @@ static void on_alloc(uv_handle_t *handle, size_t suggested_bytes, uv_buf_t *out_
                               (unsigned)free_bytes);
 }
 
-static enum tl_err on_part(struct connection *connection, enum frame_type type, struct bytes part)
+static enum tl_err on_part(struct peer_connection *connection, enum frame_type type,
+                           struct bytes part)
 {
     struct frame_header header;
     struct bytes payload;
@@ -291,7 +292,7 @@ static enum tl_err on_part(struct connection *connection, enum frame_type type, 
     return err;
 }
 
-static void on_frame(struct connection *connection, enum frame_type type, struct bytes payload)
+static void on_frame(struct peer_connection *connection, enum frame_type type, struct bytes payload)
 {
     struct transport *transport = connection->transport;
     if (connection->state != CONNECTION_UP &&
@@ -328,8 +329,8 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
 /* Decodes the frame at the beginning of `left`. Returns TL_OK if the frame is complete and passes
  * its checksum, and TL_ERR_INVALID if it is malformed. Returns TL_ERR_NOT_FOUND if it is
  * incomplete, and then stores its full length, if known, in connection->received_needed. */
-static enum tl_err frame_take(struct connection *connection, struct bytes left,
-                              struct frame_header *out_header)
+static enum tl_err decode_next_frame(struct peer_connection *connection, struct bytes left,
+                                     struct frame_header *out_header)
 {
     connection->received_needed = 0;
     if (left.count >= sizeof(uint32_t) && get_u32(left.data) != FRAME_MAGIC) {
@@ -368,7 +369,7 @@ static enum tl_err frame_take(struct connection *connection, struct bytes left,
 }
 
 /* Discards the first `begin` received bytes, and keeps the rest for the next read. */
-static void received_keep(struct connection *connection, size_t begin)
+static void received_keep(struct peer_connection *connection, size_t begin)
 {
     connection->received_count -= begin;
     if (begin > 0 && connection->received_count > 0) {
@@ -381,7 +382,7 @@ static void received_keep(struct connection *connection, size_t begin)
     }
 }
 
-static void frames_handle(struct connection *connection)
+static void frames_handle(struct peer_connection *connection)
 {
     size_t begin = 0;
     /* Handling a frame may close, silence or pause the connection, so each iteration checks
@@ -391,7 +392,7 @@ static void frames_handle(struct connection *connection)
         struct bytes left =
             bytes_make(connection->received + begin, connection->received_count - begin);
         struct frame_header header;
-        enum tl_err err = frame_take(connection, left, &header);
+        enum tl_err err = decode_next_frame(connection, left, &header);
         if (err == TL_ERR_NOT_FOUND) {
             break;
         }
@@ -415,7 +416,7 @@ static void frames_handle(struct connection *connection)
  * connection, because on a slow network the peer's heartbeats are stuck behind that frame. Does so
  * only while the bytes arrive at about CONNECTION_PARTIAL_BYTES_PER_S or faster. `count` is the
  * number of bytes just read. */
-static void record_partial(struct connection *connection, size_t count)
+static void record_partial(struct peer_connection *connection, size_t count)
 {
     bool is_partial = connection->received_count > 0 || connection->reassembly.count > 0;
     if (!is_partial || connection->link->class != PEER_CLASS_RAFT) {
@@ -437,14 +438,14 @@ static void record_partial(struct connection *connection, size_t count)
     }
 }
 
-void connection_hold_reads(struct connection *connection)
+void connection_hold_reads(struct peer_connection *connection)
 {
     int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
     TL_ASSERT(rc == 0);
     connection->is_read_held = true;
 }
 
-static void take_read_share(struct connection *connection, size_t bytes)
+static void limit_reads(struct peer_connection *connection, size_t bytes)
 {
     struct transport *transport = connection->transport;
     if (connection->read_turn != transport->turn) connection->read_bytes = 0;
@@ -459,7 +460,7 @@ static void take_read_share(struct connection *connection, size_t bytes)
 static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
     (void)buffer; /* libuv has read directly into connection->received */
-    struct connection *connection = TL_CAST(connection, stream->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, stream->data, CONNECTION_MAGIC);
     if (count < 0) {
         connection_end(connection, END_LOST);
         return;
@@ -468,24 +469,24 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 
     connection_check(connection);
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
-    if (connection_take_bytes(connection, (size_t)count)) frames_handle(connection);
+    if (connection_receive_bytes(connection, (size_t)count)) frames_handle(connection);
 
     if (connection->state == CONNECTION_UP) {
         connection->link->peer->process.heard_ns = clock_boottime_ns();
         record_partial(connection, (size_t)count);
     }
-    if (connection->state == CONNECTION_UP) take_read_share(connection, (size_t)count);
+    if (connection->state == CONNECTION_UP) limit_reads(connection, (size_t)count);
     connection_check(connection);
 }
 
-static bool start_reading(struct connection *connection)
+static bool start_reading(struct peer_connection *connection)
 {
     int rc = uv_read_start((uv_stream_t *)&connection->tcp, on_alloc, on_read);
     if (rc != 0) connection_end(connection, END_LOST);
     return rc == 0;
 }
 
-void connection_resume_reads(struct connection *connection)
+void connection_resume_reads(struct peer_connection *connection)
 {
     if (!connection->is_read_held || connection->state != CONNECTION_UP) return;
     if (link_holds_back(connection)) return;
@@ -494,7 +495,7 @@ void connection_resume_reads(struct connection *connection)
     if (start_reading(connection) && connection->received_count > 0) frames_handle(connection);
 }
 
-void connection_resume_handshake(struct connection *connection)
+void connection_resume_handshake(struct peer_connection *connection)
 {
     if (!start_reading(connection)) return;
     if (connection->tls != NULL) connection_tls_continue(connection);
@@ -504,7 +505,7 @@ void connection_resume_handshake(struct connection *connection)
 /* ---- connecting and accepting ---- */
 
 /* Sets the TCP options of a peer connection. Setting them fails only on unsupported kernels. */
-static void tcp_set_options(struct connection *connection)
+static void tcp_set_options(struct peer_connection *connection)
 {
     int rc = uv_tcp_nodelay(&connection->tcp, 1);
     TL_ASSERT(rc == 0);
@@ -532,7 +533,7 @@ static void tcp_set_options(struct connection *connection)
  * a long timeout. The peer may already have switched to the new connection, and closing it would
  * then disconnect the peer. If the peer has not switched, the old connection still works, so
  * waiting costs nothing. */
-static uint64_t greeting_timeout_ms(const struct connection *connection)
+static uint64_t greeting_timeout_ms(const struct peer_connection *connection)
 {
     if (connection->is_successor) return PUMP_SUCCESSION_TIMEOUT_MS;
     if (connection->purpose == CONNECTION_INQUIRY) return INQUIRY_TIMEOUT_MS;
@@ -541,7 +542,7 @@ static uint64_t greeting_timeout_ms(const struct connection *connection)
                : PUMP_HELLO_TIMEOUT_MS * transport_scale(connection->transport);
 }
 
-static void begin(struct connection *connection)
+static void begin(struct peer_connection *connection)
 {
     connection->state = CONNECTION_GREETING;
     if (!start_reading(connection)) return;
@@ -555,7 +556,7 @@ static void begin(struct connection *connection)
  * port of the ephemeral range, and the kernel picks the same port as the source (RFC 9293, 3.5:
  * simultaneous open). Such a socket keeps the peer from binding the port, so it is set to close
  * with a reset, which leaves no TIME_WAIT. */
-static bool is_to_itself(struct connection *connection)
+static bool is_to_itself(struct peer_connection *connection)
 {
     union socket_address own;
     union socket_address other;
@@ -577,7 +578,7 @@ static bool is_to_itself(struct connection *connection)
 
 static void on_connect(uv_connect_t *request, int status)
 {
-    struct connection *connection = TL_CAST(connection, request->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, request->data, CONNECTION_MAGIC);
     if (connection->state == CONNECTION_CLOSING || status == UV_ECANCELED) {
         return; /* the connection has ended, or is trying another address */
     }
@@ -594,7 +595,7 @@ static void on_connect(uv_connect_t *request, int status)
 
 /* Starts to connect to `where`. Returns 0 if the attempt has begun, or a libuv error, in which case
  * the caller must close the TCP handle if it is open. */
-static int connect_to(struct connection *connection, const union socket_address *where)
+static int connect_to(struct peer_connection *connection, const union socket_address *where)
 {
     connection->transport->pump->metrics.connects_count++;
     int rc = uv_tcp_init_ex(connection->transport->loop, &connection->tcp, where->any.sa_family);
@@ -609,7 +610,7 @@ static int connect_to(struct connection *connection, const union socket_address 
     return uv_tcp_connect(&connection->connect_request, &connection->tcp, &where->any, on_connect);
 }
 
-static void connect_next(struct connection *connection)
+static void connect_next(struct peer_connection *connection)
 {
     TL_ASSERT(connection->state == CONNECTION_CONNECTING);
     TL_ASSERT(!connection->has_tcp);
@@ -629,7 +630,7 @@ static void connect_next(struct connection *connection)
 
 static void on_address_closed(uv_handle_t *handle)
 {
-    struct connection *connection = TL_CAST(connection, handle->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, handle->data, CONNECTION_MAGIC);
     bool is_closing = connection->state == CONNECTION_CLOSING;
     connection_unuse(connection);
     if (!is_closing) {
@@ -645,7 +646,7 @@ static bool is_unroutable(int reason)
 }
 
 /* Handles a failed attempt to connect: tries the host's next address, or closes the connection. */
-static void connect_failed(struct connection *connection, int reason)
+static void connect_failed(struct peer_connection *connection, int reason)
 {
     TL_ASSERT(connection->state == CONNECTION_CONNECTING);
     connection->is_refused |= reason == UV_ECONNREFUSED;
@@ -660,7 +661,7 @@ static void connect_failed(struct connection *connection, int reason)
     }
 }
 
-void connection_on_looked_up(struct connection *connection)
+void connection_on_looked_up(struct peer_connection *connection)
 {
     TL_ASSERT(connection->state == CONNECTION_RESOLVING);
     const struct endpoint *endpoint = connection->endpoint;
@@ -675,7 +676,7 @@ void connection_on_looked_up(struct connection *connection)
     connect_next(connection);
 }
 
-void connection_start(struct connection *connection)
+void connection_start(struct peer_connection *connection)
 {
     TL_ASSERT(connection->state == CONNECTION_RESOLVING);
     if (connection->purpose != CONNECTION_INQUIRY &&
@@ -696,7 +697,7 @@ void connection_start(struct connection *connection)
     }
 }
 
-static void name_stranger(struct connection *connection)
+static void name_stranger(struct peer_connection *connection)
 {
     struct sockaddr_storage from;
     int from_bytes = sizeof from;
@@ -710,7 +711,7 @@ static void name_stranger(struct connection *connection)
 
 void connection_accept(struct transport *transport, uv_stream_t *listener)
 {
-    struct connection *connection = connection_create(transport, CONNECTION_ACCEPTED, "");
+    struct peer_connection *connection = connection_create(transport, CONNECTION_ACCEPTED, "");
     int rc = uv_tcp_init(transport->loop, &connection->tcp);
     TL_ASSERT(rc == 0); /* uv_tcp_init() cannot fail, because it creates no socket */
     connection->has_tcp = true;
@@ -728,7 +729,8 @@ void connection_accept(struct transport *transport, uv_stream_t *listener)
     uint32_t extra_count = (transport_scale(transport) - 1) * RAFT_MEMBERS_MAX * PEER_CLASSES_COUNT;
     if (transport->strangers.count >= PUMP_STRANGERS_MAX + extra_count) {
         struct admission_entry *victim = admission_choose_victim(&transport->strangers);
-        connection_reject(TL_CONTAINER_OF(victim, struct connection, stranger), NULL, "too_many");
+        connection_reject(TL_CONTAINER_OF(victim, struct peer_connection, stranger), NULL,
+                          "too_many");
     }
 
     admission_add(&transport->strangers, &connection->stranger, &connection->tcp);

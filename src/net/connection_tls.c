@@ -8,19 +8,19 @@
 
 #include "net_internal.h"
 
-void connection_reject_secret(struct connection *connection)
+void connection_reject_secret(struct peer_connection *connection)
 {
     connection_reject(connection, &connection->transport->pump->metrics.secret_count, "secret");
 }
 
-enum credentials_line connection_line(const struct connection *connection)
+enum credentials_line connection_line(const struct peer_connection *connection)
 {
     const struct credentials *credentials = connection->transport->credentials;
     if (credentials == NULL) return CREDENTIALS_LINE_FIRST;
     return credentials_line_of(credentials, connection->tls);
 }
 
-void connection_charge(struct connection *connection, uint64_t began_ns)
+void connection_charge(struct peer_connection *connection, uint64_t began_ns)
 {
     if (connection->purpose != CONNECTION_ACCEPTED) return;
     admission_charge(&connection->transport->strangers, &connection->stranger,
@@ -29,7 +29,7 @@ void connection_charge(struct connection *connection, uint64_t began_ns)
 
 /* Advances the TLS handshake, and sends its output. Closes the connection if the handshake
  * fails. */
-static void handshake(struct connection *connection)
+static void handshake(struct peer_connection *connection)
 {
     uint64_t began_ns = clock_thread_cpu_ns();
     enum tls_state state = tls_handshake(connection->tls);
@@ -40,7 +40,7 @@ static void handshake(struct connection *connection)
     }
 }
 
-void connection_tls_begin(struct connection *connection)
+void connection_tls_begin(struct peer_connection *connection)
 {
     const struct credentials *credentials = connection->transport->credentials;
     if (credentials != NULL) connection->tls = credentials_connect_peer(credentials);
@@ -48,7 +48,7 @@ void connection_tls_begin(struct connection *connection)
 }
 
 /* Decrypts all pending TLS input, and appends the plaintext to the connection's receive buffer. */
-static void decrypt(struct connection *connection)
+static void decrypt(struct peer_connection *connection)
 {
     struct tls *tls = connection->tls;
     while (tls_has_input(tls)) {
@@ -62,7 +62,7 @@ static void decrypt(struct connection *connection)
     }
 }
 
-void connection_tls_continue(struct connection *connection)
+void connection_tls_continue(struct peer_connection *connection)
 {
     if (tls_state(connection->tls) == TLS_HANDSHAKING) handshake(connection);
     if (connection->state != CONNECTION_CLOSING) decrypt(connection);
@@ -70,7 +70,7 @@ void connection_tls_continue(struct connection *connection)
 
 /* Chooses TLS or plaintext by the first byte of an accepted connection. Returns false if the
  * connection was rejected. */
-static bool take_first_byte(struct connection *connection, uint8_t byte)
+static bool detect_tls(struct peer_connection *connection, uint8_t byte)
 {
     const struct credentials *credentials = connection->transport->credentials;
     bool is_accepted = byte == TLS_FIRST_BYTE
@@ -84,13 +84,13 @@ static bool take_first_byte(struct connection *connection, uint8_t byte)
     return is_accepted;
 }
 
-bool connection_take_bytes(struct connection *connection, size_t count)
+bool connection_receive_bytes(struct peer_connection *connection, size_t count)
 {
     struct bytes arrived = bytes_make(connection->received + connection->received_count, count);
     bool is_accepted = connection->purpose == CONNECTION_ACCEPTED;
     bool is_first = !connection->has_received;
     connection->has_received = true;
-    if (is_first && is_accepted && !take_first_byte(connection, arrived.data[0])) return false;
+    if (is_first && is_accepted && !detect_tls(connection, arrived.data[0])) return false;
 
     /* Without TLS, the first frame has to wait like a TLS handshake, because anyone can send an
      * inquiry or a bootstrap message. */

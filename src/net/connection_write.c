@@ -55,7 +55,7 @@ static void lane_drop_first(struct lane *lane)
     buf_release(frame);
 }
 
-void connection_queue_clear(struct connection *connection)
+void connection_queue_clear(struct peer_connection *connection)
 {
     connection->is_writing = false;
     connection->piece.bytes = 0;
@@ -65,23 +65,24 @@ void connection_queue_clear(struct connection *connection)
     }
 }
 
-size_t connection_backlog(const struct connection *connection)
+size_t connection_backlog(const struct peer_connection *connection)
 {
     const struct lane *lane = &connection->lanes[LANE_IN_ORDER];
     return lane->bytes - lane->offset;
 }
 
-static bool is_queue_empty(const struct connection *connection)
+static bool is_queue_empty(const struct peer_connection *connection)
 {
     return connection->lanes[LANE_URGENT].count == 0 && connection->lanes[LANE_IN_ORDER].count == 0;
 }
 
-bool connection_is_flushed(const struct connection *connection)
+bool connection_is_flushed(const struct peer_connection *connection)
 {
     return is_queue_empty(connection) && !connection->is_writing;
 }
 
-bool connection_queue(struct connection *connection, enum connection_lane name, struct buf *frame)
+bool connection_queue(struct peer_connection *connection, enum connection_lane name,
+                      struct buf *frame)
 {
     connection_check(connection);
     TL_ASSERT(connection->state >= CONNECTION_GREETING);
@@ -133,13 +134,13 @@ static void cursor_pass(struct lane_cursor *cursor, const struct lane *lane, siz
 /* Returns whether the frame is sent in fragments, between which urgent frames can be sent.
  * Fragments cost a copy and two checksums, so connections without urgent frames, such as those for
  * snapshots, send frames whole. */
-static bool goes_in_parts(const struct connection *connection, const struct buf *frame)
+static bool goes_in_parts(const struct peer_connection *connection, const struct buf *frame)
 {
     const struct link *link = connection->link;
     return link != NULL && link->class != PEER_CLASS_BULK && frame->count > PART_BYTES;
 }
 
-static struct piece piece_make(const struct connection *connection, enum connection_lane name,
+static struct piece piece_make(const struct peer_connection *connection, enum connection_lane name,
                                const struct lane_cursor *cursor)
 {
     const struct buf *frame = lane_at(&connection->lanes[name], cursor->i);
@@ -157,7 +158,7 @@ static struct piece piece_make(const struct connection *connection, enum connect
 
 /* Collects the frames and fragments to send next, until they have at least `bytes_max` bytes, and
  * returns their number. A partly sent one comes first, then urgent frames, then the others. */
-static uint32_t pieces_gather(const struct connection *connection, size_t bytes_max,
+static uint32_t pieces_gather(const struct peer_connection *connection, size_t bytes_max,
                               struct piece pieces[GATHER_PIECES_MAX])
 {
     struct lane_cursor cursors[CONNECTION_LANES_COUNT];
@@ -213,7 +214,7 @@ static uint32_t pieces_ranges(const struct piece *pieces, uint32_t count, uv_buf
 }
 
 /* Advances the send queue past a frame or fragment that has been sent completely. */
-static void piece_end(struct connection *connection, const struct piece *piece)
+static void piece_end(struct peer_connection *connection, const struct piece *piece)
 {
     struct lane *lane = &connection->lanes[piece->lane];
     size_t backlog_before = connection_backlog(connection);
@@ -230,7 +231,7 @@ static void piece_end(struct connection *connection, const struct piece *piece)
 
 /* Marks the first `sent` bytes of the given frames and fragments as sent. Returns the index of the
  * first one that is not completely sent, or `count` if all are. */
-static uint32_t pieces_consume(struct connection *connection, const struct piece *pieces,
+static uint32_t pieces_consume(struct peer_connection *connection, const struct piece *pieces,
                                uint32_t count, size_t sent)
 {
     for (uint32_t i = 0; i < count; i++) {
@@ -250,7 +251,7 @@ static uint32_t pieces_consume(struct connection *connection, const struct piece
 
 static void on_written(uv_write_t *request, int status)
 {
-    struct connection *connection = TL_CAST(connection, request->data, CONNECTION_MAGIC);
+    struct peer_connection *connection = TL_CAST(peer_connection, request->data, CONNECTION_MAGIC);
     if (connection->state == CONNECTION_CLOSING) {
         return; /* the send queues are cleared when the connection is freed */
     }
@@ -274,7 +275,7 @@ static void on_written(uv_write_t *request, int status)
 }
 
 /* Starts an asynchronous write of the byte ranges, which libuv sends when the socket has space. */
-static void write_later(struct connection *connection, const uv_buf_t *ranges, uint32_t count)
+static void write_later(struct peer_connection *connection, const uv_buf_t *ranges, uint32_t count)
 {
     connection->write_request.data = connection;
     int rc = uv_write(&connection->write_request, (uv_stream_t *)&connection->tcp, ranges, count,
@@ -288,7 +289,7 @@ static void write_later(struct connection *connection, const uv_buf_t *ranges, u
 
 /* Writes as many bytes as the socket accepts without blocking, and sets *out_sent to their number.
  * Returns false, after closing the connection, if the write fails. */
-static bool write_now(struct connection *connection, const uv_buf_t *ranges, uint32_t count,
+static bool write_now(struct peer_connection *connection, const uv_buf_t *ranges, uint32_t count,
                       size_t *out_sent)
 {
     int sent = uv_try_write((uv_stream_t *)&connection->tcp, ranges, count);
@@ -299,7 +300,7 @@ static bool write_now(struct connection *connection, const uv_buf_t *ranges, uin
 }
 
 /* Sends about `bytes_max` bytes of queued frames without TLS, and returns the number of bytes. */
-static size_t send_plain(struct connection *connection, size_t bytes_max)
+static size_t send_plain(struct peer_connection *connection, size_t bytes_max)
 {
     struct piece pieces[GATHER_PIECES_MAX];
     uv_buf_t ranges[2 * GATHER_PIECES_MAX];
@@ -316,7 +317,7 @@ static size_t send_plain(struct connection *connection, size_t bytes_max)
 }
 
 /* Sends the encrypted bytes that the TLS session has produced, if there are any. */
-static void send_records(struct connection *connection)
+static void send_records(struct peer_connection *connection)
 {
     struct buf *records = tls_take_output(connection->tls);
     if (records == NULL) return;
@@ -333,7 +334,7 @@ static void send_records(struct connection *connection)
 }
 
 /* Encrypts and sends the next queued frames, and returns the number of plaintext bytes. */
-static size_t send_encrypted(struct connection *connection)
+static size_t send_encrypted(struct peer_connection *connection)
 {
     struct piece pieces[GATHER_PIECES_MAX];
     uv_buf_t ranges[2 * GATHER_PIECES_MAX];
@@ -360,12 +361,12 @@ static size_t send_encrypted(struct connection *connection)
     return bytes;
 }
 
-static bool can_send(const struct connection *connection)
+static bool can_send(const struct peer_connection *connection)
 {
     return connection->state != CONNECTION_CLOSING && !connection->is_writing;
 }
 
-void connection_flush(struct connection *connection)
+void connection_flush(struct peer_connection *connection)
 {
     connection_check(connection);
     if (connection->is_silenced) return;

@@ -36,7 +36,7 @@ uint16_t duplicates_choose_tag(struct pump *pump)
     return tag;
 }
 
-static bool has_unread_bytes(const struct connection *connection)
+static bool has_unread_bytes(const struct peer_connection *connection)
 {
     uv_os_fd_t fd;
     int count = 0;
@@ -59,7 +59,7 @@ enum process_verdict duplicates_judge(struct peer *peer, uint16_t tag)
     bool is_defended = process->has_overlapped || now_ns - process->heard_ns < silence_ns;
 
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
-        const struct connection *connection = peer->links[i].connection;
+        const struct peer_connection *connection = peer->links[i].connection;
         /* Unread bytes mean that this node has paused, not the peer. */
         if (connection == NULL || !(is_defended || has_unread_bytes(connection))) continue;
         process->refused_tag = tag;

@@ -86,7 +86,7 @@ static enum fault_link find(const struct transport *transport, const char *name,
 
 /* ---- simulated network partitions ---- */
 
-static bool connects_to(const struct connection *connection, const struct member *member)
+static bool connects_to(const struct peer_connection *connection, const struct member *member)
 {
     const struct link *link = connection->link;
     if (connection->purpose == CONNECTION_INQUIRY) return false;
@@ -104,8 +104,8 @@ enum fault_link fault_break_link(struct pump *pump, const char *name)
     if (broken->count == TL_COUNT_OF(broken->members)) return FAULT_LINK_TOO_MANY;
 
     broken->members[broken->count++] = member;
-    struct connection *next;
-    for (struct connection *each = transport->connections; each != NULL; each = next) {
+    struct peer_connection *next;
+    for (struct peer_connection *each = transport->connections; each != NULL; each = next) {
         next = each->next; /* `each` may be removed from the list */
         if (connects_to(each, &member)) connection_silence(each);
     }
@@ -126,8 +126,8 @@ enum fault_link fault_fix_link(struct pump *pump, const char *name)
     if (entry == NULL) return FAULT_LINK_UNCHANGED;
 
     *entry = broken->members[--broken->count];
-    struct connection *next;
-    for (struct connection *each = transport->connections; each != NULL; each = next) {
+    struct peer_connection *next;
+    for (struct peer_connection *each = transport->connections; each != NULL; each = next) {
         next = each->next;
         if (each->is_silenced && connects_to(each, &member)) connection_end(each, END_LOST);
     }

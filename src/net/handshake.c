@@ -27,7 +27,8 @@ static struct buf *make_hello(const struct transport *transport, const struct li
     return hello_encode(&hello);
 }
 
-static void send_hello(struct connection *connection, const struct link *link, bool is_successor)
+static void send_hello(struct peer_connection *connection, const struct link *link,
+                       bool is_successor)
 {
     struct buf *hello = make_hello(connection->transport, link, is_successor);
     /* The hello, which identifies this node, is queued as urgent so that no other frame precedes
@@ -36,13 +37,13 @@ static void send_hello(struct connection *connection, const struct link *link, b
     TL_ASSERT(is_queued); /* the queue of a new connection is empty */
 }
 
-bool handshake_finish(struct connection *connection)
+bool handshake_finish(struct peer_connection *connection)
 {
     return connection_queue(connection, LANE_IN_ORDER,
                             make_hello(connection->transport, connection->link, false));
 }
 
-void handshake_begin(struct connection *connection)
+void handshake_begin(struct peer_connection *connection)
 {
     if (connection->purpose == CONNECTION_LINK) {
         send_hello(connection, connection->link, connection->is_successor);
@@ -56,7 +57,7 @@ void handshake_begin(struct connection *connection)
 
 /* Validates the peer's hello, the message that identifies it. Returns the reason for refusing the
  * connection, for the log, or returns NULL and sets *out_peer to the sender. */
-static const char *hello_refusal_reason(const struct connection *connection,
+static const char *hello_refusal_reason(const struct peer_connection *connection,
                                         const struct hello *hello, struct peer **out_peer)
 {
     struct transport *transport = connection->transport;
@@ -89,7 +90,7 @@ static const char *hello_refusal_reason(const struct connection *connection,
     return NULL;
 }
 
-static void send_refusal(struct connection *connection, const struct hello *refusal)
+static void send_refusal(struct peer_connection *connection, const struct hello *refusal)
 {
     bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(refusal));
     TL_ASSERT(is_queued);         /* the queue of a new connection holds at most a hello */
@@ -98,7 +99,7 @@ static void send_refusal(struct connection *connection, const struct hello *refu
 
 /* Rejects a connection whose handshake has failed validation. If the other side has opened the
  * connection, first sends it a refusal that does not reveal this node's ids. */
-static void refuse(struct connection *connection, const struct hello *hello, uint64_t *counter,
+static void refuse(struct peer_connection *connection, const struct hello *hello, uint64_t *counter,
                    const char *reason)
 {
     if (connection->purpose == CONNECTION_ACCEPTED) {
@@ -109,7 +110,7 @@ static void refuse(struct connection *connection, const struct hello *hello, uin
 
 /* Rejects a connection with a second process of a peer's store, whichever side has opened it. The
  * refusal names the store to tell the process that it is a duplicate. */
-static void refuse_process(struct connection *connection, const struct hello *hello,
+static void refuse_process(struct peer_connection *connection, const struct hello *hello,
                            enum process_verdict verdict)
 {
     struct hello reply = {.class = hello->class, .is_refused = true};
@@ -119,7 +120,7 @@ static void refuse_process(struct connection *connection, const struct hello *he
 }
 
 /* Ends a connection that the peer has refused. The connecting side tries again later. */
-static void on_refusal(struct connection *connection, const struct hello *hello)
+static void on_refusal(struct peer_connection *connection, const struct hello *hello)
 {
     if (store_id_equal(&hello->to, &connection->transport->self)) {
         duplicates_on_notice(connection->link->peer);
@@ -127,7 +128,7 @@ static void on_refusal(struct connection *connection, const struct hello *hello)
     connection_end(connection, END_LOST);
 }
 
-bool handshake_on_later_hello(struct connection *connection, struct bytes payload)
+bool handshake_on_later_hello(struct peer_connection *connection, struct bytes payload)
 {
     struct hello hello;
     if (hello_decode(payload, &hello) != TL_OK) return false;
@@ -136,7 +137,7 @@ bool handshake_on_later_hello(struct connection *connection, struct bytes payloa
     return true;
 }
 
-static void on_hello(struct connection *connection, const struct hello *hello)
+static void on_hello(struct peer_connection *connection, const struct hello *hello)
 {
     struct transport *transport = connection->transport;
     struct pump_metrics *metrics = &transport->pump->metrics;
@@ -183,7 +184,7 @@ static bool uses_broken_link(struct transport *transport, struct bytes bootstrap
            link_is_broken(transport, message.peer_address);
 }
 
-static void on_bootstrap(struct connection *connection, struct bytes payload)
+static void on_bootstrap(struct peer_connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;
     if (uses_broken_link(transport, payload)) {
@@ -204,7 +205,8 @@ static void on_bootstrap(struct connection *connection, struct bytes payload)
     connection_flush(connection);
 }
 
-void handshake_on_frame(struct connection *connection, enum frame_type type, struct bytes payload)
+void handshake_on_frame(struct peer_connection *connection, enum frame_type type,
+                        struct bytes payload)
 {
     struct transport *transport = connection->transport;
     bool is_ask = connection->purpose == CONNECTION_ASK;

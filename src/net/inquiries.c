@@ -28,20 +28,20 @@ void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inq
     addressed.cluster_id = transport->cluster_id;
     addressed.from = transport->self;
     addressed.to = peer->member.store_id;
-    struct connection *connection =
+    struct peer_connection *connection =
         connection_create(transport, CONNECTION_INQUIRY, peer->member.peer_address);
     connection->greeting = inquiry_encode(&addressed);
     connection->inquiry_id = id;
     connection_start(connection);
 }
 
-void inquiry_on_lost(const struct connection *connection)
+void inquiry_on_lost(const struct peer_connection *connection)
 {
     notify(connection->transport, connection->inquiry_id,
            connection->greeting != NULL ? INQUIRY_UNREACHABLE : INQUIRY_LOST, bytes_make(NULL, 0));
 }
 
-void inquiry_on_reply(struct connection *connection, struct bytes payload)
+void inquiry_on_reply(struct peer_connection *connection, struct bytes payload)
 {
     connection_worked(connection);
     connection_close(connection); /* `payload` stays valid, because the connection is freed later */
@@ -59,7 +59,7 @@ static bool is_from_member(struct transport *transport, const struct inquiry *in
 /* Validates a request from another member, and sends the reply. Until it is closed, the connection
  * counts towards the limit on connections that have not completed a handshake. That limit therefore
  * also bounds the memory used by unsent replies. */
-void inquiry_on_frame(struct connection *connection, struct bytes payload)
+void inquiry_on_frame(struct peer_connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;
     struct inquiry inquiry;

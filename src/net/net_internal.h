@@ -314,7 +314,7 @@ struct piece {
     uint8_t head[FRAME_HEADER_BYTES];
 };
 
-struct connection {
+struct peer_connection {
     uint32_t magic;
     enum connection_purpose purpose;
     enum connection_state state;
@@ -326,8 +326,8 @@ struct connection {
     struct peer *probed;
     /* The address to connect to, or the remote host of an accepted connection. */
     char address[ADDRESS_BYTES_MAX];
-    struct connection *next; /* next connection in transport->connections */
-    struct connection *previous;
+    struct peer_connection *next; /* next connection in transport->connections */
+    struct peer_connection *previous;
     /* The only message of a connection that carries a single request (to form or join a cluster, or
      * an operator's request to another node); owned by the connection until it is queued. */
     struct buf *greeting;
@@ -393,92 +393,94 @@ struct connection {
     bool is_writing;     /* true while an asynchronous libuv write is in progress */
     struct buf *records; /* the encrypted bytes that libuv is sending, or NULL */
     bool is_dirty; /* true if the connection is in a list of connections with frames to send */
-    struct connection *next_dirty;
+    struct peer_connection *next_dirty;
 };
 
-struct connection *connection_create(struct transport *transport, enum connection_purpose purpose,
-                                     const char *address);
+struct peer_connection *connection_create(struct transport *transport,
+                                          enum connection_purpose purpose, const char *address);
 /* Starts to resolve the connection's address and to connect. May close the connection before it
  * returns. */
-void connection_start(struct connection *connection);
+void connection_start(struct peer_connection *connection);
 /* Starts to connect after the DNS lookup that the connection waited for has ended. */
-void connection_on_looked_up(struct connection *connection);
+void connection_on_looked_up(struct peer_connection *connection);
 /* Records that the expected node has replied on this connection, so that later attempts to connect
  * begin with the same IP address. */
-void connection_worked(struct connection *connection);
+void connection_worked(struct peer_connection *connection);
 /* Records that an unexpected node has replied on this connection, so that the next attempt to
  * connect begins with the host's next IP address. */
-void connection_wrong_node(struct connection *connection);
+void connection_wrong_node(struct peer_connection *connection);
 /* Accepts the pending connection of the listener. */
 void connection_accept(struct transport *transport, uv_stream_t *listener);
 /* Closes the connection. Unlike connection_end(), this does not notify the node or reconnect. */
-void connection_close(struct connection *connection);
+void connection_close(struct peer_connection *connection);
 /* Simulates a network partition: drops all frames of the connection in both directions from now on,
  * and closes it as lost after PUMP_USER_TIMEOUT_MS. */
-void connection_silence(struct connection *connection);
+void connection_silence(struct peer_connection *connection);
 /* Closes the connection, and reports the cause to the code that uses the connection or waits for a
  * reply on it. */
-void connection_end(struct connection *connection, enum connection_end how);
+void connection_end(struct peer_connection *connection, enum connection_end how);
 /* Ends the connection because of what the other side has sent. Increments `counter` unless it is
  * NULL, and logs the reason at a limited rate. */
-void connection_reject(struct connection *connection, uint64_t *counter, const char *reason);
-void connection_check(const struct connection *connection);
+void connection_reject(struct peer_connection *connection, uint64_t *counter, const char *reason);
+void connection_check(const struct peer_connection *connection);
 
 /* Resumes reading from the socket if reading is paused. May close the connection. */
-void connection_resume_reads(struct connection *connection);
+void connection_resume_reads(struct peer_connection *connection);
 /* Continues a handshake that was postponed to limit the time that the event loop spends on
  * handshakes. May close the connection. */
-void connection_resume_handshake(struct connection *connection);
+void connection_resume_handshake(struct peer_connection *connection);
 /* Stops reading from the connection's socket until connection_resume_reads() is called. */
-void connection_hold_reads(struct connection *connection);
+void connection_hold_reads(struct peer_connection *connection);
 /* Grows the connection's receive buffer to at least `capacity` bytes. */
-void connection_reserve(struct connection *connection, size_t capacity);
+void connection_reserve(struct peer_connection *connection, size_t capacity);
 /* Sets a timer that closes the connection as lost after `timeout_ms`. */
-void connection_set_deadline(struct connection *connection, uint64_t timeout_ms);
+void connection_set_deadline(struct peer_connection *connection, uint64_t timeout_ms);
 /* Queues a frame, complete with header and checksum, for the next connection_flush(), and takes
  * ownership of it. Returns false, and drops the frame, if the queue is full. */
-bool connection_queue(struct connection *connection, enum connection_lane lane, struct buf *frame);
+bool connection_queue(struct peer_connection *connection, enum connection_lane lane,
+                      struct buf *frame);
 /* Returns the number of unsent bytes in the connection's queue of non-urgent frames. */
-size_t connection_backlog(const struct connection *connection);
+size_t connection_backlog(const struct peer_connection *connection);
 /* Sends the connection's queued frames. Closes the connection if writing fails. */
-void connection_flush(struct connection *connection);
-void connection_queue_clear(struct connection *connection);
+void connection_flush(struct peer_connection *connection);
+void connection_queue_clear(struct peer_connection *connection);
 /* Returns whether the kernel has accepted all frames that were queued. */
-bool connection_is_flushed(const struct connection *connection);
+bool connection_is_flushed(const struct peer_connection *connection);
 
 /* Starts TLS on a connection that this node has opened, if the node has a cluster secret (the
  * shared key for TLS). Closes the connection on failure. */
-void connection_tls_begin(struct connection *connection);
+void connection_tls_begin(struct peer_connection *connection);
 /* Adds `count` newly read bytes to the connection's receive buffer, and decrypts them if the
  * connection uses TLS. May close the connection. Returns false if the bytes must not be handled
  * now; connection_resume_handshake() does that unless the connection was closed. */
-bool connection_take_bytes(struct connection *connection, size_t count);
+bool connection_receive_bytes(struct peer_connection *connection, size_t count);
 /* Charges the thread's CPU time since began_ns to the strangers, if the connection was accepted. */
-void connection_charge(struct connection *connection, uint64_t began_ns);
+void connection_charge(struct peer_connection *connection, uint64_t began_ns);
 /* Continues the TLS handshake, and decrypts pending input into the connection's receive buffer. May
  * close the connection. */
-void connection_tls_continue(struct connection *connection);
+void connection_tls_continue(struct peer_connection *connection);
 /* Returns which line of the secret file (the cluster's shared TLS keys, one per line) holds the key
  * that the connection uses. The TLS handshake must be complete. */
-enum credentials_line connection_line(const struct connection *connection);
-void connection_reject_secret(struct connection *connection);
+enum credentials_line connection_line(const struct peer_connection *connection);
+void connection_reject_secret(struct peer_connection *connection);
 
 /* Starts the handshake on a new TCP connection by sending the first message: the hello that
  * identifies this node, or the only request of a single-request connection. */
-void handshake_begin(struct connection *connection);
+void handshake_begin(struct peer_connection *connection);
 /* Handles a complete frame with a valid checksum that arrives before the handshake is complete. */
-void handshake_on_frame(struct connection *connection, enum frame_type type, struct bytes payload);
+void handshake_on_frame(struct peer_connection *connection, enum frame_type type,
+                        struct bytes payload);
 /* Handles a hello on an established connection. Returns false if it violates the protocol. */
-bool handshake_on_later_hello(struct connection *connection, struct bytes payload);
+bool handshake_on_later_hello(struct peer_connection *connection, struct bytes payload);
 /* Queues a second hello (handshake message), which tells the peer that no more frames follow on a
  * connection that has been replaced. Returns false if the send queue is full. */
-bool handshake_finish(struct connection *connection);
+bool handshake_finish(struct peer_connection *connection);
 
 /* The following functions handle an inquiry (an operator's request that one node sends to another):
  * a received request, its reply, and a connection that closed without a reply. */
-void inquiry_on_frame(struct connection *connection, struct bytes payload);
-void inquiry_on_reply(struct connection *connection, struct bytes payload);
-void inquiry_on_lost(const struct connection *connection);
+void inquiry_on_frame(struct peer_connection *connection, struct bytes payload);
+void inquiry_on_reply(struct peer_connection *connection, struct bytes payload);
+void inquiry_on_lost(const struct peer_connection *connection);
 
 /* ---- peers (peer.c) ---- */
 
@@ -490,11 +492,11 @@ struct link {
     uint32_t magic;
     enum peer_class class;
     struct peer *peer;
-    struct connection *connection; /* the established connection to the peer, or NULL */
-    struct connection *attempt;    /* a connection that this node is opening, or NULL */
+    struct peer_connection *connection; /* the established connection to the peer, or NULL */
+    struct peer_connection *attempt;    /* a connection that this node is opening, or NULL */
     /* The previous connection to the peer, while it is still open after being replaced; else
      * NULL. */
-    struct connection *predecessor;
+    struct peer_connection *predecessor;
     uv_timer_t backoff;
     uint32_t backoff_ms; /* the delay before the next connection attempt */
     bool is_refusal_reported;
@@ -518,7 +520,7 @@ struct peer {
     bool is_connector;
     bool is_removed;
     uint32_t timers_open_count;
-    struct connection *probe;
+    struct peer_connection *probe;
     struct link links[PEER_CLASSES_COUNT];
     struct peer_process process;
     uint32_t notices_count; /* the number of times that the peer has called this node a duplicate */
@@ -532,7 +534,7 @@ void peer_destroy(struct peer *peer);
 /* Starts to use a connection that has completed its handshake for `link`, one of the three channels
  * to a peer. `is_successor` is true if both sides have agreed that the connection replaces the
  * previous one without losing frames. */
-void link_on_up(struct link *link, struct connection *connection, bool is_successor);
+void link_on_up(struct link *link, struct peer_connection *connection, bool is_successor);
 /* Returns whether the connection of `link` (a channel to a peer) can be replaced now: it is
  * established, and no earlier replacement is in progress. */
 bool link_accepts_successor(const struct link *link);
@@ -541,16 +543,16 @@ bool link_accepts_successor(const struct link *link);
 void link_maybe_renew(struct link *link);
 /* Returns whether the connection's received frames must wait, because frames may still arrive on
  * the connection that it has replaced. */
-bool link_holds_back(const struct connection *connection);
+bool link_holds_back(const struct peer_connection *connection);
 /* Records that the peer has sent its last frame on the connection. Returns false if the connection
  * is not being replaced, which is a protocol error. */
-bool link_on_peer_finished(struct link *link, struct connection *connection);
+bool link_on_peer_finished(struct link *link, struct peer_connection *connection);
 /* Closes the old, replaced connection of `link` (a channel to a peer) if both sides have sent their
  * last frames on it. */
 void link_maybe_retire(struct link *link);
 /* Handles the end of the connection of `link` (a channel to a peer), or of an attempt to
  * connect. */
-void link_on_end(struct link *link, struct connection *connection, enum connection_end how);
+void link_on_end(struct link *link, struct peer_connection *connection, enum connection_end how);
 void peer_on_probe_end(struct peer *peer, enum connection_end how);
 
 /* ---- second processes of a store (duplicates.c) ---- */
@@ -605,18 +607,18 @@ struct transport {
     /* The other members and the connections to them; the transport owns the entries. */
     struct peer *peers[CLUSTER_MEMBERS_MAX];
 
-    struct connection *connections; /* list of all connections that are not being closed */
+    struct peer_connection *connections; /* list of all connections that are not being closed */
     uint64_t turn; /* number of sending and reading rounds (transport_work() calls) so far */
     /* True if some connection may have paused reading and needs to be resumed. */
     bool has_held_reads;
-    struct connection *dirty; /* connections with frames to send */
+    struct peer_connection *dirty; /* connections with frames to send */
     /* Connections that have sent as many bytes as one transport_work() call allows, and continue in
      * the next call. */
-    struct connection *dirty_later;
+    struct peer_connection *dirty_later;
     struct admission strangers;
     /* Connections that will carry a message about forming or joining a cluster, and have yet to
      * start connecting. */
-    struct connection *asks;
+    struct peer_connection *asks;
 
     uint64_t refusal_logged_ns;
     uint64_t refusals_unlogged_count;
@@ -647,11 +649,11 @@ struct peer *transport_find(struct transport *transport, raft_id id);
 /* Returns 1 for up to RAFT_MEMBERS_MAX members, and 1 more for each further RAFT_MEMBERS_MAX. The
  * intervals of periodic work for each peer are multiplied by it, to keep the total constant. */
 uint32_t transport_scale(const struct transport *transport);
-void transport_mark_dirty(struct transport *transport, struct connection *connection);
+void transport_mark_dirty(struct transport *transport, struct peer_connection *connection);
 /* Schedules the connection's remaining frames for the next transport_work() call, after the
  * connection has sent as many bytes as one call allows. */
-void transport_flush_later(struct transport *transport, struct connection *connection);
-void transport_forget(struct transport *transport, struct connection *connection);
+void transport_flush_later(struct transport *transport, struct peer_connection *connection);
+void transport_forget(struct transport *transport, struct peer_connection *connection);
 void transport_log_refusal(struct transport *transport, const char *address, const char *reason);
 
 bool transport_send(struct transport *transport, raft_id peer, enum peer_class class,

@@ -87,7 +87,7 @@ static void link_try(struct link *link)
 /* Closes all connections of `link`: the current one, a replaced one, and one being opened. */
 static void link_close(struct link *link)
 {
-    struct connection **const all[] = {&link->attempt, &link->predecessor, &link->connection};
+    struct peer_connection **const all[] = {&link->attempt, &link->predecessor, &link->connection};
     for (size_t i = 0; i < TL_COUNT_OF(all); i++) {
         if (*all[i] != NULL) connection_close(TL_TAKE(all[i]));
     }
@@ -190,9 +190,9 @@ void link_maybe_renew(struct link *link)
     if (connection_line(link->connection) != CREDENTIALS_LINE_FIRST) link_connect(link);
 }
 
-static void link_hand_over(struct link *link, struct connection *successor)
+static void link_hand_over(struct link *link, struct peer_connection *successor)
 {
-    struct connection *old = link->connection;
+    struct peer_connection *old = link->connection;
     link->predecessor = old;
     link->connection = successor;
     successor->link = link;
@@ -202,7 +202,7 @@ static void link_hand_over(struct link *link, struct connection *successor)
     if (!handshake_finish(old)) connection_end(old, END_LOST);
 }
 
-bool link_holds_back(const struct connection *connection)
+bool link_holds_back(const struct peer_connection *connection)
 {
     const struct link *link = connection->link;
     return link != NULL && link->connection == connection && link->predecessor != NULL &&
@@ -211,7 +211,7 @@ bool link_holds_back(const struct connection *connection)
 
 /* Records that the peer has sent its last frame on a connection that is being replaced. That frame
  * may arrive before the new connection's handshake is complete. */
-bool link_on_peer_finished(struct link *link, struct connection *connection)
+bool link_on_peer_finished(struct link *link, struct peer_connection *connection)
 {
     if (link->predecessor != connection && link->attempt == NULL) return false;
     connection->has_peer_finished = true;
@@ -222,14 +222,14 @@ bool link_on_peer_finished(struct link *link, struct connection *connection)
 
 void link_maybe_retire(struct link *link)
 {
-    const struct connection *old = link->predecessor;
+    const struct peer_connection *old = link->predecessor;
     if (old == NULL || !old->has_peer_finished || !connection_is_flushed(old)) return;
     connection_close(TL_TAKE(&link->predecessor));
 }
 
 /* ---- handling established and lost connections ---- */
 
-static void link_on_lost(struct link *link, const struct connection *connection);
+static void link_on_lost(struct link *link, const struct peer_connection *connection);
 
 /* Records that a new process of the peer has connected on `link`, and drops the connections of the
  * other links, which lead to the previous process. */
@@ -242,7 +242,7 @@ static void peer_change_process(struct peer *peer, const struct link *link, uint
     }
 }
 
-void link_on_up(struct link *link, struct connection *connection, bool is_successor)
+void link_on_up(struct link *link, struct peer_connection *connection, bool is_successor)
 {
     struct peer *peer = link->peer;
     peer_check(peer);
@@ -306,7 +306,7 @@ static void peer_on_refused(struct peer *peer)
     }
 }
 
-static void link_on_lost(struct link *link, const struct connection *connection)
+static void link_on_lost(struct link *link, const struct peer_connection *connection)
 {
     struct peer *peer = link->peer;
     link_close(link);
@@ -325,7 +325,7 @@ static void link_on_lost(struct link *link, const struct connection *connection)
     }
 }
 
-void link_on_end(struct link *link, struct connection *connection, enum connection_end how)
+void link_on_end(struct link *link, struct peer_connection *connection, enum connection_end how)
 {
     struct peer *peer = link->peer;
     if (link->attempt != connection) {

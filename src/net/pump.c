@@ -267,7 +267,8 @@ void pump_apply_secrets(struct pump *pump)
 uint32_t pump_count_outdated(const struct pump *pump)
 {
     uint32_t count = 0;
-    for (struct connection *each = pump->transport.connections; each != NULL; each = each->next) {
+    for (struct peer_connection *each = pump->transport.connections; each != NULL;
+         each = each->next) {
         count += each->state == CONNECTION_UP && connection_line(each) != CREDENTIALS_LINE_FIRST;
     }
     return count;

@@ -91,7 +91,7 @@ uint32_t transport_scale(const struct transport *transport)
     return TL_MAX((transport->members_count + RAFT_MEMBERS_MAX - 1) / RAFT_MEMBERS_MAX, 1u);
 }
 
-static void list_push(struct connection **list, struct connection *connection)
+static void list_push(struct peer_connection **list, struct peer_connection *connection)
 {
     if (connection->is_dirty) return;
     connection->is_dirty = true;
@@ -99,12 +99,12 @@ static void list_push(struct connection **list, struct connection *connection)
     *list = connection;
 }
 
-void transport_mark_dirty(struct transport *transport, struct connection *connection)
+void transport_mark_dirty(struct transport *transport, struct peer_connection *connection)
 {
     list_push(&transport->dirty, connection);
 }
 
-void transport_flush_later(struct transport *transport, struct connection *connection)
+void transport_flush_later(struct transport *transport, struct peer_connection *connection)
 {
     /* The event loop does not sleep while a connection is in this list, so the remaining frames are
      * sent soon. */
@@ -113,16 +113,16 @@ void transport_flush_later(struct transport *transport, struct connection *conne
 
 /* Removes the connection from a list linked by next_dirty. Returns false if it is not in the
  * list. */
-static bool list_remove(struct connection **list, struct connection *connection)
+static bool list_remove(struct peer_connection **list, struct peer_connection *connection)
 {
-    struct connection **at = list;
+    struct peer_connection **at = list;
     while (*at != NULL && *at != connection) at = &(*at)->next_dirty;
     if (*at == NULL) return false;
     *at = connection->next_dirty;
     return true;
 }
 
-void transport_forget(struct transport *transport, struct connection *connection)
+void transport_forget(struct transport *transport, struct peer_connection *connection)
 {
     if (connection->previous != NULL) {
         connection->previous->next = connection->next;
@@ -156,8 +156,8 @@ void transport_log_refusal(struct transport *transport, const char *address, con
     transport->refusals_unlogged_count = 0;
 }
 
-static struct connection *find_connection(struct transport *transport, raft_id id,
-                                          enum peer_class class)
+static struct peer_connection *find_connection(struct transport *transport, raft_id id,
+                                               enum peer_class class)
 {
     TL_ASSERT((uint32_t)class < PEER_CLASSES_COUNT);
     struct peer *peer = transport_find(transport, id);
@@ -166,14 +166,14 @@ static struct connection *find_connection(struct transport *transport, raft_id i
 
 size_t transport_backlog(struct transport *transport, raft_id id)
 {
-    const struct connection *connection = find_connection(transport, id, PEER_CLASS_RAFT);
+    const struct peer_connection *connection = find_connection(transport, id, PEER_CLASS_RAFT);
     return connection == NULL ? 0 : connection_backlog(connection);
 }
 
 bool transport_send(struct transport *transport, raft_id id, enum peer_class class,
                     enum connection_lane lane, struct buf *frame)
 {
-    struct connection *connection = find_connection(transport, id, class);
+    struct peer_connection *connection = find_connection(transport, id, class);
     if (connection == NULL) {
         buf_release(frame);
         transport->pump->metrics.frames_dropped_count++;
@@ -197,7 +197,7 @@ void transport_set_peers(struct transport *transport, const struct store_id *clu
  * connections would otherwise pile up while name servers do not respond. */
 static bool ask_replace(struct transport *transport, const char *peer_address, struct buf *frame)
 {
-    for (struct connection *each = transport->connections; each != NULL; each = each->next) {
+    for (struct peer_connection *each = transport->connections; each != NULL; each = each->next) {
         if (each->purpose == CONNECTION_ASK && each->state == CONNECTION_RESOLVING &&
             strcmp(each->address, peer_address) == 0) {
             buf_release(each->greeting);
@@ -213,7 +213,7 @@ void transport_ask(struct transport *transport, const char *peer_address, struct
     if (ask_replace(transport, peer_address, frame)) {
         return;
     }
-    struct connection *ask = connection_create(transport, CONNECTION_ASK, peer_address);
+    struct peer_connection *ask = connection_create(transport, CONNECTION_ASK, peer_address);
     ask->greeting = frame;
     ask->next_dirty = transport->asks;
     transport->asks = ask;
@@ -221,8 +221,8 @@ void transport_ask(struct transport *transport, const char *peer_address, struct
 
 void connections_on_looked_up(struct transport *transport, const struct endpoint *endpoint)
 {
-    struct connection *next;
-    for (struct connection *each = transport->connections; each != NULL; each = next) {
+    struct peer_connection *next;
+    for (struct peer_connection *each = transport->connections; each != NULL; each = next) {
         next = each->next;
         if (each->endpoint == endpoint && each->state == CONNECTION_RESOLVING) {
             connection_on_looked_up(each);
@@ -283,11 +283,11 @@ void transport_resume_handshakes(struct transport *transport)
 {
     struct admission *strangers = &transport->strangers;
     admission_begin_turn(strangers, uv_hrtime());
-    for (uv_stream_t *listener; (listener = admission_take_listener(strangers)) != NULL;) {
+    for (uv_stream_t *listener; (listener = admission_dequeue_listener(strangers)) != NULL;) {
         connection_accept(transport, listener);
     }
     for (struct admission_entry *entry; (entry = admission_dequeue(strangers)) != NULL;) {
-        connection_resume_handshake(TL_CONTAINER_OF(entry, struct connection, stranger));
+        connection_resume_handshake(TL_CONTAINER_OF(entry, struct peer_connection, stranger));
     }
 }
 
@@ -299,7 +299,7 @@ void transport_apply_secrets(struct transport *transport)
     for (uint32_t i = 0; i < transport->peers_count; i++) {
         for (uint32_t k = 0; k < PEER_CLASSES_COUNT; k++) {
             struct link *link = &transport->peers[i]->links[k];
-            struct connection *const used[] = {link->predecessor, link->connection};
+            struct peer_connection *const used[] = {link->predecessor, link->connection};
             for (size_t n = 0; n < TL_COUNT_OF(used); n++) {
                 if (used[n] == NULL || used[n]->state != CONNECTION_UP) continue;
                 if (connection_line(used[n]) == CREDENTIALS_LINE_NONE) {
@@ -322,7 +322,7 @@ void transport_work(struct transport *transport)
     }
 
     while (transport->asks != NULL) {
-        struct connection *ask = transport->asks;
+        struct peer_connection *ask = transport->asks;
         transport->asks = ask->next_dirty;
         ask->next_dirty = NULL;
         connection_start(ask);
@@ -331,8 +331,8 @@ void transport_work(struct transport *transport)
     transport->turn++;
     if (transport->has_held_reads) {
         transport->has_held_reads = false;
-        struct connection *next = NULL;
-        for (struct connection *each = transport->connections; each != NULL; each = next) {
+        struct peer_connection *next = NULL;
+        for (struct peer_connection *each = transport->connections; each != NULL; each = next) {
             next = each->next; /* saved first, because `each` may be closed and unlinked */
             connection_resume_reads(each);
         }
@@ -340,16 +340,16 @@ void transport_work(struct transport *transport)
 
     /* Connections that used up their share in the previous call may send again. Those that use it
      * up below return to dirty_later, so the last loop ends. */
-    struct connection *later = TL_TAKE(&transport->dirty_later);
+    struct peer_connection *later = TL_TAKE(&transport->dirty_later);
     while (later != NULL) {
-        struct connection *connection = later;
+        struct peer_connection *connection = later;
         later = connection->next_dirty;
         connection->is_dirty = false;
         transport_mark_dirty(transport, connection);
     }
 
     while (transport->dirty != NULL) {
-        struct connection *connection = transport->dirty;
+        struct peer_connection *connection = transport->dirty;
         transport->dirty = connection->next_dirty;
         connection->is_dirty = false;
         connection_flush(connection);

@@ -117,7 +117,7 @@ static void on_idle(uv_idle_t *handle)
 
 /* Blocks the event loop for the time that fault injection has requested. Signals, too, are handled
  * only after the pause. */
-static void take_pause(struct pump *pump)
+static void pause_loop(struct pump *pump)
 {
     record_work(pump);
     uint64_t until_ns = clock_boottime_ns() + pump->pause_ms * 1000000ull;
@@ -131,7 +131,7 @@ static void take_pause(struct pump *pump)
 static void on_prepare(uv_prepare_t *handle)
 {
     struct pump *pump = TL_CAST(pump, handle->data, PUMP_MAGIC);
-    if (pump->pause_ms > 0) take_pause(pump);
+    if (pump->pause_ms > 0) pause_loop(pump);
     if (pump->stage < PUMP_ENDING_WORKERS) {
         transport_resume_handshakes(&pump->transport);
         transport_work(&pump->transport);

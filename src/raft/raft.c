@@ -360,7 +360,7 @@ static void step_older_term(struct raft *raft, const struct raft_message *messag
 /* Returns whether the receiver must not automatically adopt a higher term from this message. A
  * pre-vote request and a granted pre-vote carry a future term that has not begun. For a vote
  * request, step_vote() decides whether to adopt the term. */
-static bool is_of_wanted_term(const struct raft_message *message)
+static bool has_proposed_term(const struct raft_message *message)
 {
     return is_vote_request(message->type) ||
            (message->type == RAFT_PREVOTE_REPLY && message->granted);
@@ -369,14 +369,14 @@ static bool is_of_wanted_term(const struct raft_message *message)
 static void step_newer_term(struct raft *raft, const struct raft_message *message)
 {
     TL_ASSERT(message->term > raft->term);
-    if (!is_of_wanted_term(message)) {
+    if (!has_proposed_term(message)) {
         raft_become_follower(raft, message->term, RAFT_ID_NONE);
     }
 }
 
 static void step_by_type(struct raft *raft, struct raft_message *message)
 {
-    TL_ASSERT(message->term == raft->term || is_of_wanted_term(message));
+    TL_ASSERT(message->term == raft->term || has_proposed_term(message));
     switch (message->type) {
     case RAFT_PREVOTE:
     case RAFT_VOTE:

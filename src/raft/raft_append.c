@@ -127,8 +127,8 @@ static enum verdict classify_entry(const struct raft *raft, const struct buf *en
 /* Appends the entries of the message, and sets *out_taken_count to how many of them the log now
  * contains. Returns false if an entry's hash, which also covers all earlier entries, does not fit
  * this log, or if the entry conflicts with a committed one. */
-static bool take_entries(struct raft *raft, const struct raft_message *append,
-                         uint32_t *out_taken_count)
+static bool append_entries(struct raft *raft, const struct raft_message *append,
+                           uint32_t *out_taken_count)
 {
     uint32_t i = 0;
     for (; i < append->entries_count; i++) {
@@ -196,7 +196,7 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
         return;
     }
     uint32_t taken_count = 0;
-    if (!take_entries(raft, append, &taken_count)) {
+    if (!append_entries(raft, append, &taken_count)) {
         return;
     }
 

@@ -196,7 +196,7 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
 
 /* Allocates `count` contiguous slots in the ring of entry pointers, or returns NULL. *out_taken
  * includes the slots skipped at the ring's end. */
-static struct buf **take_pointers(struct raft_ops *ops, uint32_t count, uint32_t *out_taken)
+static struct buf **allocate_pointers(struct raft_ops *ops, uint32_t count, uint32_t *out_taken)
 {
     uint32_t end = (ops->pointers_begin + ops->pointers_used) % RAFT_OP_POINTERS_MAX;
     uint32_t skipped = end + count > RAFT_OP_POINTERS_MAX ? RAFT_OP_POINTERS_MAX - end : 0;
@@ -272,7 +272,7 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
     bool is_install = is_install_due(raft);
     uint32_t entries_count = next_entries_count(raft);
     uint32_t taken = 0;
-    struct buf **entries = take_pointers(ops, entries_count, &taken);
+    struct buf **entries = allocate_pointers(ops, entries_count, &taken);
     TL_ASSERT(entries != NULL);
     for (uint32_t i = 0; i < entries_count; i++) {
         entries[i] = buf_acquire(raft_log_entry(&raft->log, ops->issued_last + 1 + i));

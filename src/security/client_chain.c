@@ -28,7 +28,7 @@
 /* ---- before OpenSSL parses the chain ---- */
 
 /* Removes a vector with a length prefix (RFC 8446 3.4) from *rest. Returns false if it is cut. */
-static bool take_vector(struct bytes *rest, size_t length_bytes, struct bytes *out_content)
+static bool read_vector(struct bytes *rest, size_t length_bytes, struct bytes *out_content)
 {
     if (rest->count < length_bytes) return false;
     size_t count = 0;
@@ -40,7 +40,7 @@ static bool take_vector(struct bytes *rest, size_t length_bytes, struct bytes *o
 }
 
 /* Removes a DER element from *rest. Returns its class, or -1 if it is malformed. */
-static int take_element(struct bytes *rest, struct bytes *out_content)
+static int read_element(struct bytes *rest, struct bytes *out_content)
 {
     const uint8_t *at = rest->data;
     long count;
@@ -58,13 +58,13 @@ static bool find_key(struct bytes certificate, struct bytes *out_key)
 {
     struct bytes content;
     struct bytes fields;
-    if (take_element(&certificate, &content) < 0 || take_element(&content, &fields) < 0) {
+    if (read_element(&certificate, &content) < 0 || read_element(&content, &fields) < 0) {
         return false;
     }
-    int class = take_element(&fields, out_key);
-    if (class == V_ASN1_CONTEXT_SPECIFIC) class = take_element(&fields, out_key); /* the version */
+    int class = read_element(&fields, out_key);
+    if (class == V_ASN1_CONTEXT_SPECIFIC) class = read_element(&fields, out_key); /* the version */
     for (int i = 0; i < FIELDS_BEFORE_KEY && class >= 0; i++)
-        class = take_element(&fields, out_key);
+        class = read_element(&fields, out_key);
     return class >= 0;
 }
 
@@ -99,13 +99,13 @@ static const char *check_message(struct bytes body, bool is_tls_1_3)
     static const char malformed[] = "the client's chain is malformed";
     struct bytes list;
     struct bytes ignored;
-    if (is_tls_1_3 && !take_vector(&body, 1, &ignored)) return malformed;
-    if (!take_vector(&body, 3, &list)) return malformed;
+    if (is_tls_1_3 && !read_vector(&body, 1, &ignored)) return malformed;
+    if (!read_vector(&body, 3, &list)) return malformed;
     for (uint32_t count = 0; list.count > 0; count++) {
         struct bytes certificate;
         if (count == CERTIFICATES_MAX) return "the client's chain has too many certificates";
-        if (!take_vector(&list, 3, &certificate)) return malformed;
-        if (is_tls_1_3 && !take_vector(&list, 2, &ignored)) return malformed;
+        if (!read_vector(&list, 3, &certificate)) return malformed;
+        if (is_tls_1_3 && !read_vector(&list, 2, &ignored)) return malformed;
         if (!has_common_key(certificate)) return "a client certificate has an unsupported key";
     }
     return NULL;

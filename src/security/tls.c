@@ -197,8 +197,8 @@ static void fail(struct tls *tls, const char *reason)
 /* ---- receiving ---- */
 
 /* Consumes one byte of a header that ends with a length. Returns whether the header is complete. */
-static bool take_header_byte(struct tls_framing *framing, uint8_t byte, uint32_t header_bytes,
-                             uint32_t length_bytes)
+static bool add_header_byte(struct tls_framing *framing, uint8_t byte, uint32_t header_bytes,
+                            uint32_t length_bytes)
 {
     framing->header[framing->header_bytes++] = byte;
     if (framing->header_bytes < header_bytes) return false;
@@ -219,7 +219,7 @@ static void scan_records(struct tls *tls, struct bytes received)
     struct tls_framing *messages = &tls->messages;
     for (size_t i = 0; i < received.count; i++) {
         if (records->left_bytes == 0) {
-            (void)take_header_byte(records, received.data[i], TLS_RECORD_HEADER_BYTES, 2);
+            (void)add_header_byte(records, received.data[i], TLS_RECORD_HEADER_BYTES, 2);
             continue;
         }
 
@@ -227,7 +227,7 @@ static void scan_records(struct tls *tls, struct bytes received)
         if (records->header[0] != SSL3_RT_HANDSHAKE || tls->hellos_left == 0) continue;
         if (messages->left_bytes > 0) {
             messages->left_bytes--;
-        } else if (take_header_byte(messages, received.data[i], TLS_MESSAGE_HEADER_BYTES, 3)) {
+        } else if (add_header_byte(messages, received.data[i], TLS_MESSAGE_HEADER_BYTES, 3)) {
             tls->hellos_left--;
             if (messages->header[0] == SSL3_MT_CLIENT_HELLO &&
                 messages->left_bytes > TLS_HELLO_BYTES_MAX) {

@@ -76,7 +76,7 @@ static bool is_kind(struct bytes kind)
 
 /* Returns whether the text of an event is valid. The command line prints the text on a terminal, so
  * it must have no control characters. */
-static bool is_sentence(struct bytes text)
+static bool is_event_text(struct bytes text)
 {
     for (size_t i = 0; i < text.count; i++) {
         bool is_c1 = text.data[i] == 0xc2 && i + 1 < text.count && text.data[i + 1] < 0xa0;
@@ -99,7 +99,7 @@ enum tl_err cluster_event_decode(struct reader *reader, struct cluster_event *ou
 
     if (reader->failed || level > CLUSTER_EVENT_ERROR ||
         event.time_ms > CLUSTER_EVENT_TIME_MS_MAX || !is_kind(event.kind) ||
-        !is_sentence(event.text)) {
+        !is_event_text(event.text)) {
         return TL_ERR_INVALID;
     }
 

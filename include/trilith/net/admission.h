@@ -149,7 +149,7 @@ bool admission_may_accept(struct admission *admission, struct uv_stream_s *liste
 /* Returns whether the backlog has another connection that may be accepted in this turn. */
 bool admission_may_accept_another(struct admission *admission, const struct uv_stream_s *listener);
 /* Returns a postponed listener whose connection the caller must accept now, or NULL. */
-struct uv_stream_s *admission_take_listener(struct admission *admission);
+struct uv_stream_s *admission_dequeue_listener(struct admission *admission);
 /* Accepts the listener's next connection into `tcp`, an initialized handle without a socket.
  * Returns false if that fails, for example because no descriptor is free. */
 bool admission_accept(struct uv_stream_s *listener, struct uv_tcp_s *tcp);

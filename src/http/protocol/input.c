@@ -114,7 +114,7 @@ void http_input_on_turn(struct http_server *server)
         resume(connection);
     }
 
-    for (uv_stream_t *listener; (listener = admission_take_listener(strangers)) != NULL;) {
+    for (uv_stream_t *listener; (listener = admission_dequeue_listener(strangers)) != NULL;) {
         http_connection_accept(server, listener);
     }
 

@@ -959,14 +959,14 @@ static void check_end_while_held(uint8_t lost)
         widen(fds[id], id, PEER_CLASS_RAFT);
     }
     for (uint8_t id = 1; id <= 2; id++) queue_frames(id, PEER_CLASS_RAFT, 60000, 30);
-    struct connection **later = &high->transport.dirty_later;
+    struct peer_connection **later = &high->transport.dirty_later;
     transport_work(&high->transport);
     cr_assert_not_null(*later);
-    struct connection *second = (*later)->next_dirty;
+    struct peer_connection *second = (*later)->next_dirty;
     cr_assert_not_null(second, "both are held");
     struct store_id lost_id = world_id(lost);
     bool is_first = (*later)->link->peer->id == store_id_raft(&lost_id);
-    struct connection *left = is_first ? second : *later;
+    struct peer_connection *left = is_first ? second : *later;
     connection_end(is_first ? *later : second, END_LOST);
     cr_assert_eq(*later, left);
     cr_assert_null(left->next_dirty);
