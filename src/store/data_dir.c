@@ -150,6 +150,8 @@ static enum tl_err make_path(const char *path, bool is_new, struct tl_fault *fau
         return TL_ERR_DENIED;
     }
     memcpy(part, path, length + 1);
+
+    /* Visit each prefix that ends at a slash, and at last the whole path. */
     for (size_t i = 1; i <= length; i++) {
         if (path[i] != '/' && path[i] != '\0') {
             continue;
@@ -369,6 +371,7 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
     if (fd < 0) {
         return fail(path, "open", errno, fault);
     }
+
     int error = lock_file(fd);
     if (error != 0) {
         err = error == EWOULDBLOCK ? report_in_use(dir->path, fd, fault)
@@ -377,6 +380,7 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
         return err;
     }
     dir->lock_fd = fd;
+
     char pid[16];
     int count = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
     error = ftruncate(fd, 0) == 0 ? write_text(fd, pid, (size_t)count) : errno;
@@ -422,6 +426,8 @@ static bool parse_store_id(const char *text, struct store_id *out_id)
 static enum tl_err identity_parse(const char *text, size_t text_bytes, struct data_dir *dir)
 {
     TL_ASSERT(text[text_bytes] == '\0');
+
+    /* The format is checked before the checksum, because a newer format may end differently. */
     unsigned format;
     if (sscanf(text, "trilith-identity %u", &format) != 1 || format < DATA_DIR_FORMAT_FIRST) {
         return TL_ERR_CORRUPT;
@@ -430,6 +436,7 @@ static enum tl_err identity_parse(const char *text, size_t text_bytes, struct da
     if (formats > FORMATS_NEWEST) {
         return TL_ERR_NEWER_FORMAT;
     }
+
     char id_text[HASH_TEXT_BYTES];
     char address[ADDRESS_BYTES_MAX];
     _Static_assert(ADDRESS_BYTES_MAX == 280 && HASH_TEXT_BYTES == 33, "the widths below");
@@ -439,12 +446,14 @@ static enum tl_err identity_parse(const char *text, size_t text_bytes, struct da
         strlen(id_text) != HASH_TEXT_BYTES - 1 || !parse_store_id(id_text, &id)) {
         return TL_ERR_CORRUPT;
     }
+
     char again[IDENTITY_BYTES_MAX];
     size_t again_bytes = identity_format(&id, address, formats, again);
     if (!bytes_equal(bytes_make(text, text_bytes), bytes_make(again, again_bytes)) ||
         store_id_raft(&id) == RAFT_ID_NONE) {
         return TL_ERR_CORRUPT;
     }
+
     dir->store_id = id;
     dir->formats = formats;
     memcpy(dir->address, address, sizeof address);
@@ -465,6 +474,7 @@ static enum tl_err identity_load(struct data_dir *dir, const char *path, struct 
         return fail(path, "read", error, fault);
     }
     text[count] = '\0';
+
     enum tl_err err = identity_parse(text, (size_t)count, dir);
     if (err == TL_ERR_NEWER_FORMAT) {
         tl_fault_set(fault, path, UINT32_MAX, 0,
@@ -571,12 +581,14 @@ static enum tl_err identity_create(struct data_dir *dir, const char *address,
     if (err != TL_OK) {
         return err;
     }
+
     char text[IDENTITY_BYTES_MAX];
     err = identity_write(dir, text, identity_format(&store_id, address, FORMATS_NONE, text), fault);
     if (err == TL_OK) err = flush_parent(dir->path, fault);
     if (err != TL_OK) {
         return err;
     }
+
     dir->formats = FORMATS_NONE;
     dir->store_id = store_id;
     memcpy(dir->address, address, strlen(address) + 1);
@@ -610,6 +622,7 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
     if (err != TL_OK) {
         return err;
     }
+
     if (!contents.has_identity) {
         return identity_create(dir, address, fault);
     }
@@ -618,11 +631,13 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
         return err;
     }
     TL_ASSERT(!dir->is_new);
+
     if (strcmp(dir->address, address) != 0) {
         tl_fault_set(fault, dir->path, UINT32_MAX, 0,
                      "the directory belongs to node %.60s, this is %.60s", dir->address, address);
         return TL_ERR_FOREIGN;
     }
+
     /* The process that created the identity may have been killed before it flushed the
      * directory. */
     err = flush_directory(dir->path, fault);
@@ -631,6 +646,9 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
     if (err != TL_OK || has_log) {
         return err;
     }
+
+    /* A store that has lost its log gets a new id. With the old id it could vote twice in a term
+     * (FORMAT.md 1). */
     if (contents.has_kv) {
         tl_fault_set(fault, dir->path, UINT32_MAX, 0,
                      "the log is missing but tables exist; empty the directory to let the node "
@@ -766,6 +784,7 @@ static enum tl_err open_existing(const char *path, bool is_read_only,
         tl_fault_set(out_fault, path, UINT32_MAX, 0, "not a directory");
         return TL_ERR_FOREIGN;
     }
+
     struct data_dir *dir = create(path, out_fault);
     if (dir == NULL) {
         return TL_ERR_DENIED;
@@ -775,6 +794,7 @@ static enum tl_err open_existing(const char *path, bool is_read_only,
         data_dir_close(dir);
         return err;
     }
+
     if (identity_fault == NULL) data_dir_check(dir);
     *out_dir = dir;
     return TL_OK;

@@ -1,6 +1,6 @@
 /* data_dir_mark.c - marks a directory whose state differs from that of the other replicas, which
  * the cluster has refused, or which is damaged: FORMAT.md 1. A marker is a file of its own, so no
- * other file has to be rewritten. Marks are deleted when a new identity is created (data_dir.c),
+ * other file has to be rewritten. Markers are deleted when a new identity is created (data_dir.c),
  * and after a repair. */
 
 #include <errno.h>
@@ -243,6 +243,8 @@ void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, 
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     bool is_deleted = unlink(path) == 0;
     if (fd < 0) return;
+
+    /* A file that could not be deleted is ignored, because it could return after a crash. */
     for (uint32_t i = 0; i < count && is_deleted; i++) {
         uint8_t bytes[sizeof(uint64_t)];
         if (read(fd, bytes, sizeof bytes) != (ssize_t)sizeof bytes) break;

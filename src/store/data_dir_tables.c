@@ -1,5 +1,4 @@
-/* data_dir_tables.c - lists the directories of tables, and deletes unused ones: FORMAT.md 1 and 4.
- */
+/* data_dir_tables.c - lists the table directories, and deletes unused ones: FORMAT.md 1 and 4. */
 
 #include "trilith/store/data_dir.h"
 
@@ -64,6 +63,7 @@ static enum tl_err list_tables(const char *path, struct data_dir_table *out_tabl
     if (stream == NULL) {
         return lmdb_env_fail(errno, "opendir", path, UINT32_MAX, out_fault);
     }
+
     uint32_t count = 0;
     const struct dirent *entry;
     errno = 0;
@@ -80,6 +80,7 @@ static enum tl_err list_tables(const char *path, struct data_dir_table *out_tabl
     if (error != 0) {
         return lmdb_env_fail(error, "readdir", path, UINT32_MAX, out_fault);
     }
+
     *out_count = count;
     return TL_OK;
 }

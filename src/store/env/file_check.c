@@ -159,6 +159,7 @@ static size_t compare_chunk(struct file_check *check, size_t offset, size_t byte
     unsigned char is_cached[CHUNK_BYTES / PAGE_BYTES_MIN];
     if (mincore((void *)(uintptr_t)(check->compared.map + offset), bytes, is_cached) != 0)
         memset(is_cached, 1, sizeof is_cached);
+
     size_t total_bytes = 0;
     size_t run_bytes = 0;
     for (size_t at = 0; at <= bytes; at += check->page_bytes) {
@@ -229,12 +230,14 @@ static enum tl_err begin_walk(struct file_check *check, struct tl_fault *out_fau
     uint32_t number = copy_newer_meta(check, meta);
     const char *defect = lmdb_meta_defect(meta);
     if (defect != NULL) return corrupt(check, number, defect, out_fault);
+
     struct lmdb_file *file = &check->walked;
     enum tl_err err = lmdb_file_open(check->dir, check->group, file, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_ERR_IO : err;
     /* A walk requests the pages of a table itself. A failure only causes needless reads. */
     if (check->group != UINT32_MAX)
         (void)madvise((void *)(uintptr_t)file->map, file->bytes, MADV_RANDOM);
+
     file->version = lmdb_version_of(file->map, file->bytes, meta);
     check->used = lmdb_pages_create(file->version.main.pages_count);
     check->free = lmdb_pages_create(file->version.main.pages_count);
@@ -293,6 +296,7 @@ static enum tl_err walk(struct file_check *check, uint32_t items_max, uint64_t b
 {
     enum tl_err err = check->stage == WALK_NOT_BEGUN ? begin_walk(check, out_fault) : TL_OK;
     if (err != TL_OK) return err;
+
     uint64_t bytes = 0;
     for (uint32_t i = 0; i < items_max && bytes < bytes_max && check->stage != WALK_DONE; i++) {
         struct lmdb_item item;
@@ -301,10 +305,12 @@ static enum tl_err walk(struct file_check *check, uint32_t items_max, uint64_t b
         } else if (item.defect == NULL && check->stage == WALK_FREE) {
             item.defect = add_free_pages(check, item.value);
         } else if (item.defect == NULL && item.is_tree) {
+            /* Only the log env, which has no group, has named databases, and they do not nest. */
             bool is_expected = check->stage == WALK_MAIN && check->group == UINT32_MAX;
             if (is_expected) begin_named(check, &item);
             if (!is_expected) item.defect = "a node is flagged as a database";
         }
+
         if (item.defect != NULL) return corrupt(check, item.page, item.defect, out_fault);
         bytes += item.key.count + item.value.count;
     }
@@ -314,7 +320,7 @@ static enum tl_err walk(struct file_check *check, uint32_t items_max, uint64_t b
 enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64_t bytes_max,
                             bool *out_is_done, struct tl_fault *out_fault)
 {
-    /* The read-ahead of a walk can reach a bad sector, and the SIGBUS must then leave a mark. */
+    /* The read-ahead of a walk can reach a bad sector, and the SIGBUS must then leave a marker. */
     bool is_log = check->group == UINT32_MAX;
     const struct lmdb_map map = {
         .dir = check->dir, .marks_table = !is_log, .marks_store = is_log || check->group == 0};
@@ -367,6 +373,9 @@ enum tl_err file_check_rewrite(struct file_check *check, struct file_check_resul
     TL_ASSERT(check->stage == WALK_DONE);
     *out_result = (struct file_check_result){.lacks_direct_io = check->direct_fd < 0};
     if (check->differing_count == 0) return TL_OK;
+
+    /* The caller's transaction keeps LMDB from reusing these pages. A page that no longer differs
+     * proves nothing, because its intact copy may have been evicted. */
     uint64_t end = TL_MIN(check->compared_bytes / check->page_bytes, check->outer.tree.pages_count);
     int error = 0;
     for (uint64_t number = 0; number < end && error == 0; number++) {
@@ -381,6 +390,8 @@ enum tl_err file_check_rewrite(struct file_check *check, struct file_check_resul
     if (error == 0 && fdatasync(check->cached_fd) != 0) error = errno;
     if (error != 0)
         return lmdb_env_fail(error, "rewriting a page", check->dir, check->group, out_fault);
+
+    /* Read the pages back, because a failing disk may report success and still not store them. */
     for (uint64_t number = 0; number < end; number++) {
         if (needs_rewrite(check, number) && page_differs(check, number))
             return corrupt(check, number, "the disk does not store what is written", out_fault);

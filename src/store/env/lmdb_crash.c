@@ -51,7 +51,7 @@ static int mark_store(const char *dir, const char *text)
     int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return errno == EEXIST ? 0 : errno;
     if (text[0] != '\0') (void)!write(fd, text, strlen(text));
-    (void)close(fd); /* an incomplete file is a valid mark */
+    (void)close(fd); /* an incomplete file is a valid marker */
     return 0;
 }
 

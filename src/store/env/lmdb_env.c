@@ -57,8 +57,7 @@ enum tl_err lmdb_env_error(int rc)
 }
 
 /* Free space below which a file system counts as full. It is less than one write of LMDB may need,
- * and more than a full file system has left.
- */
+ * and more than a full file system has left. */
 #define FREE_BYTES_NONE (1024u * 1024u)
 
 static bool has_no_free_block(const char *path)
@@ -146,15 +145,19 @@ const char *lmdb_meta_defect(const uint8_t *page)
         return "a meta page is malformed";
     }
     if (native_u32(page + PAGE_HEADER_BYTES + 4) != META_VERSION) return other_version;
+
     uint32_t page_bytes = native_u32(page + META_FREE_AT);
     if (page_bytes < PAGE_BYTES_MIN || page_bytes > PAGE_BYTES_MAX ||
         (page_bytes & (page_bytes - 1)) != 0) {
         return "a meta page names an impossible page size";
     }
+
+    /* The upper limit keeps the conversion of page numbers to file offsets from overflowing. */
     uint64_t last_page = native_u64(page + META_LAST_PAGE_AT);
     if (last_page < 1 || last_page > UINT64_MAX / PAGE_BYTES_MAX - 1) {
         return "a meta page names an impossible last page";
     }
+
     if ((native_u16(page + META_FREE_AT + TREE_FLAGS_AT) & TREE_FLAGS_MASK) != MDB_INTEGERKEY ||
         (native_u16(page + META_MAIN_AT + TREE_FLAGS_AT) & TREE_FLAGS_MASK) != 0) {
         return "a meta page names another order of keys";
@@ -177,6 +180,9 @@ const char *lmdb_metas_defect(const uint8_t *first, const uint8_t *second, uint6
     if (page_bytes != native_u32(older + META_FREE_AT)) {
         return "the meta pages name different page sizes";
     }
+
+    /* Commits alternate between the two pages, and an odd transaction id belongs to the second.
+     * Both ids are 0 in a file without a commit. */
     uint64_t txn_id = native_u64(newer + META_TXN_ID_AT);
     if (txn_id > 0 &&
         (txn_id - native_u64(older + META_TXN_ID_AT) != 1 || (txn_id % 2 == 1) != is_second)) {
@@ -185,6 +191,7 @@ const char *lmdb_metas_defect(const uint8_t *first, const uint8_t *second, uint6
     if (native_u64(newer + META_LAST_PAGE_AT) < native_u64(older + META_LAST_PAGE_AT)) {
         return "the last page of the newer meta page is below that of the older";
     }
+
     /* Only the root pages of the newer meta page have to exist. */
     for (size_t i = 0; i < TL_COUNT_OF(tree_offsets); i++) {
         uint64_t root = native_u64(newer + tree_offsets[i] + TREE_ROOT_AT);
@@ -216,6 +223,8 @@ static enum tl_err check_fd(int fd, bool *out_exists, const char **out_reason)
         *out_reason = "the data file's length cannot be read";
         return TL_ERR_IO;
     }
+
+    /* The offset of the second meta page is the page size, which the first meta page records. */
     uint8_t first[META_BYTES];
     uint8_t second[META_BYTES];
     enum tl_err err = read_meta(fd, 0, first, out_reason);
@@ -225,6 +234,7 @@ static enum tl_err check_fd(int fd, bool *out_exists, const char **out_reason)
     if (err != TL_OK) {
         return err;
     }
+
     *out_reason = lmdb_metas_defect(first, second, (uint64_t)status.st_size);
     if (*out_reason != NULL) {
         return TL_ERR_CORRUPT;
@@ -242,6 +252,7 @@ enum tl_err lmdb_env_check_file(const char *dir, uint32_t group, bool *out_exist
         tl_fault_set(out_fault, dir, group, 0, "the path is too long");
         return TL_ERR_INVALID;
     }
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT) {
         *out_exists = false;
@@ -250,6 +261,7 @@ enum tl_err lmdb_env_check_file(const char *dir, uint32_t group, bool *out_exist
     if (fd < 0) {
         return lmdb_env_fail(errno, "open", path, group, out_fault);
     }
+
     const char *reason = NULL;
     enum tl_err err = check_fd(fd, out_exists, &reason);
     if (err != TL_OK) {
@@ -271,6 +283,7 @@ static int count_free_pages(MDB_txn *txn, uint64_t first, uint64_t *out_count)
     if (rc != MDB_SUCCESS) {
         return rc;
     }
+
     uint64_t count = 0;
     MDB_val key;
     MDB_val value;
@@ -303,6 +316,7 @@ enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uint32_t group,
     if (rc != MDB_SUCCESS) {
         return lmdb_env_fail(rc, "mdb_env_info", dir, group, out_fault);
     }
+
     struct stat status;
     if (fstat(fd, &status) != 0) {
         return lmdb_env_fail(errno, "fstat", dir, group, out_fault);
@@ -312,6 +326,9 @@ enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uint32_t group,
     if (file_pages >= pages) {
         return TL_OK;
     }
+
+    /* An intact file may be shorter too, because a commit does not write pages that it has
+     * allocated and freed again. But then all missing pages are on the free list. */
     uint64_t free_count = 0;
     rc = count_free_pages(txn, file_pages, &free_count);
     if (rc != MDB_SUCCESS) {

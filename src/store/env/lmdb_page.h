@@ -5,8 +5,8 @@
  * space u16. The offsets u16 of its nodes follow, in the order of their keys. A node has a number
  * u32, flags u16, the key's length u16, and the key. In a branch page, the number and the flags are
  * the child's page number, and the first key is ignored. In a leaf, the number is the size of the
- * value. The value follows the key, or the number of the first of the overflow pages that contain
- * it. That page has the count u32 of these pages in place of the bounds.
+ * value. The key is followed by the value, or by the number of the first overflow page of the
+ * value. That page has the count u32 of the overflow pages in place of the bounds.
  *
  * Pages 0 and 1 are meta pages. After the page header each has magic u32, version u32, address u64,
  * map size u64, two tree records (free list, main), last page number u64 and transaction id u64. A

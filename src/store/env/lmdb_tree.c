@@ -197,15 +197,20 @@ static bool has_next_node(const struct lmdb_path *path, uint32_t level, bool is_
 static uint64_t path_next_leaf(struct lmdb_path *path, const struct lmdb_tree *tree,
                                bool is_reverse, struct bytes end)
 {
+    /* Climb to the lowest branch page that has another child in this direction. */
     uint32_t branches_count = path->depth > 0 ? path->depth - 1 : 0;
     uint32_t level = branches_count;
     while (level > 0 && !has_next_node(path, level - 1, is_reverse)) level--;
     if (level-- == 0) return PAGE_NONE;
+
+    /* The key that separates the two children tells whether the next leaf is beyond `end`. */
     uint32_t *index = &path->indexes[level];
     struct bytes boundary =
         page_node_at(tree, path->pages[level], *index + (is_reverse ? 0 : 1)).key;
     int order = end.count > 0 ? bytes_compare(boundary, end) : 0;
     if (is_reverse ? order < 0 : order > 0) return PAGE_NONE;
+
+    /* Descend along the near edge of that child's subtree. */
     *index = is_reverse ? *index - 1 : *index + 1;
     uint64_t number = page_child_at(tree, path->pages[level], *index);
     while (++level < branches_count) {
@@ -244,6 +249,7 @@ static void add_after_leaf(struct run *run, struct lmdb_search *search)
     uint32_t index = path->indexes[path->depth - 1];
     uint32_t count = page_nodes_count(leaf);
     bool is_found = index < count && bytes_equal(page_node_at(tree, leaf, index).key, search->key);
+
     /* The lookup of an absent key checks both neighbours, which may be in other leaves. */
     if (index < count) {
         add_value(run, tree, page_node_at(tree, leaf, index),
@@ -254,6 +260,7 @@ static void add_after_leaf(struct run *run, struct lmdb_search *search)
         struct lmdb_path copy = *path;
         add_leaves(run, &copy, tree, index == 0, bytes_make(NULL, 0), 1);
     }
+
     if (search->end.count == 0 || count == 0) return;
     uint32_t leaves_count = TL_MIN(search->items_count / count + 1, LEAVES_AHEAD_MAX);
     add_leaves(run, path, tree, search->is_reverse, search->end, leaves_count);
@@ -265,6 +272,9 @@ void lmdb_tree_prefetch(struct lmdb_search *searches, uint32_t count)
         searches[i].path.depth = 0;
         searches[i].next_page = searches[i].tree->root;
     }
+
+    /* Each round descends one level in all searches. The next level is requested as a whole before
+     * any of its pages is accessed, so that the disk reads them in parallel. */
     struct run after_leaves = {0};
     for (bool has_more = true; has_more;) {
         struct run children = {0};
@@ -281,6 +291,7 @@ void lmdb_tree_prefetch(struct lmdb_search *searches, uint32_t count)
                 add_after_leaf(&after_leaves, search);
             }
         }
+
         run_submit(&children);
         run_submit(&after_leaves);
     }

@@ -271,15 +271,19 @@ static void read_item(struct lmdb_walk *walk, const uint8_t *leaf, uint32_t inde
         item->defect = "a node is malformed";
         return;
     }
+
     item->key = node.key;
     item->is_tree = node.flags == NODE_TREE;
     item->defect = read_value(walk, leaf, node, &item->value);
+
+    /* A defect that has lost no item, also one of a page above, is reported with this item. */
     if (!is_in_order(tree, walk->previous_key, node.key, false) ||
         !is_in_order(tree, walk->separator, node.key, true)) {
         walk->pending_defect = "keys are not in order";
     }
     if (item->defect == NULL) item->defect = walk->pending_defect;
     walk->pending_defect = NULL;
+
     walk->previous_key = node.key;
     walk->separator = bytes_make(NULL, 0);
     walk->items_count++;
@@ -314,6 +318,9 @@ static bool advance(struct lmdb_walk *walk, struct lmdb_item *item)
             enter_child(walk, page, index, item);
         }
     }
+
+    /* At the end of the tree, only the count reveals items that were lost without a malformed
+     * page. */
     if (item->defect == NULL && !walk->has_lost_items &&
         walk->items_count != walk->tree.items_count) {
         item->page = walk->tree.root;

@@ -38,6 +38,9 @@ static void take_record(struct reading *reading, const struct lmdb_item *item)
         reading->damage = item->defect != NULL ? item->defect : "a log record is not an entry";
         return;
     }
+
+    /* The hash covers the group and the index, so an entry that continues the chain is accepted
+     * even if its key is damaged. */
     bool is_next = header.group == salvage->group && header.index == salvage->index + 1 &&
                    entry_hash_is_valid(item->value, salvage->hash);
     if (is_next) {
@@ -49,12 +52,15 @@ static void take_record(struct reading *reading, const struct lmdb_item *item)
         reading->damage = "a log record is the entry of another group or index";
         return;
     }
+
+    /* Earlier damage need not be remembered after a record of this group: if it has cost an entry,
+     * the chain ends below known_index. */
     if (header.group != salvage->group) return;
     salvage->known_index = TL_MAX(salvage->known_index, header.index);
     reading->damage = NULL;
 }
 
-/* Takes the index from the group's base, or from its hard state. */
+/* Raises known_index to the group's base, or to the commit index of its hard state. */
 static void take_bound(struct reading *reading, const struct lmdb_item *item)
 {
     struct log_salvage *salvage = reading->salvage;
@@ -88,6 +94,7 @@ static void read_named(struct reading *reading, const struct lmdb_item *item)
     char log_name[32];
     (void)snprintf(log_name, sizeof log_name, LOG_STORE_NAME_LOG_PREFIX "%" PRIu32,
                    reading->salvage->group);
+
     uint32_t format;
     if (item->value.data == NULL) {
         reading->defect = item->defect;
@@ -126,6 +133,7 @@ void log_salvage(const char *dir, struct log_salvage *salvage)
         salvage->defect = err == TL_ERR_NOT_FOUND ? "there is no log" : "the log cannot be read";
         return;
     }
+
     struct reading reading = {.salvage = salvage,
                               .main = file.version.main,
                               .seen = lmdb_pages_create(file.version.main.pages_count),
@@ -134,6 +142,7 @@ void log_salvage(const char *dir, struct log_salvage *salvage)
     struct lmdb_item item;
     while (!reading.is_stopped && lmdb_walk_next(&walk, &item)) read_named(&reading, &item);
     salvage->defect = defect_of(&reading);
+
     lmdb_pages_destroy(&reading.seen);
     lmdb_file_close(&file);
 }

@@ -1,7 +1,7 @@
 /* log_store.c - opens and checks the log env, and returns the state of each group to recovery.
  *
  * open:  create the data file if there is none -> check its metas -> map it -> one read
- *        transaction: format stamp, databases, and each group (FORMAT.md 2, "What must hold").
+ *        transaction: format stamp, databases, and each group (FORMAT.md 2, "Invariants").
  * The state of each group is then kept in memory, where only commits change it. Its invariants are
  * in log_store_internal.h.
  */
@@ -128,6 +128,7 @@ static enum tl_err load_records(const struct log_access *load, struct log_state 
     raft_group group = load->group->group;
     MDB_val key = {.mv_size = sizeof group, .mv_data = &group};
     MDB_val value;
+
     int rc = mdb_get(load->txn, load->store->dbi_hard_state, &key, &value);
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "reading the hard state", 0);
@@ -135,6 +136,7 @@ static enum tl_err load_records(const struct log_access *load, struct log_state 
     if (log_hard_state_decode(group, log_val_bytes(&value), &state->hard_state) != TL_OK) {
         return load_corrupt(load, 0, "the hard state fails its checksum");
     }
+
     rc = mdb_get(load->txn, load->store->dbi_base, &key, &value);
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "reading the base", 0);
@@ -200,6 +202,7 @@ static enum tl_err load_range(const struct log_access *load, uint64_t entries_co
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "mdb_cursor_open", 0);
     }
+
     MDB_val first_key;
     MDB_val last_key;
     MDB_val value;
@@ -209,6 +212,7 @@ static enum tl_err load_range(const struct log_access *load, uint64_t entries_co
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "reading both ends of the log", state->base.index + 1);
     }
+
     raft_index first;
     raft_index last;
     if (!log_key_index(&first_key, &first) || !log_key_index(&last_key, &last)) {
@@ -243,12 +247,15 @@ static enum tl_err load_last(const struct log_access *load, struct log_state *st
 {
     TL_ASSERT(state->last_index > state->base.index);
     if (load->store->is_salvaging) return TL_OK;
+
+    /* Only the last record is checked here. The others are checked when they are read. */
     struct hash128 previous_hash;
     enum tl_err err =
         log_entry_previous_hash(load, &state->base, state->last_index, &previous_hash);
     if (err != TL_OK) {
         return err;
     }
+
     struct bytes record;
     struct entry_header header;
     err = log_entry_get(load, state->last_index, &record, &header);
@@ -258,6 +265,7 @@ static enum tl_err load_last(const struct log_access *load, struct log_state *st
     if (!entry_hash_is_valid(record, previous_hash)) {
         return load_corrupt(load, state->last_index, "a log record fails its chain hash");
     }
+
     state->last_term = header.term;
     state->last_hash = header.hash;
     return TL_OK;
@@ -274,12 +282,14 @@ static enum tl_err load_conf_entry(const struct log_access *load, const struct l
     if (state->conf_index <= state->base.index) {
         return TL_OK;
     }
+
     struct bytes record;
     struct entry_header header;
     enum tl_err err = log_entry_get(load, state->conf_index, &record, &header);
     if (err != TL_OK) {
         return err;
     }
+
     struct bytes stored =
         bytes_make(record.data + ENTRY_HEADER_BYTES, record.count - ENTRY_HEADER_BYTES);
     bool is_conf = header.type == ENTRY_GENESIS || header.type == ENTRY_CONF;
@@ -299,6 +309,7 @@ static enum tl_err load_confs_of(const struct log_access *load, MDB_cursor *curs
     MDB_val key;
     MDB_val value;
     int rc = log_conf_seek(cursor, group, UINT64_MAX, &key, &value);
+
     while (rc == MDB_SUCCESS) {
         raft_group found_group;
         raft_index index;
@@ -308,6 +319,7 @@ static enum tl_err load_confs_of(const struct log_access *load, MDB_cursor *curs
         if (found_group != group) {
             break;
         }
+
         struct bytes payload;
         if (log_conf_decode(log_val_bytes(&key), log_val_bytes(&value), &payload) != TL_OK) {
             return load_corrupt(load, index, "a configuration fails its checksum");
@@ -319,6 +331,7 @@ static enum tl_err load_confs_of(const struct log_access *load, MDB_cursor *curs
         state->confs_count++;
         rc = mdb_cursor_get(cursor, &key, &value, MDB_PREV);
     }
+
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) {
         return load_fail(load, rc, "reading the configurations", 0);
     }
@@ -351,12 +364,14 @@ static enum tl_err load_group(const struct log_access *load, struct log_state *o
     if (err != TL_OK) {
         return err;
     }
+
     MDB_stat stat;
     int rc = mdb_stat(load->txn, load->group->dbi, &stat);
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "mdb_stat", 0);
     }
     state.pages_count = stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages;
+
     state.last_index = state.base.index;
     state.last_term = state.base.term;
     state.last_hash = state.base.hash;
@@ -370,6 +385,8 @@ static enum tl_err load_group(const struct log_access *load, struct log_state *o
     if (err != TL_OK) {
         return err;
     }
+
+    /* These values come from the disk, so they are checked before check_state() asserts them. */
     if (state.base.term > state.last_term) {
         return load_corrupt(load, state.last_index, "the last term is below that of the base");
     }
@@ -379,6 +396,7 @@ static enum tl_err load_group(const struct log_access *load, struct log_state *o
     if (state.hard_state.term < state.last_term) {
         return load_corrupt(load, state.last_index, "the last term is above the current one");
     }
+
     check_state(&state);
     *out_state = state;
     return TL_OK;
@@ -411,12 +429,14 @@ static enum tl_err open_group(struct log_store *store, MDB_txn *txn, raft_group 
     }
     struct log_group *slot = &store->groups[store->pending_groups_count];
     slot->group = group;
+
     char name[32];
     (void)snprintf(name, sizeof name, LOG_STORE_NAME_LOG_PREFIX "%" PRIu32, group);
     int rc = mdb_dbi_open(txn, name, MDB_INTEGERKEY, &slot->dbi);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "opening the log", group, 0, fault);
     }
+
     struct log_access load = {
         .store = store, .txn = txn, .group = slot, .has_tail = store->tail.exists, .fault = fault};
     struct bytes conf;
@@ -426,6 +446,7 @@ static enum tl_err open_group(struct log_store *store, MDB_txn *txn, raft_group 
     if (err != TL_OK && !(err == TL_ERR_CORRUPT && store->is_salvaging)) {
         return err;
     }
+
     store->pages_count += slot->durable.pages_count;
     store->pending_groups_count++;
     return TL_OK;
@@ -439,6 +460,8 @@ static enum tl_err open_groups(struct log_store *store, MDB_txn *txn, MDB_dbi db
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_cursor_open", UINT32_MAX, 0, fault);
     }
+
+    /* LMDB keeps the names of the databases as keys of the unnamed database. */
     enum tl_err err = TL_OK;
     MDB_val key;
     MDB_val value;
@@ -447,6 +470,7 @@ static enum tl_err open_groups(struct log_store *store, MDB_txn *txn, MDB_dbi db
         if (parse_log_name(&key, &group)) err = open_group(store, txn, group, fault);
     }
     mdb_cursor_close(cursor);
+
     if (err == TL_OK && rc != MDB_NOTFOUND) {
         err = log_store_fail(store, rc, "reading the list of groups", UINT32_MAX, 0, fault);
     }
@@ -496,11 +520,14 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
     if (err != TL_OK) {
         return err;
     }
+
     rc = mdb_dbi_open(txn, LOG_STORE_NAME_HARD_STATE, MDB_INTEGERKEY, &store->dbi_hard_state);
     if (rc == MDB_SUCCESS) {
         rc = mdb_dbi_open(txn, LOG_STORE_NAME_BASE, MDB_INTEGERKEY, &store->dbi_base);
     }
     if (rc == MDB_SUCCESS) rc = mdb_dbi_open(txn, LOG_STORE_NAME_CONF, 0, &store->dbi_conf);
+
+    /* These three databases are created on first use, so they may be absent. */
     if (rc == MDB_SUCCESS) {
         rc = mdb_dbi_open(txn, LOG_STORE_NAME_ACTIVE, MDB_INTEGERKEY, &store->dbi_active);
         store->has_active = rc == MDB_SUCCESS;
@@ -516,6 +543,8 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
         store->has_outbox = rc == MDB_SUCCESS;
         if (rc == MDB_NOTFOUND) rc = MDB_SUCCESS;
     }
+
+    /* The format stamp says whether the tail exists, so a missing tail is detected as damage. */
     store->tail.exists = format == LOG_STORE_FORMAT_TAIL;
     if (rc == MDB_SUCCESS && store->tail.exists) {
         rc = mdb_dbi_open(txn, LOG_STORE_NAME_TAIL, 0, &store->tail.dbi);
@@ -524,6 +553,7 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "opening a database", UINT32_MAX, 0, fault);
     }
+
     err = open_groups(store, txn, dbi_main, fault);
     return err == TL_OK ? check_tail(store, fault) : err;
 }
@@ -556,6 +586,7 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
     if (err != TL_OK) {
         return err;
     }
+
     MDB_txn *txn = NULL;
     int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &txn);
     if (rc != MDB_SUCCESS) {
@@ -567,6 +598,7 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
         mdb_txn_abort(txn);
         return err;
     }
+
     rc = mdb_txn_commit(txn); /* an abort would close the database handles */
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_txn_commit", UINT32_MAX, 0, fault);
@@ -591,6 +623,7 @@ static enum tl_err open_env(struct log_store *store, const struct log_store_opti
     if (err != TL_OK) {
         return err;
     }
+
     /* In read-only mode, the data directory's lock replaces LMDB's lock file. */
     unsigned flags = LOG_STORE_ENV_FLAGS | (store->is_read_only ? MDB_RDONLY | MDB_NOLOCK : 0u);
     size_t map_bytes =
@@ -599,6 +632,7 @@ static enum tl_err open_env(struct log_store *store, const struct log_store_opti
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_env_open", UINT32_MAX, 0, fault);
     }
+
     (void)snprintf(store->dir, sizeof store->dir, "%s", options->dir); /* shorter than `path` */
     store->map = (struct lmdb_map){.dir = store->path, .marks_store = true};
     lmdb_map_catch_assertions(&store->map, store->env);
@@ -651,6 +685,7 @@ static enum tl_err recover_group(struct log_access *load, struct log_group_info 
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "mdb_txn_begin", 0);
     }
+
     struct log_state state = {.last_index = 0};
     struct bytes conf;
     enum tl_err err = load_group(load, &state, &conf);
@@ -684,6 +719,7 @@ static enum tl_err read_base_conf(const struct log_access *load, raft_index base
     }
     rc = log_conf_seek(cursor, load->group->group, base, &key, &value);
     mdb_cursor_close(cursor);
+
     raft_group group;
     raft_index index;
     struct bytes payload;

@@ -68,6 +68,7 @@ static void check_op(const struct log_state *state, const struct log_op *op)
         TL_ASSERT(op->hard_state == NULL);
         return;
     }
+
     TL_ASSERT(!state->replica.is_gone);
     if (op->install != NULL) {
         TL_ASSERT(op->truncate_from == 0);
@@ -80,6 +81,7 @@ static void check_op(const struct log_state *state, const struct log_op *op)
         TL_ASSERT(op->install->conf.count > 0);
         return;
     }
+
     raft_index last_index = state->last_index;
     if (op->truncate_from > 0) {
         TL_ASSERT(op->truncate_from > state->base.index);
@@ -91,6 +93,7 @@ static void check_op(const struct log_state *state, const struct log_op *op)
         TL_ASSERT(op->entries[i] != NULL);
     }
     last_index += op->entries_count;
+
     if (op->hard_state != NULL) {
         TL_ASSERT(op->hard_state->term >= state->hard_state.term);
         TL_ASSERT(op->hard_state->commit <= last_index);
@@ -130,8 +133,7 @@ enum tl_err log_commit_put_base(const struct log_commit *commit, const struct ra
     return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "writing the base", base->index);
 }
 
-/* Creates log.<group>, its hard state and its base in one transaction, so that all exist or none.
- */
+/* Creates log.<group>, its hard state and its base in one transaction: all exist, or none. */
 static enum tl_err create_group(struct log_commit *commit, raft_group group)
 {
     struct log_store *store = commit->store;
@@ -263,8 +265,7 @@ static enum tl_err truncate_confs(const struct log_commit *commit, MDB_cursor *c
 }
 
 /* Deletes the configurations at or below the base, except for the newest, which is in force at the
- * base.
- */
+ * base. */
 static enum tl_err delete_old_confs(const struct log_commit *commit, MDB_cursor *cursor,
                                     raft_index base_index)
 {
@@ -330,6 +331,7 @@ static enum tl_err truncate_log(const struct log_commit *commit, raft_index trun
     if (truncate_from > state->last_index) {
         return TL_OK;
     }
+
     while (state->last_index >= truncate_from) {
         MDB_val key;
         raft_index index;
@@ -348,6 +350,7 @@ static enum tl_err truncate_log(const struct log_commit *commit, raft_index trun
         state->last_index--;
     }
     TL_ASSERT(state->last_index == truncate_from - 1);
+
     enum tl_err err = TL_OK;
     if (state->conf_index >= truncate_from) {
         err = with_conf_cursor(commit, truncate_from, truncate_confs);
@@ -431,11 +434,13 @@ static enum tl_err delete_first(const struct log_commit *commit, struct log_op *
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(commit, rc, "reading the log's first record", index);
     }
+
     uint64_t retain_bytes = retain_bytes_for(commit->store, op, index);
     *out_bytes = 0;
     if (!exceeds_retention(commit->store, retain_bytes, value.mv_size)) {
         return TL_OK;
     }
+
     struct entry_header header;
     if (!log_key_index(&key, &found) || found != index ||
         log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
@@ -443,6 +448,7 @@ static enum tl_err delete_first(const struct log_commit *commit, struct log_op *
         op->out_damaged_index = index;
         return TL_OK;
     }
+
     *out_bytes = value.mv_size;
     rc = mdb_cursor_del(commit->cursor, 0);
     if (rc != MDB_SUCCESS) {
@@ -484,10 +490,15 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
     raft_index base_index_before = state->base.index;
     uint64_t piece_bytes =
         log_piece_bytes(retain_bytes_for(commit->store, op, base_index_before + 1));
+
+    /* Records can be deleted only from the group's own database. */
     if (op->deletable > log_state_last_drained(state)) {
         enum tl_err err = log_tail_drain(commit);
         if (err != TL_OK) return err;
     }
+
+    /* A commit may always delete more records than it appends, so that the deletion keeps up.
+     * Beyond that its work is limited, because it delays the commit (FORMAT.md 2, "One commit"). */
     uint64_t always_count = (uint64_t)op->entries_count + LOG_DELETE_EXTRA;
     uint64_t count = 0;
     uint64_t bytes = 0;
@@ -501,6 +512,7 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
         count++;
         bytes += last_bytes;
     }
+
     return state->base.index == base_index_before ? TL_OK : finish_deletion(commit, op);
 }
 
@@ -536,6 +548,8 @@ static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_inta
     if (!can_drop(&key, log_val_bytes(&value), index)) {
         return log_commit_corrupt(commit, index, "a page of the log is damaged");
     }
+
+    /* The new base is taken from the record first, because the deletion invalidates its bytes. */
     struct entry_header header = {.index = 0};
     *out_is_intact =
         log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
@@ -543,6 +557,7 @@ static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_inta
     *base = (struct raft_base){
         .index = index, .term = header.term, .hash = header.hash, .time_us = header.time_us};
     *bytes += value.mv_size;
+
     rc = mdb_cursor_del(commit->cursor, 0);
     return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "deleting an old entry", index);
 }
@@ -660,6 +675,7 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
         commit->group = NULL;
         return log_commit_outbox(commit, op->outbox);
     }
+
     enum tl_err err = find_group(commit, op->group);
     if (err != TL_OK) {
         return err;
@@ -667,18 +683,21 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
     check_op(&commit->group->pending, op);
     err = prepare_tail(commit, op);
     if (err != TL_OK) return err;
+
     if (op->replica != LOG_REPLICA_STAYS) {
         return log_commit_replica(commit, op);
     }
     if (op->install != NULL) {
         return log_commit_install(commit, op);
     }
+
     if (op->truncate_from > 0 || op->entries_count > 0 || op->deletable > 0) {
         err = change_log(commit, op);
         if (commit->cursor != NULL) mdb_cursor_close(TL_TAKE(&commit->cursor));
     }
     if (err == TL_OK && op->hard_state != NULL)
         err = log_commit_put_hard_state(commit, op->hard_state);
+
     if (err == TL_OK) {
         const struct log_state *state = &commit->group->pending;
         TL_ASSERT(state->hard_state.term >= state->last_term);    /* invariant I2 */
@@ -712,6 +731,7 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(&commit, rc, "mdb_txn_begin", 0);
     }
+
     enum tl_err err = TL_OK;
     bool has_conf = false;
     uint64_t drains_count = store->tail.drains_count;
@@ -719,6 +739,7 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
         err = apply_op(&commit, &ops[i]);
         has_conf = has_conf || (err == TL_OK && has_new_conf(commit.group, &ops[i]));
     }
+
     commit.group = NULL;
     if (err == TL_OK && store->tail.pages_count * store->page_bytes > store->tail.limit_bytes) {
         err = log_tail_drain(&commit);
@@ -727,6 +748,7 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
         mdb_txn_abort(commit.txn);
         return err;
     }
+
     bool has_drain = store->tail.drains_count > drains_count;
     bool has_install = false;
     for (uint32_t i = 0; i < ops_count; i++) has_install = has_install || ops[i].install != NULL;
@@ -737,15 +759,19 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     if (has_creation) CRASH_POINT("create-before-commit");
     if (has_destruction) CRASH_POINT("destroy-before-commit");
     if (has_drain) CRASH_POINT("drain-before-commit");
+
     rc = mdb_txn_commit(commit.txn); /* frees the transaction also when it fails */
     if (has_drain) CRASH_POINT("drain-after-commit");
     if (has_install) CRASH_POINT("switch-after-commit");
     if (has_conf) CRASH_POINT("conf-after-commit");
     if (has_creation) CRASH_POINT("create-after-commit");
     if (has_destruction) CRASH_POINT("destroy-after-commit");
+
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(&commit, rc, "committing to the log", 0);
     }
+
+    /* LMDB also commits to a deleted file, whose entries must not be acknowledged. */
     return lmdb_env_check_named(store->env, store->path, UINT32_MAX, fault);
 }
 

@@ -95,6 +95,7 @@ static int fill_env(MDB_env *env)
     if (rc != MDB_SUCCESS) {
         return rc;
     }
+
     MDB_dbi dbi;
     rc = mdb_dbi_open(txn, LOG_STORE_NAME_HARD_STATE, MDB_CREATE | MDB_INTEGERKEY, &dbi);
     if (rc == MDB_SUCCESS) {
@@ -106,6 +107,7 @@ static int fill_env(MDB_env *env)
         mdb_txn_abort(txn);
         return rc;
     }
+
     return mdb_txn_commit(txn);
 }
 
@@ -156,6 +158,7 @@ static enum tl_err build(const struct creation *creation, struct tl_fault *fault
     if (err != TL_OK) {
         return err;
     }
+
     int rc = lmdb_env_create_file(creation->new_path, LOG_STORE_FILE_MODE);
     if (rc != 0) {
         return fail(creation->new_path, "creating the new log", rc, fault);
@@ -166,11 +169,13 @@ static enum tl_err build(const struct creation *creation, struct tl_fault *fault
     if (rc != MDB_SUCCESS) {
         return fail(creation->new_path, "mdb_env_open", rc, fault);
     }
+
     rc = fill_env(env);
     mdb_env_close(env);
     if (rc != MDB_SUCCESS) {
         return fail(creation->new_path, "writing the new log", rc, fault);
     }
+
     return fill_file(creation, fault);
 }
 
@@ -188,6 +193,8 @@ enum tl_err log_store_file_create(const struct log_store_options *options, const
     if (err != TL_OK) {
         return err;
     }
+
+    /* The file is complete and flushed, so it may get its name now. */
     if (rename(creation.new_path, data_path) != 0) {
         return fail(data_path, "rename", errno, fault);
     }

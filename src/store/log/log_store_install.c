@@ -46,9 +46,12 @@ static enum tl_err suffix_load(const struct log_commit *commit, const struct raf
     const struct log_state *state = &commit->group->pending;
     TL_ASSERT(base->index <= state->last_index);
     enum tl_err err = check_base_entry(commit, base);
+
     uint64_t count = state->last_index - base->index;
     suffix->entries = calloc(count + 1, sizeof(struct buf *));
     TL_ASSERT(suffix->entries != NULL);
+
+    /* The entries are checked here, because log_commit_append() asserts that they are intact. */
     struct hash128 hash = base->hash;
     for (raft_index i = base->index + 1; err == TL_OK && i <= state->last_index; i++) {
         struct bytes record;
@@ -116,6 +119,7 @@ enum tl_err log_commit_put_active(const struct log_commit *commit, uint64_t tabl
         }
         store->has_active = true; /* no undo needed: a failed commit disables the store */
     }
+
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_ACTIVE_BYTES];
     log_active_encode(group, table_number, bytes);
@@ -154,6 +158,7 @@ enum tl_err log_commit_install(struct log_commit *commit, struct log_op *op)
     if (err != TL_OK) {
         return err;
     }
+
     struct raft_hard_state hard_state =
         op->hard_state != NULL ? *op->hard_state : state->hard_state;
     hard_state.commit = TL_MAX(hard_state.commit, install->base.index);

@@ -288,7 +288,8 @@ TL_MUST_CHECK enum tl_err log_commit_put_conf(const struct log_commit *commit, r
                                               struct bytes payload);
 /* Deletes all configurations of the group. */
 TL_MUST_CHECK enum tl_err log_commit_clear_confs(const struct log_commit *commit);
-/* Appends the next entry of the commit's group. commit->cursor must be open. */
+/* Appends the next entry of the commit's group. Unless the entry goes to the tail, commit->cursor
+ * must be open. */
 TL_MUST_CHECK enum tl_err log_commit_append(const struct log_commit *commit,
                                             const struct buf *entry);
 TL_MUST_CHECK enum tl_err log_commit_count_pages(const struct log_commit *commit);

@@ -204,6 +204,7 @@ static enum tl_err load_all(struct log_store *store, MDB_txn *txn, struct outbox
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_cursor_open", UINT32_MAX, 0, fault);
     }
+
     enum tl_err err = TL_OK;
     MDB_val key;
     MDB_val value;
@@ -218,6 +219,8 @@ static enum tl_err load_all(struct log_store *store, MDB_txn *txn, struct outbox
     if (err == TL_OK && rc != MDB_NOTFOUND) {
         err = log_store_fail(store, rc, "reading the outbox", UINT32_MAX, 0, fault);
     }
+
+    /* An entry is removed together with its send note, so a note without an entry means damage. */
     for (uint32_t i = 0; i < outbox->head.sends_count && err == TL_OK; i++) {
         if (outbox_find(outbox, outbox->head.sends[i].number) != NULL) continue;
         err = log_store_corrupt(store, UINT32_MAX, 0,

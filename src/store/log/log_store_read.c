@@ -117,6 +117,7 @@ static enum tl_err read_entries(struct read *read, struct log_walk *walk)
         struct bytes record;
         enum tl_err err = log_walk_next(walk, &record);
         if (err != TL_OK || record.data == NULL) return err;
+
         bytes += record.count;
         if (read->count == 0) {
             err = log_entry_previous_hash(access, &read->base, index, &hash);
@@ -125,6 +126,7 @@ static enum tl_err read_entries(struct read *read, struct log_walk *walk)
         } else if (bytes > read->bytes_max) {
             return TL_OK;
         }
+
         struct entry_header header;
         err = log_entry_check_chain(access->store, access->group->group, index, record, hash,
                                     &header, access->fault);

@@ -178,10 +178,14 @@ static const char *plan_records(struct plan *plan)
         !plan->has_db[DB_LOGS]) {
         return "the list of databases is damaged";
     }
+
     int64_t outbox_count = 0;
     if (!walk_db(plan, DB_OUTBOX, visit_outbox, &outbox_count)) return "the outbox is damaged";
     plan->rebuild->outbox_count = outbox_count;
+
     if (!walk_db(plan, DB_CONF, visit_conf, NULL)) return "a configuration is damaged";
+
+    /* Only a base may be damaged, because plan_group() can replace it by the table's last entry. */
     unsigned dbs[] = {DB_HARD_STATE, DB_ACTIVE, DB_REPLICA, DB_BASE};
     for (size_t i = 0; i < TL_COUNT_OF(dbs); i++) {
         if (!walk_db(plan, dbs[i], visit_record, &dbs[i]) && dbs[i] != DB_BASE) {
@@ -237,14 +241,20 @@ static const char *plan_group(struct plan *plan, raft_group id, uint64_t *tail_c
     bool has_table = rebuild->get_flushed(rebuild->context, id, group->table_number, &flushed);
     if (!has_table && id == 0) return "the table of group 0 is damaged";
     if (!has_table && !group->has_base) return "a base is damaged, and its table cannot be read";
+
     struct chain chain = follow(plan, id);
     raft_index old_base = group->base.index;
     if (!group->has_base) old_base = chain.first_seen > 0 ? chain.first_seen - 1 : flushed.index;
+
+    /* The log may lose the entries that the table contains, so the chain can restart after them. */
     if (has_table && (!group->has_base || chain.last < flushed.index)) {
         group->base = flushed;
         rebuild->shortened_groups |= UINT64_C(1) << id;
         chain = follow(plan, id);
     }
+
+    /* The chain must cover all items of the group's database. The rest was in the tail, whose count
+     * plan_all() compares with the sum over all groups. */
     uint64_t items_count = plan->trees[DB_LOGS + id].items_count;
     if (chain.last < old_base || chain.last - old_base < items_count) {
         return "an entry that no table contains is damaged";
@@ -343,10 +353,15 @@ static enum tl_err replace(struct plan *plan, const char *path, struct tl_fault 
     enum tl_err err = log_store_file_path(dir, NEW_DIR_NAME, new_dir, fault);
     if (err == TL_OK) err = log_store_file_path(new_dir, "data.mdb", new_path, fault);
     if (err != TL_OK) return err;
+
+    /* An interrupted rebuild may have left the directory. */
     remove_dir(new_dir);
     if (mkdir(new_dir, 0700) != 0) return lmdb_env_fail(errno, "mkdir", new_dir, UINT32_MAX, fault);
     options.dir = new_dir;
     err = build(plan, &options, fault);
+
+    /* The old file stays until the new one is flushed and checked, so that the next start can
+     * repeat the rebuild after a crash. */
     if (err == TL_OK && rename(new_path, path) != 0) {
         err = lmdb_env_fail(errno, "rename", new_path, UINT32_MAX, fault);
     }

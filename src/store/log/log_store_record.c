@@ -210,6 +210,9 @@ int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index, MDB_va
     uint8_t wanted[LOG_CONF_KEY_BYTES];
     log_conf_key_encode(group, index, wanted);
     MDB_val key = {.mv_size = sizeof wanted, .mv_data = wanted};
+
+    /* LMDB can only seek the first key at or above the wanted key, so step back unless it is
+     * equal. */
     int rc = mdb_cursor_get(cursor, &key, out_value, MDB_SET_RANGE);
     if (rc == MDB_NOTFOUND) {
         rc = mdb_cursor_get(cursor, &key, out_value, MDB_LAST);
@@ -220,6 +223,8 @@ int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index, MDB_va
     if (rc != MDB_SUCCESS) {
         return rc;
     }
+
+    /* All groups share the database, so that key may belong to a lower group. */
     raft_group found_group;
     raft_index found_index;
     if (!log_conf_key_decode(log_val_bytes(&key), &found_group, &found_index)) {

@@ -75,6 +75,9 @@ static enum tl_err next_of_tail(struct log_walk *walk, struct bytes *out_record)
     int rc;
     while ((rc = mdb_cursor_get(walk->cursor, &key, &value, MDB_NEXT)) == MDB_SUCCESS) {
         if (key.mv_size != KEY_BYTES) return walk_corrupt(walk, "a key of the tail is malformed");
+
+        /* A record is skipped only if neither its key nor its entry claims to be wanted. Otherwise
+         * a damaged key could make the log end early without an error. */
         struct entry_header header;
         bool is_decoded = entry_decode(log_val_bytes(&value), &header) == TL_OK;
         bool is_wanted = group_of(&key) == group && index_of(&key) >= walk->index;
@@ -84,6 +87,7 @@ static enum tl_err next_of_tail(struct log_walk *walk, struct bytes *out_record)
         if (!is_wanted || index_of(&key) != walk->index) {
             return walk_corrupt(walk, "a log record is missing");
         }
+
         *out_record = log_val_bytes(&value);
         return TL_OK;
     }
@@ -179,11 +183,13 @@ static enum tl_err move_record(struct log_commit *drain, const MDB_val *tail_key
         return log_store_corrupt(store, UINT32_MAX, 0, "a key of the tail is malformed",
                                  drain->fault);
     }
+
     struct log_state *state = &drain->group->pending;
     raft_index index = log_state_last_drained(state) + 1;
     if (state->tail_count == 0 || index_of(tail_key) != index) {
         return log_commit_corrupt(drain, index, "a log record is missing");
     }
+
     MDB_val key = {.mv_size = sizeof index, .mv_data = &index};
     int rc = mdb_put(drain->txn, drain->group->dbi, &key, value, MDB_APPEND);
     if (rc != MDB_SUCCESS) return log_commit_fail(drain, rc, "draining the tail", index);
@@ -212,6 +218,8 @@ enum tl_err log_tail_drain(const struct log_commit *commit)
     struct log_store *store = commit->store;
     struct log_commit drain = {.store = store, .txn = commit->txn, .fault = commit->fault};
     enum tl_err err = move_records(&drain);
+
+    /* A group that still counts entries in the tail has lost them. */
     for (uint32_t i = 0; i < store->pending_groups_count && err == TL_OK; i++) {
         drain.group = &store->groups[i];
         struct log_state *state = &drain.group->pending;
@@ -221,9 +229,11 @@ enum tl_err log_tail_drain(const struct log_commit *commit)
                                                           "a log record is missing");
     }
     if (err != TL_OK) return err;
+
     int rc = mdb_drop(commit->txn, store->tail.dbi, 0);
     if (rc == MDB_SUCCESS) rc = log_tail_count(store, commit->txn);
     if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "emptying the tail", 0);
+
     log_tail_draw_limit(&store->tail);
     store->tail.drains_count++;
     return TL_OK;

@@ -70,6 +70,7 @@ enum tl_err log_verify_run(const struct log_access *access, const struct raft_ba
         return log_store_fail(access->store, rc, "mdb_stat", access->group->group, 0,
                               access->fault);
     }
+
     struct verify verify = {
         .access = access,
         .previous = {.term = base->term, .time_us = base->time_us, .hash = base->hash},
@@ -77,6 +78,7 @@ enum tl_err log_verify_run(const struct log_access *access, const struct raft_ba
         .on_progress = on_progress,
         .context = context,
     };
+
     struct log_walk walk = {.access = access, .index = base->index + 1};
     enum tl_err err = verify_records(&verify, &walk);
     log_walk_end(&walk);

@@ -34,6 +34,8 @@ static enum tl_err push(struct outbox *outbox, const struct outbox_entry *fields
     *entry = *fields;
     entry->buf = buf;
     entry->next = NULL;
+
+    /* The command may come from the disk, so it is checked and not asserted. */
     enum tl_err err = command_decode(entry_payload(buf), &entry->command);
     bool is_valid = err == TL_OK && entry->command.condition == CONDITION_NONE &&
                     !entry->command.has_idempotency_key &&
@@ -43,6 +45,7 @@ static enum tl_err push(struct outbox *outbox, const struct outbox_entry *fields
         free(entry);
         return TL_ERR_CORRUPT;
     }
+
     *(outbox->last != NULL ? &outbox->last->next : &outbox->first) = entry;
     outbox->last = entry;
     outbox->count++;

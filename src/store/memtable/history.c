@@ -179,6 +179,9 @@ struct history_cursor history_seek(struct history *history, uint64_t after)
     TL_ASSERT(after + 1 >= history->first);
     struct history_cursor cursor = {.history = history, .block = find_block(history, after)};
     if (cursor.block == history->count) return cursor;
+
+    /* Events vary in length, so a block can only be scanned. The scan resumes where the last search
+     * ended, unless that is past the wanted event. */
     struct bytes events = buf_bytes(block_at(history, cursor.block)->events);
     bool is_near =
         history->has_hint && history->hint_block == cursor.block && history->hint_after <= after;
@@ -188,6 +191,7 @@ struct history_cursor history_seek(struct history *history, uint64_t after)
          event_next(&ahead, &event) && event.revision <= after;) {
         cursor.rest = ahead;
     }
+
     history->has_hint = true;
     history->hint_after = after;
     history->hint_block = cursor.block;
@@ -291,10 +295,12 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
     *out_position = TL_MAX(after, last);
     *out_visited_count = 0;
     if (after + 1 < history->first) return TL_ERR_COMPACTED;
+
     struct history_cursor cursor = history_seek(history, after);
     uint64_t revision = after;                /* revision of the events being selected */
     uint32_t whole_bytes = out_events->count; /* output size before the current revision */
     for (struct event event; history_next(&cursor, &event) && event.revision <= last;) {
+        /* A read ends only between two revisions, because its position is a revision. */
         if (event.revision > revision) {
             if (out_events->count >= HISTORY_READ_BYTES ||
                 *out_visited_count >= HISTORY_READ_EVENTS) {
@@ -304,6 +310,7 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
             revision = event.revision;
             whole_bytes = out_events->count;
         }
+
         ++*out_visited_count;
         if (!event_filter_has_key(filter, event.key)) continue;
         if (!select_parts(filter, &event)) {

@@ -60,12 +60,13 @@ struct node {
     _Atomic(struct node *) next[]; /* `height` links, followed by the key */
 };
 
-/* The key index is a hash table with linear probing. A slot is filled once, and never changed. */
-/* probe limit, so that colliding keys cost no more than a list search */
+/* The limit of probes, so that colliding keys cost no more than a list search. */
 #define SLOTS_TRIED_MAX 16u
 #define SLOTS_FIRST 128u
 #define SLOTS_GROWTH 4u /* a smaller factor copies more often, a larger one takes more memory */
 #define SLOTS_MAX (2u * MEMTABLE_ROWS_MAX)
+
+/* The key index is a hash table with linear probing. A slot is filled once, and never changed. */
 struct slot {
     _Atomic(struct node *) node; /* NULL if the slot is free; stored after `hash` */
     uint64_t hash;
@@ -144,6 +145,7 @@ struct memtable *memtable_create(raft_index first)
 {
     struct memtable *memtable = calloc(1, sizeof *memtable);
     TL_ASSERT(memtable != NULL);
+
     memtable->head = calloc(1, node_bytes(HEIGHT_MAX, 0));
     TL_ASSERT(memtable->head != NULL);
     memtable->head->height = HEIGHT_MAX;
@@ -152,6 +154,7 @@ struct memtable *memtable_create(raft_index first)
         atomic_init(&memtable->head->next[level], NULL);
         memtable->finger[level] = memtable->head;
     }
+
     atomic_init(&memtable->height, 1);
     atomic_init(&memtable->index, NULL);
     prng_init(&memtable->prng, first);
@@ -168,12 +171,14 @@ void memtable_destroy(struct memtable *memtable)
         return;
     }
     TL_ASSERT(memtable->refs_count == 0);
+
     struct key_index *index = atomic_load_explicit(&memtable->index, memory_order_relaxed);
     while (index != NULL) {
         struct key_index *older = index->older;
         free(index);
         index = older;
     }
+
     arena_clear(&memtable->nodes);
     arena_clear(&memtable->versions);
     buf_release(memtable->conf);
@@ -318,6 +323,7 @@ static void count_pages(struct memtable *memtable, const struct node *node,
         memtable->overflow_pages += unit * (bytes / MEMTABLE_PAGE_BYTES + 1);
         return;
     }
+
     if (version->is_deletion) {
         return;
     }
@@ -326,6 +332,7 @@ static void count_pages(struct memtable *memtable, const struct node *node,
         memtable->overflow_pages +=
             unit * ((bytes + MEMTABLE_PAGE_BYTES - 1) / MEMTABLE_PAGE_BYTES);
     }
+
     uint64_t needed = leaf_bytes_of(node->key_bytes, version->value_bytes);
     uint64_t there =
         node->replaced_bytes > 0 ? leaf_bytes_of(node->key_bytes, node->replaced_bytes) : 0;

@@ -71,8 +71,10 @@ bool history_delta_write(const struct history_trim *trim, history_on_item on_ite
     struct place place = {.delta = delta,
                           .rest = reader_make(bytes_make(trim->carried, trim->carried_bytes))};
     struct history_item item = {.kind = delta->kind, .first = trim->written_first};
+
     for (; item.first <= delta->last; item.first = item.last + 1) {
         size_t left_bytes = measure_segment(place, &item.last);
+        /* A segment without events still gets an item, because the segments must leave no gap. */
         item.parts_count = (uint32_t)((TL_MAX(left_bytes, 1u) - 1) / HISTORY_PART_BYTES_MAX + 1);
         for (item.part = 0; item.part < item.parts_count; item.part++) {
             uint8_t key[HISTORY_KEY_BYTES];
@@ -81,6 +83,7 @@ bool history_delta_write(const struct history_trim *trim, history_on_item on_ite
             item.bytes = bytes_make(part, TL_MIN(left_bytes, HISTORY_PART_BYTES_MAX));
             take_bytes(&place, part, item.bytes.count);
             left_bytes -= item.bytes.count;
+
             history_item_seal(&item, key, value);
             if (!on_item(context, bytes_make(key, sizeof key),
                          bytes_make(value, HISTORY_ITEM_HEAD_BYTES + item.bytes.count))) {
@@ -200,8 +203,9 @@ bool history_load(struct history *history, struct table *table, enum env_key_kin
     struct table_reader *reader = NULL;
     bool is_valid = true;
     history_skip(history, 0);
-    if (table_state(table)->formats !=
-        FORMATS_NONE) { /* A new table or a stand-in has no events. */
+
+    /* A new table or a stand-in has no events. */
+    if (table_state(table)->formats != FORMATS_NONE) {
         load.events = buf_create(SEGMENT_BYTES_MAX);
         is_valid = table_reader_create(table, &reader) == TL_OK &&
                    load_items(&load, reader, (uint8_t)kind);

@@ -56,26 +56,35 @@ static void join_pairs(struct key_ranges *ranges)
 void key_ranges_add(struct key_ranges *ranges, enum env_key_kind kind, struct bytes start,
                     struct bytes end)
 {
+    /* Clip the range to the keys of its kind. */
     const uint8_t bounds[] = {(uint8_t)kind, (uint8_t)(kind + 1)};
     start = higher_of(start, bytes_make(bounds, 1));
     end = end.count == 0 ? bytes_make(bounds + 1, 1) : lower_of(end, bytes_make(bounds + 1, 1));
     if (bytes_compare(start, end) >= 0) return;
+
+    /* Absorb the ranges [first, next), which overlap the new range. */
     uint32_t first = find(ranges, start), next = first;
     for (; next < ranges->count; next++) {
         if (bytes_compare(buf_bytes(ranges->all[next].start), end) >= 0) break;
         start = lower_of(start, buf_bytes(ranges->all[next].start));
         end = higher_of(end, buf_bytes(ranges->all[next].end));
     }
+
+    /* The bounds may point into the absorbed ranges, so they are copied before these are
+     * released. */
     const struct key_range range = {buf_copy(start), buf_copy(end)};
     for (uint32_t i = first; i < next; i++) {
         buf_release(ranges->all[i].start);
         buf_release(ranges->all[i].end);
     }
+
     ranges->all = reallocarray(ranges->all, ranges->count + 1, sizeof range);
     TL_ASSERT(ranges->all != NULL);
     memmove(&ranges->all[first + 1], &ranges->all[next], (ranges->count - next) * sizeof range);
     ranges->all[first] = range;
     ranges->count = ranges->count + 1 - (next - first);
+
+    /* Joining only adds keys, so the set still contains every key that was added. */
     if (ranges->count > KEY_RANGES_MAX) join_pairs(ranges);
 }
 

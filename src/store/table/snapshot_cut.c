@@ -120,10 +120,12 @@ static enum tl_err end_chunk(struct cut *cut)
     if (cut->options->is_stopped != NULL && cut->options->is_stopped(cut->options->context)) {
         return TL_ERR_CANCELED;
     }
+
     struct snapshot *snapshot = cut->snapshot;
     add_extent(snapshot, &extent);
     cut->extent =
         (struct extent){.offset = snapshot->info.bytes, .bytes = SNAPSHOT_CHUNK_HEADER_BYTES};
+
     TL_ASSERT((cut->chunk != NULL) == (snapshot->spool != NULL));
     if (cut->chunk == NULL) {
         return TL_OK;
@@ -147,6 +149,7 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
             tl_fault_confine(cut->fault);
         return err;
     }
+
     struct extent *extent = &cut->extent;
     size_t item_bytes = snapshot_item_bytes(env_key, value);
     size_t payload_bytes = extent->bytes - SNAPSHOT_CHUNK_HEADER_BYTES;
@@ -156,6 +159,7 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
             return err;
         }
     }
+
     TL_ASSERT(item_bytes <= SNAPSHOT_CHUNK_BYTES_MAX - extent->bytes); /* invariant 2 */
     if (cut->chunk != NULL) snapshot_item_write(cut->chunk->data + extent->bytes, env_key, value);
     if (extent->items_count == 0) extent->first_key = env_key;
@@ -172,6 +176,7 @@ static enum tl_err add_items(struct cut *cut)
     if (err != TL_OK) {
         return err;
     }
+
     cursor.is_unchecked = true; /* add_item() makes stricter checks */
     while (err == TL_OK && cursor.is_found) {
         /* History items come last. If this key is in fact damaged, the sums reveal the skipped
@@ -187,6 +192,7 @@ static enum tl_err add_items(struct cut *cut)
     if (err != TL_OK) {
         return err;
     }
+
     TL_ASSERT(cut->extent.items_count == 0); /* all items are in chunks */
     const char *reason = table_sums_reason(&cut->sums, &cut->snapshot->info.state);
     return reason == NULL ? TL_OK : fail(cut->snapshot, TL_ERR_CORRUPT, reason, cut->fault);
@@ -248,6 +254,7 @@ enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct tabl
 {
     TL_ASSERT(options->dir != NULL);
     TL_ASSERT(reader != NULL);
+
     struct snapshot *snapshot = calloc(1, sizeof *snapshot);
     TL_ASSERT(snapshot != NULL);
     snapshot->info.group = options->group;
@@ -256,11 +263,13 @@ enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct tabl
     TL_ASSERT(snapshot->info.chunk_limit >= SNAPSHOT_CHUNK_LIMIT_MIN);
     TL_ASSERT(snapshot->info.chunk_limit <= SNAPSHOT_CHUNK_LIMIT_MAX);
     snapshot->reader = reader;
+
     enum tl_err err = cut_steps(snapshot, options, out_fault);
     if (err != TL_OK) {
         snapshot_destroy(snapshot);
         return err;
     }
+
     snapshot_check(snapshot);
     *out_snapshot = snapshot;
     return TL_OK;
@@ -310,6 +319,7 @@ static enum tl_err read_table(const struct snapshot *snapshot, uint32_t number, 
     if (err != TL_OK) {
         return err;
     }
+
     cursor.is_unchecked = true; /* the cut has checked the rows, and the receiver does so again */
     size_t bytes = SNAPSHOT_CHUNK_HEADER_BYTES;
     while (err == TL_OK && item_fits(&cursor, extent->bytes - bytes)) {
@@ -321,6 +331,7 @@ static enum tl_err read_table(const struct snapshot *snapshot, uint32_t number, 
     if (err != TL_OK) {
         return err;
     }
+
     if (bytes != extent->bytes) {
         return fail(snapshot, TL_ERR_CORRUPT, "items have changed within a transaction", fault);
     }
@@ -355,6 +366,7 @@ enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number, size_t hea
         *out_chunk = snapshot_info_encode(&snapshot->info, head_bytes);
         return TL_OK;
     }
+
     struct buf *buf = buf_create(head_bytes + extent_of(snapshot, number)->bytes);
     buf->count = buf->capacity;
     uint8_t *at = buf->data + head_bytes;
@@ -364,6 +376,7 @@ enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number, size_t hea
         buf_release(buf);
         return err;
     }
+
     *out_chunk = buf;
     return TL_OK;
 }

@@ -64,6 +64,7 @@ enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options, 
     stage->free_bytes_min = options->free_bytes_min;
     stage->dir = strdup(options->dir);
     TL_ASSERT(stage->dir != NULL);
+
     enum tl_err err = snapshot_info_decode(chunk, &stage->info);
     if (err != TL_OK) {
         (void)refuse(stage, err, "not the first chunk of a snapshot", out_fault);
@@ -77,6 +78,7 @@ enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options, 
         stage_free(stage);
         return err;
     }
+
     stage_check(stage);
     *out_stage = stage;
     CRASH_POINT("stage-begun");
@@ -160,18 +162,22 @@ enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chun
     if (err != TL_OK) {
         return refuse(stage, err, "a chunk fails its checksum", out_fault);
     }
+
+    /* The checks work on a copy of the sums, so that a refused chunk changes nothing. */
     struct table_sums sums = stage->sums;
     err = check_chunk(stage, &decoded, out_fault);
     if (err == TL_OK) err = check_items(stage, &decoded, &sums, out_fault);
     if (err != TL_OK) {
         return err;
     }
+
     TL_ASSERT(decoded.number == stage->next);
     err = put_items(stage, &decoded, out_fault);
     if (err != TL_OK) {
         stage->is_broken = true;
         return err;
     }
+
     stage->sums = sums;
     stage->next++;
     stage->bytes += chunk.count;

@@ -124,6 +124,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
     *out_neighbours = (struct neighbours){0};
     int rc = cursor_get(table, cursor, &key, &value, MDB_SET_RANGE);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
+
     bool is_enclosed = true;
     if (rc == MDB_SUCCESS) {
         int order = bytes_compare(stored_key, bytes_of_val(&key));
@@ -134,6 +135,8 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
         is_enclosed = order < 0;
         out_neighbours->after = key;
     }
+
+    /* The key seems to be absent, and its successor is intact. Check its predecessor too. */
     rc = cursor_get(table, cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     if (rc == MDB_SUCCESS) {
@@ -142,6 +145,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
         is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), stored_key) < 0;
         out_neighbours->before = key;
     }
+
     if (is_enclosed) return TL_ERR_NOT_FOUND;
     return table_corrupt(table, 0, "a lookup has ended between the wrong keys", fault);
 }
@@ -255,6 +259,7 @@ static enum tl_err table_create(struct table *table, const struct table_options 
         !path_join(path, table->dir, "data.mdb")) {
         return table_fail(table, ENAMETOOLONG, "creating the table", out_fault);
     }
+
     if (unlink(path_new) != 0 && errno != ENOENT) { /* left by an interrupted start */
         return table_fail(table, errno, "unlink of " FILE_NEW_NAME, out_fault);
     }
@@ -262,6 +267,7 @@ static enum tl_err table_create(struct table *table, const struct table_options 
     if (rc != 0) {
         return table_fail(table, rc, "creating " FILE_NEW_NAME, out_fault);
     }
+
     MDB_env *env = NULL;
     rc = env_open(options, path_new, MDB_NOSUBDIR, &env);
     if (rc != MDB_SUCCESS) {
@@ -272,6 +278,7 @@ static enum tl_err table_create(struct table *table, const struct table_options 
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "writing " FILE_NEW_NAME, out_fault);
     }
+
     if (unlink(path_lock) != 0) {
         return table_fail(table, errno, "unlink of the lock of " FILE_NEW_NAME, out_fault);
     }
@@ -366,6 +373,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
+
     enum tl_err err = lmdb_env_check_size(txn, table->dir, table->group, out_fault);
     MDB_stat stat = {0};
     if (err == TL_OK) {
@@ -373,6 +381,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
         if (rc == MDB_SUCCESS) rc = mdb_stat(txn, table->dbi, &stat);
         if (rc != MDB_SUCCESS) err = table_fail(table, rc, "mdb_dbi_open", out_fault);
     }
+
     struct bytes conf;
     if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
     if (err == TL_OK) {
@@ -381,6 +390,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
         if (rc == MDB_SUCCESS) rc = record_sizes(table, &stat);
         if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
     }
+
     mdb_txn_abort(txn); /* the unnamed database's handle stays valid */
     return err;
 }
@@ -402,6 +412,7 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
     if (err != TL_OK) {
         return err;
     }
+
     TL_ASSERT(table->env == NULL);
     /* In read-only mode, the data directory's lock replaces LMDB's lock file. */
     unsigned flags = options->is_read_only ? MDB_RDONLY | MDB_NOLOCK : 0u;
@@ -409,6 +420,7 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_env_open", out_fault);
     }
+
     if (options->is_read_only) return table_load(table, out_fault);
     lmdb_map_catch_assertions(&table->map, table->env);
     (void)lmdb_map_set_current(&table->map); /* the address of the map is not known yet */
@@ -611,6 +623,7 @@ static bool flush_item(void *context, struct bytes stored_key, struct bytes item
         flush->err = err;
         return false;
     }
+
     MDB_val key = val_of(stored_key);
     MDB_val value = val_of(item);
     int rc = MDB_SUCCESS;
@@ -687,6 +700,8 @@ static enum tl_err trim_history(const struct flush *flush, struct history_trim *
     const uint8_t kind = (uint8_t)trim->delta->kind;
     const uint8_t next_kind = (uint8_t)(kind + 1);
     const struct table *table = flush->table;
+
+    /* The newest items are kept, so count them backwards from the end of the kind. */
     MDB_val key = val_of(bytes_make(&next_kind, 1));
     MDB_val value;
     int rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
@@ -697,6 +712,8 @@ static enum tl_err trim_history(const struct flush *flush, struct history_trim *
     while (rc == MDB_SUCCESS && history_trim_add(trim, bytes_of_val(&key), bytes_of_val(&value))) {
         rc = cursor_get(table, flush->cursor, &key, &value, MDB_PREV);
     }
+
+    /* Delete the older segments from the front. */
     while (rc == MDB_SUCCESS) {
         key = val_of(bytes_make(&kind, 1));
         rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
@@ -705,6 +722,7 @@ static enum tl_err trim_history(const struct flush *flush, struct history_trim *
         if (err != TL_OK) return err;
         rc = mdb_cursor_del(flush->cursor, 0);
     }
+
     if (rc == MDB_SUCCESS || rc == MDB_NOTFOUND) return TL_OK;
     return table_fail(table, rc, "deleting events", flush->fault);
 }
@@ -750,17 +768,20 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
+
     MDB_stat stat;
     enum tl_err err = flush_rows(&flush, &stat);
     if (err != TL_OK) {
         mdb_txn_abort(flush.txn);
         return err;
     }
+
     /* The flush is durable when this commit succeeds. */
     rc = mdb_txn_commit(flush.txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_commit", out_fault);
     }
+
     rc = record_sizes(table, &stat);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "measuring the table", out_fault);
@@ -870,6 +891,7 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
         /* A read of a stand-in says nothing about the file, so the fault must be unproven. */
         return table_fail(reader->table, MDB_INVALID, "reading a marked table", out_fault);
     }
+
     table_reader_end(reader);
     int rc = mdb_txn_renew(reader->txn);
     if (rc != MDB_SUCCESS) {
@@ -882,6 +904,7 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
         table_reader_end(reader);
         return table_fail(reader->table, rc, "mdb_cursor_renew", out_fault);
     }
+
     /* The index cannot be cached under mdb_txn_id(). mdb_txn_renew() takes the id first and copies
      * the meta page afterwards, so a thread that is preempted in between for two commits sees the
      * later data under the earlier id. */
@@ -892,6 +915,7 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
         table_reader_end(reader);
         return err;
     }
+
     reader->index = state.index;
     *out_index = state.index;
     return TL_OK;

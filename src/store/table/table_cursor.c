@@ -163,6 +163,7 @@ static enum tl_err settle(struct table_cursor *cursor, struct stored *item, stru
         }
         if (err != TL_OK) return err;
     }
+
     cursor->is_found = true;
     cursor->env_key = bytes_of_val(&item->key);
     cursor->value = bytes_of_val(&item->value);

@@ -49,8 +49,9 @@ TL_MUST_CHECK enum tl_err table_reader_state(struct table_reader *reader,
 enum tl_err table_corrupt(const struct table *table, raft_index index, const char *reason,
                           struct tl_fault *fault);
 
-/* Passes an item to table_sums_add(), and describes a failure as damage of the table at `index`. */
 struct table_sums;
+
+/* Passes an item to table_sums_add(), and describes a failure as damage of the table at `index`. */
 TL_MUST_CHECK enum tl_err table_check_item(const struct table *table, raft_index index,
                                            struct table_sums *sums, struct bytes env_key,
                                            struct bytes value, struct tl_fault *out_fault);

@@ -222,6 +222,9 @@ static void take_damaged(struct copy *copy, struct bytes stored_key, const struc
         pass_key(copy, stored_key);
         return;
     }
+
+    /* If the row's header still confirms its key, only that key is lost. Otherwise the damaged item
+     * may have had any key between its intact neighbours. */
     struct row_header header;
     bool is_key_intact = item->key.count > 0 && item->key.data[0] == ENV_KEY_ROW &&
                          item->value.data != NULL &&
@@ -231,13 +234,14 @@ static void take_damaged(struct copy *copy, struct bytes stored_key, const struc
         copy->is_in_gap = true;
         return;
     }
+
     pass_key(copy, stored_key);
     key_ranges_add_key(&copy->damages[ROWS].ranges, item->key);
     key_ranges_add_key(&copy->damages[ROWS].keys, item->key);
     copy->damages[ROWS].keys_count++;
 }
 
-/* Returns whether an item is intact. Takes the state from the state row. */
+/* Returns whether an item is intact. If it is the state row, also stores its state. */
 static bool check_item(struct copy *copy, const struct lmdb_item *item)
 {
     if (item->key.data == NULL || item->value.data == NULL) return false;
@@ -254,7 +258,8 @@ static bool check_item(struct copy *copy, const struct lmdb_item *item)
     return table_sums_add(&sums, item->key, item->value, &ignored) == TL_OK;
 }
 
-/* Takes an item with its env key. stored_key is the key of its place in the tree. */
+/* Copies an item that has its env key, or records it as damaged. stored_key is the key of its place
+ * in the tree. */
 static void take_item(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
 {
     if (!check_item(copy, item)) {
@@ -432,17 +437,23 @@ static void copy_items(struct copy *copy, const struct lmdb_file *file, bool by_
     copy->damages[INTENTS].kind = ENV_KEY_INTENT;
     copy->damages[COMMITS].kind = ENV_KEY_COMMIT;
     copy->damages[SEGMENTS].kind = ENV_KEY_SEGMENT;
+
     struct lmdb_pages seen = lmdb_pages_create(file->version.main.pages_count);
     (by_leaves ? read_leaves : read_tree)(copy, &file->version, seen);
     lmdb_pages_destroy(&seen);
     free(TL_TAKE(&copy->stubs));
+
+    /* Close a gap that reaches to the end of the table. */
     pass_key(copy, no_bound);
+
+    /* The losses are found by comparing the state with the sums, before the sums replace it. */
     if (copy->out->conf != NULL) {
         find_losses(copy);
     } else {
         guess_state(copy);
     }
     adopt_sums(copy, &copy->out->state);
+
     for (size_t i = 0; i < KINDS_COUNT; i++) {
         key_ranges_clear(&copy->damages[i].ranges);
         key_ranges_clear(&copy->damages[i].keys);
@@ -466,7 +477,11 @@ enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_di
     struct lmdb_file file;
     enum tl_err err = lmdb_file_open(dir, group, &file, out_fault);
     if (err != TL_OK) return err;
+
+    /* A search of all leaves may also find outdated pages, so it is used only if the tree has
+     * losses and the digests prove the search complete. */
     bool by_leaves = !finds_all(&file, false) && finds_all(&file, true);
+
     struct copy copy = {.out = out_salvage, .fault = out_fault};
     if (copy_dir != NULL) {
         err =
@@ -474,6 +489,7 @@ enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_di
                                  &copy.builder, out_fault);
         if (err == TL_OK) err = table_builder_begin(copy.builder, out_fault);
     }
+
     if (err == TL_OK) copy_items(&copy, &file, by_leaves);
     if (err == TL_OK) err = copy.err;
     if (err == TL_OK && copy_dir != NULL) err = table_builder_commit(copy.builder, out_fault);
@@ -483,6 +499,7 @@ enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_di
                                    conf != NULL ? buf_bytes(conf) : bytes_make(NULL, 0), 0,
                                    out_fault);
     }
+
     table_builder_destroy(copy.builder);
     lmdb_file_close(&file);
     return err;

@@ -156,6 +156,7 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
     if (!table_sums_is_in_order(sums, env_key)) {
         return fail(TL_ERR_CORRUPT, "keys are not in order", out_reason);
     }
+
     enum tl_err err;
     switch (env_key.data[0]) {
     case ENV_KEY_ROW:
@@ -186,6 +187,7 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
         err = fail(TL_ERR_CORRUPT, "a key is of no known kind", out_reason);
         break;
     }
+
     if (err == TL_OK) {
         sums->items_count++;
         sums->bytes += env_key.count + value.count;
@@ -204,6 +206,7 @@ const char *table_sums_reason(const struct table_sums *sums, const struct group_
     if (sums->rows_count != state->rows_count)
         return "the number of rows differs from the table's state";
     if (!hash_equal(sums->rows_digest, state->rows_digest)) return "the digest of the rows differs";
+
     if (sums->records_count != records_count || sums->sessions_count != state->sessions_count)
         return "the number of records differs from the table's state";
     if (!hash_equal(sums->records_digest, state->records_digest)) {
@@ -217,6 +220,7 @@ const char *table_sums_reason(const struct table_sums *sums, const struct group_
     if (!hash_equal(sums->pairs_digest, (struct hash128){0, 0})) {
         return "the records and their queue do not match";
     }
+
     if (sums->deadlines_count != state->deadlines_count ||
         sums->leases_count != state->leases_count) {
         return "the number of deadlines or leases differs from the table's state";

@@ -85,6 +85,7 @@ enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool
         if (err == TL_OK) err = table_cursor_next(&check->cursor, out_fault);
         if (err != TL_OK) return err;
     }
+
     const char *reason = table_sums_reason(&check->sums, &check->state);
     /* A cursor does not reach the segments of a long key whose stub is missing. */
     if (reason == NULL && stored_items_done(check) != check->items_count)
@@ -110,6 +111,7 @@ enum tl_err table_verify(struct table_reader *reader,
         if (!on_progress(context, stored_items_done(check), check->items_count))
             err = TL_ERR_CANCELED;
     }
+
     if (err == TL_OK) {
         *out_totals = (struct table_totals){
             .items_count = check->sums.items_count,
@@ -119,6 +121,7 @@ enum tl_err table_verify(struct table_reader *reader,
             .bytes = check->sums.bytes,
         };
     }
+
     table_check_end(check);
     return err;
 }

@@ -276,11 +276,13 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
         return range->follows_references && value.data == NULL &&
                ++walk->deleted_after_count < DELETED_AFTER_MAX;
     }
+
     if (value.data == NULL) return ++walk->deleted_count < DELETED_MAX;
     if (range->skips_start && bytes_equal(env_key, range->start)) return true;
     walk->is_cut = walk->items_count >= range->items_max || walk->bytes >= range->bytes_max ||
                    is_unit_full(&prefetch->units[prefetch->unit]);
     if (walk->is_cut) return false;
+
     /* Only the size of a row has been checked. The other items are small. */
     struct row_header header = {0};
     bool is_row = env_key.data[0] == ENV_KEY_ROW && row_decode(value, true, &header) == TL_OK;
@@ -316,6 +318,7 @@ static bool read_key(struct prefetch *prefetch, const struct task *task, bool de
     } else if (view_get_header(prefetch->reader, env_key, &header, NULL) != TL_OK) {
         return true;
     }
+
     /* A value of this size is in the same page as its header, unless a long key precedes it. */
     bool is_small =
         header.value_bytes <= (env_key_is_segmented(env_key) ? 0 : SMALLEST_PAGE_BYTES / 2);
@@ -360,6 +363,7 @@ static void request_pages(struct prefetch *prefetch, uint32_t first, uint32_t en
 {
     struct lmdb_search *searches = malloc((end - first) * sizeof *searches);
     TL_ASSERT(searches != NULL);
+
     uint32_t count = 0;
     for (struct task *task = &prefetch->tasks[first]; task < &prefetch->tasks[end]; task++) {
         const struct prefetch_range *range = &task->range;
@@ -377,6 +381,7 @@ static void request_pages(struct prefetch *prefetch, uint32_t first, uint32_t en
             .value_bytes_max = value_bytes_max_of(range),
         };
     }
+
     lmdb_tree_prefetch(searches, count);
     free(searches);
 }

@@ -183,6 +183,7 @@ static enum tl_err undo_events(struct slice *slice, struct history *history, uin
     uint64_t after = scan->revision + scan->undone_count;
     if (after == applied) return TL_OK;
     if (after + 1 < history_first(history)) return TL_ERR_COMPACTED;
+
     struct history_cursor cursor = history_seek(history, after);
     uint64_t revision = after + 1;
     uint32_t seen_count = 0;
@@ -193,12 +194,14 @@ static enum tl_err undo_events(struct slice *slice, struct history *history, uin
             slice->is_cut = true;
             return TL_OK;
         }
+
         revision = event.revision;
         if (revision == scan->revision + 1 && seen_count++ < scan->events_count) continue;
         enum tl_err err = undo_event(scan, &event);
         if (err != TL_OK || is_single_undone(scan)) return err;
         is_time_up = is_time_up || scan->is_time_up(scan->context);
     }
+
     scan->undone_count = applied - scan->revision;
     return TL_OK;
 }
@@ -329,8 +332,11 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
     TL_ASSERT(scan->start.count >= 1 && scan->start.count <= KEY_BYTES_MAX);
     TL_ASSERT(!scan->is_single || !scan->is_reverse);
     TL_ASSERT(scan->revision + scan->undone_count <= applied);
+
     struct slice slice = {.scan = scan};
     enum tl_err err = TL_OK;
+    /* Try with the deletions alone first. From the first changed key on, the scan needs all
+     * events. */
     if (!scan->needs_events) {
         if (deletions != NULL) err = run_window(&slice, reader, deletions, applied, out_fault);
         scan->needs_events =
@@ -338,12 +344,14 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
         if (scan->needs_events) end_window(scan);
     }
     if (scan->needs_events) err = run_window(&slice, reader, history, applied, out_fault);
+
     *out_is_done = !slice.is_cut;
     if (slice.is_cut || slice.is_damaged || err != TL_OK) {
         keep_last(scan);
     } else {
         scan->last = bytes_make(NULL, 0);
     }
+
     if (!slice.is_damaged) return err;
     tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
     tl_fault_confine(out_fault);

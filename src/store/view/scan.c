@@ -202,6 +202,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     if (!is_inside(state, env_key)) return false;
     if (!is_row_key(env_key)) state->err = TL_ERR_CORRUPT;
     if (state->err != TL_OK) return false;
+
     struct bytes key = bytes_skip(env_key, 1);
     if (bytes_equal(key, page->range.after)) return true;
     TL_ASSERT(page->rows_count <= page->rows_max);
@@ -210,6 +211,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     /* A deleted key with the name of a folder must not become `next`, which would skip the
      * folder. */
     if (!is_row && folder.count == key.count) return true;
+
     bool is_full = is_row && page->rows_count > 0 &&
                    (page->rows_count == page->rows_max || state->bytes >= page->bytes_max);
     page->is_cut = !is_full && is_time_up(state);
@@ -217,6 +219,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
         page->is_last = false;
         return false;
     }
+
     state->steps_count++;
     /* Each segment of a long key needs a seek, which may wait for the disk. */
     state->was_large = row.count >= LARGE_ROW_BYTES || key.count > SHORT_KEY_BYTES_MAX;
@@ -258,12 +261,15 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.start.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
+
     struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
     struct bounds_space space;
     page->rows_count = 0;
     page->is_last = true;
     page->is_cut = false;
     page->next_bytes = 0;
+
+    /* Each folder ends a walk, and the next walk seeks past the folder's keys. */
     struct scan_range rest = page->range;
     do {
         set_bounds(&state, &rest, &space);
@@ -274,6 +280,7 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
         if (err != TL_OK) return err;
         rest.after = state.folder;
     } while (state.folder.count > 0);
+
     if (state.err != TL_OK) {
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
         tl_fault_confine(out_fault);

@@ -562,6 +562,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
     for (uint32_t i = 0; i < VIEW_BEGIN_TRIES_MAX && !is_done; i++) {
         is_done = try_begin(reader, &err, &index, out_fault);
     }
+
     /* Both conditions arise only if another process writes to the table. */
     const char *reason = NULL;
     if (!is_done) {
@@ -578,6 +579,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
         view_end(reader);
         return err;
     }
+
     TL_ASSERT(reader->table != NULL); /* invariant 6 */
     TL_ASSERT(reader->applied >= reader->view->base);
     *out_applied = reader->applied;
