@@ -197,6 +197,7 @@ int cli_backup(struct cli *cli)
                       path);
         return TRILITH_USAGE;
     }
+
     /* Make a closed pipe or a file size limit cause a write error instead of killing the
      * process. */
     (void)signal(SIGPIPE, SIG_IGN);
@@ -204,12 +205,15 @@ int cli_backup(struct cli *cli)
     struct backup_output output = {.writer = NULL};
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
     catch_signals();
+
     bool is_partial = false;
     int code = read_source(cli, &output, &is_partial);
     if (code == TRILITH_OK && (backup_is_interrupted() || !commit(&output))) code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);
     output_file_discard(&output.file);
     backup_writer_destroy(output.writer);
+
+    /* The signal was only postponed until the cleanup was done; see on_signal(). */
     if (backup_is_interrupted()) {
         progress_clear(&output.progress);
         (void)raise(caught_signal);

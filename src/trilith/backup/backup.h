@@ -126,7 +126,7 @@ bool backup_tokens_take(struct backup_tokens *tokens, const struct backup_input 
                         const struct backup_item *item);
 /* Returns a new JSON array with the descriptions of all tokens. */
 struct json_t *backup_tokens_json(const struct backup_tokens *tokens);
-/* Prints the heading and a table of the tokens that are not kept out, unless there are none. */
+/* Prints the heading and a table of the tokens without a conflict, unless there are none. */
 void backup_tokens_print(const struct backup_tokens *tokens, const char *heading);
 void backup_tokens_clear(struct backup_tokens *tokens);
 

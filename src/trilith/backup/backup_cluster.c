@@ -177,6 +177,7 @@ static bool connect_source(struct fetch *fetch, struct source *source)
         }
         trilith_client_set_single_attempt(source->client);
     }
+
     if (source->is_checked) return true;
     json_t *status = request_json(fetch, source, "GET", "/v1/status", NULL);
     if (status == NULL) return false;
@@ -222,6 +223,7 @@ static struct held hold(struct fetch *fetch, struct source *source, raft_group g
 {
     struct held held = {.source = NULL};
     if (!connect_source(fetch, source)) return held;
+
     char body[64], field[40] = "";
     if (checkpoint != 0) {
         (void)snprintf(field, sizeof field, ",\"checkpoint\":\"%016" PRIx64 "\"", checkpoint);
@@ -229,6 +231,8 @@ static struct held hold(struct fetch *fetch, struct source *source, raft_group g
     (void)snprintf(body, sizeof body, "{\"group\":%" PRIu32 "%s}", group, field);
     json_t *root = request_json(fetch, source, "POST", "/v1/snapshots", body);
     if (root == NULL) return held;
+
+    /* The id becomes part of request paths, so only its exact form is accepted. */
     const char *id = cli_json_text(root, "id");
     if (strspn(id, "0123456789abcdef") == SNAPSHOT_ID_BYTES && id[SNAPSHOT_ID_BYTES] == '\0') {
         held.source = source;
@@ -302,6 +306,7 @@ static void get_chunk(struct fetch *fetch, struct chunk_request *get)
             source->is_checked = true; /* Only the process that we checked knows the snapshot. */
             return;
         }
+
         uint64_t now_ms = backup_clock_ms();
         bool is_busy = strcmp(get->response.code, "busy") == 0;
         if (is_busy && was_busy) get->busy_ms = now_ms;
@@ -371,6 +376,7 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
         return OUTCOME_RETRY;
     }
     *out_chunks_count = info.chunks_count;
+
     if (fetch->written_count > 0) {
         if (hash_equal(info.id, fetch->written_id) && fetch->written_count < info.chunks_count) {
             return OUTCOME_DONE;
@@ -379,6 +385,7 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
         if (outcome != OUTCOME_DONE) return outcome;
         fetch->written_count = 0;
     }
+
     fetch->written_id = info.id;
     return write_chunk(fetch, held, chunk);
 }
@@ -418,16 +425,21 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
             client_pool_submit(pool, &next);
             await_job(fetch, pool);
         }
+
+        /* The job is submitted even if no chunk is wanted, because it renews the snapshots while
+         * the output blocks. */
         struct chunk_request current = next;
         next = (struct chunk_request){.held = held, .number = number + 1};
         next.is_wanted = current.is_ok && next.number < chunks_count && !backup_is_interrupted();
         client_pool_submit(pool, &next);
         outcome = take_chunk(fetch, &current, &chunks_count);
         trilith_response_clear(&current.response);
+
         if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
         atomic_store(&fetch->is_abandoned, outcome != OUTCOME_DONE);
         await_job(fetch, pool);
     }
+
     trilith_response_clear(&next.response);
     return outcome;
 }
@@ -523,6 +535,9 @@ static bool take_checkpoint(struct fetch *fetch)
         (void)snprintf(fetch->error, sizeof fetch->error, "getrandom: %s", strerror(errno));
         return false;
     }
+
+    /* The snapshots are registered first, because a replica keeps its state at the checkpoint only
+     * for a snapshot that it already knows. */
     for (size_t i = 0; i < fetch->sources_count; i++) {
         fetch->sources[i].tablets_count = 0;
         fetch->sources[i].has_failed = false;
@@ -531,6 +546,7 @@ static bool take_checkpoint(struct fetch *fetch)
         fetch->group = tablet;
         if (!register_tablet(fetch, tablet, checkpoint)) return false;
     }
+
     fetch->group = 1;
     fetch->culprit = fetch->tablets[0].source;
     char path[PATH_BYTES];
@@ -538,6 +554,9 @@ static bool take_checkpoint(struct fetch *fetch)
     json_t *root = request_json(fetch, fetch->culprit, "POST", path, NULL);
     bool is_valid = root != NULL;
     fetch->lacks_checkpoint = !is_valid;
+
+    /* A replica's snapshot is later than the checkpoint if its table was replaced meanwhile, so the
+     * writer has to compare the indexes. */
     for (uint32_t i = 0; i < TABLETS_COUNT && is_valid; i++) {
         json_int_t index = json_integer_value(json_array_get(json_object_get(root, "indexes"), i));
         backup_writer_require_index(fetch->output->writer, i + 1, (raft_index)index);
@@ -556,6 +575,8 @@ static enum outcome attempt_tablets(struct fetch *fetch)
     fetch->culprit = NULL;
     fetch->lacks_checkpoint = fetch->is_busy = false;
     enum outcome outcome = take_checkpoint(fetch) ? OUTCOME_DONE : OUTCOME_RETRY;
+
+    /* The loop continues after a failure, to release the remaining snapshots. */
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         struct held *held = &fetch->tablets[tablet - 1];
         if (outcome == OUTCOME_DONE) {
@@ -568,6 +589,9 @@ static enum outcome attempt_tablets(struct fetch *fetch)
     }
     if (backup_is_interrupted()) return OUTCOME_FATAL;
     if (outcome != OUTCOME_RETRY) return outcome;
+
+    /* No other member has the state of this checkpoint, so the tablets that are already written
+     * cannot be completed. */
     if (fetch->culprit != NULL && !fetch->is_busy) fetch->culprit->failures_count++;
     backup_pause();
     outcome = fetch->has_tablet_chunks ? rewind_output(fetch, 1) : OUTCOME_DONE;
@@ -602,9 +626,12 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
     fetch->written_count = 0;
     fetch->error[0] = '\0';
     for (size_t i = 0; i < fetch->sources_count; i++) fetch->sources[i].failures_count = 0;
+
+    /* A snapshot that was requested early is not used if its node has stopped responding since. */
     struct held held = fetch->ahead;
     fetch->ahead.source = NULL;
     if (held.source != NULL && !held.source->is_checked) held.source = NULL;
+
     uint64_t deadline_ms = backup_clock_ms() + fetch->cli->timeout_ms;
     uint64_t paused_ms = 0;
     for (uint32_t renewals_count = 0;;) {
@@ -618,15 +645,22 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
             (void)fprintf(stderr, "trilith: backup: %s\n", fetch->error);
             return TRILITH_ERROR;
         }
+
+        /* Progress extends the deadline only a few times, so that snapshots that always fail midway
+         * do not keep the backup running for ever. */
         if (fetch->progress_ms != 0 && renewals_count++ < RENEWALS_MAX) {
             deadline_ms = fetch->progress_ms + fetch->cli->timeout_ms;
         }
+
+        /* The cluster pauses between two checkpoints. That wait does not count against
+         * --timeout. */
         if (fetch->lacks_checkpoint && fetch->is_busy && paused_ms < PAUSES_MS_MAX) {
             while (backup_clock_ms() < begun_ms + PAUSE_POLL_MS) backup_pause();
             uint64_t spent_ms = backup_clock_ms() - begun_ms;
             paused_ms += spent_ms;
             deadline_ms += spent_ms;
         }
+
         if (outcome == OUTCOME_BROKEN || backup_clock_ms() >= deadline_ms) {
             return report_group(fetch, outcome);
         }
@@ -684,6 +718,7 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey, uint32
         return TRILITH_UNAVAILABLE;
     }
     if (omitted != 0 && !backup_output_check_new(output)) return TRILITH_ERROR;
+
     bool is_checkpoint = head.data_groups_count > 1 && omitted == 0;
     backup_output_begin(output, head);
     struct fetch fetch = {.cli = cli,
@@ -698,11 +733,13 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey, uint32
         const struct cli_member *member = &survey->members[i];
         fetch.sources[i] = (struct source){.member = member, .is_checked = member->status != NULL};
     }
+
     int code = TRILITH_OK;
     for (raft_group group = 0; group <= head.data_groups_count && code == TRILITH_OK; group++) {
         if ((fetch.single_groups >> group & 1) != 0) code = fetch_group(&fetch, group, false);
     }
     if (code == TRILITH_OK && is_checkpoint) code = fetch_group(&fetch, 1, true);
+
     release(&fetch.ahead);
     for (size_t i = 0; i < fetch.sources_count; i++) {
         trilith_client_destroy(fetch.sources[i].client);

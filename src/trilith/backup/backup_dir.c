@@ -169,6 +169,9 @@ static bool take_failure(struct rescue *rescue, raft_group group, int status)
                      "the process that read the data has crashed (%s)",
                      WIFSIGNALED(status) ? strsignal(WTERMSIG(status)) : "exit");
     }
+
+    /* A wrong --stop-before, an unreadable log and a failure in TMPDIR are not defects of this
+     * group, so omitting the group would not help. */
     bool is_copy = strncmp(fault.file, rescue->temporary, strlen(rescue->temporary)) == 0;
     raft_index index = report->result.applying_index;
     if (report->result.is_past_stop) return fail_fault(&fault);
@@ -180,6 +183,7 @@ static bool take_failure(struct rescue *rescue, raft_group group, int status)
                       fault.file, fault.reason);
         return false;
     }
+
     (void)fprintf(stderr, "trilith: backup: group %" PRIu32 " is left out: %s: %s\n", group,
                   fault.file, fault.reason);
     if (index > 1)
@@ -221,13 +225,17 @@ static void report_gaps(struct rescue *rescue, raft_group group)
         rescue->has_damage = true;
         if (rescue->is_salvaging) rescue->losses.truncated |= 1u << group;
     }
+
     if (result->is_restoring) {
         (void)fprintf(stderr, "trilith: backup: a restore into this cluster is not complete, so "
                               "keys may be missing\n");
     }
+
     const struct key_ranges *skipped = &rescue->losses.skipped[group];
     backup_print_ranges(stderr, "trilith: backup: skipped in ", group, skipped,
                         BACKUP_RANGES_SHOWN_MAX);
+
+    /* Only the losses of a salvage are recorded in the file. Any gap affects the exit code. */
     rescue->head.is_partial |= skipped->count > 0 || rescue->losses.truncated != 0;
     rescue->is_partial |= skipped->count > 0 || result->cut_index != 0 || result->is_restoring;
 }
@@ -237,6 +245,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     char copy_dir[COPY_DIR_BYTES];
     copy_dir_of(rescue, group, copy_dir);
     if (mkdir(copy_dir, 0700) != 0) return fail_errno(copy_dir);
+
     *rescue->report = (struct report){.is_finished = false};
     rescue->group = group;
     int status = 0;
@@ -247,6 +256,8 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     }
     if (status == -1) return fail_errno("a child process");
     if (backup_is_interrupted()) return false;
+
+    /* Even a replay that has failed may have identified the cluster. */
     const struct report *report = rescue->report;
     const struct replay_result *result = &report->result;
     if (result->has_genesis && !rescue->has_genesis) {
@@ -255,6 +266,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
         if (result->is_sharded) rescue->head.data_groups_count = TABLETS_COUNT;
     }
     if (result->has_replica && group > 1) rescue->head.data_groups_count = TABLETS_COUNT;
+
     if (!report->is_finished || report->err != TL_OK) return take_failure(rescue, group, status);
     if (result->has_replica) rescue->head.groups |= 1u << group;
     report_stop(rescue, group);
@@ -289,8 +301,10 @@ static bool write_snapshot(struct snapshot *snapshot, struct backup_output *outp
             progress_clear(&output->progress);
             return fail_fault(&fault);
         }
+
         enum tl_err err = backup_output_add(output, buf_bytes(chunk));
         buf_release(chunk);
+        /* backup_output_add() has already reported an I/O error. */
         if (err != TL_OK && err != TL_ERR_IO) {
             progress_clear(&output->progress);
             (void)fprintf(stderr, "trilith: backup: %s\n",
@@ -358,6 +372,7 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
                           err == TL_ERR_OLDER_FORMAT;
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
+
     if (data_dir_has_tablets(cli->dir)) rescue.head.data_groups_count = TABLETS_COUNT;
     if (rescue.is_salvaging) catch_crashes();
     bool is_ok = make_temporary(&rescue);
@@ -365,6 +380,7 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
         is_ok = replay_all(&rescue) && write_all(&rescue, output);
         remove_temporary(&rescue);
     }
+
     if (rescue.has_damage) suggest_salvage(&rescue);
     backup_losses_clear(&rescue.losses);
     data_dir_close(rescue.dir);

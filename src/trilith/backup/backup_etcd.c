@@ -133,6 +133,7 @@ static bool add_row(struct conversion *conversion, struct bytes key, const Etcd_
         text_add(&conversion->lease_ids, bytes_make(&expiry.lease, sizeof expiry.lease));
         defer_index_item(conversion, expiry_key_make(expiry, key, space));
     }
+
     struct bytes env_key = env_key_make(ENV_KEY_ROW, key, space);
     struct bytes value = bytes_make(pair->value.data, pair->value.len);
     struct row_header header = {
@@ -145,6 +146,7 @@ static bool add_row(struct conversion *conversion, struct bytes key, const Etcd_
         .key_checksum = env_key_checksum(env_key),
         .value_checksum = hash_checksum(value),
     };
+
     struct buf *row = buf_create(row_bytes(&header));
     row_encode_head(&header, bytes_make(NULL, 0), row->data);
     row->count = ROW_HEADER_BYTES;
@@ -222,14 +224,18 @@ static bool read_keys(struct conversion *conversion)
 {
     const struct client_grpc_response *response = &conversion->client.response;
     text_add_byte(&conversion->next, 0);
+
+    /* The first page fixes the revision, at which all later pages are read. */
     int64_t limit = PAGE_KEYS_FIRST;
     for (bool has_more = true; has_more;) {
         Etcd__RangeResponse *page = read_page(conversion, conversion->revision, limit);
         if (page == NULL) {
+            /* A page may have exceeded the size limit of a message, so retry with fewer keys. */
             if (response->code != CLIENT_GRPC_EXHAUSTED || limit == 1) return fail_call(conversion);
             limit = TL_MIN(limit / 2, PAGE_KEYS_FIRST);
             continue;
         }
+
         bool is_taken = take_page(conversion, page);
         has_more = page->more;
         etcd_free(page);
@@ -237,6 +243,7 @@ static bool read_keys(struct conversion *conversion)
         limit = response->message.count < PAGE_BYTES ? TL_MIN(2 * limit, PAGE_KEYS_MAX)
                                                      : TL_MAX(limit / 2, 1);
     }
+
     progress_clear(&conversion->progress);
     if (conversion->refused_count == 0) return true;
     (void)fprintf(stderr,
@@ -263,6 +270,7 @@ static bool read_lease(struct conversion *conversion, uint64_t id)
         lease.deadline_us = deadline_of_ttl(0, TL_MIN((uint64_t)response->ttl + 1, lease.ttl_s));
     }
     etcd_free(response);
+
     uint8_t space[ENV_KEY_BYTES_MAX], value[LEASE_BYTES_MAX];
     const struct deadline deadline = {.time_us = lease.deadline_us, .lease = id};
     defer_index_item(conversion, deadline_key_make(&deadline, space));
@@ -288,6 +296,8 @@ static bool read_leases(struct conversion *conversion)
         text_add(&conversion->lease_ids, bytes_make(&list->leases[i]->id, sizeof(uint64_t)));
     }
     etcd_free(list);
+
+    /* A lease appears once for each of its keys. Sorting makes the duplicates adjacent. */
     uint64_t *ids = (void *)conversion->lease_ids.data;
     size_t count = conversion->lease_ids.count / sizeof *ids;
     if (count > 0) qsort(ids, count, sizeof *ids, compare_ids);
@@ -344,6 +354,7 @@ int backup_from_etcd(struct cli *cli, struct backup_output *output)
                                     .progress = progress_begin(0, "keys"),
                                     .code = TRILITH_ERROR,
                                     .time_us = backup_time_us()};
+
     int code = etcd_client_open(&conversion.client, cli);
     if (code == TRILITH_OK) {
         bool is_done = read_keys(&conversion) && read_leases(&conversion) &&
@@ -351,6 +362,7 @@ int backup_from_etcd(struct cli *cli, struct backup_output *output)
                        write_groups(&conversion, output);
         if (!is_done) code = conversion.code;
     }
+
     etcd_client_close(&conversion.client);
     backup_spool_destroy(conversion.spool);
     text_clear(&conversion.next);

@@ -224,6 +224,7 @@ static enum tl_err check_items(struct position *position, const struct snapshot_
         *out_reason = "it belongs to another snapshot";
         return TL_ERR_INVALID;
     }
+
     struct reader reader = reader_make(chunk->payload);
     struct bytes env_key, value;
     for (uint32_t i = 0; i < chunk->items_count; i++) {
@@ -235,6 +236,7 @@ static enum tl_err check_items(struct position *position, const struct snapshot_
         *out_reason = "its items do not fill it exactly";
         return TL_ERR_INVALID;
     }
+
     position->bytes += SNAPSHOT_CHUNK_HEADER_BYTES + chunk->payload.count;
     position->items_count += chunk->items_count;
     return TL_OK;
@@ -261,18 +263,23 @@ static enum tl_err take_chunk(struct stream *stream, struct bytes source,
     if (out_chunk->group != position.group || out_chunk->number != position.next) {
         return fail_chunk(stream, TL_ERR_INVALID, "another chunk is in its place");
     }
+
     const char *reason = "it does not describe a snapshot";
     err = position.next == 0 ? snapshot_info_decode(source, &position.info)
                              : check_items(&position, out_chunk, &reason);
     if (err == TL_OK && group_state_is_too_old(&position.info.state)) err = TL_ERR_OLDER_FORMAT;
     if (err != TL_OK) return fail_chunk(stream, err, reason);
+
     raft_index required = stream->required_indexes[position.group];
     if (required != 0 && position.info.state.index != required) {
         return fail(stream, TL_ERR_INVALID, "the snapshot is not that of the checkpoint");
     }
+
+    /* The sizes and digests of chunk 0 can be compared only after the group's last chunk. */
     bool is_last = ++position.next == position.info.chunks_count;
     reason = is_last ? check_group(&position) : NULL;
     if (reason != NULL) return fail_chunk(stream, TL_ERR_INVALID, reason);
+
     stream->summary.states[position.group] = position.info.state;
     stream->summary.group_bytes[position.group] = position.info.bytes;
     stream->position = position;
@@ -492,6 +499,9 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
 {
     struct stream *stream = &reader->stream;
     TL_ASSERT(stream->summary.bytes == 0);
+
+    /* The magic is checked even after a short read, so that a short foreign file is not reported as
+     * a truncated backup. */
     uint8_t at[BACKUP_HEAD_BYTES] = {0};
     enum tl_err err = read_hashed(stream, at, sizeof at);
     if (err != TL_ERR_IO && memcmp(at, MAGIC, MAGIC_BYTES) != 0) {
@@ -499,6 +509,9 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
                     stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
     }
     if (err != TL_OK) return err;
+
+    /* Every format has the checksum in this place. It is checked first, so that damage is not
+     * reported as a newer format. */
     if (!hash_equal(hash_get(at + AT_CHECKSUM), hash_bytes(bytes_make(at, AT_CHECKSUM)))) {
         return fail(stream, TL_ERR_INVALID, "the head is damaged: its checksum is wrong");
     }
@@ -509,6 +522,7 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
                     "; this version reads format %u",
                     format, BACKUP_FORMAT_PARTIAL);
     }
+
     struct backup_head head = {.time_us = get_u64(at + AT_TIME),
                                .data_groups_count = get_u32(at + AT_DATA_GROUPS_COUNT),
                                .groups = get_u32(at + AT_GROUPS),
@@ -517,6 +531,7 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
     if (format == 0 || get_u64(at + AT_GROUPS) != head.groups || !head_is_valid(&head)) {
         return fail(stream, TL_ERR_INVALID, "the head is damaged: its format or groups are wrong");
     }
+
     stream->summary.head = head;
     begin_group(stream, 0);
     return head.is_partial ? read_losses(stream) : TL_OK;
@@ -585,10 +600,12 @@ static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item
     while (reader_left(&reader->items) == 0) {
         *out_is_end = stream->position.group == BACKUP_GROUPS_MAX;
         if (*out_is_end) return read_end(stream);
+
         uint64_t offset = stream->summary.bytes;
         struct snapshot_chunk chunk;
         enum tl_err err = read_chunk(stream, reader->chunk, &chunk);
         if (err != TL_OK) return err;
+        /* Remember where the group begins, for the second pass. */
         if (chunk.number == 0) {
             reader->runs[chunk.group] =
                 (struct run){.offset = offset, .id = chunk.id, .position = {.group = chunk.group}};
@@ -596,6 +613,7 @@ static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item
         reader->items = items_of(&chunk);
         reader->items_group = chunk.group;
     }
+
     read_item(&reader->items, reader->items_group, out_item);
     return TL_OK;
 }
@@ -610,6 +628,8 @@ static enum tl_err read_run(struct backup_reader *reader, struct run *run)
         return fail(stream, TL_ERR_IO, "%s", strerror(errno));
     }
     if (run->chunk == NULL) run->chunk = buf_create(SNAPSHOT_CHUNK_BYTES_MAX);
+
+    /* All runs share the stream, so its checks continue from this run's position. */
     uint64_t bytes_before = stream->summary.bytes;
     stream->position = run->position;
     struct snapshot_chunk chunk = {.id.low = 0};
@@ -618,6 +638,7 @@ static enum tl_err read_run(struct backup_reader *reader, struct run *run)
     if (err != TL_OK || !hash_equal(chunk.id, run->id)) {
         return fail(stream, TL_ERR_INVALID, "the file has changed since it was verified");
     }
+
     run->offset += stream->summary.bytes - bytes_before;
     run->position = stream->position;
     run->items = items_of(&chunk);

@@ -28,6 +28,8 @@ static bool is_newer(const struct backup_input *input, const struct backup_input
 static void choose_sources(struct backup_merge *merge, raft_group group)
 {
     struct backup_sources *sources = &merge->groups[group];
+
+    /* Sort the inputs that have the group, newest first. */
     uint32_t count = 0;
     for (uint32_t i = 0; i < merge->inputs_count; i++) {
         struct backup_input *input = &merge->inputs[i];
@@ -38,6 +40,9 @@ static void choose_sources(struct backup_merge *merge, raft_group group)
         }
         sources->inputs[at] = input;
     }
+
+    /* A further input is needed only while there are ranges that all earlier inputs have
+     * skipped. */
     for (uint32_t i = 0; i < count && (i == 0 || sources->unfilled.count > 0); i++) {
         const struct key_ranges *skipped = &summary_of(sources->inputs[i])->losses.skipped[group];
         if (i == 0) key_ranges_add_all(&sources->unfilled, skipped);
@@ -82,6 +87,7 @@ static int choose_item(const struct backup_merge *merge, const struct cursor *cu
     int outdated = -1;
     uint64_t outdated_us = 0;
     *out_is_older = true;
+
     for (uint32_t rank = 0; rank < sources->count; rank++) {
         const struct backup_input *input = sources->inputs[rank];
         const struct backup_summary *summary = summary_of(input);
@@ -91,6 +97,7 @@ static int choose_item(const struct backup_merge *merge, const struct cursor *cu
             *out_is_older = is_newer(sources->inputs[0], input, item->group);
             return cursors[i].is_current ? i : -1;
         }
+
         if (cursors[i].is_current && (outdated < 0 || written_us(&cursors[i].item) > outdated_us)) {
             outdated = i;
             outdated_us = written_us(&cursors[i].item);
@@ -123,6 +130,8 @@ static bool advance(const struct backup_merge *merge, struct cursor *cursors,
         if (cursor->is_end) continue;
         if (least == NULL || compare_items(&cursor->item, least) < 0) least = &cursor->item;
     }
+
+    /* Several inputs may have the least key, and all of them advance in the next call. */
     for (uint32_t i = 0; least != NULL && i < merge->inputs_count; i++) {
         cursors[i].is_current = !cursors[i].is_end && compare_items(&cursors[i].item, least) == 0;
     }
@@ -157,6 +166,7 @@ bool backup_merge_read(struct backup_merge *merge,
         total_bytes += begin_input(merge, &merge->inputs[i]);
         cursors[i] = (struct cursor){.is_current = true};
     }
+
     struct progress progress = progress_begin(0, "restore");
     const struct backup_item *least = NULL;
     bool is_ok = true;
@@ -167,6 +177,7 @@ bool backup_merge_read(struct backup_merge *merge,
         if (chosen >= 0) {
             is_ok = on_item(context, &merge->inputs[chosen], &cursors[chosen].item, is_older);
         }
+
         uint64_t bytes = 0;
         for (uint32_t i = 0; i < merge->inputs_count; i++) {
             bytes += summary_of(&merge->inputs[i])->bytes;
@@ -178,6 +189,7 @@ bool backup_merge_read(struct backup_merge *merge,
                                 ? TL_MAX(total_bytes, bytes)
                                 : backup_estimate_bytes(summary_of(merge->inputs)));
     }
+
     progress_clear(&progress);
     return is_ok;
 }

@@ -27,6 +27,7 @@ static json_t *describe(struct bytes name, const struct token *token)
     put_time(root, "created_ms", token->created_ms);
     put_time(root, "expires_ms", token->expires_ms);
     put_time(root, "overlap_end_ms", token_overlap_end_ms(token, now_ms));
+
     for (uint32_t i = 0; i < token->grants_count; i++) {
         const struct grant *grant = &token->grants[i];
         json_t *prefixes = json_object_get(root, grant->right == RIGHT_WRITE ? "write" : "read");
@@ -46,6 +47,7 @@ bool backup_tokens_take(struct backup_tokens *tokens, const struct backup_input 
     struct bytes key = bytes_skip(item->env_key, 1);
     if (!bytes_have_prefix(key, bytes_of(TOKEN_KEY_PREFIX))) return true;
     struct bytes name = bytes_skip(key, strlen(TOKEN_KEY_PREFIX));
+
     struct row_header header;
     struct token token;
     bool is_valid = token_name_is_valid(name) && row_decode(item->value, true, &header) == TL_OK &&
@@ -56,6 +58,7 @@ bool backup_tokens_take(struct backup_tokens *tokens, const struct backup_input 
                       input->name);
         return false;
     }
+
     tokens->all = reallocarray(tokens->all, tokens->count + 1, sizeof *tokens->all);
     TL_ASSERT(tokens->all != NULL);
     struct backup_token *saved = &tokens->all[tokens->count++];

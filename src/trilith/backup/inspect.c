@@ -147,16 +147,21 @@ static void check_log(struct inspect *inspect, struct group_report *report)
         add_damage(inspect, &fault);
         return;
     }
+
     report->has_log = true;
     if (report->group == 0) find_genesis(inspect, &report->info);
+    /* The report is shared with the parent process, where this pointer would be invalid. */
     buf_release(report->info.conf);
     report->info.conf = NULL;
     report->log_bytes = log_store_group_bytes(inspect->log, report->group);
+
     raft_index base = report->info.base.index;
     struct progress progress = progress_begin(base, "log of group %" PRIu32, report->group);
     err = log_reader_verify(inspect->reader, report->group, progress_draw, &progress, &fault);
     progress_end(&progress, report->info.last_index - base, "entries", err);
     if (err != TL_OK) add_damage(inspect, &fault);
+
+    /* The end is shown for a damaged log too, but the damage is reported only once. */
     enum tl_err end_err = read_end(inspect, report, &fault);
     if (err == TL_OK && end_err != TL_OK) add_damage(inspect, &fault);
 }
@@ -226,6 +231,7 @@ static enum tl_err verify_table(struct inspect *inspect, struct table *table,
         tl_fault_set(fault, report->table_dir, report->group, 0, "no reader: %s", tl_err_text(err));
         return err;
     }
+
     raft_index index;
     err = table_reader_begin(reader, &index, fault);
     struct progress progress = progress_begin(0, "table of group %" PRIu32, report->group);
@@ -235,6 +241,7 @@ static enum tl_err verify_table(struct inspect *inspect, struct table *table,
         table_reader_end(reader);
     }
     if (err == TL_OK) err = file_check_offline(report->table_dir, report->group, fault);
+
     const struct table_totals *totals = &report->totals;
     progress_end(&progress, totals->items_count, "items", err);
     table_reader_destroy(reader);
@@ -269,6 +276,7 @@ static void check_table(struct inspect *inspect, struct group_report *report)
                                               .is_read_only = true};
         err = table_open(&options, &table, &fault);
     }
+
     if (err == TL_ERR_NOT_FOUND) {
         const struct log_group_info *info = &report->info;
         /* A node creates the table before it appends any entry other than the genesis. */
@@ -278,6 +286,7 @@ static void check_table(struct inspect *inspect, struct group_report *report)
                      info->base.index == 0 ? "but the log reaches back to the beginning"
                                            : "and the log does not reach back to the beginning");
     }
+
     if (err == TL_OK) err = check_open_table(inspect, table, report, &fault);
     if (err != TL_OK) add_damage(inspect, &fault);
     table_close(table);
@@ -294,12 +303,14 @@ static void print_identity(const struct inspect *inspect)
         (void)printf("format      %u\naddress     %s\nstore id    %s\n",
                      data_dir_formats(inspect->dir), data_dir_address(inspect->dir), id);
     }
+
     if (inspect->has_cluster_id) {
         store_id_format(&inspect->cluster_id, id);
         (void)printf("cluster id  %s\n", id);
     } else {
         (void)printf("cluster id  -\n");
     }
+
     if (inspect->is_diverged) {
         (void)printf("diverged    group %" PRIu32 " from index %" PRIu64
                      " on: no node serves from this directory\n",
@@ -318,6 +329,7 @@ static void print_logs(const struct inspect *inspect)
                                         "VOTE",  "COMMIT", "BYTES", "LAST-HASH"};
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
         const struct group_report *report = &inspect->groups[i];
         const struct log_group_info *info = &report->info;
@@ -325,6 +337,7 @@ static void print_logs(const struct inspect *inspect)
         char vote[RAFT_ID_TEXT_BYTES];
         hash_format(report->last_hash, hash);
         raft_id_format(info->hard_state.vote, vote);
+
         uint32_t row = table.rows_count;
         cli_table_set(&table, row, 0, "%" PRIu32, report->group);
         cli_table_set(&table, row, 1, "%" PRIu64, info->base.index + 1);
@@ -336,6 +349,7 @@ static void print_logs(const struct inspect *inspect)
         cli_table_set(&table, row, 7, "%" PRIu64, report->log_bytes);
         cli_table_set(&table, row, 8, "%s", hash);
     }
+
     cli_table_print(&table);
     (void)printf("\n");
 }
@@ -352,12 +366,14 @@ static void print_tables(const struct inspect *inspect)
                                         "ROWS",  "RECORDS", "BYTES", "DIGEST"};
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
         const struct group_report *report = &inspect->groups[i];
         uint32_t row = table.rows_count;
         cli_table_set(&table, row, 0, "%" PRIu32, report->group);
         cli_table_set(&table, row, 1, "%s", report->has_table ? last_name(report->table_dir) : "-");
         if (!report->has_table) continue;
+
         char digest[HASH_TEXT_BYTES];
         hash_format(report->state.rows_digest, digest);
         cli_table_set(&table, row, 2, "%" PRIu64, report->state.index);
@@ -367,6 +383,7 @@ static void print_tables(const struct inspect *inspect)
         cli_table_set(&table, row, 6, "%" PRIu64, report->totals.bytes);
         cli_table_set(&table, row, 7, "%s", digest);
     }
+
     cli_table_print(&table);
     (void)printf("\n");
 }
@@ -378,6 +395,7 @@ static void print_text(const struct inspect *inspect)
         print_logs(inspect);
         print_tables(inspect);
     }
+
     for (uint32_t i = 0; i < TL_MIN(inspect->damages_count, DAMAGES_MAX); i++) {
         const struct tl_fault *fault = &inspect->damages[i];
         (void)printf("DAMAGED %s", fault->file);
@@ -390,6 +408,7 @@ static void print_text(const struct inspect *inspect)
         backup_print_ranges(stdout, "LOST in ", report->group, &report->lost,
                             BACKUP_RANGES_SHOWN_MAX);
     }
+
     if (inspect->damages_count == 0) (void)printf("Every record and row is as it was written.\n");
 }
 
@@ -475,6 +494,7 @@ static void print_json(const struct inspect *inspect)
     if (inspect->has_cluster_id) put_store_id(root, "cluster_id", &inspect->cluster_id);
     if (inspect->is_diverged) put_number(root, "diverged_from", inspect->diverged_index);
     if (inspect->is_refused) cli_json_put(root, "refused", json_true());
+
     json_t *groups = json_array(), *lost = json_array();
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
         (void)json_array_append_new(groups, json_of_group(&inspect->groups[i]));
@@ -482,12 +502,14 @@ static void print_json(const struct inspect *inspect)
     }
     cli_json_put(root, "groups", groups);
     cli_json_put(root, "lost", lost);
+
     json_t *damages = json_array();
     for (uint32_t i = 0; i < TL_MIN(inspect->damages_count, DAMAGES_MAX); i++) {
         (void)json_array_append_new(damages, json_of_damage(&inspect->damages[i]));
     }
     cli_json_put(root, "damage", damages);
     cli_json_put(root, "ok", json_boolean(inspect->damages_count == 0));
+
     cli_print_json(root);
     json_decref(root);
 }
@@ -616,9 +638,12 @@ static void inspect_close(struct inspect *inspect)
 
 int cli_inspect(struct cli *cli)
 {
+    /* The memory is shared, so that the child processes can store their results in it. */
     struct inspect *inspect =
         mmap(NULL, sizeof *inspect, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     TL_ASSERT(inspect != MAP_FAILED);
+
+    /* A damaged identity is reported, and does not prevent the other checks. */
     struct tl_fault fault;
     enum tl_err err = data_dir_open_to_read(cli->args[0], NULL, &inspect->dir, &fault);
     inspect->has_identity = err == TL_OK;
@@ -634,15 +659,18 @@ int cli_inspect(struct cli *cli)
                           err == TL_ERR_OLDER_FORMAT;
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
+
     inspect->format = cli->format;
     (void)snprintf(inspect->log_dir, sizeof inspect->log_dir, "%s/log",
                    data_dir_path(inspect->dir));
     check_directory(inspect);
+
     if (inspect->format == CLI_FORMAT_JSON) {
         print_json(inspect);
     } else {
         print_text(inspect);
     }
+
     int code = inspect->damages_count == 0 ? TRILITH_OK : TRILITH_ERROR;
     inspect_close(inspect);
     return code;

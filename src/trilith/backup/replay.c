@@ -172,6 +172,7 @@ static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *sn
     struct snapshot_stage *stage = NULL;
     enum tl_err err = TL_OK;
     uint64_t bytes = 0;
+
     for (uint32_t number = 0; number < info->chunks_count && err == TL_OK; number++) {
         struct buf *chunk = NULL;
         err = snapshot_read(snapshot, number, 0, &chunk, replay->fault);
@@ -183,6 +184,7 @@ static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *sn
         progress_draw_bytes(&progress, bytes, info->bytes);
     }
     progress_clear(&progress);
+
     if (err == TL_OK) return snapshot_stage_finish(stage, replay->fault);
     snapshot_stage_abort(stage);
     return err;
@@ -300,6 +302,7 @@ static enum tl_err apply_batch(struct replay *replay, raft_index last)
     enum tl_err err =
         log_reader_read(replay->reader, replay->group, state->index + 1, last, replay->batch_max,
                         READ_BYTES_MAX, entries, &count, replay->fault);
+
     if (err == TL_ERR_CORRUPT && replay->batch_max > 1) {
         replay->batch_max = 1; /* A failed read returns none of the entries before the damage. */
         return TL_OK;
@@ -309,12 +312,14 @@ static enum tl_err apply_batch(struct replay *replay, raft_index last)
         return TL_OK;
     }
     if (err != TL_OK) return err;
+
     if (count == 0) return fail(replay, replay->log_dir, state->index + 1, "an entry is missing");
     if (state->index > 0 &&
         !hash_equal(log_reader_previous_hash(replay->reader), state->chain_hash)) {
         err = fail(replay, replay->table_dir, state->index,
                    "table and log disagree about the table's last entry");
     }
+
     for (uint32_t i = 0; i < count; i++) {
         if (err == TL_OK) err = replay_apply(replay, entries[i]);
         buf_release(entries[i]);
@@ -406,10 +411,13 @@ static enum tl_err replay_steps(struct replay *replay, const struct data_dir *di
     err = log_reader_create(replay->log, &replay->reader);
     if (err != TL_OK) return fail_reader(replay->log_dir, replay->group, err, replay->fault);
     replay->result->is_log_open = true;
+
     err = log_store_recover(replay->log, replay->group, &replay->info, replay->fault);
     if (err != TL_OK || !replay->info.exists || replay->info.last_index == 0) return err;
+
     replay->result->has_replica = true;
     find_genesis(replay);
+
     err = check_not_diverged(replay, dir);
     if (err == TL_OK) err = copy_table(replay, dir, copy_dir);
     return err == TL_OK ? update_copy(replay, copy_dir, apply_log) : err;
@@ -522,6 +530,7 @@ static enum tl_err apply_salvaged_log(struct replay *replay)
                               .defect = "the table's state row is lost, so the log is not used"};
     replay->taint =
         (struct taint){.table = &replay->salvage, .state = &replay->state, .rows = replay->rows};
+
     /* Without its locks, it is unknown which commands the tablet has refused. */
     static const uint8_t kinds[] = {ENV_KEY_INTENT, ENV_KEY_INTENT + 1};
     if (key_ranges_overlap(&replay->salvage.lost, bytes_make(kinds, 1), bytes_make(kinds + 1, 1))) {
@@ -530,11 +539,13 @@ static enum tl_err apply_salvaged_log(struct replay *replay)
         log_salvage(replay->log_dir, &log);
     }
     if (replay->err != TL_OK) return replay->err;
+
     replay->result->last_index = TL_MAX(log.known_index, state->index);
     if (state->index == replay->index_max) log.defect = NULL; /* no wanted entry is lost */
     if (state->index == 0 && log.defect != NULL)
         return fail(replay, replay->log_dir, 0, log.defect);
     replay->result->has_replica = state->index > 0;
+
     enum tl_err err = flush(replay);
     if (err == TL_OK && log.defect != NULL) {
         replay->result->cut_index = state->index;
@@ -554,10 +565,12 @@ static enum tl_err salvage_steps(struct replay *replay, const struct data_dir *d
     if (err == TL_OK) {
         err = table_salvage(replay->table_dir, replay->group, copy_dir, table, replay->fault);
     }
+
     struct genesis genesis;
     if (table->conf != NULL && genesis_decode(buf_bytes(table->conf), &genesis) == TL_OK) {
         record_genesis(replay->result, &genesis);
     }
+
     if (err != TL_OK || table->lost.count > 0 || table->conf == NULL) {
         /* A log that begins with entry 1 can replace the table. */
         struct log_salvage log = {.group = replay->group};
@@ -571,6 +584,7 @@ static enum tl_err salvage_steps(struct replay *replay, const struct data_dir *d
             }
         }
     }
+
     if (err == TL_OK) err = check_not_diverged(replay, dir);
     if (table->conf != NULL) replay->info.conf = buf_acquire(table->conf);
     return err == TL_OK ? update_copy(replay, copy_dir, apply_salvaged_log) : err;

@@ -29,8 +29,8 @@ struct replay_result {
     raft_index last_index; /* the last entry that the log is known to have */
     /* the entry that is being applied, or that the state machine has refused; or 0 */
     raft_index applying_index;
-    bool
-        is_past_stop; /* true if the replay has failed because the table has the entry stop_index */
+    /* true if the replay has failed because the table has the entry stop_index */
+    bool is_past_stop;
     struct tl_fault fault;
 };
 

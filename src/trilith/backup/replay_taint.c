@@ -148,6 +148,8 @@ static bool visit_txn(struct taint *taint, const struct txn *txn, bool is_skippe
     bool is_unknown = false;
     for (uint32_t i = 0; i < txn->conditions_count && !is_unknown; i++)
         is_unknown = visit_condition(taint, &txn->conditions[i]);
+
+    /* Both branches count, because it may be unknown which of them was executed. */
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             const struct txn_op *op = &txn->ops[branch][i];
@@ -219,6 +221,7 @@ static bool visit_finish(struct taint *taint, const struct command *command, boo
         attempt_item_decode(env_key, value, &intent) != TL_OK) {
         return false;
     }
+
     struct txn *part = txn_of_command(&(struct command){.type = COMMAND_TXN, .value = intent.part});
     bool is_unknown = false;
     for (uint32_t i = 0; i < part->ops_count[step.outcome]; i++) {
@@ -281,6 +284,8 @@ static bool visit_command(struct taint *taint, const struct command *command,
     default:
         break;
     }
+
+    /* The remaining commands write a single key. */
     bool is_unknown = visit_key(taint, command->key, USE_WRITE, is_skipped);
     return is_unknown || visit_lease(taint, command->lease, false) ||
            (command->condition == CONDITION_REVISION &&
@@ -337,6 +342,8 @@ static struct buf *encode_substitute(const struct command *command)
         buf_release(value);
         return entry;
     }
+
+    /* No row has this revision, so the condition fails whatever the key is. */
     return command_encode(&(struct command){
         .type = COMMAND_DELETE,
         .key = bytes_of("-"),
@@ -373,6 +380,7 @@ enum tl_err taint_apply(struct taint *taint, const struct buf *entry)
         command_decode(entry_payload(entry), &command) != TL_OK) {
         return kv_state_apply(taint->state, taint->rows, entry, NULL);
     }
+
     struct group_state *group = &taint->state->group;
     group->lease_time_us = TL_MAX(group->lease_time_us, command.stamp_us);
     bool may_be_unexecuted = is_execution_unknown(taint, &command, entry_time_us(entry));
@@ -382,6 +390,7 @@ enum tl_err taint_apply(struct taint *taint, const struct buf *entry)
         taint->table->has_lost_expiry |= command.is_timed && command.type != COMMAND_FINISH;
     }
     if (taint->err != TL_OK) return taint->err;
+
     /* The value of a plain put is certain, although its version is not. The key stays in the
      * losses, but the value is kept for the case that no other backup has it. */
     bool is_plain_put = command.type == COMMAND_PUT && command.condition == CONDITION_NONE &&

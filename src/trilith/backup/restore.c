@@ -78,6 +78,8 @@ static bool open_input(struct restore *restore, const char *path)
     uint32_t index = restore->inputs_count++;
     struct backup_input *input = &restore->inputs[index];
     if (!backup_input_open(input, "restore", path)) return false;
+
+    /* Several inputs are merged in a second pass, which a pipe does not allow. */
     if (!input->is_file && restore->cli->args_count > 1) {
         (void)fprintf(stderr,
                       "trilith: restore: %s can be read only once; several backups must be "
@@ -85,6 +87,7 @@ static bool open_input(struct restore *restore, const char *path)
                       input->name);
         return false;
     }
+
     restore->heads[index] = backup_reader_summary(input->reader)->head;
     for (uint32_t i = 0; i < index; i++) {
         if (is_same_cluster(&restore->heads[i], &restore->heads[index])) continue;
@@ -213,6 +216,8 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
 {
     const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
     uint64_t deadline_ms = backup_clock_ms() + restore->cli->timeout_ms;
+
+    /* Every request of a restore is idempotent, so it may be repeated after an unknown outcome. */
     struct trilith_response response;
     enum trilith_status status;
     for (;;) {
@@ -225,9 +230,11 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
         trilith_response_clear(&response);
         backup_pause();
     }
+
     json_t *root = NULL;
     if (status == TRILITH_OK) {
         root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
+        /* This message is used only if the parsing has failed. */
         (void)snprintf(response.message, sizeof response.message, "the response is not JSON");
     }
     if (root == NULL) record_failure(restore, &response);
@@ -309,11 +316,14 @@ static bool seal_and_end(struct restore *restore, struct trilith_client *client)
                        ",\"time_us\":%" PRIu64 "}",
                        target->rows_count, digest, restore->revision,
                        oldest_state_time_us(restore));
+
         json_t *sealed = post_json(restore, client, path, body);
         if (sealed == NULL) return false;
         json_decref(sealed);
     }
+
     if (!send_tokens(restore, client)) return false;
+
     json_t *ended = post_json(restore, client, "/v1/restore/end", "{}");
     bool is_ended = ended != NULL;
     json_decref(ended);
@@ -427,12 +437,14 @@ static void add_missing_leases(struct restore *restore)
     const size_t size = sizeof(uint64_t);
     const struct text *needed = &restore->needed_leases, *sent = &restore->sent_leases;
     if (needed->count > 0) qsort(needed->data, needed->count / size, size, compare_ids);
+
     for (size_t at = 0; at < needed->count; at += size) {
         const uint8_t *id = needed->data + at;
         if (at > 0 && compare_ids(id - size, id) == 0) continue;
         if (sent->count > 0 && bsearch(id, sent->data, sent->count / size, size, compare_ids)) {
             continue;
         }
+
         const struct lease lease = {.id = get_u64_be(id), .ttl_s = 1, .deadline_us = 1};
         uint8_t key[ENV_KEY_BYTES_MAX], value[LEASE_BYTES_MAX];
         add_item(restore, target_of_lease(restore, lease.id),
@@ -480,16 +492,19 @@ static bool take_item(void *context, const struct backup_input *input,
     uint64_t lease_time_us =
         TL_MAX(newest->lease_time_us, state_of(input, item->group)->lease_time_us);
     uint8_t kind = item->env_key.data[0];
+
     uint64_t unshardable = restore->targets_count > 1 ? unshardable_lease_of(item) : 0;
     if (unshardable != 0) {
         report_unshardable(unshardable);
         return false;
     }
+
     if (kind == ENV_KEY_ROW && is_older) list_older(restore, input, item);
     if (kind == ENV_KEY_ROW && item->group == 0) {
         /* The other rows of group 0 describe the old cluster, and are not restored. */
         return backup_tokens_take(&restore->tokens, input, item);
     }
+
     if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
         restore_intents_add(&restore->intents, item->env_key, item->value, newest, is_older);
     }
@@ -509,17 +524,23 @@ static bool send_rows(struct restore *restore)
     restore->pool = client_pool_create(clients, REQUESTS_MAX, send_batch, restore);
     bool is_ok = restore->pool != NULL;
     if (!is_ok) (void)fprintf(stderr, "trilith: restore: threads cannot be created\n");
+
+    /* The rows of intents and the missing leases are known only after the last item. So are the
+     * states of a pipe's groups. */
     is_ok = is_ok && backup_merge_read(&restore->merge, take_item, restore);
     if (is_ok) restore_intents_end(&restore->intents, add_row, restore);
     if (is_ok) add_missing_leases(restore);
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         record_revisions(restore, &restore->inputs[i]);
     }
+
     for (uint32_t i = 0; i < restore->targets_count; i++) {
         struct batch *batch = TL_TAKE(&restore->targets[i].batch);
         if (batch != NULL && is_ok) client_pool_submit(restore->pool, TL_TAKE(&batch));
         free(batch);
     }
+
+    /* Destroying the pool waits for its requests, so only then is the result known. */
     client_pool_destroy(TL_TAKE(&restore->pool));
     for (uint32_t i = 0; i < REQUESTS_MAX; i++) trilith_client_destroy(clients[i]);
     if (!atomic_load(&restore->is_failed)) return is_ok;
@@ -567,7 +588,7 @@ static void await_members(struct cli *cli)
     cli_survey_end(&survey);
 }
 
-/* Returns a new JSON array with the names of the tokens that were kept out, or of the others. */
+/* Returns a new JSON array with the names of the tokens that have a conflict, or of the others. */
 static json_t *list_names(const struct backup_tokens *tokens, bool has_conflict)
 {
     json_t *names = json_array();
@@ -627,6 +648,7 @@ static void print_summary(const struct restore *restore)
     for (uint32_t i = 0; i < restore->targets_count; i++) {
         keys_count += restore->targets[i].rows_count;
     }
+
     if (restore->cli->format == CLI_FORMAT_JSON) {
         json_t *root = json_pack("{s:I,s:o,s:o,s:o,s:o}", "keys", (json_int_t)keys_count,
                                  "missing_groups", backup_groups_json(restore->missing),
@@ -641,6 +663,7 @@ static void print_summary(const struct restore *restore)
         json_decref(root);
         return;
     }
+
     char groups[BACKUP_GROUPS_TEXT_BYTES] = "";
     if (restore->missing != 0) backup_format_groups(restore->missing, groups);
     (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
@@ -650,6 +673,7 @@ static void print_summary(const struct restore *restore)
                      " completed, %" PRIu64 " dropped.\n",
                      intents->completed_count, intents->dropped_count);
     }
+
     print_sources(restore);
     print_tokens(&restore->tokens);
     if ((restore->missing & 1) != 0) {
@@ -698,6 +722,7 @@ int cli_restore(struct cli *cli)
     for (int i = 0; i < cli->args_count && is_ok; i++) is_ok = open_input(&restore, cli->args[i]);
     is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
             restore_cluster(&restore);
+
     if (is_ok) {
         await_members(cli);
         print_summary(&restore);
@@ -706,6 +731,7 @@ int cli_restore(struct cli *cli)
                                   "enforced: anyone can read and change all data\n");
         }
     }
+
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
     backup_tokens_clear(&restore.tokens);
     restore_intents_clear(&restore.intents);

@@ -42,6 +42,7 @@ void restore_intents_add(struct restore_intents *intents, struct bytes env_key, 
         intents->dropped_count++;
         return;
     }
+
     intents->all = reallocarray(intents->all, intents->count + 1, sizeof intents->all[0]);
     TL_ASSERT(intents->all != NULL);
     struct open_intent *intent = &intents->all[intents->count++];
@@ -100,6 +101,7 @@ void restore_intents_end(struct restore_intents *intents,
 {
     const size_t size = sizeof(struct commit), count = intents->commits.count / size;
     if (count > 0) qsort(intents->commits.data, count, size, compare_commits);
+
     for (size_t i = 0; i < intents->count; i++) {
         struct open_intent *intent = &intents->all[i];
         const struct commit wanted = {.id = intent->item.id};
@@ -109,6 +111,9 @@ void restore_intents_end(struct restore_intents *intents,
         if (commit != NULL) execute(intent, commit->branch);
         intents->completed_count += commit != NULL;
         intents->dropped_count += commit == NULL;
+
+        /* The rows were withheld from the caller, so they are passed on for a dropped intent
+         * too. */
         for (const struct locked_row *at = intent->rows; at != NULL; at = at->next) {
             if (at->row == NULL) continue;
             on_row(context, buf_bytes(at->env_key), buf_bytes(at->row),

@@ -24,7 +24,7 @@ struct restore_intents {
     struct text commits;   /* an array of struct commit */
 };
 
-/* Takes an intent or a commit record that has passed its checks, with the state of its tablet. An
+/* Adds an intent or a commit record that has passed its checks, with the state of its tablet. An
  * intent with is_older is dropped, because the tablet may have executed it since. */
 void restore_intents_add(struct restore_intents *intents, struct bytes env_key, struct bytes value,
                          const struct group_state *state, bool is_older);
@@ -33,8 +33,8 @@ void restore_intents_add(struct restore_intents *intents, struct bytes env_key, 
 bool restore_intents_take_row(struct restore_intents *intents, struct bytes env_key,
                               struct bytes row);
 
-/* Executes the intents that have committed, and passes the resulting rows and the other rows that
- * were taken to on_row, with the lease clock of their tablet. */
+/* Executes the intents that have committed. Passes the resulting rows, and the other rows that were
+ * kept, to on_row with the lease clock of their tablet. */
 void restore_intents_end(struct restore_intents *intents,
                          void (*on_row)(void *context, struct bytes env_key, struct bytes row,
                                         uint64_t lease_time_us),

@@ -42,6 +42,7 @@ static const char *describe_request(json_t *body, const struct cli *cli)
         if (text == NULL) return "the argument must be text in UTF-8";
         cli_json_put(body, is_action(cli, "record") ? "destination" : "holder", text);
     }
+
     if (is_action(cli, "record")) {
         cli_json_put(body, "bytes", json_integer(options->bytes));
         cli_json_put(body, "duration", json_integer(options->duration_s));
@@ -117,9 +118,11 @@ int cli_schedule(struct cli *cli)
         (void)fprintf(stderr, "trilith: schedule: %s\n", mistake);
         return TRILITH_USAGE;
     }
+
     struct trilith_response response;
     enum trilith_status status = send_request(cli, body, &response);
     json_decref(body);
+
     json_t *root = NULL;
     int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, "schedule");
     if (code == TRILITH_OK) root = cli_parse_json(&response);
@@ -128,6 +131,7 @@ int cli_schedule(struct cli *cli)
     } else if (code == TRILITH_OK && is_action(cli, "claim")) {
         code = print_name(root);
     }
+
     json_decref(root);
     trilith_response_clear(&response);
     return code;

@@ -95,12 +95,14 @@ static void print_json(const struct backup_input *input, const struct backup_tok
     const struct backup_head *head = &summary->head;
     char id[HASH_TEXT_BYTES];
     store_id_format(&head->cluster_id, id);
+
     json_t *groups = json_array();
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         if ((head->groups >> group & 1) == 0) continue;
         (void)json_array_append_new(groups, backup_group_json(input, group));
         backup_append_ranges(skipped, group, &summary->losses.skipped[group]);
     }
+
     json_t *root = json_pack(
         "{s:I,s:I,s:s,s:I,s:b,s:o,s:o,s:o}", "keys", (json_int_t)backup_keys_count(summary),
         "bytes", (json_int_t)summary->bytes, "cluster_id", id, "time_us", (json_int_t)head->time_us,
@@ -110,6 +112,7 @@ static void print_json(const struct backup_input *input, const struct backup_tok
     TL_ASSERT(root != NULL);
     cli_json_put(root, "partial", json_boolean(head->is_partial));
     cli_json_put(root, "skipped", skipped);
+
     cli_print_json(root);
     json_decref(root);
 }
