@@ -30,7 +30,7 @@ static bool matches_key(struct bytes key, const struct entry_header *header, raf
            get_u64_be(key.data + 8) == header->index;
 }
 
-static void take_record(struct reading *reading, const struct lmdb_item *item)
+static void read_record(struct reading *reading, const struct lmdb_item *item)
 {
     struct log_salvage *salvage = reading->salvage;
     struct entry_header header;
@@ -61,7 +61,7 @@ static void take_record(struct reading *reading, const struct lmdb_item *item)
 }
 
 /* Raises known_index to the group's base, or to the commit index of its hard state. */
-static void take_bound(struct reading *reading, const struct lmdb_item *item)
+static void raise_known_index(struct reading *reading, const struct lmdb_item *item)
 {
     struct log_salvage *salvage = reading->salvage;
     raft_group group = salvage->group;
@@ -84,7 +84,7 @@ static void read_database(struct reading *reading, const struct lmdb_item *named
     }
     struct lmdb_item item;
     while (!reading->is_stopped && lmdb_walk_next(&walk, &item)) {
-        (has_entries ? take_record : take_bound)(reading, &item);
+        (has_entries ? read_record : raise_known_index)(reading, &item);
     }
 }
 

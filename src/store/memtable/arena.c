@@ -66,7 +66,7 @@ static void chunk_unmap(struct arena_chunk *chunk)
 
 /* Removes and returns a cached chunk of at least `bytes` that is at most a third larger. Returns
  * NULL if there is none. */
-static struct arena_chunk *take_kept(size_t bytes)
+static struct arena_chunk *reuse_kept(size_t bytes)
 {
     for (struct arena_chunk **link = &kept_chunks; *link != NULL; link = &(*link)->next) {
         size_t kept = (*link)->bytes;
@@ -77,7 +77,7 @@ static struct arena_chunk *take_kept(size_t bytes)
 
 static struct arena_chunk *chunk_acquire(size_t bytes)
 {
-    struct arena_chunk *chunk = take_kept(bytes);
+    struct arena_chunk *chunk = reuse_kept(bytes);
     if (chunk != NULL) return chunk;
     /* No cached chunk has a suitable size, so unmap one to free cache space for chunks that do. */
     if (kept_chunks != NULL) chunk_unmap(unlink_kept(&kept_chunks));

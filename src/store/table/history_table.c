@@ -55,7 +55,7 @@ static size_t measure_segment(struct place place, uint64_t *out_last)
     return bytes;
 }
 
-static void take_bytes(struct place *place, uint8_t *out_bytes, size_t count)
+static void place_read(struct place *place, uint8_t *out_bytes, size_t count)
 {
     for (size_t at = 0; at < count && place_settle(place);) {
         struct bytes piece =
@@ -81,7 +81,7 @@ bool history_delta_write(const struct history_trim *trim, history_on_item on_ite
             uint8_t value[HISTORY_ITEM_BYTES_MAX];
             uint8_t *part = value + HISTORY_ITEM_HEAD_BYTES;
             item.bytes = bytes_make(part, TL_MIN(left_bytes, HISTORY_PART_BYTES_MAX));
-            take_bytes(&place, part, item.bytes.count);
+            place_read(&place, part, item.bytes.count);
             left_bytes -= item.bytes.count;
 
             history_item_seal(&item, key, value);

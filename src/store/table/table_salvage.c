@@ -215,7 +215,7 @@ static bool is_history_item(const struct lmdb_item *item)
            (item->key.data[0] == ENV_KEY_HISTORY || item->key.data[0] == ENV_KEY_DELETIONS);
 }
 
-static void take_damaged(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
+static void record_damage(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
 {
     copy->has_damage = true;
     if (is_history_item(item)) {
@@ -260,10 +260,10 @@ static bool check_item(struct copy *copy, const struct lmdb_item *item)
 
 /* Copies an item that has its env key, or records it as damaged. stored_key is the key of its place
  * in the tree. */
-static void take_item(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
+static void salvage_item(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
 {
     if (!check_item(copy, item)) {
-        take_damaged(copy, stored_key, item);
+        record_damage(copy, stored_key, item);
         return;
     }
     copy->has_damage |= item->defect != NULL;
@@ -283,11 +283,11 @@ static void take_item(struct copy *copy, struct bytes stored_key, const struct l
     }
 }
 
-static void take_stored(struct copy *copy, struct lmdb_item item)
+static void salvage_stored(struct copy *copy, struct lmdb_item item)
 {
     const struct bytes key = item.key;
     if (stored_key_is_plain(key)) {
-        take_item(copy, key, &item);
+        salvage_item(copy, key, &item);
         return;
     }
     bool is_valid = item.value.data != NULL && segment_is_valid(key, item.value);
@@ -296,7 +296,7 @@ static void take_stored(struct copy *copy, struct lmdb_item item)
         pass_key(copy, key);
         (stored_key_is_child(key) ? keep_inner_stub : check_top_stub)(copy, key);
     } else if (is_valid && leaf_item_decode(item.value, &item.key, &item.value)) {
-        take_item(copy, key, &item);
+        salvage_item(copy, key, &item);
     } else {
         copy->has_damage = copy->is_in_gap = true;
     }
@@ -396,7 +396,7 @@ static void read_tree(struct copy *copy, const struct lmdb_version *version, str
 {
     struct lmdb_walk walk = {.tree = version->main, .seen = seen};
     struct lmdb_item item;
-    while (copy->err == TL_OK && lmdb_walk_next(&walk, &item)) take_stored(copy, item);
+    while (copy->err == TL_OK && lmdb_walk_next(&walk, &item)) salvage_stored(copy, item);
 }
 
 /* Adds the free pages and the pages of their list to a set. Each value of the list is a count,

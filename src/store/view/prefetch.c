@@ -256,7 +256,8 @@ static void add_referenced(struct prefetch *prefetch, struct bytes env_key, stru
 
 /* Counts an item of which read_bytes have been read, and adds a task for the lease of a row.
  * `header` is zeroed unless the item is a row. */
-static void take_item(struct prefetch *prefetch, const struct row_header *header, size_t read_bytes)
+static void account_item(struct prefetch *prefetch, const struct row_header *header,
+                         size_t read_bytes)
 {
     prefetch->units[prefetch->unit].items_count++;
     prefetch->units[prefetch->unit].bytes += read_bytes;
@@ -290,7 +291,8 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     if (is_whole) touch(value);
     walk->items_count++;
     walk->bytes += env_key.count - 1 + (range->has_no_values ? 0 : header.value_bytes);
-    take_item(prefetch, &header, is_whole ? value.count : TL_MIN(value.count, SMALLEST_PAGE_BYTES));
+    account_item(prefetch, &header,
+                 is_whole ? value.count : TL_MIN(value.count, SMALLEST_PAGE_BYTES));
     if (range->follows_references) add_referenced(prefetch, env_key, value);
     return true;
 }
@@ -327,7 +329,7 @@ static bool read_key(struct prefetch *prefetch, const struct task *task, bool de
     bool is_allowed = task->is_unlimited || !is_unit_full(&prefetch->units[prefetch->unit]);
     bool is_whole = is_small || (needs_pages && is_allowed &&
                                  view_get(prefetch->reader, env_key, &value, NULL) == TL_OK);
-    take_item(prefetch, &header, is_whole ? header.value_bytes : 0);
+    account_item(prefetch, &header, is_whole ? header.value_bytes : 0);
     return true;
 }
 

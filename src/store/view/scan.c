@@ -159,7 +159,7 @@ enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
     return TL_OK;
 }
 
-static bool take_row(struct walk_state *state, struct bytes key, struct bytes row)
+static bool emit_row(struct walk_state *state, struct bytes key, struct bytes row)
 {
     TL_ASSERT(row.data != NULL); /* deleted keys have no row */
     struct scan_page *page = state->page;
@@ -183,7 +183,7 @@ static bool take_row(struct walk_state *state, struct bytes key, struct bytes ro
     return true;
 }
 
-static void take_folder(struct walk_state *state, struct bytes folder)
+static void emit_folder(struct walk_state *state, struct bytes folder)
 {
     struct scan_page *page = state->page;
     state->folder = folder;
@@ -226,10 +226,10 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     set_next(page, key);
     if (!is_row) return true;
     if (folder.count > 0) {
-        take_folder(state, folder);
+        emit_folder(state, folder);
         return false;
     }
-    if (page->on_row != NULL && !take_row(state, key, row)) return false;
+    if (page->on_row != NULL && !emit_row(state, key, row)) return false;
     page->rows_count++;
     return true;
 }

@@ -435,7 +435,7 @@ void views_collect(struct views *views)
 
 /* ---- Readers: any thread ------------------------------------------------------------------- */
 
-static struct slot *slot_take(struct views *views)
+static struct slot *slot_acquire(struct views *views)
 {
     for (uint32_t i = 0; i < VIEW_READERS_MAX; i++) {
         bool expected = false;
@@ -467,7 +467,7 @@ enum tl_err view_table_reader_create(struct table *table, struct table_reader **
 
 enum tl_err view_reader_create(struct views *views, struct view_reader **out_reader)
 {
-    struct slot *slot = slot_take(views);
+    struct slot *slot = slot_acquire(views);
     if (slot == NULL) {
         return TL_ERR_FULL;
     }
@@ -510,7 +510,7 @@ void view_reader_destroy(struct view_reader *reader)
 
 /* Takes the table reader out of the slot, or creates a new one if the slot has no reader of the
  * pinned view's table. */
-static enum tl_err take_table_reader(struct view_reader *reader, struct tl_fault *out_fault)
+static enum tl_err acquire_table_reader(struct view_reader *reader, struct tl_fault *out_fault)
 {
     TL_ASSERT(reader->view != NULL); /* the pin keeps the table from being retired */
     struct table *table = reader->view->use->table;
@@ -546,7 +546,7 @@ static bool try_begin(struct view_reader *reader, enum tl_err *out_err, raft_ind
     /* lower only during views_install() */
     reader->applied = TL_MAX(reader->applied, reader->view->base);
     at_step(3);
-    *out_err = take_table_reader(reader, out_fault);
+    *out_err = acquire_table_reader(reader, out_fault);
     if (*out_err == TL_OK) *out_err = table_reader_begin(reader->table, out_index, out_fault);
     at_step(4);
     return *out_err != TL_OK || *out_index <= reader->applied;

@@ -43,8 +43,8 @@ static bool next_key(const struct walk *walk, struct bytes *out_key)
 /* Gets the value of `key`, which is at a cursor, and advances all cursors that are at it.
  * *out_value has no data when the key is deleted. The value stays valid, because memtables and the
  * map do not move in memory. */
-static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *out_value,
-                            struct tl_fault *out_fault)
+static enum tl_err consume_key(struct walk *walk, struct bytes key, struct bytes *out_value,
+                               struct tl_fault *out_fault)
 {
     bool is_taken = false;
     for (uint32_t i = 0; i < walk->memtables_count; i++) {
@@ -83,7 +83,7 @@ enum tl_err view_walk_at(const struct view *view, struct table_reader *table, ra
     bool is_wanted = true;
     while (err == TL_OK && is_wanted && next_key(&walk, &key)) {
         struct bytes value;
-        err = take_key(&walk, key, &value, out_fault);
+        err = consume_key(&walk, key, &value, out_fault);
         if (err == TL_OK) is_wanted = on_item(context, key, value);
     }
     table_cursor_close(&walk.table);
