@@ -122,8 +122,8 @@ struct backup_tokens {
 };
 
 /* Adds the item to the list if it is a token. Returns false if the token is malformed. */
-bool backup_tokens_take(struct backup_tokens *tokens, const struct backup_input *input,
-                        const struct backup_item *item);
+bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_input *input,
+                           const struct backup_item *item);
 /* Returns a new JSON array with the descriptions of all tokens. */
 struct json_t *backup_tokens_json(const struct backup_tokens *tokens);
 /* Prints the heading and a table of the tokens without a conflict, unless there are none. */

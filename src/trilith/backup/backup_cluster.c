@@ -363,8 +363,8 @@ static enum outcome rewind_output(struct fetch *fetch, raft_group group)
 
 /* Processes chunk 0 of a snapshot. Snapshots with equal ids have the same chunks, so a partly
  * written group resumes if the id is unchanged, and otherwise restarts. */
-static enum outcome take_first_chunk(struct fetch *fetch, const struct held *held,
-                                     struct bytes chunk, uint32_t *out_chunks_count)
+static enum outcome handle_first_chunk(struct fetch *fetch, const struct held *held,
+                                       struct bytes chunk, uint32_t *out_chunks_count)
 {
     struct snapshot_info info;
     enum tl_err err = snapshot_info_decode(chunk, &info);
@@ -391,8 +391,8 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
 }
 
 /* Writes the chunk of a finished request, or records why the request failed. */
-static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *get,
-                               uint32_t *chunks_count)
+static enum outcome handle_chunk(struct fetch *fetch, const struct chunk_request *get,
+                                 uint32_t *chunks_count)
 {
     fetch->progress_ms = TL_MAX(fetch->progress_ms, get->busy_ms);
     if (!get->is_ok) {
@@ -400,7 +400,7 @@ static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *
         return OUTCOME_RETRY;
     }
     struct bytes chunk = bytes_make(get->response.body, get->response.body_bytes);
-    return get->number == 0 ? take_first_chunk(fetch, get->held, chunk, chunks_count)
+    return get->number == 0 ? handle_first_chunk(fetch, get->held, chunk, chunks_count)
                             : write_chunk(fetch, get->held, chunk);
 }
 
@@ -432,7 +432,7 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
         next = (struct chunk_request){.held = held, .number = number + 1};
         next.is_wanted = current.is_ok && next.number < chunks_count && !backup_is_interrupted();
         client_pool_submit(pool, &next);
-        outcome = take_chunk(fetch, &current, &chunks_count);
+        outcome = handle_chunk(fetch, &current, &chunks_count);
         trilith_response_clear(&current.response);
 
         if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
@@ -527,7 +527,7 @@ static bool register_tablet(struct fetch *fetch, raft_group tablet, uint64_t che
 }
 
 /* Registers a snapshot of each tablet, takes the checkpoint, and records its indexes. */
-static bool take_checkpoint(struct fetch *fetch)
+static bool request_checkpoint(struct fetch *fetch)
 {
     uint64_t checkpoint = 0;
     while (checkpoint <= CHECKPOINT_ANY) {
@@ -574,7 +574,7 @@ static enum outcome attempt_tablets(struct fetch *fetch)
 {
     fetch->culprit = NULL;
     fetch->lacks_checkpoint = fetch->is_busy = false;
-    enum outcome outcome = take_checkpoint(fetch) ? OUTCOME_DONE : OUTCOME_RETRY;
+    enum outcome outcome = request_checkpoint(fetch) ? OUTCOME_DONE : OUTCOME_RETRY;
 
     /* The loop continues after a failure, to release the remaining snapshots. */
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {

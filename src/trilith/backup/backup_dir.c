@@ -160,7 +160,7 @@ static void catch_crashes(void)
 
 /* Reports that a group could not be replayed. Returns false if the whole backup must fail, and true
  * if only this group is omitted. */
-static bool take_failure(struct rescue *rescue, raft_group group, int status)
+static bool handle_failure(struct rescue *rescue, raft_group group, int status)
 {
     const struct report *report = rescue->report;
     struct tl_fault fault = report->result.fault;
@@ -267,7 +267,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     }
     if (result->has_replica && group > 1) rescue->head.data_groups_count = TABLETS_COUNT;
 
-    if (!report->is_finished || report->err != TL_OK) return take_failure(rescue, group, status);
+    if (!report->is_finished || report->err != TL_OK) return handle_failure(rescue, group, status);
     if (result->has_replica) rescue->head.groups |= 1u << group;
     report_stop(rescue, group);
     report_gaps(rescue, group);

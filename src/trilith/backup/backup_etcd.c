@@ -156,7 +156,7 @@ static bool add_row(struct conversion *conversion, struct bytes key, const Etcd_
     return is_added;
 }
 
-static bool take_key(struct conversion *conversion, const Etcd__KeyValue *pair)
+static bool convert_key(struct conversion *conversion, const Etcd__KeyValue *pair)
 {
     struct bytes key = bytes_make(pair->key.data, pair->key.len);
     if (bytes_compare(key, text_bytes(&conversion->next)) < 0)
@@ -186,7 +186,7 @@ static bool check_header(const struct conversion *conversion, const Etcd__Header
            fail_response(conversion, "it is from another cluster than the first response");
 }
 
-static bool take_page(struct conversion *conversion, const Etcd__RangeResponse *page)
+static bool convert_page(struct conversion *conversion, const Etcd__RangeResponse *page)
 {
     if (!check_header(conversion, page->header)) return false;
     if (conversion->revision == 0) {
@@ -195,7 +195,7 @@ static bool take_page(struct conversion *conversion, const Etcd__RangeResponse *
         conversion->keys_total = page->count;
     }
     for (size_t i = 0; i < page->n_kvs; i++) {
-        if (!take_key(conversion, page->kvs[i])) return false;
+        if (!convert_key(conversion, page->kvs[i])) return false;
     }
     if (page->more ? page->n_kvs == 0 || conversion->keys_count >= conversion->keys_total
                    : conversion->keys_count != conversion->keys_total) {
@@ -236,10 +236,10 @@ static bool read_keys(struct conversion *conversion)
             continue;
         }
 
-        bool is_taken = take_page(conversion, page);
+        bool is_converted = convert_page(conversion, page);
         has_more = page->more;
         etcd_free(page);
-        if (!is_taken) return false;
+        if (!is_converted) return false;
         limit = response->message.count < PAGE_BYTES ? TL_MIN(2 * limit, PAGE_KEYS_MAX)
                                                      : TL_MAX(limit / 2, 1);
     }

@@ -253,8 +253,8 @@ static const char *check_group(const struct position *position)
 }
 
 /* Checks the next chunk and moves past it. An error leaves the position unchanged. */
-static enum tl_err take_chunk(struct stream *stream, struct bytes source,
-                              struct snapshot_chunk *out_chunk)
+static enum tl_err accept_chunk(struct stream *stream, struct bytes source,
+                                struct snapshot_chunk *out_chunk)
 {
     struct position position = stream->position;
     TL_ASSERT(position.group < BACKUP_GROUPS_MAX);
@@ -370,7 +370,7 @@ enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
 {
     struct stream *stream = &writer->stream;
     struct snapshot_chunk decoded;
-    enum tl_err err = take_chunk(stream, chunk, &decoded);
+    enum tl_err err = accept_chunk(stream, chunk, &decoded);
     if (err != TL_OK) return err;
     if (stream->summary.bytes == 0) {
         uint8_t head[BACKUP_HEAD_BYTES];
@@ -567,7 +567,7 @@ static enum tl_err read_chunk(struct stream *stream, struct buf *buffer,
     err = read_hashed(stream, buffer->data, count);
     if (err != TL_OK) return err;
     buffer->count = count;
-    return take_chunk(stream, buf_bytes(buffer), out_chunk);
+    return accept_chunk(stream, buf_bytes(buffer), out_chunk);
 }
 
 enum tl_err backup_reader_next_chunk(struct backup_reader *reader, struct bytes *out_chunk)
@@ -590,7 +590,7 @@ static void read_item(struct reader *items, raft_group group, struct backup_item
 {
     out_item->group = group;
     bool is_item = snapshot_item_read(items, &out_item->env_key, &out_item->value);
-    TL_ASSERT(is_item); /* take_chunk() has checked the items. */
+    TL_ASSERT(is_item); /* accept_chunk() has checked the items. */
 }
 
 static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item *out_item,
@@ -619,7 +619,7 @@ static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item
 }
 
 /* Reads the next chunk of a run in the second pass. A snapshot's id covers the digests of its
- * items, and take_chunk() checks these digests. So a file that was damaged or replaced since the
+ * items, and accept_chunk() checks these digests. So a file that was damaged or replaced since the
  * first pass is refused, at the latest with the group's last chunk. */
 static enum tl_err read_run(struct backup_reader *reader, struct run *run)
 {

@@ -40,8 +40,8 @@ static json_t *describe(struct bytes name, const struct token *token)
     return root;
 }
 
-bool backup_tokens_take(struct backup_tokens *tokens, const struct backup_input *input,
-                        const struct backup_item *item)
+bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_input *input,
+                           const struct backup_item *item)
 {
     if (item->group != 0 || item->env_key.data[0] != ENV_KEY_ROW) return true;
     struct bytes key = bytes_skip(item->env_key, 1);

@@ -373,7 +373,7 @@ static uint64_t move_deadline(uint64_t deadline_us, uint64_t lease_time_us)
 static struct target *target_of_lease(struct restore *restore, uint64_t id)
 {
     if (restore->targets_count == 1) return &restore->targets[0];
-    TL_ASSERT(lease_id_tablet(id) != 0); /* take_item() has checked the lease. */
+    TL_ASSERT(lease_id_tablet(id) != 0); /* restore_item() has checked the lease. */
     return &restore->targets[lease_id_tablet(id) - 1];
 }
 
@@ -483,8 +483,8 @@ static void list_older(struct restore *restore, const struct backup_input *input
     key_ranges_clear(&key);
 }
 
-static bool take_item(void *context, const struct backup_input *input,
-                      const struct backup_item *item, bool is_older)
+static bool restore_item(void *context, const struct backup_input *input,
+                         const struct backup_item *item, bool is_older)
 {
     struct restore *restore = context;
     const struct group_state *newest =
@@ -502,14 +502,14 @@ static bool take_item(void *context, const struct backup_input *input,
     if (kind == ENV_KEY_ROW && is_older) list_older(restore, input, item);
     if (kind == ENV_KEY_ROW && item->group == 0) {
         /* The other rows of group 0 describe the old cluster, and are not restored. */
-        return backup_tokens_take(&restore->tokens, input, item);
+        return backup_tokens_collect(&restore->tokens, input, item);
     }
 
     if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
         restore_intents_add(&restore->intents, item->env_key, item->value, newest, is_older);
     }
     if (kind == ENV_KEY_ROW &&
-        !restore_intents_take_row(&restore->intents, item->env_key, item->value)) {
+        !restore_intents_keep_row(&restore->intents, item->env_key, item->value)) {
         add_row(restore, item->env_key, item->value, lease_time_us);
     }
     if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item, newest);
@@ -527,7 +527,7 @@ static bool send_rows(struct restore *restore)
 
     /* The rows of intents and the missing leases are known only after the last item. So are the
      * states of a pipe's groups. */
-    is_ok = is_ok && backup_merge_read(&restore->merge, take_item, restore);
+    is_ok = is_ok && backup_merge_read(&restore->merge, restore_item, restore);
     if (is_ok) restore_intents_end(&restore->intents, add_row, restore);
     if (is_ok) add_missing_leases(restore);
     for (uint32_t i = 0; i < restore->inputs_count; i++) {

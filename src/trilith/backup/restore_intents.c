@@ -64,7 +64,7 @@ static struct locked_row *find_row(struct open_intent *intent, struct bytes env_
     return *at;
 }
 
-bool restore_intents_take_row(struct restore_intents *intents, struct bytes env_key,
+bool restore_intents_keep_row(struct restore_intents *intents, struct bytes env_key,
                               struct bytes row)
 {
     raft_index writer = lock_set_writer(&intents->locks, bytes_skip(env_key, 1));

@@ -30,7 +30,7 @@ void restore_intents_add(struct restore_intents *intents, struct bytes env_key, 
                          const struct group_state *state, bool is_older);
 
 /* Keeps a copy of a row if an intent may write it. Returns false if the caller restores the row. */
-bool restore_intents_take_row(struct restore_intents *intents, struct bytes env_key,
+bool restore_intents_keep_row(struct restore_intents *intents, struct bytes env_key,
                               struct bytes row);
 
 /* Executes the intents that have committed. Passes the resulting rows, and the other rows that were

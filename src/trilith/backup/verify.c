@@ -82,10 +82,10 @@ struct verification {
     struct backup_tokens tokens;
 };
 
-static bool take_item(void *context, const struct backup_item *item)
+static bool collect_token(void *context, const struct backup_item *item)
 {
     struct verification *verification = context;
-    return backup_tokens_take(&verification->tokens, &verification->input, item);
+    return backup_tokens_collect(&verification->tokens, &verification->input, item);
 }
 
 static void print_json(const struct backup_input *input, const struct backup_tokens *tokens)
@@ -139,7 +139,7 @@ int cli_verify(struct cli *cli)
     struct verification verification = {.tokens = {.count = 0}};
     struct backup_input *input = &verification.input;
     bool is_intact = backup_input_open(input, "verify", cli->args[0]) &&
-                     backup_input_read(input, "verify", take_item, &verification);
+                     backup_input_read(input, "verify", collect_token, &verification);
     if (is_intact && cli->format == CLI_FORMAT_JSON) {
         print_json(input, &verification.tokens);
     } else if (is_intact) {

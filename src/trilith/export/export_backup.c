@@ -151,7 +151,7 @@ static bool on_item(void *context, const struct backup_item *item)
         restore_intents_add(&extraction->intents, item->env_key, item->value, state, false);
     }
     if (kind == ENV_KEY_ROW &&
-        !restore_intents_take_row(&extraction->intents, item->env_key, item->value)) {
+        !restore_intents_keep_row(&extraction->intents, item->env_key, item->value)) {
         add_row(extraction, item->env_key, item->value, state->lease_time_us);
     }
 

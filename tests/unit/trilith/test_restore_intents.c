@@ -54,7 +54,7 @@ static bool take_row(const char *env_key, const char *value)
 {
     uint8_t row[256];
     rows_fill(row, 5, bytes_of(value));
-    return restore_intents_take_row(&intents, bytes_of(env_key),
+    return restore_intents_keep_row(&intents, bytes_of(env_key),
                                     bytes_make(row, rows_bytes(bytes_of(value))));
 }
 
