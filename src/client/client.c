@@ -306,14 +306,17 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
     (void)curl_easy_setopt(curl, CURLOPT_XFERINFODATA, client);
     (void)curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
+
     client->error[0] = '\0';
     client->sends_count = 0;
     client->idle_ms = client->idle_deadline_ms = 0;
     client->moved_bytes = 0;
+
     if (has_token(client)) {
         (void)curl_easy_setopt(curl, CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
         (void)curl_easy_setopt(curl, CURLOPT_XOAUTH2_BEARER, client->credentials->token);
     }
+
     (void)curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)left_ms);
     if (request->is_once) {
         /* Use a new connection, because libcurl resends a request if a reused one breaks. */
@@ -321,6 +324,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     } else if (request->stream == NULL && shares_count(client) > 1) {
         client->idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
     }
+
     (void)curl_easy_setopt(curl, CURLOPT_HTTPHEADER, request->headers);
     (void)curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, client_on_body);
     (void)curl_easy_setopt(curl, CURLOPT_WRITEDATA, response);
@@ -372,16 +376,19 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
     (void)snprintf(url, url_bytes, "%s%s%s", uses_tls ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN,
                    endpoint + strlen(client_scheme_of(endpoint)), request->path);
     set_request(client, request, response, url);
+
     char hint[CLIENT_HINT_BYTES];
     client_names_get_hint(target.names, target.index, hint);
     struct curl_slist hints = {.data = hint};
     if (hint[0] != '\0') (void)curl_easy_setopt(client->curl, CURLOPT_CONNECT_TO, &hints);
     (void)curl_easy_setopt(client->curl, CURLOPT_CONNECTTIMEOUT_MS,
                            connect_timeout_ms(client, uses_tls && !request->is_routed));
+
     CURLcode code = uses_tls ? client_tls_set(client->curl, client->credentials) : CURLE_OK;
     if (code == CURLE_OK) code = curl_easy_perform(client->curl);
     (void)curl_easy_setopt(client->curl, CURLOPT_CONNECT_TO, NULL);
     free(url);
+
     /* A lost connection ends the session; see detect_copy(). A stream counts as lost unless its
      * consumer or the stop function has ended it. */
     bool is_deliberate =
@@ -389,12 +396,14 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
     bool is_lost = request->stream != NULL ? !is_deliberate : code != CURLE_OK;
     if (is_lost || client->sends_count > 1) client->session.sequence = 0;
     client->kept_ms = last_socket(client) != CURL_SOCKET_BAD ? clock_ms() : 0;
+
     if (client->sends_count > 0) {
         client->slow_handshakes_count = 0;
         client->has_tls_worked |= uses_tls;
     } else if (uses_tls && code == CURLE_OPERATION_TIMEDOUT) {
         client->slow_handshakes_count++;
     }
+
     if (code != CURLE_OK) return classify_transport_error(client, endpoint, code, response);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
@@ -432,6 +441,7 @@ static enum client_verdict transfer(struct trilith_client *client, struct target
         (client->is_single_attempt || clock_ms() >= client->credentials->check_ms)) {
         client_credentials_reload(client->credentials, clock_ms());
     }
+
     for (uint32_t left = client_names_count(target.names, target.index);; left--) {
         response->message[0] = '\0';
         enum client_verdict verdict = transfer_with_fallback(client, target, *request, response);
@@ -518,14 +528,17 @@ static bool are_others_in(struct trilith_client *client, const char *id, uint64_
     uint64_t left_ms = deadline_ms > now_ms ? deadline_ms - now_ms : 0;
     uint64_t share_ms = left_ms / 2 / client->endpoints_count;
     if (share_ms > COMPARE_MS_MAX) share_ms = COMPARE_MS_MAX;
+
     for (uint32_t i = 0; i < client->endpoints_count; i++) {
         if (i == client->endpoint || client->is_silent[i]) continue;
         uint64_t until_ms = clock_ms() + share_ms;
         uint32_t resolved = i;
         if (!client_names_await(client->names, &resolved, until_ms) || resolved != i) continue;
+
         char other[CLUSTER_ID_BYTES];
         struct trilith_response ignored;
         (void)read_cluster_id(client, i, until_ms, other, &ignored);
+        /* An endpoint that does not tell its cluster id is no evidence of a mismatch. */
         if (other[0] == '\0' || strcmp(other, id) == 0) continue;
         (void)snprintf(response->message, sizeof response->message,
                        "the nodes are in different clusters: %.150s is in %s, %.150s is in %s",
@@ -546,6 +559,7 @@ static enum client_verdict check_cluster(struct trilith_client *client, uint64_t
     if (verdict != CLIENT_FINAL) {
         return verdict == CLIENT_TLS_FAILED ? verdict : CLIENT_NOT_EXECUTED;
     }
+
     /* Without an id, the node has no cluster or rejects our token, so it cannot execute
      * requests. */
     if (id[0] == '\0') return CLIENT_FINAL;
@@ -571,14 +585,17 @@ static enum client_verdict send_to_node(struct trilith_client *client, struct re
     (void)snprintf(line, sizeof line, "Trilith-Intended-Node: %s", client->node);
     struct curl_slist headers = {.data = line, .next = request.headers};
     request.headers = &headers;
+
     char other[sizeof response->node] = "";
     bool may_be_executed = false;
     for (uint32_t misses = 0, same = 0; misses < MISSES_MAX && same < SAME_MISSES_MAX; misses++) {
         enum client_verdict verdict = send_to(client, client->endpoint, &request, response);
         if (!is_from_other_node(client, response, response->http_status)) return verdict;
+
         /* If a proxy drops Trilith-Intended-Node, the other node may have executed the request. */
         may_be_executed = strcmp(request.method, "GET") != 0 && verdict != CLIENT_NOT_EXECUTED &&
                           strcmp(response->code, "wrong_node") != 0;
+
         same = strcmp(other, response->node) == 0 ? same + 1 : 0;
         if (same % 2 == 1) drop_connection(client);
         client_names_advance(client->names, client->endpoint);
@@ -587,6 +604,7 @@ static enum client_verdict send_to_node(struct trilith_client *client, struct re
         if (may_be_executed || clock_ms() >= request.deadline_ms || client_is_stopped(client))
             break;
     }
+
     response->http_status = may_be_executed ? 421 : 0;
     (void)snprintf(response->code, sizeof response->code, "wrong_node");
     (void)snprintf(response->message, sizeof response->message,
@@ -605,15 +623,18 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     uint64_t limit_ms = clock_ms() + client->attempt_ms;
     if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
     response_begin(response);
+
     if (!client_names_await(client->names, &client->endpoint, request->deadline_ms)) {
         (void)snprintf(response->message, sizeof response->message, "%s: cannot resolve the name",
                        client->endpoints[client->endpoint]);
         return CLIENT_NOT_EXECUTED;
     }
+
     if (client->checks_cluster && client->endpoint != client->trusted) {
         enum client_verdict verdict = check_cluster(client, request->deadline_ms, response);
         if (verdict != CLIENT_FINAL) return verdict;
     }
+
     enum client_verdict verdict = client->node[0] != '\0'
                                       ? send_to_node(client, limited, response)
                                       : send_to(client, client->endpoint, request, response);
@@ -684,12 +705,14 @@ static enum client_verdict send_to_leader(struct trilith_client *client,
     char endpoint[sizeof CLIENT_SCHEME_TLS + ENDPOINT_BYTES_MAX];
     (void)snprintf(endpoint, sizeof endpoint, "%s%s",
                    uses_tls_now(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, leader->address);
+
     uint64_t check_ms = clock_ms() + CHECK_MS_MAX;
     if (check_ms > request->deadline_ms) check_ms = request->deadline_ms;
     struct target target = {endpoint, leader->names, 0};
     if (!client_names_await(leader->names, &target.index, check_ms)) return CLIENT_NOT_EXECUTED;
     if (!leader->is_checked) leader->is_checked = is_in_cluster(client, target, check_ms);
     if (!leader->is_checked) return CLIENT_NOT_EXECUTED;
+
     response_begin(response);
     return transfer(client, target, request, response);
 }
@@ -704,11 +727,13 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
     uint64_t begin_ms = clock_ms();
     struct client_leader *leader = client_routes_find(&client->routes, whole->tablet, begin_ms);
     if (leader == NULL) return CLIENT_NOT_EXECUTED;
+
     uint64_t half_ms = client->timeout_ms / 2;
     struct request request = *whole;
     request.is_routed = true;
     request.deadline_ms = begin_ms + (half_ms < ROUTED_MS_MAX ? half_ms : ROUTED_MS_MAX);
     enum client_verdict verdict = send_to_leader(client, leader, &request, response);
+
     int status = response->http_status;
     if (status == 0) {
         uint64_t now_ms = clock_ms();
@@ -716,12 +741,14 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
         client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
         return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
     }
+
     /* Let the endpoints retry these errors; this leader may not know a new access token yet. */
     if (status == 401 || status == 403 || status == 421) verdict = CLIENT_NOT_EXECUTED;
     if (verdict != CLIENT_FINAL) {
         client->routes.of_tablets[whole->tablet - 1] = NULL;
         return verdict;
     }
+
     client_routes_record_success(&client->routes, leader);
     learn_leader(client, whole, response);
     return verdict;
@@ -791,6 +818,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
 {
     enum client_verdict routed = attempt_routed(client, request, response);
     if (routed == CLIENT_FINAL) return client_response_status(response);
+
     struct refusal refusal = {.waited_ms = 0};
     bool is_unknown = request->is_write && routed == CLIENT_MAYBE_EXECUTED;
     uint32_t pause = PAUSE_MS_MIN;
@@ -805,6 +833,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
         }
         if (verdict == CLIENT_TLS_FAILED)
             memcpy(tls_failure, response->message, sizeof tls_failure);
+
         if (verdict == CLIENT_FINAL) {
             learn_leader(client, request, response);
             return is_unknown && !client_is_result(response) ? TRILITH_UNKNOWN
@@ -815,12 +844,14 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             fail_over(client);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
+
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
         if (is_retry_useless(client, response, tried)) {
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         if (verdict == CLIENT_NOT_EXECUTED)
             record_refusal(&refusal, response, clock_ms() - asked_ms);
+
         fail_over(client);
         bool is_round_over = tried % round_count(client) == 0;
         if (!is_unknown && is_refusal_final(client, request, &refusal, is_round_over)) {
@@ -829,6 +860,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             *response = refusal.response;
             return TRILITH_UNAVAILABLE;
         }
+
         uint64_t elapsed_ms = clock_ms() - request->begin_ms + (is_round_over ? pause : 0);
         bool is_refused = request->is_write && !is_unknown && response->http_status == 429;
         if (client->is_single_attempt || (request->is_once && is_unknown) ||
@@ -842,6 +874,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             }
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
         }
+
         if (is_round_over) {
             pause_ms(pause);
             pause = pause * 2 < PAUSE_MS_MAX ? pause * 2 : PAUSE_MS_MAX;
@@ -855,11 +888,13 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
  * would end the parent's TLS connections. Returns false if memory is exhausted. */
 static bool detect_copy(struct trilith_client *client)
 {
+    /* An idle connection that is readable has been closed or reset. */
     if (client->kept_ms != 0) {
         struct pollfd idle = {.fd = last_socket(client), .events = POLLIN};
         bool is_old = clock_ms() - client->kept_ms >= KEPT_MS_MAX;
         if (is_old || idle.fd < 0 || poll(&idle, 1, 0) != 0) client->session.sequence = 0;
     }
+
     if (client->pid == getpid()) return true;
     CURL *curl = curl_easy_init();
     if (curl == NULL) return false;
@@ -893,12 +928,14 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     stream->is_over = stream->is_broken = stream->has_served = stream->has_moved = false;
     stream->has_progress = false;
     stream->failure = (struct trilith_response){.http_status = 0};
+
     char *path = stream->begin(stream);
     if (path == NULL) {
         trilith_response_clear(response);
         *out_status = client_fail(response, TRILITH_ERROR, "out of memory");
         return true;
     }
+
     /* A hung node is abandoned after the idle timeout, even if the client's timeout is longer. */
     uint64_t limit_ms = clock_ms() + CLIENT_WATCH_IDLE_MS;
     if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
@@ -914,6 +951,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
                                     .stream = stream};
     enum client_verdict verdict = attempt(client, &request, response);
     free(path);
+
     *out_status = TRILITH_OK;
     if (stream->is_over || client_is_stopped(client)) return true;
     if (stream->failure.message[0] != '\0') {
@@ -923,6 +961,8 @@ static bool follow_once(struct trilith_client *client, struct following *followi
         (void)snprintf(response->message, sizeof response->message,
                        "the node has ended the stream");
     }
+
+    /* A node that reports again that it lacks the changes does not extend the deadline. */
     bool is_compacted = strcmp(response->code, "compacted") == 0;
     if (stream->has_moved) {
         *following = (struct following){.stream = stream, .deadline_ms = following->deadline_ms};
@@ -931,12 +971,15 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     if (stream->has_served && !(is_compacted && was_compacted)) {
         following->deadline_ms = clock_ms() + client->timeout_ms;
     }
+
     following->tried++;
     *out_status = TRILITH_UNAVAILABLE;
     if (record_tls(client, verdict)) {
         (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
         return true;
     }
+
+    /* Nodes keep different amounts of history, so "compacted" is final only if all report it. */
     *out_status = TRILITH_ERROR;
     if (is_compacted) {
         following->compacted[client->endpoint]++;
@@ -956,12 +999,15 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
     if (!detect_copy(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     *out_response = (struct trilith_response){.attempts_count = 0};
     memset(client->tls_failures, 0, sizeof client->tls_failures);
+
     enum trilith_status status;
     while (!follow_once(client, &following, out_response, &status)) {
         fail_over(client);
         if (following.tried % round_count(client) == 0) pause_ms(PAUSE_MS_MAX);
         if (clock_ms() < following.deadline_ms) continue;
         if (!following.has_compacted) return TRILITH_UNAVAILABLE;
+
+        /* This differs from "compacted", because an unavailable node may still have the changes. */
         trilith_response_clear(out_response);
         status = client_fail(out_response, TRILITH_UNAVAILABLE,
                              "some endpoints no longer have the changes after the position, and "
@@ -970,6 +1016,7 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
                        TRILITH_CODE_PARTLY_COMPACTED);
         break;
     }
+
     if (status == TRILITH_OK) trilith_response_clear(out_response);
     return status;
 }
@@ -996,18 +1043,24 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
         return TRILITH_USAGE;
     }
     if (!detect_copy(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+
+    /* The time of this lookup does not count toward the request's timeout. */
     if (client->lookup_s > 0) {
         uint64_t until_ms = clock_ms() + (uint64_t)client->lookup_s * 1000u;
         (void)client_names_await(client->names, &client->endpoint, until_ms);
     }
     request->begin_ms = clock_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;
+
+    /* A renewal is safe to repeat, and a write with is_once is never repeated, so neither needs an
+     * idempotency key. */
     bool is_in_session = request->is_write && !request->is_once && !request->is_renewal &&
                          !client_has_header(headers, "Idempotency-Key");
     request->headers = client_make_headers(headers, is_in_session ? &client->session : NULL);
     if (request->headers == NULL) {
         return client_fail(out_response, TRILITH_USAGE, "a header is not valid");
     }
+
     enum trilith_status status = run(client, request, out_response);
     if (is_in_session && is_session_shared(out_response)) client->session.sequence = 0;
     curl_slist_free_all(request->headers);

@@ -137,12 +137,14 @@ static const char *check_key(const char *chain_pem, const char *key_pem)
         chain_text != NULL ? PEM_read_bio_X509(chain_text, NULL, NULL, no_passphrase) : NULL;
     EVP_PKEY *key =
         key_text != NULL ? PEM_read_bio_PrivateKey(key_text, NULL, NULL, no_passphrase) : NULL;
+
     const char *error = NULL;
     if (key == NULL) {
         error = "the file must have an unencrypted PEM key";
     } else if (leaf == NULL || X509_check_private_key(leaf, key) != 1) {
         error = "the key does not match the first certificate of --client-cert";
     }
+
     EVP_PKEY_free(key);
     X509_free(leaf);
     BIO_free(key_text);
@@ -301,6 +303,7 @@ static bool load(struct trilith_credentials *credentials,
     struct parts parts = {.authorities = NULL};
     bool is_read = read_parts(options, &parts, out_message) &&
                    (chain_path == NULL || read_chain(chain_path, &parts.authorities, out_message));
+
     if (is_read) {
         memcpy(credentials->token, parts.token, sizeof parts.token);
         swap_texts(&credentials->authorities, &parts.authorities);
@@ -308,6 +311,7 @@ static bool load(struct trilith_credentials *credentials,
         swap_texts(&credentials->key, &parts.key);
         credentials->files_hash = hash;
     }
+
     free_pem(parts.authorities);
     free_pem(parts.certificate);
     free_pem(parts.key);
@@ -347,11 +351,13 @@ struct trilith_credentials *trilith_credentials_create(
         [CLIENT_FILE_CERTIFICATE] = options->certificate_file,
         [CLIENT_FILE_KEY] = options->key_file,
     };
+
     struct trilith_credentials *credentials = calloc(1, sizeof *credentials);
     bool is_allocated = credentials != NULL;
     for (size_t i = 0; is_allocated && i < CLIENT_FILES_COUNT; i++) {
         is_allocated = copy_path(paths[i], &credentials->paths[i]);
     }
+
     if (!is_allocated) {
         (void)refuse_memory(out_message);
     } else if (load(credentials, options, out_message)) {

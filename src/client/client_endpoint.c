@@ -59,15 +59,18 @@ static const char *normalize(char *text, char out_endpoint[CLIENT_ENDPOINT_BYTES
     if (strchr(host, '@') != NULL) {
         return "a URL cannot contain a user or a password; name a token with --token-file";
     }
+
     char *path = host + strcspn(host, "/?#");
     if (path[0] != '\0' && strcmp(path, "/") != 0) return "a URL cannot have a path or a query";
     path[0] = '\0';
+
     char *bracket = strchr(host, ']'); /* the end of an IPv6 address */
     char *colon = strrchr(bracket != NULL ? bracket : host, ':');
     if (host[0] == '\0' || colon == host) return "the host is missing";
     if (colon == NULL && scheme->port == 0) return "the port is missing";
     unsigned long port = colon != NULL ? parse_port(colon + 1) : scheme->port;
     if (port == 0) return "a port must be a number from 1 to 65535";
+
     if (colon != NULL) colon[0] = '\0';
     if (!is_host(host)) return "a host must be a name or an IP address, with IPv6 in brackets";
     int count =

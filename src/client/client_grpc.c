@@ -102,10 +102,12 @@ static CURLcode prepare_handle(struct client_grpc *channel)
         if (curl_version_info(CURLVERSION_NOW)->version_num >> 8 != 0x0758) return CURLE_OK;
         return curl_easy_setopt(channel->curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_2TLS);
     }
+
     CURL *curl = channel->curl = curl_easy_init();
     if (curl == NULL) return CURLE_OUT_OF_MEMORY;
     CURLcode code = client_tls_set(curl, channel->settings.credentials);
     if (code != CURLE_OK) return code;
+
     (void)curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     (void)curl_easy_setopt(curl, CURLOPT_PROXY, "");
     (void)curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, channel->error);
@@ -117,6 +119,7 @@ static CURLcode prepare_handle(struct client_grpc *channel)
     (void)curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
     (void)curl_easy_setopt(curl, CURLOPT_XFERINFODATA, channel);
     (void)curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
+
     long version = uses_tls(channel) ? CURL_HTTP_VERSION_2TLS : CURL_HTTP_VERSION_2_PRIOR_KNOWLEDGE;
     return curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, version);
 }
@@ -178,9 +181,11 @@ void client_grpc_call(struct client_grpc *channel, const char *path, const char 
     *out_response = (struct client_grpc_response){.code = NO_CODE};
     channel->body_bytes = 0;
     channel->error[0] = '\0';
+
     CURLcode code = prepare_handle(channel);
     if (code == CURLE_OK) code = set_url(channel, path);
     if (code == CURLE_OK) code = post(channel->curl, metadata, request, out_response);
+
     if (code == CURLE_WRITE_ERROR) {
         fail(channel, out_response, CLIENT_GRPC_EXHAUSTED, "the response is too large");
     } else if (code != CURLE_OK) {

@@ -145,6 +145,7 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
     if (!may_exist && !client_lock_make_value(lock->value, sizeof lock->value)) {
         return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
     }
+
     const struct trilith_write_options options = {
         .content_type = "text/plain", .if_absent = true, .ttl_s = lock->ttl_s};
     lock->renewed_ms = trilith_lock_clock_ms();
@@ -156,6 +157,7 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
     if (status == TRILITH_CONDITION_FAILED && may_exist) {
         status = recognize(client, lock, out_response);
     }
+
     /* Leaving takes time, so it precedes the check of the lock's age. */
     if (status == TRILITH_OK) client_queue_leave(client, lock);
     for (uint32_t i = 0; status == TRILITH_OK && !is_fresh(lock); i++) {
@@ -165,6 +167,8 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
                      : client_fail(out_response, TRILITH_UNKNOWN,
                                    "the responses take longer than a third of the TTL");
     }
+
+    /* The value is kept only while a key with it may exist without the caller's knowledge. */
     bool was_written = lock->fence != 0;
     may_exist |= was_written || status == TRILITH_UNKNOWN;
     bool is_decided = status == TRILITH_OK || status == TRILITH_CONDITION_FAILED;
@@ -245,6 +249,7 @@ static enum trilith_status wait_for_deletion(struct waiter *waiter,
         .keys_only = true,
         .on_line = on_line,
         .context = waiter};
+
     waiter->wake = WAKE_UNSURE;
     waiter->watch_end_ms = waiter->is_queued ? client_queue_of(client)->renewal_ms : UINT64_MAX;
     waiter->stop = client_swap_stop(client, (struct client_stop){is_watch_over, waiter});
@@ -298,10 +303,13 @@ static enum trilith_status wait_once(struct waiter *waiter, struct trilith_respo
         if (status != TRILITH_OK) return status;
         trilith_response_clear(out_response);
     }
+
     status = wait_for_deletion(waiter, out_response);
     if (status != TRILITH_OK) return status == TRILITH_UNAVAILABLE ? status : TRILITH_ERROR;
     if (waiter->wake == WAKE_TIMER || client_is_stopped(client)) return TRILITH_CONDITION_FAILED;
     if (waiter->wake == WAKE_DELETED && waiter->predecessor.bytes == 0) return TRILITH_OK;
+
+    /* The predecessor may have left without acquiring the lock, so others may still be ahead. */
     if (waiter->is_queued) {
         trilith_response_clear(out_response);
         status = check_queue(waiter, client_queue_find_predecessor(
@@ -309,6 +317,9 @@ static enum trilith_status wait_once(struct waiter *waiter, struct trilith_respo
         if (status != TRILITH_OK) return status;
         if (waiter->predecessor.bytes != 0) return TRILITH_CONDITION_FAILED;
     }
+
+    /* After a PUT with an unknown outcome, the holder may be this client. Only try_once() can
+     * recognize that. */
     bool may_be_own = waiter->lock->value[0] != '\0';
     return !may_be_own && is_held(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
 }
@@ -342,11 +353,13 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
     enum trilith_status status = waits && client_queue_must_yield(client, lock)
                                      ? TRILITH_CONDITION_FAILED
                                      : try_once(client, lock, out_response);
+
     if (status == TRILITH_CONDITION_FAILED && waits) {
         struct waiter waiter = {
             .client = client, .lock = lock, .is_queued = client_queue_is_usable(client, lock)};
         status = wait_for_lock(&waiter, out_response);
     }
+
     /* During an outage the entry is kept for the caller's next call. */
     bool is_outage = status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN;
     if (!is_outage || client_is_stopped(client)) client_queue_leave(client, lock);

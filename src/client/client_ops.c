@@ -167,6 +167,7 @@ enum trilith_status trilith_checkpoint(struct trilith_client *client,
     enum trilith_status status =
         trilith_request(client, "POST", "/v1/checkpoints", "", 0, headers, false, out_response);
     if (status != TRILITH_OK) return status;
+
     json_t *root = json_loadb((const char *)out_response->body, out_response->body_bytes, 0, NULL);
     const char *position = json_string_value(json_object_get(root, "position"));
     if (position != NULL && strlen(position) < TRILITH_POSITION_BYTES) {
@@ -190,11 +191,13 @@ static enum trilith_status kv_write(struct trilith_client *client, const char *m
     struct trilith_header headers[HEADERS_MAX];
     char text[32];
     option_headers(options, headers, text);
+
     uint64_t ttl_s = options != NULL ? options->ttl_s : 0;
     uint64_t lease = options != NULL ? options->lease : 0;
     if (ttl_s != 0 && lease != 0) {
         return client_fail(out_response, TRILITH_USAGE, "a key has a TTL or a lease, not both");
     }
+
     char suffix[128];
     if (ttl_s == 0 && lease == 0) {
         (void)snprintf(suffix, sizeof suffix, "%s", op);
@@ -274,18 +277,21 @@ char *client_scan_path(const struct trilith_scan_options *options, const void *d
     if (path == NULL) {
         return NULL;
     }
+
     char *at = add_text(path, SCAN_PREFIX);
     if (options->limit > 0) {
         char limit[32];
         (void)snprintf(limit, sizeof limit, "limit=%u", (unsigned)options->limit);
         at = add_text(at, limit);
     }
+
     at = add_key(at, "&prefix=", options->prefix, options->prefix_bytes);
     at = add_key(at, "&start=", options->start, options->start_bytes);
     at = add_key(at, "&end=", options->end, options->end_bytes);
     at = add_key(at, "&after=", options->after, options->after_bytes);
     at = add_key(at, "&delimiter=", delimiter, delimiter_bytes);
     at = add_key(at, "&at=", options->at, at_bytes);
+
     if (options->reverse) at = add_text(at, "&reverse=1");
     if (options->keys_only) at = add_text(at, "&keys_only=1");
     if (options->count_only) at = add_text(at, "&count_only=1");

@@ -31,12 +31,15 @@ struct client_kv_key client_queue_prefix(const void *key, size_t key_bytes, bool
 {
     struct client_kv_key prefix = {.bytes = 0};
     if (key_bytes == 0 || key_bytes > PREFIX_BYTES_MAX - INFIX_BYTES) return prefix;
+
     const size_t stem_bytes = key_bytes + INFIX_BYTES;
     memcpy(prefix.data, key, key_bytes);
     memcpy(prefix.data + key_bytes, INFIX, INFIX_BYTES);
     prefix.bytes = stem_bytes;
     size_t tag_bytes;
     if (!has_shards || client_tag_of_key(key, key_bytes, &tag_bytes) != NULL) return prefix;
+
+    /* The key has no tag, so search for a tag that puts the entries into the key's tablet. */
     uint32_t tablet = client_tablet_of_key(key, key_bytes);
     for (unsigned number = 0; number < TAGS_COUNT; number++) {
         int count =
@@ -128,12 +131,14 @@ static enum trilith_status read_queue(struct trilith_client *client,
     if (queue->shards == CLIENT_SHARDS_PRESENT) {
         options.group = client_tablet_of_key(lock->key, lock->key_bytes);
     }
+
     *out_survey = (struct survey){.has_own_entry = false};
     for (;;) {
         client_limit_attempts(client, waiter_ttl_s(lock));
         enum trilith_status status = trilith_scan(client, &options, out_response);
         client_limit_attempts(client, 0);
         if (status != TRILITH_OK) return status;
+
         const struct trilith_page *page = trilith_scan_result(out_response);
         if (page == NULL || page->next_bytes > sizeof after.data) {
             trilith_response_clear(out_response);
@@ -142,6 +147,7 @@ static enum trilith_status read_queue(struct trilith_client *client,
         for (size_t i = 0; i < page->items_count; i++) {
             survey_add(out_survey, queue, &page->items[i]);
         }
+
         if (page->next == NULL) return TRILITH_OK;
         options.after = memcpy(after.data, page->next, page->next_bytes);
         options.after_bytes = page->next_bytes;
@@ -201,6 +207,7 @@ bool client_queue_must_yield(struct trilith_client *client, const struct trilith
     if (!is_queue_of(queue, lock)) return false;
     if (queue->lease != 0) return true;
     if (trilith_lock_clock_ms() >= queue->handover_end_ms) return false;
+
     struct trilith_response response;
     if (queue->shards == CLIENT_SHARDS_UNKNOWN) {
         client_limit_attempts(client, waiter_ttl_s(lock));
@@ -210,6 +217,7 @@ bool client_queue_must_yield(struct trilith_client *client, const struct trilith
         trilith_response_clear(&response);
     }
     if (queue->shards == CLIENT_SHARDS_UNKNOWN || queue->prefix.bytes == 0) return false;
+
     struct survey survey;
     enum trilith_status status = read_queue(client, lock, &survey, &response);
     trilith_response_clear(&response);
@@ -269,6 +277,7 @@ static enum trilith_status put_entry(struct trilith_client *client, struct clien
     const struct client_kv_key key = entry_key(queue, queue->lease);
     const struct trilith_write_options options = {
         .content_type = "text/plain", .if_absent = true, .lease = queue->lease};
+
     client_limit_attempts(client, waiter_ttl_s(lock));
     enum trilith_status status =
         trilith_put(client, key.data, key.bytes, value, strlen(value), &options, out_response);

@@ -88,6 +88,7 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
     if (response->http_status < 400) {
         return;
     }
+
     take_plain_reason(response);
     json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     const char *code = NULL;

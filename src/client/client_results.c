@@ -60,6 +60,7 @@ static const char *decoder_take(struct decoder *decoder, const json_t *object, c
     const json_t *member = json_object_get(object, name);
     *out_bytes = 0;
     if (!json_is_string(member)) return NULL;
+
     const struct bytes text = {(const uint8_t *)json_string_value(member),
                                json_string_length(member)};
     const char *encoding = marker != NULL ? json_string_value(json_object_get(object, marker)) : "";
@@ -71,6 +72,7 @@ static const char *decoder_take(struct decoder *decoder, const json_t *object, c
         decoder->is_malformed = true;
         *out_bytes = 0;
     }
+
     copy[*out_bytes] = '\0';
     decoder->free_space += *out_bytes + 1;
     return (const char *)copy;
@@ -110,12 +112,14 @@ const struct trilith_page *trilith_scan_result(struct trilith_response *response
 {
     if (response->decoded != NULL)
         return response->decoded->is_page ? &response->decoded->page : NULL;
+
     struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "items");
     size_t count = json_array_size(array);
     struct trilith_item *items = json_is_integer(json_object_get(decoder.root, "count"))
                                      ? decoder_allocate(&decoder, response, count * sizeof *items)
                                      : NULL;
+
     if (items != NULL) {
         for (size_t i = 0; i < count; i++) {
             decoder_take_item(&decoder, json_array_get(array, i), &items[i]);
@@ -127,6 +131,7 @@ const struct trilith_page *trilith_scan_result(struct trilith_response *response
         page->next =
             decoder_take(&decoder, decoder.root, "next", "next_encoding", &page->next_bytes);
     }
+
     return decoder_finish(&decoder, response) ? &response->decoded->page : NULL;
 }
 
@@ -146,6 +151,7 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
 {
     if (response->decoded != NULL)
         return response->decoded->is_page ? NULL : &response->decoded->txn;
+
     struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "results");
     const json_t *succeeded = json_object_get(decoder.root, "succeeded");
@@ -153,6 +159,7 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
     struct trilith_op_result *results =
         json_is_boolean(succeeded) ? decoder_allocate(&decoder, response, count * sizeof *results)
                                    : NULL;
+
     if (results != NULL) {
         for (size_t i = 0; i < count; i++) {
             decoder_take_result(&decoder, json_array_get(array, i), &results[i]);
@@ -163,5 +170,6 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
                                         .results = json_is_array(array) ? results : NULL,
                                         .results_count = count};
     }
+
     return decoder_finish(&decoder, response) ? &response->decoded->txn : NULL;
 }

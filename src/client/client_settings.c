@@ -26,6 +26,7 @@ struct trilith_client *trilith_client_create(const char *endpoints, uint32_t tim
     if (client == NULL) {
         return NULL;
     }
+
     client->timeout_ms = timeout_ms;
     client->is_routing = true;
     client->pid = getpid();
@@ -34,6 +35,7 @@ struct trilith_client *trilith_client_create(const char *endpoints, uint32_t tim
         trilith_client_destroy(client);
         return NULL;
     }
+
     client->names = client_names_create(client->addresses, client->endpoints_count);
     if (client->names == NULL) {
         trilith_client_destroy(client);

@@ -78,6 +78,7 @@ static bool take_line(struct client_stream *stream, struct watch *watch)
         take_error(watch, &stream->failure);
         return false;
     }
+
     bool has_moved =
         strlen(watch->position) != count || memcmp(watch->position, position, count) != 0;
     bool is_repeated = stream->has_progress && stream->has_served && !has_moved;
@@ -85,12 +86,15 @@ static bool take_line(struct client_stream *stream, struct watch *watch)
     stream->has_moved |= has_moved;
     memcpy(watch->position, position, count);
     watch->position[count] = '\0';
+
     const struct trilith_watch_line line = {
         .json = watch->line,
         .json_bytes = watch->line_bytes,
         .position = watch->position,
         .has_events = strncmp(position + count, NO_EVENTS, strlen(NO_EVENTS)) != 0};
     watch->line_bytes = 0;
+
+    /* Most lines of an idle watch only show that the node is alive. */
     if (is_repeated && !line.has_events && ++watch->idle_lines_count < IDLE_LINES_PER_CALL)
         return true;
     watch->idle_lines_count = 0;
@@ -132,6 +136,7 @@ enum trilith_status client_watch(struct trilith_client *client,
         }
         memcpy(watch.position, options->since, count + 1);
     }
+
     struct client_stream stream = {
         .begin = begin, .take = take, .context = &watch, .idle_ms = idle_ms};
     enum trilith_status status = client_follow(client, &stream, out_response);
