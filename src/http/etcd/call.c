@@ -125,10 +125,11 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     exchange->server->counters.etcd_calls[error.code]++;
     *out_count = 0;
     if (!etcd_is_grpc(exchange)) return NULL;
-    /* Count and audit by the gRPC code, because the HTTP status is always 200. */
-    /* An election without a leader is no failure of the node. */
+    /* Count and audit by the gRPC code, because the HTTP status is always 200. GRPC_UNKNOWN, such
+     * as an election without a leader, is no failure of the node. */
     if (error.code != GRPC_UNKNOWN) respond_count_error(exchange, grpc_http_status(error.code));
     exchange_audit(exchange, grpc_http_status(error.code));
+
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
     fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};
     fields[1] = (struct http_field){bytes_of("grpc-message"), bytes_of(error.text)};
@@ -198,11 +199,13 @@ void call_respond(struct etcd_call *call, const void *response)
     if (call->is_wrapped) text_add_string(&text, "{\"result\":");
     message_add(&text, call->encoding, response, &splices);
     if (call->is_wrapped) text_add_string(&text, "}\n");
+
     size_t bytes = text.count;
     for (uint32_t i = 0; i < splices.count; i++) bytes += splices.all[i].bytes.count;
     if (is_grpc) put_u32_be((uint8_t *)text.data + 1, (uint32_t)(bytes - GRPC_PREFIX_BYTES));
     struct bytes *parts = exchange_alloc(exchange, (2 * splices.count + 1) * sizeof *parts);
     uint32_t parts_count = join(text_bytes(&text), &splices, parts);
+
     /* The text is small and needs no reservation; the rows have been reserved already. */
     exchange->decoded_bytes += text.capacity;
     exchange->trailers =
@@ -275,6 +278,8 @@ void *call_decode(const struct etcd_call *call, struct bytes source, struct mess
     bool is_json = call->encoding == ENCODING_JSON;
     const struct http_server_options *options = &call->exchange->server->options;
     arena->blocks_max = MESSAGE_BLOCKS_PER_OP * options->txn_ops_max;
+
+    /* The limit applies to the size in protobuf, which for JSON is known only after decoding. */
     *out_status = ETCD_TOO_LARGE;
     if (!is_json && source.count > options->request_bytes_max) return NULL;
     ProtobufCMessage *request = message_decode(call->request_type, call->encoding, source, arena);
@@ -283,6 +288,7 @@ void *call_decode(const struct etcd_call *call, struct bytes source, struct mess
                         protobuf_c_message_get_packed_size(request) > options->request_bytes_max;
         return is_large ? NULL : request;
     }
+
     if (!arena->is_exhausted) {
         *out_status = is_json ? ETCD_BAD_JSON : ETCD_BAD_PROTOBUF;
     } else if (call->request_type == &etcd__txn_request__descriptor) {
@@ -305,6 +311,7 @@ static enum etcd_status take_request(struct etcd_call *call, bool is_stream)
     } else if (is_stream) {
         body = json_split_first(body, &call->unread);
     }
+
     if (!exchange_reserve(exchange, body.count)) return ETCD_OVERLOADED;
     struct message_arena arena = {.pool = exchange->pool};
     enum etcd_status status;
@@ -335,6 +342,7 @@ void etcd_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
+
     const struct method *method = find_method(exchange);
     struct etcd_call *call = exchange_alloc(exchange, sizeof *call);
     *call = (struct etcd_call){
@@ -344,12 +352,15 @@ void etcd_serve(struct exchange *exchange)
     exchange->etcd_call = call;
     exchange->is_position_hidden = true;
     exchange->is_head_minimal = call->encoding == ENCODING_PROTOBUF;
+
     enum etcd_status status = admit(exchange, method);
     if (status == ETCD_OK) {
         call->request_type = method->request_type;
+        /* The handler of a gRPC stream reads all requests itself, as they arrive. */
         if (!method->is_stream || call->encoding == ENCODING_JSON)
             status = take_request(call, method->is_stream);
     }
+
     if (status == ETCD_OK) {
         method->serve(call);
     } else {

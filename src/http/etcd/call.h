@@ -46,8 +46,8 @@ struct etcd_error {
     const char *text; /* static; visible ASCII without a percent sign, quote or backslash */
 };
 
-/* Clients compare the texts that begin with "etcdserver: ", "mutex: " or "election: ". X(name,
- * code, text) */
+/* The errors, as X(name, code, text). Clients compare the texts that begin with "etcdserver: ",
+ * "mutex: " or "election: ". */
 #define ETCD_ERROR_LIST(X)                                                                         \
     X(ETCD_OK, GRPC_OK, "")                                                                        \
     X(ETCD_NO_KEY, GRPC_INVALID_ARGUMENT, "etcdserver: key is not provided")                       \

@@ -21,6 +21,7 @@ void serve_members(struct etcd_call *call)
 {
     struct node_status status;
     node_get_status(call->exchange->server->node, &status);
+
     Etcd__Member members[CLUSTER_MEMBERS_MAX];
     Etcd__Member *list[CLUSTER_MEMBERS_MAX];
     for (uint32_t i = 0; i < status.members_count; i++) {
@@ -35,6 +36,7 @@ void serve_members(struct etcd_call *call)
         member->islearner =
             status.member_roles[i] != MEMBER_ACTIVE || status.members[i].is_non_voting;
     }
+
     Etcd__MembersResponse response = ETCD__MEMBERS_RESPONSE__INIT;
     response.header = call_header(call, 0);
     response.n_members = status.members_count;
@@ -124,6 +126,7 @@ void serve_authenticate(struct etcd_call *call)
         call_fail(call, ETCD_AUTH_OFF);
         return;
     }
+
     const struct claim claim = {.remote = call->exchange->request.remote,
                                 .tls = call->exchange->request.tls,
                                 .authorizations_count = 1,
@@ -132,6 +135,7 @@ void serve_authenticate(struct etcd_call *call)
     enum refusal refusal = access_identify(server, &claim, &token);
     if (refusal == REFUSAL_NONE && strcmp(token->name, request->name) != 0)
         refusal = REFUSAL_UNKNOWN_TOKEN;
+
     if (refusal != REFUSAL_NONE) {
         server->counters.denials[refusal]++;
         const struct failure *failure = failure_of_refusal(refusal);
@@ -142,6 +146,7 @@ void serve_authenticate(struct etcd_call *call)
         }
         return;
     }
+
     Etcd__AuthenticateResponse response = ETCD__AUTHENTICATE_RESPONSE__INIT;
     response.header = call_header(call, call_revision(call));
     response.token = request->password;

@@ -92,6 +92,7 @@ static void delete_key(struct ticket *ticket)
                             .conditions = conditions,
                             .ops_count[TXN_THEN] = 1,
                             .ops[TXN_THEN] = &op};
+
     if ((ticket->is_new || ticket->predecessor != NULL) &&
         ticket->withdrawals_count++ < WITHDRAWALS_MAX) {
         struct buf *encoded = txn_encode(&txn);
@@ -159,12 +160,15 @@ static void on_own_key_found(struct queue *queue, uint64_t revision, Etcd__KeyVa
     struct etcd_call *call = queue->call;
     struct contender *contender = call->state;
     enum refusal refusal = queue_check_caller(queue);
+
+    /* Record the predecessor even if the call fails below, because delete_key() needs it. */
     bool must_wait = own != NULL && queue->found.count > 0;
     if (must_wait) {
         buf_release(contender->ticket->predecessor);
         contender->ticket->predecessor = buf_copy(key_copy_bytes(&queue->found));
         contender->ticket->predecessor_revision = queue->found_create_revision;
     }
+
     if (refusal != REFUSAL_NONE) {
         fail_contender(queue, failure_of_refusal(refusal));
     } else if (must_wait) {
@@ -236,6 +240,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
     memcpy(own, prefix.data, prefix.count);
     memcpy(own + prefix.count, digits, count);
     queue->own = bytes_make(own, prefix.count + count);
+
     struct command command = {.type = COMMAND_PUT,
                               .key = queue->own,
                               .is_timed = true,
@@ -245,6 +250,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
     if (call->request_type == &etcd__campaign_request__descriptor) {
         command.value = bytes_of_field(((const Etcd__CampaignRequest *)call->request)->value);
     }
+
     contender->ticket = malloc(sizeof *contender->ticket);
     TL_ASSERT(contender->ticket != NULL);
     *contender->ticket = (struct ticket){.node = exchange->server->node,
@@ -252,6 +258,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
                                          .timeout_ns = exchange->server->options.request_timeout_ns,
                                          .contender = contender,
                                          .key = buf_copy(queue->own)};
+
     exchange->on_cancel = withdraw;
     exchange_wait_begin(exchange, EXCHANGE_HANDLING);
     exchange->is_unlimited = true;
@@ -259,6 +266,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
         exchange_cancel(exchange);
         return;
     }
+
     enum tl_err err = write_ticket(contender->ticket, &command);
     if (err != TL_OK) fail_contender(queue, failure_of_err(err));
 }
@@ -336,6 +344,7 @@ static void write_as_leader(struct etcd_call *call, const Etcd__LeaderKey *leade
         return;
     }
     if (!authorize_key(call, leader->key)) return;
+
     op.key = bytes_of_field(leader->key);
     struct txn_condition condition = {
         .type = TXN_IF_CREATE_REVISION, .key = op.key, .number = (uint64_t)leader->rev};
@@ -348,6 +357,7 @@ static void write_as_leader(struct etcd_call *call, const Etcd__LeaderKey *leade
         call_fail(call, ETCD_TOO_LARGE);
         return;
     }
+
     struct command command = {
         .type = COMMAND_TXN, .is_extended = true, .value = buf_bytes(encoded)};
     call_write(call, &command, on_written);

@@ -55,6 +55,7 @@ struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
     if (failure->is_unknown) return etcd_error_of(exchange, ETCD_UNKNOWN);
     if (failure == failure_of_refusal(REFUSAL_NOT_ENABLED))
         return (struct etcd_error){GRPC_FAILED_PRECONDITION, failure->message};
+
     switch (failure->status) {
     case 401:
         return etcd_error_of(exchange, ETCD_INVALID_TOKEN);

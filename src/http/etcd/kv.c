@@ -139,16 +139,21 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     int64_t count =
         deletion->type == COMMAND_DELETE ? result->status == KV_DELETED : result->number;
     deletion->response.deleted += count;
+
+    /* A step that has not finished the range returns the key at which to continue. */
     deletion->is_last = result->results.count == 0;
     if (!deletion->is_last) {
         struct key_copy *next = &deletion->next[deletion->steps_count++ % 2];
         deletion->rest.start = deleted.end =
             key_copy_set(next, call->exchange->pool, result->results);
     }
+
     if (!request->prev_kv || count == 0) {
         start_step(call, 0);
         return;
     }
+
+    /* The previous rows are those of the step's range, one revision before the deletion. */
     reads_begin(call, 1);
     reads_add_previous(call, deleted, 0, &deletion->response.base);
     reads_run_after(call, result, result->group_revision - 1, start_step);

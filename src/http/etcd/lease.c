@@ -233,6 +233,7 @@ static void start_batch(struct etcd_call *call, struct batch *batch)
     uint8_t list[RENEW_LEASES_MAX * sizeof(uint64_t)];
     list_leases(batch, list);
     if (batch->leases_count == 0) return;
+
     bool is_list = batch->leases_count > 1;
     const struct command command = {
         .type = COMMAND_RENEW,
@@ -243,6 +244,7 @@ static void start_batch(struct etcd_call *call, struct batch *batch)
         .caller = exchange_caller_name(exchange),
         .is_admin = exchange_is_admin(exchange),
     };
+
     batch->write = (struct node_write){
         .group = NODE_DATA_GROUP,
         .entry = command_encode(&command),
@@ -252,6 +254,7 @@ static void start_batch(struct etcd_call *call, struct batch *batch)
         .on_done = on_renewed,
         .context = call,
     };
+
     if (node_write(server->node, &batch->write) == TL_OK) {
         batch->is_done = false;
         pump_wake(server->pump);
@@ -264,15 +267,19 @@ static void start_batch(struct etcd_call *call, struct batch *batch)
 static void add_batch(struct etcd_call *call, const uint64_t *ids, uint32_t count)
 {
     struct batches *batches = call->state;
+
+    /* The token may have been removed since the stream began. */
     enum refusal refusal = exchange_check_again(call->exchange, NULL);
     if (refusal != REFUSAL_NONE) {
         call_stream_fail(call, failure_of_refusal(refusal));
         return;
     }
+
     if (!call_hold(call, &batches->held_bytes, batches->held_bytes + batch_bytes(count))) {
         call_stream_end(call, ETCD_NOT_EXECUTED);
         return;
     }
+
     struct batch *batch = malloc(batch_bytes(count));
     TL_ASSERT(batch != NULL);
     *batch = (struct batch){.is_done = true, .revision = call_revision(call), .count = count};
@@ -398,12 +405,14 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     struct bytes key;
     if (!lease_key_parse(env_key, &id, &key) || (listing->id != 0 && id != listing->id))
         return false;
+
     listing->is_cut = listing->items_count >= SLICE_ITEMS;
     listing->items_count += 1 + (uint32_t)(key.count / SHORT_KEY_BYTES_MAX);
     if (listing->is_cut) {
         (void)key_copy_set(&listing->next, call->exchange->pool, env_key);
         return false;
     }
+
     if (value.data == NULL) return true;
     if (listing->id != 0 && key.count > 0)
         message_add_bytes_element(&call->rows, call->encoding, FIELD_KEYS, key);
@@ -435,6 +444,8 @@ static void list(struct etcd_call *call, struct view_reader *reader)
 {
     struct exchange *exchange = call->exchange;
     struct listing *listing = call->state;
+
+    /* The start key is a copy, because on_item() overwrites listing->next during the walk. */
     uint8_t space[ENV_KEY_BYTES_MAX];
     struct bytes start = lease_key_make(TL_MAX(listing->id, 1u), bytes_make(NULL, 0), space);
     if (listing->next.count > 0)
@@ -442,9 +453,11 @@ static void list(struct etcd_call *call, struct view_reader *reader)
             bytes_make(memcpy(space, listing->next.data, listing->next.count), listing->next.count);
     listing->items_count = 0;
     listing->is_cut = false;
+
     struct tl_fault fault = {.reason = "a lease is damaged", .group = exchange->group};
     enum tl_err err = view_walk(reader, start, false, on_item, listing, &fault);
     if (listing->is_damaged) err = TL_ERR_CORRUPT;
+
     if (err != TL_OK) {
         call_fail_with(call, exchange_view_failed(exchange, err, &fault));
     } else if (call->rows.is_refused) {
@@ -476,12 +489,14 @@ static bool fill_time_to_live(struct etcd_call *call, struct view_reader *reader
         call_fail_with(call, exchange_view_failed(exchange, err, &fault));
         return false;
     }
+
     response->id = request->id;
     response->ttl = -1;
     if (lease.deadline_us != 0 && !may_see(exchange, &lease)) {
         call_fail(call, ETCD_DENIED);
         return false;
     }
+
     if (lease.deadline_us != 0) {
         uint64_t now_us = node_lease_time_us(exchange->server->node, NODE_DATA_GROUP);
         response->ttl = (int64_t)TL_MIN(ttl_of_deadline(now_us, lease.deadline_us), lease.ttl_s) -

@@ -273,8 +273,10 @@ static void add_array(struct text *text, const ProtobufCMessage *message,
 
 void message_add_json(struct text *text, const ProtobufCMessage *message, struct splices *splices)
 {
+    /* message_set_elements() stores encoded elements as an unknown field. */
     const ProtobufCMessageUnknownField *elements =
         message->n_unknown_fields > 0 ? message->unknown_fields : NULL;
+
     const char *separator = "\"";
     text_add_string(text, "{");
     for (unsigned i = 0; i < message->descriptor->n_fields; i++) {
@@ -282,6 +284,7 @@ void message_add_json(struct text *text, const ProtobufCMessage *message, struct
         bool has_elements = elements != NULL && elements->tag == field->id;
         bool is_array = field->label == PROTOBUF_C_LABEL_REPEATED;
         if (!has_elements && !is_present(message, field)) continue;
+
         text_add_string(text, separator);
         text_add_string(text, field->name);
         text_add_string(text, is_array ? "\":[" : "\":");

@@ -36,6 +36,8 @@ bool queue_init(struct queue *queue, struct etcd_call *call, ProtobufCBinaryData
         etcd_respond_failure(exchange, failure);
         return false;
     }
+
+    /* The keys with the prefix NAME/ end before NAME0, because '0' follows '/'. */
     size_t count = name.len + 1;
     uint8_t *bounds = exchange_alloc(exchange, 2 * count);
     if (name.len > 0) {
@@ -47,6 +49,7 @@ bool queue_init(struct queue *queue, struct etcd_call *call, ProtobufCBinaryData
     queue->call = call;
     queue->range = (struct key_range){.start = bytes_make(bounds, count),
                                       .end = bytes_make(bounds + count, count)};
+
     const struct scan_range keys = {.start = queue->range.start, .end = queue->range.end};
     if (!exchange_authorize_range(exchange, right, &keys)) return false;
     size_t held_bytes = 0;
@@ -128,6 +131,7 @@ static void take_page(struct queue *queue, const struct fetch_result *result)
         queue->found_create_revision = header.create_revision;
         queue->position = result->revision;
     }
+
     struct bytes wanted = queue->own.count > 0 ? queue->own : key_copy_bytes(&queue->found);
     if (!call_hold(queue->call, &queue->keys_bytes, KEY_COPIES_COUNT * queue->after.capacity)) {
         queue->on_failed(queue, TL_ERR_FULL);
@@ -148,6 +152,9 @@ static void take_row(struct queue *queue, const struct fetch_result *result)
     struct bytes key, content_type, value;
     struct row_header header = {.create_revision = 0};
     bool exists = fetch_row_next(&rows, &key, &header, &content_type, &value);
+
+    /* The predecessor was chosen for a guessed create revision of the own key. A first key is
+     * certain only if it is older than the search (see the top of this file). */
     bool is_confirmed;
     if (queue->own.count > 0) {
         is_confirmed = !exists || header.create_revision == queue->own_create_revision;
@@ -160,6 +167,7 @@ static void take_row(struct queue *queue, const struct fetch_result *result)
         queue_search(queue);
         return;
     }
+
     Etcd__KeyValue row;
     if (exists) key_value_init(&row, key, value, &header);
     queue->on_found(queue, result->revision, exists ? &row : NULL);
@@ -209,12 +217,14 @@ void queue_watch(struct queue *queue)
         .on_events = on_events,
         .on_end = on_end,
     };
+
     if (queue->found.count > 0) {
         uint8_t space[KEY_BYTES_MAX + 1];
         struct event_filter *filter = &queue->watch.filter;
         event_filter_set_key(filter, key_copy_bytes(&queue->found), space);
         filter->end = set_key(queue, &queue->watch_end, filter->end);
     }
+
     enum tl_err err = node_watch_open(server_of(queue)->node, &queue->watch, &queue->position);
     queue->is_watching = err == TL_OK;
     if (err != TL_OK) queue->on_failed(queue, err);

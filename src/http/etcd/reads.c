@@ -121,8 +121,11 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     const Etcd__RangeRequest *request = present(reads)->read.request;
     reads->rows_count++;
     reads->slice_rows_count++;
+
+    /* The scan continues after a full page, because the response counts all rows of the range. */
     bool has_more = reads->matched_count > reads->added_count && is_page_full(reads);
     if (request->count_only || has_more) return true;
+
     struct row_header header;
     if (row_decode(row, true, &header) != TL_OK) return false;
     if (!is_within(header.revision, request->min_mod_revision, request->max_mod_revision) ||
@@ -132,6 +135,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     }
     reads->matched_count++;
     if (is_page_full(reads)) return true;
+
     Etcd__KeyValue message;
     key_value_init(&message, key, row_value(row, &header), &header);
     if (!reads_values(request)) {
@@ -141,6 +145,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
         if (!row_value_is_valid(row, &header)) return false;
     }
     reads->slice_bytes += message.value.len + key_excess_bytes(message.key.len);
+
     if (reads->sorter.rows_max > 0) {
         sorter_add(&reads->sorter, &message);
     } else {
@@ -218,6 +223,7 @@ static enum etcd_status begin_read(struct reads *reads)
     state->rows_at = reads->call->rows.count;
     reads->stage = READ_SCANNING;
     reads->rows_count = reads->matched_count = reads->added_count = 0;
+
     reads->scan = (struct revision_scan){
         .start = read->range.start,
         .end = read->range.end,
@@ -228,6 +234,8 @@ static enum etcd_status begin_read(struct reads *reads)
         .is_time_up = is_scan_cut,
         .context = reads,
     };
+
+    /* The scan returns rows in ascending key order, so only other orders need the sorter. */
     bool is_descending = request->sort_order == ETCD__SORT_ORDER__DESCEND;
     if (is_descending || request->sort_target != ETCD__SORT_TARGET__KEY) {
         reads->sorter = (struct sorter){
@@ -236,6 +244,7 @@ static enum etcd_status begin_read(struct reads *reads)
             .rows_max = request->limit > 0 ? (uint64_t)request->limit : UINT64_MAX,
         };
     }
+
     return reads_check_revision(reads->call, request->revision, reads->revision);
 }
 
@@ -272,6 +281,7 @@ static enum etcd_status continue_read(struct reads *reads, struct view_reader *r
     struct exchange *exchange = reads->call->exchange;
     enum etcd_status status = reads->stage == READ_NEW ? begin_read(reads) : ETCD_OK;
     if (status != ETCD_OK) return status;
+
     if (reads->stage == READ_SCANNING && !is_decided(reads)) {
         struct history *history = node_history(exchange->server->node, NODE_DATA_GROUP);
         struct tl_fault fault;
@@ -285,6 +295,7 @@ static enum etcd_status continue_read(struct reads *reads, struct view_reader *r
         }
         if (is_done) reads->stage = READ_SORTING;
     }
+
     if (is_decided(reads)) reads->stage = READ_SORTING;
     *out_is_cut = reads->stage == READ_SCANNING || !add_sorted_rows(reads);
     if (!*out_is_cut) end_read(reads);
@@ -408,11 +419,13 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
         call_fail_with(call, err);
         return;
     }
+
     if (reads->revision == 0) reads->revision = exchange->revision;
     reads->limit_ns = http_now_ns() + SLICE_NS;
     reads->slice_bytes = reads->steps_count = reads->slice_rows_count = 0;
     uint32_t reads_end = reads->prefetched_end > 0 ? reads->prefetched_end : reads->count;
     reads->prefetched_end = 0;
+
     /* A replica may go back to an older table when it is repaired. */
     bool is_behind = exchange->revision <
                      TL_MAX(reads->revision, reads->scan.revision + reads->scan.undone_count);
@@ -423,6 +436,7 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
         if (status == ETCD_OK) status = check_memory(reads);
         is_cut = is_cut || is_time_up(reads);
     }
+
     exchange_use_turn(exchange, TL_MIN(reads->slice_bytes + reads->steps_count * STEP_COST_BYTES,
                                        HTTP_TURN_BYTES));
     if (status != ETCD_OK) {

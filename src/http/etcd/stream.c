@@ -182,6 +182,8 @@ static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
     bool has_ended;
     struct bytes input = exchange->protocol->peek(exchange, &has_ended);
     call->stream->has_input_ended = has_ended && input.count == 0;
+
+    /* The prefix has the length, so a message that is too large is refused before it arrives. */
     size_t bytes = GRPC_PREFIX_BYTES;
     if (input.count >= bytes) {
         if (input.data[0] != 0) return refuse_input(call, ETCD_COMPRESSED);
@@ -191,6 +193,7 @@ static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
     if (input.count < bytes) {
         return has_ended && input.count > 0 ? refuse_input(call, ETCD_BAD_PROTOBUF) : NULL;
     }
+
     if (must_pause(exchange)) return NULL;
     exchange_use_turn(exchange, REQUEST_COST_BYTES + bytes);
     struct message_arena arena = {.pool = pool};

@@ -110,6 +110,7 @@ static enum etcd_status check_op(const Etcd__RequestOp *op, struct survey *surve
     default:
         return ETCD_KEY_NOT_FOUND;
     }
+
     survey->gets_count++;
     survey->serializable_count += op->request_range->serializable != 0;
     int64_t revision = op->request_range->revision;
@@ -128,9 +129,11 @@ static enum etcd_status check_txn(const Etcd__TxnRequest *request, uint32_t dept
     enum etcd_status status = count <= count_max ? ETCD_OK : ETCD_TOO_MANY_OPS;
     survey->has_comparisons |= request->n_compare > 0;
     survey->items_count += (uint32_t)(request->n_compare + request->n_success + request->n_failure);
+
     for (size_t i = 0; i < request->n_compare && status == ETCD_OK; i++) {
         status = check_comparison(request->compare[i]);
     }
+
     for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE; which++) {
         struct branch branch = branch_of(request, which);
         for (size_t i = 0; i < branch.count && status == ETCD_OK; i++) {
@@ -185,6 +188,7 @@ static struct txn_condition condition_of(const struct etcd_call *call, const Etc
         [ETCD__COMPARE__TARGET__LEASE] = {TXN_IF_LEASE, ETCD__COMPARE__OPERAND_LEASE},
     };
     _Static_assert((int)ETCD__COMPARE__RESULT__NOT_EQUAL == (int)TXN_NOT_EQUAL, "the same numbers");
+
     struct txn_condition condition = {
         .type = targets[compare->target].type,
         .comparison = (enum txn_comparison)compare->result,
@@ -196,6 +200,7 @@ static struct txn_condition condition_of(const struct etcd_call *call, const Etc
         condition.key = range.start;
         condition.end = range.end;
     }
+
     if (compare->operand_case != targets[compare->target].operand) return condition;
     if (condition.type == TXN_IF_VALUE) {
         condition.value = bytes_of_field(compare->value);
@@ -243,6 +248,7 @@ static struct txn *txn_of(const struct etcd_call *call, const Etcd__TxnRequest *
         txn->conditions[txn->conditions_count++] =
             without_long_key(condition_of(call, request->compare[i]));
     }
+
     for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE; which++) {
         struct branch branch = branch_of(request, which);
         for (size_t i = 0; i < branch.count; i++) {
@@ -327,6 +333,7 @@ static void build_write(struct builder *builder, const Etcd__RequestOp *op,
     struct etcd_call *call = builder->call;
     uint32_t events_before = builder->events_count;
     struct txn_result result = take_result(builder);
+
     if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_PUT) {
         out_op->is_case = ETCD__RESPONSE_OP__IS_RESPONSE_PUT;
         out_op->response_put = call_new(call, &etcd__put_response__descriptor);
@@ -335,6 +342,7 @@ static void build_write(struct builder *builder, const Etcd__RequestOp *op,
         reads_add_previous(call, range_of(call, op), events_before, &out_op->response_put->base);
         return;
     }
+
     out_op->is_case = ETCD__RESPONSE_OP__IS_RESPONSE_DELETE_RANGE;
     out_op->response_delete_range = call_new(call, &etcd__delete_response__descriptor);
     out_op->response_delete_range->header = inner_header(builder);
@@ -354,6 +362,7 @@ static Etcd__TxnResponse *build(struct builder *builder, const Etcd__TxnRequest 
     response->n_responses = branch.count;
     response->responses =
         exchange_alloc(call->exchange, branch.count * sizeof response->responses[0]);
+
     for (size_t i = 0; i < branch.count; i++) {
         const Etcd__RequestOp *op = branch.ops[i];
         Etcd__ResponseOp *built = response->responses[i] =
@@ -400,6 +409,7 @@ static void on_written(struct etcd_call *call, const struct kv_result *result)
         call_fail(call, failure_of(result));
         return;
     }
+
     reads_begin(call, transaction->survey.items_count);
     struct builder builder = {
         .call = call, .transaction = transaction, .results = reader_make(result->results)};
@@ -410,6 +420,8 @@ static void on_written(struct etcd_call *call, const struct kv_result *result)
         call_fail(call, ETCD_UNKNOWN);
         return;
     }
+
+    /* Only a transaction with events has created a revision. The reads begin before it. */
     call->has_written = builder.events_count > 0;
     reads_run_after(call, result, result->group_revision - (builder.events_count > 0 ? 1 : 0),
                     on_read);
@@ -433,12 +445,14 @@ static struct decision **add_comparisons(struct etcd_call *call, const Etcd__Txn
     struct decision *decision = *link = exchange_alloc(call->exchange, sizeof *decision);
     *decision = (struct decision){.request = request, .holds = true};
     link = &decision->next;
+
     for (size_t i = 0; i < request->n_compare; i++) {
         struct txn_condition *condition = exchange_alloc(call->exchange, sizeof *condition);
         *condition = condition_of(call, request->compare[i]);
         reads_add_comparison(call, compared_range_of(call, request->compare[i]), condition,
                              &decision->holds, on_compared);
     }
+
     for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE; which++) {
         struct branch branch = branch_of(request, which);
         for (size_t i = 0; i < branch.count; i++) {
@@ -475,6 +489,7 @@ static void start_write(struct etcd_call *call)
         call_fail(call, status);
         return;
     }
+
     struct command command = {.type = COMMAND_TXN,
                               .value = buf_bytes(encoded),
                               .is_timed = traits.is_timed,
@@ -518,8 +533,10 @@ void serve_txn(struct etcd_call *call)
         call_fail(call, status);
         return;
     }
+
     if (!exchange_authorize_txn(call->exchange, &no_keys) || !authorize(call, call->request))
         return;
+
     if (!transaction->survey.has_writes) {
         start_read(call);
     } else if (transaction->survey.revision_max > 0) {

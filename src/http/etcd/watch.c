@@ -207,6 +207,7 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
     struct etcd_call *call = watch->watches->call;
     (void)place;
     if (!is_still_allowed(watch)) return;
+
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     struct text text = text_make(&pool, events.count);
@@ -225,6 +226,7 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
             begin = end;
         }
     }
+
     resume(watch);
     if (text.count > 0) {
         watch->sent_ns = http_now_ns();
@@ -306,12 +308,14 @@ static void maybe_respond_progress(struct watches *watches)
         revision = TL_MIN(revision, position_of(watch));
         lowest = TL_MAX(lowest, TL_MAX(watch->told, (uint64_t)watch->start - 1));
     }
+
     if (revision < lowest) {
         /* A watch may catch up without a message, after which nothing else would call this
          * function. */
         if (applied >= lowest) stream_tick_soon(watches->call->exchange);
         return;
     }
+
     watches->progress_revision = 0;
     for (h2o_linklist_t *link = watches->all.next; link != &watches->all; link = link->next) {
         TL_CONTAINER_OF(link, struct etcd_watch, link)->told = revision;
@@ -335,12 +339,14 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
     void *inserted = tsearch(watch, &watches->by_id, compare_ids);
     TL_ASSERT(inserted != NULL);
     h2o_linklist_insert(&watches->all, &watch->link);
+
     watch->sent_ns = http_now_ns();
     if (watch->start == 0) watch->start = (int64_t)state->revision + 1;
     Etcd__WatchResponse response = make_response(watches, watch->id, state->revision);
     response.created = true;
     call_stream_send(watches->call, &response);
     if (watches->stream.is_stopped) return;
+
     if (watch->start < 0 || (uint64_t)watch->start < state->compacted_revision) {
         cancel_compacted(watch, state->compacted_revision);
         return;
@@ -381,6 +387,7 @@ static bool begin_read(struct watches *watches, enum node_consistency consistenc
         .awaits_leader = true,
         .on_ready = on_read_ready,
     };
+
     bool is_ready;
     if (node_read(server->node, &watches->read, &is_ready) != TL_OK) {
         call_stream_end(watches->call, ETCD_NOT_EXECUTED);
@@ -411,6 +418,8 @@ static struct etcd_watch *create_watch(struct watches *watches, const Etcd__Watc
     if (!call_hold(watches->call, &watches->held_bytes,
                    watches->held_bytes + bytes_of_watch(&filter)))
         return NULL;
+
+    /* The watch outlives the request, so it gets its own copy of the bounds. */
     struct etcd_watch *watch = malloc(sizeof *watch + range.start.count + range.end.count);
     TL_ASSERT(watch != NULL);
     filter.start.data = watch->bounds;
@@ -432,6 +441,7 @@ static struct etcd_watch *create_watch(struct watches *watches, const Etcd__Watc
     memcpy(watch->bounds, range.start.data, range.start.count);
     if (range.end.count > 0)
         memcpy(watch->bounds + range.start.count, range.end.data, range.end.count);
+
     for (size_t i = 0; i < request->n_filters; i++) {
         if ((unsigned)request->filters[i] < TL_COUNT_OF(watch->skips))
             watch->skips[request->filters[i]] = true;
