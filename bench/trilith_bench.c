@@ -125,6 +125,7 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         arguments->has_credentials = true;
         return 0;
     }
+
     switch (key) {
     case OPTION_NO_ROUTING:
         settings->is_unrouted = true;
@@ -183,6 +184,7 @@ int main(int argc, char **argv)
     argp_err_exit_status = 2;
     /* argp exits with status 2 on any error. */
     (void)argp_parse(&argp, argc, argv, 0, NULL, &arguments);
+
     struct load_settings settings = arguments.settings;
     const struct protocol *protocol = settings.family->protocol;
     if (protocol != NULL && settings.value_bytes > protocol->value_bytes_max) {
@@ -199,6 +201,7 @@ int main(int argc, char **argv)
                       settings.family->name);
         return 2;
     }
+
     struct trilith_credentials *credentials = NULL;
     if (protocol == NULL && trilith_credentials_complete(&arguments.credentials)) {
         char message[TRILITH_MESSAGE_BYTES];
@@ -209,6 +212,7 @@ int main(int argc, char **argv)
         }
     }
     settings.credentials = credentials;
+
     struct load_result result;
     bool is_complete = load_run(&settings, &result);
     trilith_credentials_destroy(credentials);
@@ -217,6 +221,7 @@ int main(int argc, char **argv)
                       result.denial[0] != '\0' ? result.denial : "too many failures");
         return 1;
     }
+
     load_print_json(&result);
     return result.ok_count > 0 ? 0 : 1;
 }

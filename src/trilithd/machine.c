@@ -100,12 +100,14 @@ static bool can_map(const struct map_sizes *sizes, uint32_t tables_count)
     while (count < tables_count) bytes[count++] = sizes->table_bytes + sizes->headroom_bytes;
     bytes[count++] = sizes->log_bytes + sizes->headroom_bytes;
     bytes[count++] = OTHER_ADDRESS_BYTES;
+
     size_t mapped_count = 0;
     for (; mapped_count < count; mapped_count++) {
         maps[mapped_count] =
             mmap(NULL, bytes[mapped_count], PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
         if (maps[mapped_count] == MAP_FAILED) break;
     }
+
     for (size_t i = 0; i < mapped_count; i++) {
         int rc = munmap(maps[i], bytes[i]);
         TL_ASSERT(rc == 0);

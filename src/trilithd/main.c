@@ -215,12 +215,14 @@ static void handle_signals(const struct options *options)
                  &page_line);
     prepare_entry_line(options);
     store_crash_init(options->data_dir, on_lmdb_assertion);
+
     struct sigaction ignore = {.sa_handler = SIG_IGN};
     int rc = sigaction(SIGPIPE, &ignore, NULL); /* a write to a closed socket returns an error */
     TL_ASSERT(rc == 0);
     rc = sigaction(SIGXFSZ, &ignore, NULL); /* a write beyond ulimit -f returns an error instead */
     TL_ASSERT(rc == 0);
     handle_crashes();
+
     is_on_terminal =
         isatty(STDIN_FILENO) == 1 || isatty(STDOUT_FILENO) == 1 || isatty(STDERR_FILENO) == 1;
     struct sigaction early = {.sa_handler = on_early_signal, .sa_flags = SA_RESTART};
@@ -452,6 +454,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     if (options->peer_listen.host[0] != '\0') {
         pump_options.peer_listen_host = options->peer_listen.host;
     }
+
     node_options_init(&pump_options.node);
     pump_options.node.address = options->address;
     pump_options.node.peer_address = options->peer_address;
@@ -464,6 +467,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     if (options->bootstrap_refusal[0] != '\0') {
         pump_options.node.bootstrap_refusal = options->bootstrap_refusal;
     }
+
     pump_options.node.data_dir = options->data_dir;
     pump_options.node.allow_any_fs = options->allow_any_fs;
     pump_options.node.idempotency_records = options->idempotency_records;
@@ -472,6 +476,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.is_non_voting = options->is_non_voting;
     pump_options.node.replace_after_ns = options->replace_after_ns;
     pump_options.node.awaits_restore = options->awaits_restore;
+
     pump_options.node.flush_bytes = options->flush_bytes;
     pump_options.node.election_timeout_ns = options->election_timeout_ns;
     pump_options.node.history_bytes = (size_t)options->history_bytes;
@@ -483,6 +488,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.table_map_bytes = options->maps.table_bytes;
     pump_options.node.map_headroom_bytes = options->maps.headroom_bytes;
     pump_options.node.limits_divisor = options->memory_divisor;
+
     return pump_open(&pump_options, &program->loop, &program->pump, out_fault);
 }
 
@@ -545,6 +551,7 @@ static void log_sizes(const struct options *options)
                   "map_size=%zuMiB log_limit=%zuMiB headroom=%zuMiB", maps->table_bytes >> 20,
                   maps->log_bytes >> 20, maps->headroom_bytes >> 20);
     }
+
     unsigned long long memory_mib = options->memory_bytes >> 20;
     if (options->memory_bytes < OPTIONS_MEMORY_AMPLE_BYTES) {
         log_event(LOG_LEVEL_INFO, "small_memory",
@@ -554,6 +561,7 @@ static void log_sizes(const struct options *options)
                   (unsigned long long)options->flush_bytes >> 20,
                   (unsigned long long)options->history_bytes >> 20, connections_max(options));
     }
+
     uint64_t needed_bytes = options_memory_needed_bytes(options, is_sharded(options));
     if (options->memory_bytes >= needed_bytes) return;
     log_event(LOG_LEVEL_WARN, "memory_too_small",
@@ -617,6 +625,7 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
     if (options->peer_listen.host[0] != '\0') {
         memcpy(peers.host, options->peer_listen.host, sizeof peers.host);
     }
+
     /* Bind both at once: a host name and its IP address may denote the same socket address. */
     struct listen_sockets http;
     struct listen_sockets peer_sockets = {.count = 0};
@@ -627,6 +636,7 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
         listen_sockets_close(&http);
     }
     listen_sockets_close(&peer_sockets);
+
     if (err != TL_OK) {
         size_t at = strlen(out_fault->reason);
         (void)text_format(out_fault->reason + at, sizeof out_fault->reason - at,
@@ -718,6 +728,7 @@ static int run(struct program *program)
               (long)getpid(), program->options.data_dir);
     log_client_defaults(&program->options);
     log_sizes(&program->options);
+
     if (files_max() < FILES_MIN) { /* fail now rather than later, for example in a flush */
         tl_fault_set(&fault, "", UINT32_MAX, 0, "it may open %u files, and needs %u", files_max(),
                      FILES_MIN);
@@ -730,6 +741,7 @@ static int run(struct program *program)
         log_start_failed(TL_ERR_FULL, &fault);
         return EXIT_FAILED;
     }
+
     pause_after_storage_failures(&program->options);
     enum tl_err err = open_in_time(program, &fault);
     if (err == TL_OK)
@@ -738,12 +750,14 @@ static int run(struct program *program)
         log_start_failed(err, &fault);
         return exit_code_of(err);
     }
+
     watch_signals(program);
     watch_ready(program);
     log_listening(program);
     /* READY=1 must not wait for a quorum: a cluster's first node would never finish starting. */
     notify_manager("READY=1");
     enable_fault_injection(program);
+
     (void)uv_run(&program->loop, UV_RUN_DEFAULT); /* open handles end with the process */
     if (program->is_http_closed) {                /* otherwise HTTP still reads the node's views */
         http_server_destroy(TL_TAKE(&program->http));
@@ -789,6 +803,7 @@ int main(int argc, char **argv)
     struct options *options = &program.options;
     char message[OPTIONS_MESSAGE_BYTES];
     if (std_streams_hold() != TL_OK) return EXIT_FAILED;
+
     enum tl_err err = options_parse(argc, argv, environ, machine_memory_bytes(), options, message);
     if (err != TL_OK || !may_open(options, message) ||
         !machine_fit_maps(options, is_sharded(options), message)) {
@@ -800,20 +815,24 @@ int main(int argc, char **argv)
         (void)fputs("trilithd: TL_CRASH_POINT is not of the form NAME[:COUNT]\n", stderr);
         return EXIT_USAGE;
     }
+
     log_configure(options->is_log_json, options->log_level, options->address);
     struct tl_fault fault;
     if (store_check_library(&fault) != TL_OK) {
         log_start_failed(TL_ERR_INVALID, &fault);
         return EXIT_USAGE;
     }
+
     raise_files_limit();
     warn_of_unknown_variables();
     security_forbid_core_dumps(options);
     if (options->is_check_only) return finish_check(options);
+
     backoff_init(options->data_dir);
     handle_signals(options);
     tune_malloc(options);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
+
     int code = run(&program);
     if (code == EXIT_STORAGE) backoff_count_failure();
     if (code == EXIT_STOPPED) backoff_reset();

@@ -87,6 +87,7 @@ static bool parse_quantity(const char *text, const struct unit *units, size_t un
     if (at == text) {
         return false;
     }
+
     for (size_t i = 0; i < units_count; i++) {
         if (strcmp(at, units[i].name) == 0) {
             return !__builtin_mul_overflow(value, units[i].factor, out_value);
@@ -148,6 +149,7 @@ static enum tl_err get_time(struct settings *settings, enum setting_id id,
                                    setting->source, setting->text);
         }
     }
+
     if (value_ns < low_ns || value_ns > high_ns) {
         return settings_refuse(settings, "%s: %s is not between %llu and %llu ms", setting->source,
                                setting->text, (unsigned long long)(low_ns / 1000000u),
@@ -221,6 +223,7 @@ static bool parse_view_entry(struct bytes text, struct view_entry *out_entry)
 {
     while (text.count > 0 && text.data[0] == ' ') text = bytes_make(text.data + 1, text.count - 1);
     while (text.count > 0 && text.data[text.count - 1] == ' ') text.count--;
+
     size_t address_count = 0;
     while (address_count < text.count && text.data[address_count] != '/') address_count++;
     struct address address;
@@ -232,6 +235,7 @@ static bool parse_view_entry(struct bytes text, struct view_entry *out_entry)
     out_entry->peer_port = 0;
     (void)text_format(out_entry->address, sizeof out_entry->address, "%.*s", (int)address_count,
                       (const char *)text.data);
+
     if (address_count < text.count) {
         char port_text[8];
         uint64_t port;
@@ -269,6 +273,7 @@ static void view_add(const struct settings *settings, struct options *options,
             return;
         }
     }
+
     uint32_t peer_port = peer_port_of(entry, peer_port_default);
     struct member *member = &options->seeds[options->seeds_count++];
     (void)text_format(member->address, sizeof member->address, "%s", entry->address);
@@ -290,6 +295,7 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
         view_add(settings, options, self, self_peer_port);
         return TL_OK;
     }
+
     bool lists_self = false;
     for (const char *at = view->text; at != NULL;) {
         const char *comma = strchr(at, ',');
@@ -304,6 +310,7 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
         view_add(settings, options, &entry, is_self ? self_peer_port : 0);
         at = comma == NULL ? NULL : comma + 1;
     }
+
     if (!lists_self) {
         refuse_bootstrap(options, "%s: this node's own address %s is not in \"%s\"", view->source,
                          self->address, view->text);
@@ -383,6 +390,7 @@ static enum tl_err get_addresses(struct settings *settings, struct options *opti
             "use --listen %s to listen on all of them",
             address->source, options->listen.host, options->listen.host);
     }
+
     struct view_entry self = {.port = options->listen.port};
     (void)text_format(self.address, sizeof self.address, "%s", address->text);
     (void)text_format(options->address, sizeof options->address, "%s", address->text);
@@ -395,6 +403,7 @@ static enum tl_err get_addresses(struct settings *settings, struct options *opti
     if (err != TL_OK) {
         return err;
     }
+
     find_peer_address(options, &self);
     err = get_listen(settings, options);
     return err == TL_OK ? check_ports(settings, options) : err;
@@ -410,12 +419,14 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
         refuse_bootstrap(options, "%s: a node that joins takes no view (%s)", join->source,
                          settings->all[SETTING_VIEW].source);
     }
+
     struct member *member = &options->join;
     if (address_parse_node(bytes_of(join->text), member->address, member->peer_address,
                            sizeof member->address) != TL_OK) {
         return settings_refuse(settings, "%s: \"%s\" is not a HOST:PORT[/PEERPORT]", join->source,
                                join->text);
     }
+
     if (member->peer_address[0] == '\0') {
         refuse_bootstrap(options, "%s: %s + %u is no port: name the peer port, HOST:PORT/PEERPORT",
                          join->source, member->address, ADDRESS_PEER_PORT_OFFSET);
@@ -441,6 +452,7 @@ static enum tl_err get_shards(struct settings *settings, struct options *options
             get_count(settings, SETTING_REPLICAS, 0, 1, RAFT_MEMBERS_MAX, &options->replicas_count);
     }
     if (err != TL_OK) return err;
+
     if (shards->text != NULL && replicas->text != NULL) {
         refuse_bootstrap(options, "%s: the number of shards follows from %s; give only one of them",
                          shards->source, replicas->source);
@@ -455,6 +467,7 @@ static enum tl_err get_shards(struct settings *settings, struct options *options
         refuse_bootstrap(options, "%s: more than %u members need --shards or --replicas",
                          settings->all[SETTING_VIEW].source, RAFT_MEMBERS_MAX);
     }
+
     options->shards_count = count;
     options->waits_to_be_added =
         replicas->text != NULL && settings->all[SETTING_VIEW].text == NULL && !options->has_join;
@@ -489,12 +502,14 @@ static enum tl_err get_membership(struct settings *settings, struct options *opt
     }
     if (zone->text != NULL)
         (void)text_format(options->zone, sizeof options->zone, "%s", zone->text);
+
     enum tl_err err = get_flag(settings, SETTING_NON_VOTING, &options->is_non_voting);
     if (err != TL_OK) return err;
     if (options->is_non_voting && options->shards_count + options->replicas_count > 0) {
         refuse_bootstrap(options, "%s is only for a cluster without shards",
                          settings->all[SETTING_NON_VOTING].source);
     }
+
     const char *variable = settings->all[SETTING_ADDRESS].other_variable;
     bool is_scripted = variable != NULL && strcmp(variable, "SOCKET_ADDRESS") == 0;
     err = get_time(settings, SETTING_REPLACE_AFTER, is_scripted ? 0 : NODE_REPLACE_AFTER_NS, 0,
@@ -627,6 +642,7 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
         {SETTING_TLS_KEY, options->key_file},
         {SETTING_TLS_CLIENT_CA, options->client_ca_file},
     };
+
     bool has_secret = settings->all[SETTING_SECRET_FILE].text != NULL;
     for (size_t i = 0; i < TL_COUNT_OF(files); i++) {
         const struct setting *file = &settings->all[files[i].id];
@@ -640,6 +656,7 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     if ((options->certificate_file[0] == '\0') != (options->key_file[0] == '\0')) {
         return settings_refuse(settings, "--tls-cert and --tls-key must be given together");
     }
+
     enum tl_err err =
         get_security_flag(settings, SETTING_ALLOW_PLAIN_HTTP, &options->allows_plain_http);
     if (err == TL_OK) err = get_security_flag(settings, SETTING_ALLOW_P384, &options->allows_p384);
@@ -684,9 +701,11 @@ static enum tl_err get_memory(struct settings *settings, struct options *options
         {SETTING_FLUSH_MEMORY, FLUSH_MEMORY_DEFAULT, FLUSH_MEMORY_MIN, FLUSH_MEMORY_MAX,
          &options->flush_bytes},
     };
+
     uint64_t bytes = TL_MAX(TL_MIN(options->memory_bytes, OPTIONS_MEMORY_AMPLE_BYTES), MIB);
     options->memory_divisor =
         (uint32_t)TL_MIN((OPTIONS_MEMORY_AMPLE_BYTES + bytes / 2) / bytes, MEMORY_DIVISOR_MAX);
+
     enum tl_err err = TL_OK;
     for (size_t i = 0; i < TL_COUNT_OF(sizes) && err == TL_OK; i++) {
         uint64_t share = sizes[i].ample_default * bytes / OPTIONS_MEMORY_AMPLE_BYTES / MIB * MIB;
@@ -739,6 +758,7 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
         err = get_size(settings, SETTING_MAX_VALUE_SIZE, MIB, 1, OPTIONS_VALUE_BYTES_MAX,
                        &value_bytes_max);
     }
+
     if (err == TL_OK) {
         err = get_time(settings, SETTING_REQUEST_TIMEOUT, 5000000000u, 10000000u, 3600000000000u,
                        &options->request_timeout_ns);
@@ -755,6 +775,7 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
         err = get_time(settings, SETTING_ELECTION_TIMEOUT, 300000000u, 300000000u, 5000000000u,
                        &options->election_timeout_ns);
     }
+
     if (err == TL_OK) {
         err = get_time(settings, SETTING_SCRUB_INTERVAL, DAY_NS, 0, 365 * DAY_NS,
                        &options->scrub_interval_ns);
@@ -766,6 +787,7 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
         err = get_time(settings, SETTING_DEFRAG_AFTER, 600000000000u, 0, 365 * DAY_NS,
                        &options->defrag_after_ns);
     }
+
     if (err == TL_OK) {
         err = get_count(settings, SETTING_IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_DEFAULT, 1,
                         IDEMPOTENCY_RECORDS_MAX, &options->idempotency_records);
@@ -781,6 +803,8 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
     struct options options = {.memory_bytes = memory_bytes};
     out_message[0] = '\0';
     enum tl_err err = settings_collect(&settings, argc, argv, environment);
+
+    /* The order matters, because later steps use the address, the view and the shards. */
     if (err == TL_OK) {
         err = get_addresses(&settings, &options);
     }
@@ -806,6 +830,7 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
         set_client_defaults(&settings, &options);
         err = get_limits(&settings, &options);
     }
+
     settings_clear(&settings);
     TL_ASSERT((err == TL_OK) == (out_message[0] == '\0'));
     if (err == TL_OK) {

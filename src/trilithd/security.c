@@ -177,6 +177,7 @@ enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pu
         log_open("the node has no --secret-file");
         return TL_OK;
     }
+
     enum tl_err err = data_dir_mark_secured(security->options->data_dir, out_fault);
     if (err != TL_OK) return err;
     log_credentials(security->credentials);
@@ -184,6 +185,7 @@ enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pu
         (void)log_failure(security, part); /* nothing can have recovered at startup */
     }
     log_exposed_files(security);
+
     security->pump = pump;
     int rc = uv_timer_init(loop, &security->timer);
     TL_ASSERT(rc == 0);

@@ -144,6 +144,7 @@ static const struct member *ask_all(const struct options *options, const struct 
     add_candidates(&candidates, options, options->seeds, options->seeds_count);
     add_candidates(&candidates, options, &options->join, options->has_join ? 1 : 0);
     if (candidates.count == 0) return NULL;
+
     struct buf *frame = make_question(options, dir);
     const struct question question = {.frame = buf_bytes(frame), .credentials = credentials};
     const struct member *found = NULL;
@@ -231,6 +232,7 @@ static bool rebuild_log(struct tables *tables, int64_t *out_tentative_count)
                                               .prefill_bytes = defaults.log_prefill_bytes},
                                   .get_flushed = get_flushed,
                                   .context = tables};
+
     struct tl_fault fault = {.group = UINT32_MAX};
     enum tl_err err = log_rebuild_run(&rebuild, &fault);
     *out_tentative_count = rebuild.outbox_count;
@@ -238,6 +240,7 @@ static bool rebuild_log(struct tables *tables, int64_t *out_tentative_count)
         log_event(LOG_LEVEL_WARN, "log_not_rebuilt", "reason=\"%s\"", fault.reason);
         return false;
     }
+
     for (raft_group group = 0; group < LOG_STORE_GROUPS_MAX; group++) {
         if ((rebuild.shortened_groups >> group & 1) == 0) continue;
         log_event(LOG_LEVEL_WARN, "flushed_entries_dropped", "group=%u", group);

@@ -305,6 +305,7 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                                           .flags = is_flag ? OPTION_ARG_OPTIONAL : 0,
                                           .doc = table[i].help};
     }
+
     const struct argp argp = {
         .options = options,
         .parser = on_argp,
@@ -323,6 +324,7 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "--client-memory, --flush-memory and --history are smaller.\n"
                "Exit codes: 0 stopped, 1 failed to start, 2 wrong option, 3 data directory that "
                "this node must not use, 4 storage failed. A restart cannot help after 2 and 3."};
+
     argp_err_exit_status = 2;
     if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER, NULL, settings) != 0) {
         return settings_refuse(settings, "the command line cannot be read");
@@ -421,6 +423,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
                               section);
         return 0;
     }
+
     size_t id = 0;
     while (id < SETTINGS_COUNT && strcmp(table[id].name, name) != 0) id++;
     if (id == SETTINGS_COUNT || id == SETTING_CONFIG || id == SETTING_CHECK_CONFIG) {
@@ -428,6 +431,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
                               reading->line, name);
         return 0;
     }
+
     if (reading->was_seen[id] && !reading->is_indented) {
         (void)settings_refuse(settings, "%s:%u: \"%s\" is set twice", reading->path, reading->line,
                               name);
@@ -441,12 +445,14 @@ static int on_pair(void *context, const char *section, const char *name, const c
                               reading->path, reading->line, name);
         return 0;
     }
+
     reading->value_line = reading->line;
     const char *before = reading->was_seen[id] ? settings->all[id].owned : NULL;
     reading->was_seen[id] = true;
     if (settings->all[id].rank > SETTING_FILE) {
         return 1;
     }
+
     size_t bytes = strlen(text) + (before == NULL ? 0 : strlen(before)) + 1;
     char *joined = malloc(bytes);
     TL_ASSERT(joined != NULL);

@@ -146,11 +146,13 @@ static void execute(char *line)
         at += strspn(at, " \t\r\n");
     }
     if (count == 0) return;
+
     struct fault_command command;
     if (!fault_command_parse(count, words, &command)) {
         (void)printf("No such command. There are\n%s", fault_command_usage);
         return;
     }
+
     struct dial dial;
     FILE *stream = ask(&command, &dial);
     int status = stream != NULL ? read_head(stream) : 0;
