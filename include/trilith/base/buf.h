@@ -6,7 +6,7 @@
  *             for a job (log writer, flusher) borrows it until the job's completion has been
  *             received; only the owner's thread acquires and releases.
  * Errors:     allocation failure ends the process (TL_ASSERT): running out of memory is treated as
- *              a crash, for which recovery is tested.
+ *             a crash, for which recovery is tested.
  */
 
 #ifndef TL_BUF_H

@@ -124,10 +124,10 @@ TL_MUST_CHECK enum tl_err node_write(struct node *node, struct node_write *write
 /* Cancels a write whose client has disconnected, so that on_done will not be called. The write may
  * still be executed. */
 void node_write_cancel(struct node *node, struct node_write *write);
-/* Requests a checkpoint of a sharded cluster: a moment after this call at
- * which no transaction is incomplete. The caller sets deadline_ns, on_done and context, and zeroes
- * the rest of the write, which then behaves like that of node_write(). checkpoint_decode() reads
- * its results. No outcome has a lasting effect.
+/* Requests a checkpoint of a sharded cluster: a moment after this call at which no transaction is
+ * incomplete. The caller sets deadline_ns, on_done and context, and zeroes the rest of the write,
+ * which then behaves like that of node_write(). checkpoint_decode() reads its results. No outcome
+ * has a lasting effect.
  *
  * `id` is CHECKPOINT_ANY, or else a number above that which no other checkpoint has. With such an
  * id, the request has only one attempt, which fails with TL_ERR_LOCKED if a transaction does not

@@ -15,8 +15,8 @@ struct table_salvage {
      * revision of the newest row. */
     struct group_state state;
     struct buf *conf; /* the configuration in the state row, or NULL if that row is lost */
-    /* The items that are unknown. The copy has all intact items, also those in these
-     * ranges, which may be outdated. */
+    /* The items that are unknown. The copy has all intact items, also those in these ranges, which
+     * may be outdated. */
     struct key_ranges lost;
     uint64_t lost_records_count;
     bool has_lost_expiry; /* true if a lease, or a row that expires, may be lost */

@@ -160,10 +160,10 @@ struct table_totals {
 };
 
 /* Checks all rows with their values, all records and queue items, that records and queue match,
- * that deadlines and leases match the rows,
- * that a lookup finds each item, and that counts and digests are those of the state row. Must be
- * called inside a read transaction. on_progress (NULL allowed) is called about every
- * TABLE_VERIFY_STEP items and at the end; it returns false to cancel.
+ * that deadlines and leases match the rows, that a lookup finds each item, and that counts and
+ * digests are those of the state row. Must be called inside a read transaction. on_progress (NULL
+ * allowed) is called about every TABLE_VERIFY_STEP items and at the end; it returns false to
+ * cancel.
  *
  * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: see *out_fault. TL_ERR_CANCELED: on_progress returned false.
  */

@@ -27,8 +27,8 @@ struct view_reader;
 /* Creates the views of a group, with an empty active memtable over the table at its index. The
  * table is borrowed. */
 struct views *views_create(struct table *table);
-/* Accepts NULL. All readers and kv_tables must have been destroyed, and all retired tables
- * taken. */
+/* Destroys the views. Accepts NULL. All readers and kv_tables must have been destroyed, and all
+ * retired tables taken. */
 void views_destroy(struct views *views);
 
 struct memtable *views_active(struct views *views);
