@@ -164,7 +164,7 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     if (status != 200) return client_on_body(data, size, count, client->response);
     if (is_from_other_node(client, client->response, status)) return 0;
-    if (!client->stream->take(client->stream, data, size * count)) return 0;
+    if (!client->stream->consume(client->stream, data, size * count)) return 0;
     /* Restart the idle timer only now, so that a slow consumer is not mistaken for an idle node. */
     client->idle_deadline_ms =
         clock_ms() +
@@ -491,7 +491,7 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
 
 /* Extracts the cluster id from the response, and clears the response. The id is "" if the response
  * has none, or if the node has no cluster yet. */
-static void take_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES])
+static void extract_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES])
 {
     json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     const char *id = json_string_value(json_object_get(root, "cluster_id"));
@@ -515,7 +515,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
     enum client_verdict verdict = send_to(client, index, &request, &status);
     if (verdict != CLIENT_FINAL)
         memcpy(response->message, status.message, sizeof response->message);
-    take_cluster_id(&status, out_id);
+    extract_cluster_id(&status, out_id);
     return verdict;
 }
 
@@ -678,7 +678,7 @@ static void ask_cluster_id(struct trilith_client *client, struct target target,
                                     .deadline_ms = deadline_ms};
     struct trilith_response response = {.attempts_count = 0};
     (void)transfer(client, target, &request, &response);
-    take_cluster_id(&response, out_id);
+    extract_cluster_id(&response, out_id);
 }
 
 /* Returns whether the node at `target` is in the same cluster as the current endpoint. An address

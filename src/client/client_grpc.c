@@ -54,8 +54,8 @@ static size_t on_body(char *data, size_t size, size_t count, void *context)
 }
 
 /* Returns whether the line begins with `name`, and then copies the printable part of its rest. */
-static bool take_field(const char *line, size_t bytes, const char *name, char *out_text,
-                       size_t capacity)
+static bool parse_field(const char *line, size_t bytes, const char *name, char *out_text,
+                        size_t capacity)
 {
     size_t at = strlen(name), count = 0;
     if (bytes < at || memcmp(line, name, at) != 0) return false;
@@ -71,11 +71,11 @@ static size_t on_field(char *line, size_t size, size_t count, void *context)
     struct client_grpc_response *response = context;
     size_t bytes = size * count;
     char code[4], *end;
-    if (take_field(line, bytes, "grpc-status: ", code, sizeof code)) {
+    if (parse_field(line, bytes, "grpc-status: ", code, sizeof code)) {
         response->code = (int)strtol(code, &end, 10);
         if (end == code || *end != '\0') response->code = NO_CODE;
     }
-    (void)take_field(line, bytes, "grpc-message: ", response->reason, sizeof response->reason);
+    (void)parse_field(line, bytes, "grpc-message: ", response->reason, sizeof response->reason);
     return bytes;
 }
 

@@ -83,11 +83,11 @@ struct client_stream {
     /* Returns the malloced path for the next attempt, or NULL when out of memory. */
     char *(*begin)(struct client_stream *stream);
     /* Consumes a piece of the body of a 200 response. Returns whether the attempt continues. */
-    bool (*take)(struct client_stream *stream, const char *data, size_t bytes);
+    bool (*consume)(struct client_stream *stream, const char *data, size_t bytes);
     void *context;
     uint32_t idle_ms;  /* how long the node may send nothing, once the body has begun */
     bool has_progress; /* true if the current response has CLIENT_PROGRESS_HEADER */
-    /* The remaining fields are set by take(), and reset before each attempt. */
+    /* The remaining fields are set by consume(), and reset before each attempt. */
     bool is_over;    /* true if the consumer wants no more data */
     bool is_broken;  /* true if another attempt would fail in the same way */
     bool has_served; /* true if the node has sent a valid line */

@@ -402,7 +402,8 @@ static void make_lease_path(uint64_t lease, char out_path[LEASE_PATH_BYTES])
     (void)snprintf(out_path, LEASE_PATH_BYTES, "/v1/leases/%llu", (unsigned long long)lease);
 }
 
-static enum trilith_status take_lease(enum trilith_status status, struct trilith_response *response)
+static enum trilith_status parse_lease(enum trilith_status status,
+                                       struct trilith_response *response)
 {
     if (status != TRILITH_OK) return status;
     json_t *root =
@@ -435,7 +436,7 @@ enum trilith_status trilith_lease_grant_tagged(struct trilith_client *client, ui
     enum trilith_status status =
         write_plain(client, "POST", path, options, CLIENT_IDLE_S_MIN, out_response);
     free(path);
-    return take_lease(status, out_response);
+    return parse_lease(status, out_response);
 }
 
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
@@ -443,7 +444,7 @@ enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t 
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
-    return take_lease(client_renew(client, path, NULL, ttl_s, out_response), out_response);
+    return parse_lease(client_renew(client, path, NULL, ttl_s, out_response), out_response);
 }
 
 enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t lease,
@@ -457,7 +458,7 @@ enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t le
     enum trilith_status status =
         trilith_request(client, "GET", path, NULL, 0, NULL, false, out_response);
     free(path);
-    return take_lease(status, out_response);
+    return parse_lease(status, out_response);
 }
 
 enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t lease,
@@ -466,6 +467,7 @@ enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
-    return take_lease(write_plain(client, "DELETE", path, options, CLIENT_IDLE_S_MIN, out_response),
-                      out_response);
+    return parse_lease(
+        write_plain(client, "DELETE", path, options, CLIENT_IDLE_S_MIN, out_response),
+        out_response);
 }

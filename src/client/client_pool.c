@@ -26,7 +26,7 @@ struct client_pool {
 };
 
 /* Waits for the next job. Returns NULL when the pool is being destroyed and no job is left. */
-static void *take_job(struct client_pool *pool)
+static void *dequeue_job(struct client_pool *pool)
 {
     (void)pthread_mutex_lock(&pool->mutex);
     while (pool->job == NULL && !pool->is_ending) {
@@ -51,7 +51,7 @@ static void *run_thread(void *argument)
 {
     const struct pool_thread *thread = argument;
     struct client_pool *pool = thread->pool;
-    for (void *job; (job = take_job(pool)) != NULL;) {
+    for (void *job; (job = dequeue_job(pool)) != NULL;) {
         pool->run(pool->context, thread->client, job);
         finish_job(pool);
     }

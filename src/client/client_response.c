@@ -73,7 +73,7 @@ size_t client_on_header(char *data, size_t size, size_t count, void *context)
 
 /* Sets the message for an error response without JSON. The server's HTTP parser refuses a request
  * with a line of plain text, or without a body. */
-static void take_plain_reason(struct trilith_response *response)
+static void set_plain_reason(struct trilith_response *response)
 {
     const char *text = response->body != NULL ? (const char *)response->body : "";
     int count = (int)strcspn(text, "\r\n");
@@ -89,7 +89,7 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
         return;
     }
 
-    take_plain_reason(response);
+    set_plain_reason(response);
     json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     const char *code = NULL;
     const char *message = NULL;

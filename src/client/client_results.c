@@ -54,8 +54,8 @@ static bool decoder_finish(struct decoder *decoder, struct trilith_response *res
 
 /* Returns a copy of the JSON member `name`, or NULL if it is not a string. The string is decoded
  * from base64 if the member named by `marker` has the value "base64". */
-static const char *decoder_take(struct decoder *decoder, const json_t *object, const char *name,
-                                const char *marker, size_t *out_bytes)
+static const char *decoder_read_string(struct decoder *decoder, const json_t *object,
+                                       const char *name, const char *marker, size_t *out_bytes)
 {
     const json_t *member = json_object_get(object, name);
     *out_bytes = 0;
@@ -83,13 +83,16 @@ static uint64_t number_of(const json_t *object, const char *name)
     return (uint64_t)json_integer_value(json_object_get(object, name));
 }
 
-static void decoder_take_item(struct decoder *decoder, const json_t *object,
+static void decoder_read_item(struct decoder *decoder, const json_t *object,
                               struct trilith_item *out_item)
 {
     size_t type_bytes;
-    out_item->key = decoder_take(decoder, object, "key", "key_encoding", &out_item->key_bytes);
-    out_item->value = decoder_take(decoder, object, "value", "encoding", &out_item->value_bytes);
-    out_item->content_type = decoder_take(decoder, object, "content_type", NULL, &type_bytes);
+    out_item->key =
+        decoder_read_string(decoder, object, "key", "key_encoding", &out_item->key_bytes);
+    out_item->value =
+        decoder_read_string(decoder, object, "value", "encoding", &out_item->value_bytes);
+    out_item->content_type =
+        decoder_read_string(decoder, object, "content_type", NULL, &type_bytes);
     out_item->revision = number_of(object, "revision");
     out_item->version = number_of(object, "version");
     out_item->ttl_s = number_of(object, "ttl");
@@ -122,23 +125,23 @@ const struct trilith_page *trilith_scan_result(struct trilith_response *response
 
     if (items != NULL) {
         for (size_t i = 0; i < count; i++) {
-            decoder_take_item(&decoder, json_array_get(array, i), &items[i]);
+            decoder_read_item(&decoder, json_array_get(array, i), &items[i]);
         }
         decoder.block->is_page = true;
         struct trilith_page *page = &decoder.block->page;
         *page = (struct trilith_page){
             .items = items, .items_count = count, .keys_count = number_of(decoder.root, "count")};
         page->next =
-            decoder_take(&decoder, decoder.root, "next", "next_encoding", &page->next_bytes);
+            decoder_read_string(&decoder, decoder.root, "next", "next_encoding", &page->next_bytes);
     }
 
     return decoder_finish(&decoder, response) ? &response->decoded->page : NULL;
 }
 
-static void decoder_take_result(struct decoder *decoder, const json_t *object,
+static void decoder_read_result(struct decoder *decoder, const json_t *object,
                                 struct trilith_op_result *out_result)
 {
-    decoder_take_item(decoder, object, &out_result->item);
+    decoder_read_item(decoder, object, &out_result->item);
     out_result->existed = json_is_true(json_object_get(object, "exists")) ||
                           json_is_true(json_object_get(object, "replaced")) ||
                           json_is_true(json_object_get(object, "deleted"));
@@ -162,7 +165,7 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
 
     if (results != NULL) {
         for (size_t i = 0; i < count; i++) {
-            decoder_take_result(&decoder, json_array_get(array, i), &results[i]);
+            decoder_read_result(&decoder, json_array_get(array, i), &results[i]);
         }
         decoder.block->txn =
             (struct trilith_txn_result){.succeeded = json_is_true(succeeded),

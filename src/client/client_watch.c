@@ -53,7 +53,7 @@ static bool append(struct watch *watch, const char *data, size_t bytes)
     return true;
 }
 
-static void take_error(const struct watch *watch, struct trilith_response *failure)
+static void parse_error_line(const struct watch *watch, struct trilith_response *failure)
 {
     json_t *root = json_loadb(watch->line, watch->line_bytes, 0, NULL);
     const char *code = "";
@@ -69,13 +69,13 @@ static void take_error(const struct watch *watch, struct trilith_response *failu
 
 /* Passes a complete line of the watch stream to the user's callback, or records the error that the
  * line reports. Returns whether to keep reading. */
-static bool take_line(struct client_stream *stream, struct watch *watch)
+static bool handle_line(struct client_stream *stream, struct watch *watch)
 {
     bool has_head = strncmp(watch->line, LINE_HEAD, strlen(LINE_HEAD)) == 0;
     const char *position = has_head ? watch->line + strlen(LINE_HEAD) : "";
     size_t count = strspn(position, "0123456789.@abcdef");
     if (count == 0 || count >= sizeof watch->position || position[count] != '"') {
-        take_error(watch, &stream->failure);
+        parse_error_line(watch, &stream->failure);
         return false;
     }
 
@@ -102,7 +102,7 @@ static bool take_line(struct client_stream *stream, struct watch *watch)
     return !stream->is_over;
 }
 
-static bool take(struct client_stream *stream, const char *data, size_t bytes)
+static bool consume(struct client_stream *stream, const char *data, size_t bytes)
 {
     struct watch *watch = stream->context;
     while (bytes > 0) {
@@ -114,7 +114,7 @@ static bool take(struct client_stream *stream, const char *data, size_t bytes)
             return false;
         }
         if (end == NULL) break;
-        if (!take_line(stream, watch)) return false;
+        if (!handle_line(stream, watch)) return false;
         data += count + 1;
         bytes -= count + 1;
     }
@@ -138,7 +138,7 @@ enum trilith_status client_watch(struct trilith_client *client,
     }
 
     struct client_stream stream = {
-        .begin = begin, .take = take, .context = &watch, .idle_ms = idle_ms};
+        .begin = begin, .consume = consume, .context = &watch, .idle_ms = idle_ms};
     enum trilith_status status = client_follow(client, &stream, out_response);
     free(watch.line);
     return status;

@@ -139,7 +139,7 @@ enum trilith_status __wrap_client_follow(struct trilith_client *client,
 {
     (void)client, (void)out_response;
     for (size_t i = 0; i < TL_COUNT_OF(stream_pieces); i++) {
-        if (!stream->take(stream, (const char *)stream_pieces[i].data, stream_pieces[i].count)) {
+        if (!stream->consume(stream, (const char *)stream_pieces[i].data, stream_pieces[i].count)) {
             return TRILITH_ERROR;
         }
     }

@@ -297,7 +297,7 @@ void *call_decode(const struct etcd_call *call, struct bytes source, struct mess
     return NULL;
 }
 
-static enum etcd_status take_request(struct etcd_call *call, bool is_stream)
+static enum etcd_status decode_request(struct etcd_call *call, bool is_stream)
 {
     struct exchange *exchange = call->exchange;
     struct bytes body = exchange->request.body;
@@ -358,7 +358,7 @@ void etcd_serve(struct exchange *exchange)
         call->request_type = method->request_type;
         /* The handler of a gRPC stream reads all requests itself, as they arrive. */
         if (!method->is_stream || call->encoding == ENCODING_JSON)
-            status = take_request(call, method->is_stream);
+            status = decode_request(call, method->is_stream);
     }
 
     if (status == ETCD_OK) {

@@ -186,7 +186,7 @@ struct call_stream {
 void call_stream_begin(struct etcd_call *call, struct call_stream *stream);
 /* Returns the next request, decoded into the pool. Returns NULL if there is none now, or if the
  * stream is full or stopped. */
-void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool);
+void *call_stream_read(struct etcd_call *call, h2o_mem_pool_t *pool);
 /* Returns whether so many responses are unsent that the handler should wait for `proceed`. */
 bool call_stream_is_full(const struct etcd_call *call);
 /* Sends a response. If memory is short, the stream is stopped instead. */

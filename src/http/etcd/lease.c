@@ -289,15 +289,15 @@ static void add_batch(struct etcd_call *call, const uint64_t *ids, uint32_t coun
     start_batch(call, batch);
 }
 
-/* Takes as many waiting requests as one command can renew. Returns their number, or 0 if the stream
+/* Reads as many waiting requests as one command can renew. Returns their number, or 0 if the stream
  * has ended. */
-static uint32_t take_ids(struct etcd_call *call, uint64_t out_ids[RENEW_LEASES_MAX])
+static uint32_t read_ids(struct etcd_call *call, uint64_t out_ids[RENEW_LEASES_MAX])
 {
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     uint32_t count = 0;
     while (count < RENEW_LEASES_MAX) {
-        const Etcd__LeaseId *request = call_stream_take(call, &pool);
+        const Etcd__LeaseId *request = call_stream_read(call, &pool);
         if (request != NULL) out_ids[count++] = (uint64_t)request->id;
         h2o_mem_clear_pool(&pool);
         if (request == NULL) break;
@@ -311,7 +311,7 @@ static void proceed(struct etcd_call *call)
     for (;;) {
         send_renewed(call);
         uint64_t ids[RENEW_LEASES_MAX];
-        uint32_t count = batches->count < BATCHES_MAX ? take_ids(call, ids) : 0;
+        uint32_t count = batches->count < BATCHES_MAX ? read_ids(call, ids) : 0;
         if (count == 0) break;
         add_batch(call, ids, count);
     }

@@ -69,17 +69,17 @@ static const ProtobufCFieldDescriptor *find_field(const ProtobufCMessageDescript
 }
 
 /* Returns the text of a number or of a string, or an empty text for other values. */
-static struct bytes take_scalar(struct json_reader *reader)
+static struct bytes read_scalar(struct json_reader *reader)
 {
     enum json_kind kind = json_reader_kind(reader);
     if (kind == JSON_KIND_STRING) return json_reader_string(reader).raw;
     return kind == JSON_KIND_NUMBER ? json_reader_number(reader) : bytes_make(NULL, 0);
 }
 
-static bool take_enum(struct json_reader *reader, const ProtobufCEnumDescriptor *type,
-                      int *out_value)
+static bool decode_enum(struct json_reader *reader, const ProtobufCEnumDescriptor *type,
+                        int *out_value)
 {
-    struct bytes text = take_scalar(reader);
+    struct bytes text = read_scalar(reader);
     for (unsigned i = 0; i < type->n_values; i++) {
         *out_value = type->values[i].value;
         if (text_is(text, type->values[i].name)) return true;
@@ -90,7 +90,7 @@ static bool take_enum(struct json_reader *reader, const ProtobufCEnumDescriptor 
     return true;
 }
 
-static bool take_string(struct decoder *decoder, char **out_string)
+static bool decode_string(struct decoder *decoder, char **out_string)
 {
     if (json_reader_kind(&decoder->reader) != JSON_KIND_STRING) return false;
     struct json_string string = json_reader_string(&decoder->reader);
@@ -100,7 +100,7 @@ static bool take_string(struct decoder *decoder, char **out_string)
     return true;
 }
 
-static bool take_bytes(struct decoder *decoder, ProtobufCBinaryData *out_bytes)
+static bool decode_bytes(struct decoder *decoder, ProtobufCBinaryData *out_bytes)
 {
     if (json_reader_kind(&decoder->reader) != JSON_KIND_STRING) return false;
     struct json_string string = json_reader_string(&decoder->reader);
@@ -114,39 +114,39 @@ static bool take_bytes(struct decoder *decoder, ProtobufCBinaryData *out_bytes)
     return base64_decode(base64, out_bytes->data, &out_bytes->len);
 }
 
-static ProtobufCMessage *take_message(struct decoder *decoder,
-                                      const ProtobufCMessageDescriptor *type);
+static ProtobufCMessage *decode_message(struct decoder *decoder,
+                                        const ProtobufCMessageDescriptor *type);
 
-static bool take_value(struct decoder *decoder, const ProtobufCFieldDescriptor *field,
-                       void *out_value)
+static bool decode_value(struct decoder *decoder, const ProtobufCFieldDescriptor *field,
+                         void *out_value)
 {
     struct json_reader *reader = &decoder->reader;
     switch (field->type) {
     case PROTOBUF_C_TYPE_INT64:
-        return parse_i64(take_scalar(reader), out_value);
+        return parse_i64(read_scalar(reader), out_value);
     case PROTOBUF_C_TYPE_UINT64:
-        return parse_u64(take_scalar(reader), out_value);
+        return parse_u64(read_scalar(reader), out_value);
     case PROTOBUF_C_TYPE_BOOL:
         if (json_reader_kind(reader) != JSON_KIND_BOOL) return false;
         *(protobuf_c_boolean *)out_value = json_reader_bool(reader);
         return true;
     case PROTOBUF_C_TYPE_ENUM:
-        return take_enum(reader, field->descriptor, out_value);
+        return decode_enum(reader, field->descriptor, out_value);
     case PROTOBUF_C_TYPE_STRING:
-        return take_string(decoder, out_value);
+        return decode_string(decoder, out_value);
     case PROTOBUF_C_TYPE_BYTES:
-        return take_bytes(decoder, out_value);
+        return decode_bytes(decoder, out_value);
     default:
         TL_ASSERT(field->type == PROTOBUF_C_TYPE_MESSAGE);
-        *(ProtobufCMessage **)out_value = take_message(decoder, field->descriptor);
+        *(ProtobufCMessage **)out_value = decode_message(decoder, field->descriptor);
         return *(ProtobufCMessage **)out_value != NULL;
     }
 }
 
 /* Decodes a repeated field. The array's capacity doubles whenever its count reaches a power of
  * two. */
-static bool take_array(struct decoder *decoder, const ProtobufCFieldDescriptor *field,
-                       ProtobufCMessage *message)
+static bool decode_array(struct decoder *decoder, const ProtobufCFieldDescriptor *field,
+                         ProtobufCMessage *message)
 {
     if (json_reader_kind(&decoder->reader) != JSON_KIND_ARRAY) return false;
     size_t bytes = value_bytes(field);
@@ -159,14 +159,14 @@ static bool take_array(struct decoder *decoder, const ProtobufCFieldDescriptor *
             if (count > 0) memcpy(grown, values, count * bytes);
             values = grown;
         }
-        if (!take_value(decoder, field, values + count * bytes)) return false;
+        if (!decode_value(decoder, field, values + count * bytes)) return false;
     }
     *(size_t *)member_at(message, field->quantifier_offset) = count;
     *(char **)member_at(message, field->offset) = values;
     return true;
 }
 
-static bool take_member(struct decoder *decoder, ProtobufCMessage *message)
+static bool decode_member(struct decoder *decoder, ProtobufCMessage *message)
 {
     struct json_reader *reader = &decoder->reader;
     const ProtobufCFieldDescriptor *field =
@@ -175,13 +175,13 @@ static bool take_member(struct decoder *decoder, ProtobufCMessage *message)
         json_reader_skip(reader);
         return true;
     }
-    if (field->label == PROTOBUF_C_LABEL_REPEATED) return take_array(decoder, field, message);
+    if (field->label == PROTOBUF_C_LABEL_REPEATED) return decode_array(decoder, field, message);
     if (is_in_oneof(field)) *(uint32_t *)member_at(message, field->quantifier_offset) = field->id;
-    return take_value(decoder, field, member_at(message, field->offset));
+    return decode_value(decoder, field, member_at(message, field->offset));
 }
 
-static ProtobufCMessage *take_message(struct decoder *decoder,
-                                      const ProtobufCMessageDescriptor *type)
+static ProtobufCMessage *decode_message(struct decoder *decoder,
+                                        const ProtobufCMessageDescriptor *type)
 {
     if (json_reader_kind(&decoder->reader) != JSON_KIND_OBJECT) return NULL;
     decoder->arena->is_exhausted |= decoder->depth == DEPTH_MAX;
@@ -190,7 +190,7 @@ static ProtobufCMessage *take_message(struct decoder *decoder,
     protobuf_c_message_init(type, message);
     decoder->depth++;
     for (json_reader_enter(&decoder->reader); json_reader_more(&decoder->reader);) {
-        if (!take_member(decoder, message)) return NULL;
+        if (!decode_member(decoder, message)) return NULL;
     }
     decoder->depth--;
     return message;
@@ -202,7 +202,7 @@ ProtobufCMessage *message_decode_json(const ProtobufCMessageDescriptor *type, st
     if (source.count == 0) source = bytes_of("{}");
     if (!json_is_valid(source)) return NULL;
     struct decoder decoder = {.reader = json_reader_make(source), .arena = arena};
-    return take_message(&decoder, type);
+    return decode_message(&decoder, type);
 }
 
 /* ---- encoding ---- */

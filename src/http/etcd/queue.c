@@ -119,7 +119,7 @@ static bool is_better(const struct queue *queue, uint64_t create_revision)
            (is_first || create_revision > queue->found_create_revision);
 }
 
-static void take_page(struct queue *queue, const struct fetch_result *result)
+static void handle_page(struct queue *queue, const struct fetch_result *result)
 {
     struct reader rows = reader_make(result->rows);
     struct bytes key, content_type, value;
@@ -146,7 +146,7 @@ static void take_page(struct queue *queue, const struct fetch_result *result)
 }
 
 /* Ends the search, or repeats it if the row shows that the pages may have been misleading. */
-static void take_row(struct queue *queue, const struct fetch_result *result)
+static void handle_row(struct queue *queue, const struct fetch_result *result)
 {
     struct reader rows = reader_make(result->rows);
     struct bytes key, content_type, value;
@@ -180,9 +180,9 @@ static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct f
     if (!fetch_has_result(err)) {
         queue->on_failed(queue, err);
     } else if (fetch->fetch.kind == FETCH_PAGE) {
-        take_page(queue, result);
+        handle_page(queue, result);
     } else {
-        take_row(queue, result);
+        handle_row(queue, result);
     }
 }
 

@@ -176,7 +176,7 @@ static bool must_pause(struct exchange *exchange)
     return true;
 }
 
-static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
+static void *read_grpc_request(struct etcd_call *call, h2o_mem_pool_t *pool)
 {
     struct exchange *exchange = call->exchange;
     bool has_ended;
@@ -205,7 +205,7 @@ static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
     return request != NULL ? request : refuse_input(call, status);
 }
 
-static void *take_json(struct etcd_call *call, h2o_mem_pool_t *pool)
+static void *read_json_request(struct etcd_call *call, h2o_mem_pool_t *pool)
 {
     if (call->request != NULL) return TL_TAKE(&call->request);
     call->stream->has_input_ended = call->unread.count == 0;
@@ -219,10 +219,11 @@ static void *take_json(struct etcd_call *call, h2o_mem_pool_t *pool)
     return request != NULL ? request : refuse_input(call, status);
 }
 
-void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool)
+void *call_stream_read(struct etcd_call *call, h2o_mem_pool_t *pool)
 {
     if (call->stream->is_stopped || call_stream_is_full(call)) return NULL;
-    return call->encoding == ENCODING_PROTOBUF ? take_grpc(call, pool) : take_json(call, pool);
+    return call->encoding == ENCODING_PROTOBUF ? read_grpc_request(call, pool)
+                                               : read_json_request(call, pool);
 }
 
 void call_stream_begin(struct etcd_call *call, struct call_stream *stream)

@@ -291,7 +291,7 @@ struct builder {
     bool is_malformed;               /* true if the results do not match the request */
 };
 
-static struct txn_result take_result(struct builder *builder)
+static struct txn_result next_result(struct builder *builder)
 {
     struct txn_result result = {.status = KV_TXN};
     builder->is_malformed |= txn_result_decode(&builder->results, &result) != TL_OK;
@@ -302,9 +302,9 @@ static struct txn_result take_result(struct builder *builder)
 }
 
 /* Returns whether the comparisons of the next nested transaction that is executed hold. */
-static bool take_outcome(struct builder *builder, const Etcd__TxnRequest *nested)
+static bool next_outcome(struct builder *builder, const Etcd__TxnRequest *nested)
 {
-    if (builder->decision == NULL) return take_result(builder).number == TXN_THEN;
+    if (builder->decision == NULL) return next_result(builder).number == TXN_THEN;
     while (builder->decision->request != nested) builder->decision = builder->decision->next;
     return builder->decision->holds;
 }
@@ -332,7 +332,7 @@ static void build_write(struct builder *builder, const Etcd__RequestOp *op,
 {
     struct etcd_call *call = builder->call;
     uint32_t events_before = builder->events_count;
-    struct txn_result result = take_result(builder);
+    struct txn_result result = next_result(builder);
 
     if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_PUT) {
         out_op->is_case = ETCD__RESPONSE_OP__IS_RESPONSE_PUT;
@@ -370,7 +370,7 @@ static Etcd__TxnResponse *build(struct builder *builder, const Etcd__TxnRequest 
         if (is_nested(op)) {
             built->is_case = ETCD__RESPONSE_OP__IS_RESPONSE_TXN;
             built->response_txn =
-                build(builder, op->request_txn, take_outcome(builder, op->request_txn));
+                build(builder, op->request_txn, next_outcome(builder, op->request_txn));
             built->response_txn->header = call_new(call, &etcd__header__descriptor);
         } else if (is_get(op)) {
             build_get(builder, op, built);

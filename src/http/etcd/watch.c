@@ -498,7 +498,7 @@ static void cancel(struct watches *watches, int64_t id)
 static bool handle_next(struct watches *watches, h2o_mem_pool_t *pool)
 {
     const Etcd__WatchRequest *request =
-        !watches->is_reading ? call_stream_take(watches->call, pool) : NULL;
+        !watches->is_reading ? call_stream_read(watches->call, pool) : NULL;
     if (request == NULL || !check_caller(watches->call)) return false;
     if (request->is_case == ETCD__WATCH_REQUEST__IS_CREATE_REQUEST) {
         begin_create(watches, request->create_request, pool);
