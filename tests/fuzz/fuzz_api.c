@@ -187,7 +187,7 @@ static void serve(struct fuzz_cluster *cluster, struct http_request request)
 
 /* Removes the bytes up to the first separator from a text, and returns them without the separator.
  * Returns the whole text if it has no separator. */
-static struct bytes take_until(struct bytes *text, char separator)
+static struct bytes consume_until(struct bytes *text, char separator)
 {
     const uint8_t *end = memchr(text->data, separator, text->count);
     struct bytes taken = end != NULL ? bytes_make(text->data, (size_t)(end - text->data)) : *text;
@@ -200,14 +200,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     struct bytes input = bytes_make(data, size);
-    struct bytes line = take_until(&input, '\n');
-    struct bytes method = take_until(&line, ' ');
+    struct bytes line = consume_until(&input, '\n');
+    struct bytes method = consume_until(&line, ' ');
     struct http2_head head = {0};
     http2_head_add(&head, &pool, (struct http_field){bytes_of(":method"), method});
     http2_head_add(&head, &pool, (struct http_field){bytes_of(":path"), line});
     http2_head_add(&head, &pool, (struct http_field){bytes_of(":scheme"), bytes_of("http")});
-    while ((line = take_until(&input, '\n')).count > 0) {
-        struct bytes name = take_until(&line, ':');
+    while ((line = consume_until(&input, '\n')).count > 0) {
+        struct bytes name = consume_until(&line, ':');
         http2_head_add(&head, &pool, (struct http_field){name, line});
     }
     http2_head_end(&head, false);

@@ -18,6 +18,9 @@ report() { # Argument: the message to print for each matching line.
 
 search -i "(^|[^a-z])(un)?($terms)([^a-z]|\$)" | grep -vF "$allowed" |
     report 'nonstandard term; see "Terms" in docs/style.md'
+# These words are banned only in the names of structs and functions, because "best effort" is a standard term.
+search 'struct (effort|glance)|(effort|glance)s?[_(]|_(effort|glance)' |
+    report 'nonstandard name; see "Terms" in docs/style.md'
 # Find comments that begin like a fragment. After # or // at the start of a line, only a capitalized word counts,
 # because the line may continue a sentence.
 search '(/\* |"""|[^ ] +(#|//) )([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]|(#|//) (Of|Likewise|As of)[^a-z]' |

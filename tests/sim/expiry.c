@@ -65,8 +65,8 @@ static const char *find_delay(const struct sim_expiry *expiry, const struct mode
 }
 
 /* Checks that a leader which no fault delays expires keys and leases on time (invariant 99). */
-static void check_punctual(struct sim *sim, const struct sim_node *node,
-                           const struct node_group_status *status)
+static void check_expiry_delay(struct sim *sim, const struct sim_node *node,
+                               const struct node_group_status *status)
 {
     struct sim_expiry *expiry = &sim->expiries[status->group];
     const struct model *model = &sim->models[status->group];
@@ -130,7 +130,7 @@ void expiry_after_turn(struct sim *sim, const struct sim_node *node)
         for (raft_index i = expiry->last_before_turn + 1; i <= status.raft.last; i++) {
             note_proposal(expiry, i, status.raft.term);
         }
-        check_punctual(sim, node, &status);
+        check_expiry_delay(sim, node, &status);
     }
 }
 

@@ -127,7 +127,7 @@ static uint64_t batch_bytes(const struct node_log_batch *batch)
 
 static enum tl_err check_space(struct sim_node *node, uint64_t map_bytes, uint64_t bytes)
 {
-    if (!mem_disk_takes(node->disk, bytes)) return TL_ERR_NO_SPACE;
+    if (!mem_disk_has_space(node->disk, bytes)) return TL_ERR_NO_SPACE;
     bool is_in_map = map_bytes + bytes <= SIM_MAP_BYTES + SIM_MAP_HEADROOM_BYTES;
     return is_in_map ? TL_OK : TL_ERR_MAP_FULL;
 }

@@ -89,7 +89,7 @@ static uint64_t draw_latency(struct sim *sim, uint64_t min_ns, uint64_t mean_ns)
 }
 
 /* Begins one log commit for all queued batches, as the server's log writer thread does. */
-static void take_queue(struct sim *sim, struct sim_node *node)
+static void begin_log_commit(struct sim *sim, struct sim_node *node)
 {
     if (node->taken != NULL || node->queue == NULL) return;
     node->taken = TL_TAKE(&node->queue);
@@ -113,7 +113,7 @@ static void io_log_commit(void *context, struct node_log_batch *batch)
             if (op->group == 0) replace_on_written(sim_of, node, op->entries[k]);
         }
     }
-    take_queue(sim_of, node);
+    begin_log_commit(sim_of, node);
 }
 
 static void io_flush(void *context, struct node_flush_job *job)
@@ -356,12 +356,13 @@ bool host_has(const struct sim_node *node, raft_group group)
 
 /* The number of event loop iterations between checks of a follower whose state has not changed.
  * Leaders are checked in every iteration. */
-#define LOOK_EVERY 8u
+#define CHECK_EVERY 8u
 
-bool host_has_news(const struct sim_node *node, raft_group group, struct sim_look *last)
+bool host_needs_check(const struct sim_node *node, raft_group group,
+                      struct sim_replica_summary *last)
 {
     const struct node_group *found = node_find_group(node->node, group);
-    const struct sim_look now = {
+    const struct sim_replica_summary now = {
         .role = raft_role_of(found->raft),
         .frozen_count = views_frozen_count(found->storage.views),
         .term = raft_current_term(found->raft),
@@ -376,7 +377,7 @@ bool host_has_news(const struct sim_node *node, raft_group group, struct sim_loo
                    now.commit == last->commit && now.applied == last->applied &&
                    now.flushed == last->flushed && now.durable == last->durable;
     *last = now;
-    return !is_same || now.count % LOOK_EVERY == 0;
+    return !is_same || now.count % CHECK_EVERY == 0;
 }
 
 void host_get_status(const struct sim_node *node, raft_group group,
@@ -886,7 +887,7 @@ static void on_log_commit(struct sim *sim, struct sim_node *node)
         push(sim, node, SIM_TELL_DELAY_NS, EVENT_LOG_DONE, batch);
         batch = next;
     }
-    take_queue(sim, node);
+    begin_log_commit(sim, node);
 }
 
 /* Fails a flush at random, as LMDB does if it cannot split a page. Returns whether it did. */

@@ -113,7 +113,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
         if (node->paused_until_ns > sim->now_ns) return "is paused";
         if (!host_has_cluster(node)) return "has no cluster";
         if (has_tentative_writes(sim, node)) return "keeps tentative writes";
-        if (!tablets_are_to_have(sim, node, group)) continue;
+        if (!tablets_is_assigned(sim, node, group)) continue;
         if (!host_has(node, group)) return "has no replica";
         if (node->flush != NULL && node->flush_is_of_storm) return "has a flush that hangs";
         struct node_group_status status;

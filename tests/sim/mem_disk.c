@@ -196,7 +196,7 @@ uint64_t mem_disk_free_bytes(struct mem_disk *disk)
     return disk->size_bytes - disk->file_bytes;
 }
 
-bool mem_disk_takes(struct mem_disk *disk, uint64_t bytes)
+bool mem_disk_has_space(struct mem_disk *disk, uint64_t bytes)
 {
     if (disk->size_bytes == 0) return true;
     return used_bytes(disk) + bytes <= disk->size_bytes;

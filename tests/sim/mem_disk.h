@@ -150,7 +150,7 @@ enum tl_err mem_disk_damaged(struct mem_disk *disk, raft_group group, raft_index
  */
 void mem_disk_fill(struct mem_disk *disk, uint64_t left_bytes);
 uint64_t mem_disk_free_bytes(struct mem_disk *disk);
-bool mem_disk_takes(struct mem_disk *disk, uint64_t bytes);
+bool mem_disk_has_space(struct mem_disk *disk, uint64_t bytes);
 bool mem_disk_has_damage(const struct mem_disk *disk);
 /* Returns the newest Raft configuration of the log in encoded form, or empty bytes if the log has
  * no configuration. */

@@ -116,7 +116,7 @@ enum tl_err table_builder_put(struct table_builder *builder, struct bytes env_ke
 {
     TL_ASSERT(builder->is_begun);
     builder->bytes += env_key.count + value.count;
-    if (!mem_disk_takes(builder->disk, builder->bytes)) {
+    if (!mem_disk_has_space(builder->disk, builder->bytes)) {
         tl_fault_set(out_fault, builder->durable->path, UINT32_MAX, 0, "no space left");
         return TL_ERR_NO_SPACE;
     }

@@ -149,7 +149,7 @@ void members_on_committed(struct sim *sim, const struct buf *entry)
     }
 }
 
-static bool has_fellow_founder(const struct sim *sim, const struct sim_node *node)
+static bool has_other_founder(const struct sim *sim, const struct sim_node *node)
 {
     for (uint32_t i = 0; i < sim->swarm.founders_count; i++) {
         const struct sim_node *other = &sim->nodes[i];
@@ -165,7 +165,7 @@ static void restart_joiners(struct sim *sim, const struct sim_node *gone)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         if (node == gone || node->node == NULL || host_has_cluster(node)) continue;
-        if (node->is_founder && (sim->ghosts[0].count == 0 || has_fellow_founder(sim, node))) {
+        if (node->is_founder && (sim->ghosts[0].count == 0 || has_other_founder(sim, node))) {
             continue;
         }
         node->is_founder = false;
@@ -201,7 +201,7 @@ static bool is_lost(const struct losses *losses, raft_id id)
     return losses->sim->swarm.rot_weight > 0 && mem_disk_has_damage(node->disk);
 }
 
-static bool half_bears(const struct losses *losses, const raft_id *ids, uint32_t count)
+static bool half_survives(const struct losses *losses, const raft_id *ids, uint32_t count)
 {
     uint32_t lost = 0;
     for (uint32_t i = 0; i < count; i++) lost += is_lost(losses, ids[i]);
@@ -210,7 +210,7 @@ static bool half_bears(const struct losses *losses, const raft_id *ids, uint32_t
 
 /* Returns whether the Raft configuration keeps a majority after the disk losses. Lost learners
  * count as voters, because they may be promoted before the leader detects the loss. */
-static bool conf_bears(const struct losses *losses, const struct raft_conf *conf)
+static bool conf_survives(const struct losses *losses, const struct raft_conf *conf)
 {
     raft_id later[RAFT_MEMBERS_MAX];
     uint32_t count = 0;
@@ -218,18 +218,18 @@ static bool conf_bears(const struct losses *losses, const struct raft_conf *conf
     for (uint32_t i = 0; i < conf->learners_count; i++) {
         if (is_lost(losses, conf->learners[i])) later[count++] = conf->learners[i];
     }
-    return half_bears(losses, later, count) &&
-           half_bears(losses, conf->voters, conf->voters_count) &&
-           half_bears(losses, conf->outgoing, conf->outgoing_count);
+    return half_survives(losses, later, count) &&
+           half_survives(losses, conf->voters, conf->voters_count) &&
+           half_survives(losses, conf->outgoing, conf->outgoing_count);
 }
 
 /* Returns whether every Raft configuration that the group may be using keeps a majority after the
  * disk losses. */
-static bool group_bears(struct sim *sim, raft_group group, const struct losses *losses)
+static bool group_survives(struct sim *sim, raft_group group, const struct losses *losses)
 {
     const struct ghost_log *ghost = &sim->ghosts[group];
     const struct raft_conf *conf = conf_at(sim, group, ghost->count);
-    if (ghost->count < 2 || conf == NULL || !conf_bears(losses, conf)) return false;
+    if (ghost->count < 2 || conf == NULL || !conf_survives(losses, conf)) return false;
     for (uint32_t n = 0; n < sim->swarm.nodes_count; n++) {
         const struct mem_log *log = &sim->nodes[n].disk->logs[group];
         for (raft_index i = ghost->count + 1; i <= log->last; i++) {
@@ -238,7 +238,7 @@ static bool group_bears(struct sim *sim, raft_group group, const struct losses *
             if (entry == NULL || entry_type_of(entry) != ENTRY_CONF) continue;
             enum tl_err err = conf_payload_decode(entry_payload(entry), &next);
             TL_ASSERT(err == TL_OK);
-            if (!conf_bears(losses, &next)) return false;
+            if (!conf_survives(losses, &next)) return false;
         }
     }
     return true;
@@ -248,7 +248,7 @@ static bool group_bears(struct sim *sim, raft_group group, const struct losses *
  * list as long as another initial member still has the cluster's data. */
 static void choose_start(struct sim *sim, struct sim_node *node)
 {
-    node->is_founder = node->number < sim->swarm.founders_count && has_fellow_founder(sim, node) &&
+    node->is_founder = node->number < sim->swarm.founders_count && has_other_founder(sim, node) &&
                        prng_chance(&sim->fault_random, 500000);
 }
 
@@ -260,7 +260,7 @@ bool members_can_lose(struct sim *sim, const struct sim_node *node)
                     node->disk->logs[0].exists &&
                     sim->stores_count + 2 * SIM_SMALL_NODES_MAX < SIM_SMALL_STORES_MAX;
     for (raft_group g = 0; g < sim->groups_count && can_lose; g++) {
-        can_lose = group_bears(sim, g, &losses);
+        can_lose = group_survives(sim, g, &losses);
     }
     return can_lose;
 }

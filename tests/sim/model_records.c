@@ -38,7 +38,7 @@ static struct model_record *record_from(const struct model *model, size_t positi
 }
 
 /* Returns how many idempotency records must be evicted before the command can add its record. */
-static uint64_t count_in_the_way(const struct model *model, const struct command *command)
+static uint64_t count_evictions(const struct model *model, const struct command *command)
 {
     int64_t limit = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
     int64_t count = (int64_t)(model->plain_count + model->sessions_count) + 1 - limit;
@@ -56,8 +56,7 @@ static void evict_records(struct model *model, uint64_t time_us, const struct co
         const struct model_record *oldest = record_from(model, model->records_first);
         bool is_old = time_us > since_us(model, oldest) + RECORD_KEEP_US;
         bool is_young = time_us <= since_us(model, oldest) + RECORD_KEEP_MIN_US;
-        if (!is_old && (is_young || command == NULL || count_in_the_way(model, command) == 0))
-            break;
+        if (!is_old && (is_young || command == NULL || count_evictions(model, command) == 0)) break;
         model->records_first = (size_t)(oldest - model->records) + 1;
         *(oldest->sequence != 0 ? &model->sessions_count : &model->plain_count) -= 1;
         model->evictions_count++;
@@ -144,7 +143,7 @@ struct kv_result model_run_keyed(struct model *model, const struct command *comm
         return repeat(model, command, record);
     }
     if (record == NULL) evict_records(model, time_us, command);
-    uint64_t count = record == NULL ? count_in_the_way(model, command) : 0;
+    uint64_t count = record == NULL ? count_evictions(model, command) : 0;
     if (count > 0) {
         size_t oldest = (size_t)(record_from(model, model->records_first) - model->records);
         uint64_t free_us =

@@ -165,7 +165,7 @@ static raft_index retain_floor(void *context, raft_group group)
     if (sim->swarm.has_snapshots) return floor;
     for (uint32_t n = 0; n < sim->swarm.nodes_count; n++) {
         const struct mem_log *log = &sim->nodes[n].disk->logs[group];
-        if (!tablets_are_to_have(sim, &sim->nodes[n], group)) continue;
+        if (!tablets_is_assigned(sim, &sim->nodes[n], group)) continue;
         floor = TL_MIN(floor, log->last);
         while (floor > log->base.index &&
                !hash_equal(entry_hash(mem_log_entry(log, floor)), ghost_at(ghost, floor)->hash)) {
@@ -206,7 +206,7 @@ static struct expiry expiry_in_model(const struct table_check *check, struct byt
     return version != NULL && version->exists ? version->header.expiry : (struct expiry){0, 0};
 }
 
-static bool take_deadline_item(struct table_check *check, const struct mem_table_item *item)
+static bool check_deadline_item(struct table_check *check, const struct mem_table_item *item)
 {
     struct deadline deadline;
     check->deadlines_count++;
@@ -219,7 +219,7 @@ static bool take_deadline_item(struct table_check *check, const struct mem_table
     return lease != NULL && lease->deadline_us == deadline.time_us;
 }
 
-static bool take_lease_item(struct table_check *check, const struct mem_table_item *item)
+static bool check_lease_item(struct table_check *check, const struct mem_table_item *item)
 {
     uint64_t id;
     struct bytes key;
@@ -250,8 +250,8 @@ static void check_table_item(struct table_check *check, const struct mem_table_i
 {
     uint8_t kind = item->key->data[0];
     if (kind == ENV_KEY_RECORD) check->records_count++;
-    if ((kind == ENV_KEY_DEADLINE && !take_deadline_item(check, item)) ||
-        (kind == ENV_KEY_LEASE && !take_lease_item(check, item))) {
+    if ((kind == ENV_KEY_DEADLINE && !check_deadline_item(check, item)) ||
+        (kind == ENV_KEY_LEASE && !check_lease_item(check, item))) {
         sim_fail(check->sim,
                  "[23] node %u recovers a table at %" PRIu64 " with an item '%c' that the model "
                  "does not have",
@@ -470,8 +470,8 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
 
 /* Checks a committed command against the client request that caused it. Commands for expiry,
  * upgrades, two-phase commits and checkpoints come from the nodes themselves. */
-static void take_command(struct sim *sim, const struct sim_node *node, raft_group group,
-                         const struct buf *entry)
+static void record_command(struct sim *sim, const struct sim_node *node, raft_group group,
+                           const struct buf *entry)
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
@@ -518,7 +518,7 @@ static void ghost_extend(struct sim *sim, const struct sim_node *node, raft_grou
         enum tl_err err = model_apply(&sim->models[group], entry);
         if (err != TL_OK) sim_fail(sim, "entry %" PRIu64 " does not decode", index);
         if (err != TL_OK) return;
-        if (entry_type_of(entry) == ENTRY_COMMAND) take_command(sim, node, group, entry);
+        if (entry_type_of(entry) == ENTRY_COMMAND) record_command(sim, node, group, entry);
         tablets_check_command(sim, group, entry);
         clocks_on_committed(sim, group, entry);
     }
@@ -713,7 +713,7 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         if (!is_here || seen->replica != replica) *seen = (struct sim_node_group){0};
         if (!is_here) continue;
         seen->replica = replica;
-        if (!host_has_news(node, g, &seen->look)) continue;
+        if (!host_needs_check(node, g, &seen->look)) continue;
         struct node_group_status status;
         host_get_status(node, g, &status);
         /* A failed node may have stopped halfway through an update, which leaves its indexes

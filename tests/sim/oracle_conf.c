@@ -243,7 +243,7 @@ static void check_active(struct sim *sim, const struct sim_node *node, raft_grou
              newest->voters_count, newest->outgoing_count);
 }
 
-struct hearing {
+struct contact {
     const struct sim *sim;
     const struct sim_node *node;
     uint64_t since_ns;
@@ -251,19 +251,19 @@ struct hearing {
 
 static bool is_heard(void *context, raft_id id)
 {
-    const struct hearing *hearing = context;
-    const struct sim *sim = hearing->sim;
-    if (raft_id_is_same_store(id, hearing->node->id)) return true;
+    const struct contact *contact = context;
+    const struct sim *sim = contact->sim;
+    if (raft_id_is_same_store(id, contact->node->id)) return true;
     for (uint32_t i = 0; i < sim->stores_count; i++) {
         if (!raft_id_is_same_store(sim->stores[i].id, id)) continue;
-        if (hearing->node->heard_ns[i] >= hearing->since_ns) return true;
+        if (contact->node->heard_ns[i] >= contact->since_ns) return true;
     }
     return false;
 }
 
 /* Checks that a leader without contact to a quorum steps down (thesis 6.2). Otherwise its clients
  * would wait forever. */
-static void check_hearing(struct sim *sim, struct sim_node *node, raft_group group)
+static void check_quorum_contact(struct sim *sim, struct sim_node *node, raft_group group)
 {
     struct sim_node_group *seen = &node->groups[group];
     if (seen->led_term != seen->term || seen->led_conf != seen->conf_index) {
@@ -273,8 +273,8 @@ static void check_hearing(struct sim *sim, struct sim_node *node, raft_group gro
     }
     uint64_t span_ns = DEAF_TIMEOUTS * sim->swarm.election_timeout_ns;
     if (sim->now_ns - seen->led_since_ns < span_ns) return;
-    struct hearing hearing = {.sim = sim, .node = node, .since_ns = sim->now_ns - span_ns};
-    if (conf_holds(host_newest_conf(node, group), is_heard, &hearing)) return;
+    struct contact contact = {.sim = sim, .node = node, .since_ns = sim->now_ns - span_ns};
+    if (conf_holds(host_newest_conf(node, group), is_heard, &contact)) return;
     sim_fail(sim,
              "[31] group %" PRIu32 ": node %u leads term %" PRIu64
              " on, and has not heard a quorum for %u election timeouts",
@@ -296,6 +296,6 @@ void conf_on_turn(struct sim *sim, struct sim_node *node)
             node->groups[g].led_term = 0;
             continue;
         }
-        check_hearing(sim, node, g);
+        check_quorum_contact(sim, node, g);
     }
 }

@@ -161,8 +161,8 @@ static bool loses_replica(const struct sim *sim, const struct placement *next, r
 
 /* Returns whether even a healthy member may lose its replica of a tablet: its zone has another
  * replica, or it was only standing in for a member of the tablet's own shard. */
-static bool may_make_way(const struct sim *sim, const struct placement *next, raft_group group,
-                         const struct placement_member *member)
+static bool may_lose_replica(const struct sim *sim, const struct placement *next, raft_group group,
+                             const struct placement_member *member)
 {
     uint32_t shard = next->tablets[group - 1].shard;
     for (uint32_t i = 0; i < next->members_count; i++) {
@@ -189,7 +189,7 @@ static bool is_replaced(const struct sim *sim, const struct placement *next,
     if (before == NULL) return false;
     if (before->shard != 0 && after->shard != before->shard) return true;
     for (raft_group g = 1; g < sim->groups_count; g++) {
-        if (loses_replica(sim, next, g, node->id) && !may_make_way(sim, next, g, after))
+        if (loses_replica(sim, next, g, node->id) && !may_lose_replica(sim, next, g, after))
             return true;
     }
     return false;

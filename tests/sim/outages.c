@@ -93,7 +93,7 @@ static void add_victim(struct sim *sim, const struct sim_node *node)
 static bool is_near_victim(struct sim *sim, const struct sim_node *node)
 {
     for (raft_group g = 1; g < sim->groups_count; g++) {
-        if (!tablets_are_to_have(sim, node, g)) continue;
+        if (!tablets_is_assigned(sim, node, g)) continue;
         const struct tablet *tablet = &sim->placement->tablets[g - 1];
         for (uint32_t i = 0; i < tablet->replicas_count; i++) {
             if (is_victim(sim, host_find(sim, tablet->replicas[i].store))) return true;

@@ -120,7 +120,7 @@ static bool breaks(const struct mem_disk *disk, const struct sim_promise *promis
 
 /* ---- whether the cluster can survive an outdated disk ---- */
 
-static bool is_well(const struct sim *sim, const struct sim_node *node)
+static bool is_healthy(const struct sim *sim, const struct sim_node *node)
 {
     return host_has_cluster(node) && !node->is_draining && !node->has_failed &&
            node->paused_until_ns <= sim->now_ns && node->hangs_until_ns <= sim->now_ns;
@@ -135,7 +135,7 @@ static bool may_put_back(struct sim *sim, const struct sim_node *node)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_node *other = &sim->nodes[i];
         if (!other->is_wanted) continue;
-        if (!is_well(sim, other)) return false;
+        if (!is_healthy(sim, other)) return false;
         for (raft_group g = 0; g < sim->groups_count; g++) {
             led_count += host_leads(sim, other, g);
         }

@@ -163,8 +163,8 @@ static void execute(struct sim *sim, struct decision *decision)
     if (whole.may_write) oracle_note_executed(sim, decision->home, decision->result.index);
 }
 
-static void take_decide(struct sim *sim, raft_group group, const struct command *command,
-                        const struct kv_result *result)
+static void record_decide(struct sim *sim, raft_group group, const struct command *command,
+                          const struct kv_result *result)
 {
     struct sim_serial *serial = &sim->serial;
     sim->result->counters.cross_fenced += result->status == KV_FENCED;
@@ -189,8 +189,8 @@ static void take_decide(struct sim *sim, raft_group group, const struct command 
     if (!is_replayed && kv_status_is_recorded(result->status)) execute(sim, decision);
 }
 
-static void take_resolve(struct sim *sim, const struct command *command,
-                         const struct kv_result *result)
+static void record_resolve(struct sim *sim, const struct command *command,
+                           const struct kv_result *result)
 {
     struct sim_counters *counters = &sim->result->counters;
     *(result->status == KV_TXN ? &counters->resolved_commits : &counters->resolved_aborts) += 1;
@@ -213,7 +213,7 @@ static bool is_of_attempt(const struct sim *sim, size_t number, struct attempt_i
 
 /* Checks that a change which a two-phase commit applies belongs to its decided outcome, and was not
  * applied before (invariant 106). */
-static void take_pending(struct sim *sim, const struct model_event *event, struct attempt_id id)
+static void consume_pending(struct sim *sim, const struct model_event *event, struct attempt_id id)
 {
     size_t *pending = pending_of(sim, event->key);
     const struct model_version *row = &event->row;
@@ -250,14 +250,14 @@ static void check_complete(struct sim *sim, raft_group group, struct attempt_id 
     }
 }
 
-static void take_events(struct sim *sim, raft_group group, const struct command *command)
+static void record_events(struct sim *sim, raft_group group, const struct command *command)
 {
     const struct model *model = &sim->models[group];
     bool is_part = command->type == COMMAND_DECIDE || command->type == COMMAND_FINISH;
     for (size_t *at = &sim->serial.events_counts[group]; *at < model->events_count; ++*at) {
         const struct model_event *event = &model->events[*at];
         if (is_part) {
-            take_pending(sim, event, attempt_step_of(command).id);
+            consume_pending(sim, event, attempt_step_of(command).id);
         } else if (*pending_of(sim, event->key) != 0) {
             sim_fail(sim, "[107] group %" PRIu32 ": entry %zu overtakes a pending change", group,
                      model->steps_count);
@@ -285,13 +285,13 @@ void serial_on_committed(struct sim *sim, raft_group group, const struct command
     }
     if (type == COMMAND_PREPARE || type == COMMAND_DECIDE || type == COMMAND_HOLD)
         check_once(sim, group, command, result);
-    if (type == COMMAND_DECIDE) take_decide(sim, group, command, result);
-    if (type == COMMAND_RESOLVE) take_resolve(sim, command, result);
+    if (type == COMMAND_DECIDE) record_decide(sim, group, command, result);
+    if (type == COMMAND_RESOLVE) record_resolve(sim, command, result);
     if (type < COMMAND_PREPARE && result->status != KV_LOCKED)
         check_no_pending_key(sim, group, command);
     for (size_t at = 0; type == COMMAND_FORGET && at < command->value.count; at += ATTEMPT_ID_BYTES)
         check_complete(sim, 0, attempt_id_get(command->value.data + at));
-    take_events(sim, group, command);
+    record_events(sim, group, command);
 }
 
 const char *serial_find_unsettled(const struct sim *sim, raft_group group)

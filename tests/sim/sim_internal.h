@@ -212,8 +212,8 @@ struct clock_lead {
     uint64_t unseen_us; /* how long the node may have led before the simulator saw it as leader */
 };
 
-/* The values that host_has_news() compares to detect that a replica has changed. */
-struct sim_look {
+/* The values that host_needs_check() compares to detect that a replica has changed. */
+struct sim_replica_summary {
     enum raft_role role;
     uint32_t frozen_count;
     raft_term term;
@@ -228,7 +228,7 @@ struct sim_node_group {
     /* The number of the last repaired or compacted table that set the replica's state back. */
     uint64_t rewound_table;
     raft_index rewound_from; /* Raft's applied index when a new table last set the state back */
-    struct sim_look look;
+    struct sim_replica_summary look;
     raft_id replica;   /* the Raft id of the observed replica */
     raft_index commit; /* the highest commit index since the process started */
     raft_index applied;
@@ -809,7 +809,8 @@ bool host_has_log_damage(const struct sim_node *node);
 bool host_has(const struct sim_node *node, raft_group group);
 /* Returns whether the replica must be checked again, because it leads, has changed, or has not been
  * checked for a while. */
-bool host_has_news(const struct sim_node *node, raft_group group, struct sim_look *last);
+bool host_needs_check(const struct sim_node *node, raft_group group,
+                      struct sim_replica_summary *last);
 /* Gets the Raft status of the node's replica of the group, which must exist. The status identifies
  * members by replica id, not by store id. */
 void host_get_status(const struct sim_node *node, raft_group group,
@@ -1107,7 +1108,7 @@ struct key_range tablets_keys_with(const struct sim *sim, uint32_t key);
 /* Derives the initial assignment of tablets to members from the cluster's first log entry. */
 void tablets_on_genesis(struct sim *sim, const struct buf *entry);
 /* Returns whether the cluster has assigned a replica of the group to the machine. */
-bool tablets_are_to_have(const struct sim *sim, const struct sim_node *node, raft_group group);
+bool tablets_is_assigned(const struct sim *sim, const struct sim_node *node, raft_group group);
 /* Returns whether the replica is the tablet's preferred leader. */
 bool tablets_prefer(const struct sim *sim, raft_group group, raft_id replica);
 /* Returns the Raft id of a member's replica of the group, or RAFT_ID_NONE. */
@@ -1130,8 +1131,8 @@ void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
                              struct fetch *fetch);
 /* Stores the result of a possibly forwarded read for checking. `err` is TL_OK, or TL_ERR_NOT_FOUND
  * for an absent row. */
-void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,
-                         const struct fetch_result *result, struct judgement *judgement);
+void tablets_record_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,
+                           const struct fetch_result *result, struct judgement *judgement);
 
 /* ---- checks of writes accepted without a quorum (tentative.c) ---- */
 /* Records that the node has accepted request `number` as a tentative write, without a quorum. */

@@ -100,7 +100,7 @@ static raft_id find_replica(const struct sim *sim, const struct sim_node *node, 
     return RAFT_ID_NONE;
 }
 
-bool tablets_are_to_have(const struct sim *sim, const struct sim_node *node, raft_group group)
+bool tablets_is_assigned(const struct sim *sim, const struct sim_node *node, raft_group group)
 {
     if (group == 0 || !sim_is_sharded(sim)) return true;
     return find_replica(sim, node, group) != RAFT_ID_NONE;
@@ -207,8 +207,8 @@ void tablets_check_placement(struct sim *sim)
 
 /* Describes data that a member still has of replicas that it should have deleted. Returns NULL if
  * there is none. */
-static const char *find_remains(const struct sim *sim, const struct sim_node *node,
-                                raft_group group)
+static const char *find_leftover_data(const struct sim *sim, const struct sim_node *node,
+                                      raft_group group)
 {
     const struct mem_log *log = &node->disk->logs[group];
     bool is_to_have = find_replica(sim, node, group) != RAFT_ID_NONE;
@@ -232,7 +232,7 @@ const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *
         raft_id replica = find_replica(sim, node, group);
         *out_node = i;
         if (!node->is_wanted) continue;
-        const char *remains = find_remains(sim, node, group);
+        const char *remains = find_leftover_data(sim, node, group);
         if (remains != NULL) return remains;
         if (replica == RAFT_ID_NONE && host_has(node, group)) return "has a replica too many";
         if (replica == RAFT_ID_NONE) continue;
@@ -287,7 +287,7 @@ void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
     fetch->position = model_step(model, judgement->applied)->revision;
 }
 
-static void take_rows(struct bytes rows, struct judgement *judgement)
+static void record_rows(struct bytes rows, struct judgement *judgement)
 {
     struct reader reader = reader_make(rows);
     struct bytes key;
@@ -304,8 +304,8 @@ static void take_rows(struct bytes rows, struct judgement *judgement)
     }
 }
 
-void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,
-                         const struct fetch_result *result, struct judgement *judgement)
+void tablets_record_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,
+                           const struct fetch_result *result, struct judgement *judgement)
 {
     sim->result->counters.reads_fetched++;
     sim->result->counters.reads_of_past += judgement->is_past;
@@ -319,5 +319,5 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
     judgement->is_count = fetch->kind == FETCH_COUNT;
     judgement->is_last_page = result->is_last;
     judgement->rows_count = result->rows_count;
-    take_rows(result->rows, judgement);
+    record_rows(result->rows, judgement);
 }

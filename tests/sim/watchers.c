@@ -143,7 +143,7 @@ static void fail(const struct watcher *watcher, int invariant, uint32_t place, c
 }
 
 /* Checks that a watch's position never decreases and skips no event (invariant 94). */
-static void take_position(struct watcher *watcher, uint32_t place, uint64_t position)
+static void advance_position(struct watcher *watcher, uint32_t place, uint64_t position)
 {
     if (position == watcher->positions[place]) return;
     const struct model *model = model_of(watcher, place);
@@ -161,7 +161,7 @@ static void take_position(struct watcher *watcher, uint32_t place, uint64_t posi
 
 /* Checks that a watch message has the expected events, in order and in whole revisions (invariant
  * 93). */
-static void take_message(struct watcher *watcher, const struct message *message)
+static void handle_message(struct watcher *watcher, const struct message *message)
 {
     struct sim_counters *counters = &watcher->sim->result->counters;
     uint32_t place = message->place;
@@ -184,7 +184,7 @@ static void take_message(struct watcher *watcher, const struct message *message)
     }
     counters->watch_messages_full += message->events->count >= HISTORY_READ_BYTES;
     watcher->positions[place] = last;
-    take_position(watcher, place, message->position);
+    advance_position(watcher, place, message->position);
 }
 
 /* Returns whether the events after the watch's position are so recent that every replica which has
@@ -247,7 +247,7 @@ static bool may_be_compacted(const struct watcher *watcher)
 }
 
 /* Checks that a watch has ended with a documented and justified error (invariant 95). */
-static void take_end(struct watcher *watcher)
+static void handle_end(struct watcher *watcher)
 {
     struct sim *sim = watcher->sim;
     struct sim_counters *counters = &sim->result->counters;
@@ -305,16 +305,16 @@ static void observe(struct watcher *watcher)
 {
     struct sim *sim = watcher->sim;
     for (const struct message *at = watcher->messages; at != NULL; at = at->next) {
-        take_message(watcher, at);
+        handle_message(watcher, at);
     }
     drop_messages(watcher);
     if (!watcher->is_open) {
-        take_end(watcher);
+        handle_end(watcher);
         return;
     }
     const struct node *node = watcher->node->node;
     for (uint32_t place = 0; place < watcher->watch.groups_count; place++) {
-        take_position(watcher, place, node_watch_position(node, &watcher->watch, place));
+        advance_position(watcher, place, node_watch_position(node, &watcher->watch, place));
     }
     check_silence(watcher);
     uint64_t installs_count = node_get_metrics(node)->snapshots_installed_count;

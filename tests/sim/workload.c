@@ -898,7 +898,7 @@ static void fetch_done(struct node_fetch *fetch, enum tl_err err, const struct f
     }
     bool has_result = err == TL_OK || err == TL_ERR_NOT_FOUND;
     if (has_result && !is_broken(request)) {
-        tablets_take_result(sim, &fetch->fetch, err, result, &request->judgement);
+        tablets_record_result(sim, &fetch->fetch, err, result, &request->judgement);
         err = TL_OK;
     }
     finish(request, err, !is_broken(request));

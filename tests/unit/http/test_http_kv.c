@@ -450,7 +450,7 @@ static void client_end(struct client *client)
 }
 
 /* Reads all bytes that are available on the client's socket, and returns their number. */
-static size_t client_take(struct client *client)
+static size_t client_drain(struct client *client)
 {
     size_t before = client->count;
     ssize_t got = 1;
@@ -481,10 +481,10 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
     for (uint32_t i = 0; i < 2000 && all < CLIENTS_COUNT * LARGE_BYTES; i++) {
         server_turn();
         size_t given = 0;
-        for (uint32_t j = 0; j < CLIENTS_COUNT; j++) given += client_take(&clients[j]);
+        for (uint32_t j = 0; j < CLIENTS_COUNT; j++) given += client_drain(&clients[j]);
         all += given;
         most = TL_MAX(most, given);
-        if (client_take(&other) > 0) all_at_other = all;
+        if (client_drain(&other) > 0) all_at_other = all;
     }
     /* One event loop iteration may exceed its send limit only by one chunk of a value and the
      * response headers. */
@@ -492,7 +492,7 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
     cr_assert_gt(other.count, 0);
     cr_assert_lt(all_at_other, 2 * LARGE_BYTES, "%zu", all_at_other);
     for (uint32_t i = 0; i < CLIENTS_COUNT; i++) {
-        (void)client_take(&clients[i]);
+        (void)client_drain(&clients[i]);
         cr_assert(bytes_equal(client_body(&clients[i]), bytes_make(large, sizeof large)), "%u", i);
         client_end(&clients[i]);
     }
@@ -507,8 +507,8 @@ Test(http_kv, a_small_value_does_not_wait_for_large_ones_that_are_on_their_way)
     for (int i = 0; i < 1000 && !h2o_linklist_is_empty(&server->paused_small); i++) server_turn();
     struct client other = client_begin("GET /v1/kv/other HTTP/1.1\r\nHost: t\r\n\r\n");
     size_t all = 0;
-    for (int i = 0; i < 1000 && client_take(&other) == 0; i++) {
-        for (uint32_t j = 0; j < CLIENTS_COUNT; j++) all += client_take(&clients[j]);
+    for (int i = 0; i < 1000 && client_drain(&other) == 0; i++) {
+        for (uint32_t j = 0; j < CLIENTS_COUNT; j++) all += client_drain(&clients[j]);
         if (i == 0) all = 0; /* Ignore bytes sent before the measurement began. */
         server_turn();
     }
@@ -525,7 +525,7 @@ Test(http_kv, clients_that_go_in_the_middle_of_large_values_leave_nothing)
     clients_begin(clients);
     for (uint32_t i = 0; i < 20; i++) {
         server_turn();
-        for (uint32_t j = 0; j < CLIENTS_COUNT; j++) (void)client_take(&clients[j]);
+        for (uint32_t j = 0; j < CLIENTS_COUNT; j++) (void)client_drain(&clients[j]);
     }
     cr_assert_neq(server->paused_large.next, server->paused_large.prev,
                   "fewer than two are in the middle of their bodies");

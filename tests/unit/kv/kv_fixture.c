@@ -12,7 +12,7 @@
 #define ITEMS_MAX 4096u
 #define BORROWS_MAX 4096u
 #define CHANGES_MAX 4096u /* the maximum number of keys that one log entry may change */
-#define SPOILT 0xdd
+#define POISON 0xdd
 
 struct item {
     struct buf *key;
@@ -134,7 +134,7 @@ uint8_t *kv_table_put(struct kv_table *table, raft_index index, struct bytes env
     buf_release(table->items[at].value);
     struct buf *value = buf_create(value_bytes);
     /* Fill the value with a pattern to reveal bytes that the caller leaves unwritten. */
-    memset(value->data, SPOILT, value_bytes);
+    memset(value->data, POISON, value_bytes);
     value->count = (uint32_t)value_bytes;
     table->items[at].value = value;
     return value->data;
@@ -294,7 +294,7 @@ void assert_digests_are_right(const struct kv_fixture *fixture)
 struct kv_result kv_fixture_do(struct kv_fixture *fixture, const struct command *command)
 {
     struct kv_result result;
-    memset(&result, SPOILT, sizeof result);
+    memset(&result, POISON, sizeof result);
     uint64_t time_us = fixture->time_us;
     cr_assert_eq(kv_fixture_apply(fixture, command_encode(command), &result), TL_OK);
     cr_assert_eq(result.time_us, time_us);

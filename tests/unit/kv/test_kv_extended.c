@@ -10,7 +10,7 @@ static struct kv_fixture fixture;
 static struct txn *txn;
 
 /* Returns the transaction that the test has built, and starts an empty transaction. */
-static struct txn *take_txn(void)
+static struct txn *finish_txn(void)
 {
     struct txn *taken = txn;
     txn = txn_create(TXN_COMPOUND_LIST_MAX, TXN_COMPOUND_LIST_MAX, TXN_COMPOUND_LIST_MAX);
@@ -20,7 +20,7 @@ static struct txn *take_txn(void)
 static void begin(void)
 {
     kv_fixture_init(&fixture);
-    (void)take_txn();
+    (void)finish_txn();
 }
 
 static void end(void)
@@ -63,17 +63,17 @@ static struct txn_op *add(enum txn_branch branch, enum command_type type, const 
 }
 
 /* Encodes the transaction that the test has built, and starts an empty transaction. */
-static struct buf *take_encoded(void)
+static struct buf *finish_encoded(void)
 {
     struct buf *encoded = txn_encode(txn);
-    txn_destroy(take_txn());
+    txn_destroy(finish_txn());
     return encoded;
 }
 
 static struct kv_result run_txn(void)
 {
     const struct txn_traits traits = txn_traits(txn);
-    struct buf *body = take_encoded();
+    struct buf *body = finish_encoded();
     struct kv_result result = run((struct command){.type = COMMAND_TXN,
                                                    .value = buf_bytes(body),
                                                    .is_timed = traits.is_timed,
@@ -266,7 +266,7 @@ Test(kv_extended, a_transaction_that_would_delete_too_many_keys_has_no_effect)
 /* Wraps the test's transaction in a new transaction, as the first operation of the given branch. */
 static void nest(enum txn_branch branch)
 {
-    struct txn *inner = take_txn();
+    struct txn *inner = finish_txn();
     add(branch, COMMAND_TXN, "", "")->nested = inner;
 }
 
@@ -277,7 +277,7 @@ Test(kv_extended, nested_conditions_see_the_state_before_the_transaction)
         (struct txn_condition){.type = TXN_IF_VERSION, .key = bytes_of("a")};
     add(TXN_THEN, COMMAND_PUT, "b", "absent");
     add(TXN_ELSE, COMMAND_PUT, "b", "present");
-    struct txn *inner = take_txn();
+    struct txn *inner = finish_txn();
     add(TXN_THEN, COMMAND_PUT, "a", "1");
     add(TXN_THEN, COMMAND_TXN, "", "")->nested = inner;
     add(TXN_THEN, COMMAND_DELETE_RANGE, "c", "");
@@ -317,7 +317,7 @@ Test(kv_extended, nesting_has_a_limit)
 Test(kv_extended, an_extended_transaction_needs_the_flag)
 {
     add(TXN_THEN, COMMAND_DELETE_RANGE, "a", "b");
-    struct buf *body = take_encoded();
+    struct buf *body = finish_encoded();
     for (int is_extended = 0; is_extended <= 1; is_extended++) {
         struct command command = {
             .type = COMMAND_TXN, .value = buf_bytes(body), .is_extended = is_extended};

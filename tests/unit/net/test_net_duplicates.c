@@ -75,7 +75,7 @@ static struct hello await_hello(int fd)
 #define LONG_SILENCE_MS 600u
 
 /* Sends a peer handshake in the name of test node `from`. `tag` identifies the sending process. */
-static void greet_as(int fd, uint8_t from, uint32_t tag, enum peer_class class)
+static void send_hello_as(int fd, uint8_t from, uint32_t tag, enum peer_class class)
 {
     write_hello(fd, &(struct hello){.class = class,
                                     .features = HELLO_FEATURES | tag << HELLO_TAG_SHIFT,
@@ -89,7 +89,7 @@ static void greet_as(int fd, uint8_t from, uint32_t tag, enum peer_class class)
 static struct hello call_as_second_process(enum peer_class class)
 {
     int fd = world_connect(ports[1]);
-    greet_as(fd, 1, low->transport.tag ^ 1u, class);
+    send_hello_as(fd, 1, low->transport.tag ^ 1u, class);
     struct hello reply = await_hello(fd);
     (void)close(fd);
     return reply;
@@ -127,14 +127,14 @@ Test(net_duplicates, second_process_is_refused_when_this_node_has_called_it)
     int listener = world_listen(&ports[1]);
     world_set_peers(low, 9, numbers, ports, 2);
     int original = await_connection(listener);
-    greet_as(original, 2, 7, PEER_CLASS_RAFT);
+    send_hello_as(original, 2, 7, PEER_CLASS_RAFT);
     for (uint32_t i = 0; i < 2; i++) {
         int clone = await_connection(listener);
         struct hello hello = await_hello(clone);
         struct buf *frame = world_frame(10, 1);
         world_write(original, buf_bytes(frame));
         buf_release(frame);
-        greet_as(clone, 2, 8, hello.class);
+        send_hello_as(clone, 2, 8, hello.class);
         cr_assert(await_hello(clone).is_refused);
         cr_assert_eq(pump_node(low)->up_counts[hello.class], 0);
         (void)close(clone);
@@ -168,13 +168,13 @@ Test(net_duplicates, second_process_is_accepted_at_once_after_the_end_of_the_fir
 
 /* Connects to a test node repeatedly for three seconds, claiming in each handshake that another
  * process already has that node's identity. */
-static void call_high_a_duplicate(void)
+static void report_high_as_duplicate(void)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     for (uint32_t i = 0; i < 6; i++) {
         world_run_for(LONG_SILENCE_MS);
         int fd = world_connect(ports[1]);
-        greet_as(fd, 1, 7, PEER_CLASS_BULK);
+        send_hello_as(fd, 1, 7, PEER_CLASS_BULK);
         cr_assert_not(await_hello(fd).is_refused);
         write_hello(fd, &(struct hello){.is_refused = true, .to = world_id(2)});
         (void)close(fd);
@@ -183,7 +183,7 @@ static void call_high_a_duplicate(void)
 
 Test(net_duplicates, second_process_exits_after_repeated_notices, .exit_code = 3)
 {
-    call_high_a_duplicate();
+    report_high_as_duplicate();
 }
 
 Test(net_duplicates, process_that_a_peer_has_accepted_ignores_notices)
@@ -191,6 +191,6 @@ Test(net_duplicates, process_that_a_peer_has_accepted_ignores_notices)
     join();
     deliver_frame(low, high);
     world_close(TL_TAKE(&low));
-    call_high_a_duplicate();
+    report_high_as_duplicate();
     cr_assert_eq(pump_get_metrics(high)->garbage_count, 0);
 }

@@ -286,7 +286,7 @@ static uint32_t refusals_count(void)
     return node->refused_counts[0] + node->refused_counts[1] + node->refused_counts[2];
 }
 
-static bool is_called_gone(void *context)
+static bool is_reported_down(void *context)
 {
     (void)context;
     return refusals_count() == PEER_CLASSES_COUNT;
@@ -297,7 +297,7 @@ Test(net_names, peer_is_gone_when_all_its_addresses_refuse)
     names_set(PEER, DEAD " 127.0.0.1");
     join();
     world_close(TL_TAKE(&high));
-    cr_assert(world_run(is_called_gone, NULL, 1000));
+    cr_assert(world_run(is_reported_down, NULL, 1000));
 }
 
 Test(net_names, peer_is_not_gone_while_one_of_its_addresses_is_silent)

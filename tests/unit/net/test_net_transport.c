@@ -378,7 +378,7 @@ static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum pe
 }
 
 /* Reads and decodes the handshake frame, which a node sends first on each connection. */
-static struct hello take_hello(int fd)
+static struct hello receive_hello(int fd)
 {
     uint8_t bytes[1024];
     struct hello hello = {.class = 0};
@@ -411,7 +411,7 @@ Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
         say_hello(fd, cases[i].cluster, cases[i].from, cases[i].to, PEER_CLASS_RAFT);
         struct wanted wanted = {high, i + 1};
         cr_assert(world_run(has_refused, &wanted, 500), "%s", cases[i].what);
-        struct hello reply = take_hello(fd);
+        struct hello reply = receive_hello(fd);
         cr_assert(reply.is_refused);
         cr_assert(store_id_is_zero(&reply.cluster_id), "a stranger learns nothing");
         cr_assert(store_id_is_zero(&reply.from));
@@ -477,7 +477,7 @@ Test(net_transport, unknown_features_are_not_used)
     int fd = world_connect(ports[1]);
     say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
-    cr_assert_eq((uint16_t)take_hello(fd).features, HELLO_FEATURES);
+    cr_assert_eq((uint16_t)receive_hello(fd).features, HELLO_FEATURES);
     cr_assert_eq(pump_node(high)->features[PEER_CLASS_RAFT], HELLO_FEATURES);
     (void)close(fd);
 }
@@ -500,7 +500,7 @@ static struct hello await_hello(int fd)
         if (recv(fd, &byte, 1, MSG_DONTWAIT | MSG_PEEK) == 1) break;
         world_run_for(1);
     }
-    return take_hello(fd);
+    return receive_hello(fd);
 }
 
 Test(net_transport, peer_without_a_required_feature_is_refused)
@@ -704,7 +704,7 @@ static int connect_as_low(void)
     say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1);
-    (void)take_hello(fd);
+    (void)receive_hello(fd);
     return fd;
 }
 
@@ -828,7 +828,7 @@ static int connect_wide(uint8_t from, enum peer_class class)
     struct store_id to = pump_node(high)->store_id;
     say_full_hello(fd, from, to.bytes[0], class);
     world_run_for(20);
-    (void)take_hello(fd);
+    (void)receive_hello(fd);
     return fd;
 }
 

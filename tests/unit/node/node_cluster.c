@@ -138,11 +138,11 @@ static void io_snapshot(void *context, struct node_snapshot_job *job)
     site->snapshots[site->snapshots_count++] = job;
 }
 
-static void post(struct cluster *cluster, struct parcel parcel)
+static void post(struct cluster *cluster, struct packet packet)
 {
-    cr_assert_lt(cluster->parcels_count, CLUSTER_QUEUE_MAX);
-    uint32_t at = (cluster->parcels_first + cluster->parcels_count++) % CLUSTER_QUEUE_MAX;
-    cluster->parcels[at] = parcel;
+    cr_assert_lt(cluster->packets_count, CLUSTER_QUEUE_MAX);
+    uint32_t at = (cluster->packets_first + cluster->packets_count++) % CLUSTER_QUEUE_MAX;
+    cluster->packets[at] = packet;
 }
 
 static uint32_t place_of(const struct cluster *cluster, raft_id id)
@@ -189,7 +189,7 @@ static bool send_frame(void *context, raft_id peer, enum peer_class class, struc
         return true;
     }
     post(site->cluster,
-         (struct parcel){.from = site->place, .to = to, .class = class, .frame = frame});
+         (struct packet){.from = site->place, .to = to, .class = class, .frame = frame});
     return true;
 }
 
@@ -251,7 +251,7 @@ static void io_ask(void *context, const char *peer_address, struct buf *frame)
     while (to < CLUSTER_SITES_MAX && strcmp(cluster->sites[to].peer_address, peer_address) != 0)
         to++;
     cr_assert_lt(to, CLUSTER_SITES_MAX, "asked an address of no view: %s", peer_address);
-    post(cluster, (struct parcel){.from = site->place, .to = to, .frame = frame, .is_ask = true});
+    post(cluster, (struct packet){.from = site->place, .to = to, .frame = frame, .is_ask = true});
 }
 
 static void io_set_timer(void *context, uint64_t deadline_ns)
@@ -360,10 +360,10 @@ struct cluster *cluster_create(uint32_t seeds_count)
 void cluster_destroy(struct cluster *cluster)
 {
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) site_kill(&cluster->sites[i]);
-    while (cluster->parcels_count > 0) {
-        buf_release(cluster->parcels[cluster->parcels_first].frame);
-        cluster->parcels_first = (cluster->parcels_first + 1) % CLUSTER_QUEUE_MAX;
-        cluster->parcels_count--;
+    while (cluster->packets_count > 0) {
+        buf_release(cluster->packets[cluster->packets_first].frame);
+        cluster->packets_first = (cluster->packets_first + 1) % CLUSTER_QUEUE_MAX;
+        cluster->packets_count--;
     }
     tmpdir_destroy(cluster->dir);
     cluster_now = NULL;
@@ -562,12 +562,12 @@ static bool connect_all(struct cluster *cluster)
     return has_worked;
 }
 
-static void deliver_ask(struct cluster *cluster, const struct parcel *parcel, struct bytes payload)
+static void deliver_ask(struct cluster *cluster, const struct packet *packet, struct bytes payload)
 {
-    struct site *asker = &cluster->sites[parcel->from];
-    struct site *asked = &cluster->sites[parcel->to];
+    struct site *asker = &cluster->sites[packet->from];
+    struct site *asked = &cluster->sites[packet->to];
     struct buf *reply = NULL;
-    bool is_cut = cluster->is_cut[parcel->from][parcel->to];
+    bool is_cut = cluster->is_cut[packet->from][packet->to];
     if (asked->node != NULL && !is_cut) reply = node_on_bootstrap(asked->node, payload);
     if (asker->node == NULL) {
         buf_release(reply);
@@ -585,22 +585,22 @@ static void deliver_ask(struct cluster *cluster, const struct parcel *parcel, st
 
 static bool deliver_all(struct cluster *cluster)
 {
-    uint32_t count = cluster->parcels_count;
+    uint32_t count = cluster->packets_count;
     for (uint32_t i = 0; i < count; i++) {
-        struct parcel parcel = cluster->parcels[cluster->parcels_first];
-        cluster->parcels_first = (cluster->parcels_first + 1) % CLUSTER_QUEUE_MAX;
-        cluster->parcels_count--;
+        struct packet packet = cluster->packets[cluster->packets_first];
+        cluster->packets_first = (cluster->packets_first + 1) % CLUSTER_QUEUE_MAX;
+        cluster->packets_count--;
         struct bytes payload;
         enum frame_type type;
-        payload_frame_check(parcel.frame, &payload, &type);
-        if (parcel.is_ask) {
-            deliver_ask(cluster, &parcel, payload);
-        } else if (cluster->is_connected[parcel.from][parcel.to]) {
-            enum tl_err err = node_on_frame(cluster->sites[parcel.to].node,
-                                            cluster->sites[parcel.from].id, type, payload);
+        payload_frame_check(packet.frame, &payload, &type);
+        if (packet.is_ask) {
+            deliver_ask(cluster, &packet, payload);
+        } else if (cluster->is_connected[packet.from][packet.to]) {
+            enum tl_err err = node_on_frame(cluster->sites[packet.to].node,
+                                            cluster->sites[packet.from].id, type, payload);
             cr_assert_eq(err, TL_OK);
         }
-        buf_release(parcel.frame);
+        buf_release(packet.frame);
     }
     return count > 0;
 }
@@ -815,8 +815,8 @@ uint32_t cluster_form(struct cluster *cluster)
 
 /* ---- submitting requests to nodes ---- */
 
-struct buf *effort_entry(const char *key, const char *value, bool is_append,
-                         uint64_t idempotency_key, uint64_t causal_token_us)
+struct buf *write_op_entry(const char *key, const char *value, bool is_append,
+                           uint64_t idempotency_key, uint64_t causal_token_us)
 {
     struct command command = {
         .type = is_append ? COMMAND_APPEND : COMMAND_PUT,
@@ -832,83 +832,83 @@ struct buf *effort_entry(const char *key, const char *value, bool is_append,
     return command_encode(&command);
 }
 
-static void on_effort_done(struct node_write *write, enum tl_err err,
-                           const struct kv_result *result)
+static void on_write_op_done(struct node_write *write, enum tl_err err,
+                             const struct kv_result *result)
 {
-    struct effort *effort = write->context;
-    effort->calls_count++;
-    effort->err = err;
+    struct write_op *write_op = write->context;
+    write_op->calls_count++;
+    write_op->err = err;
     cr_assert_eq(err == TL_OK, result != NULL);
-    if (result != NULL) effort->result = *result;
+    if (result != NULL) write_op->result = *result;
 }
 
-enum tl_err effort_start(struct effort *effort, struct site *site, struct buf *entry,
-                         uint64_t timeout_ns)
+enum tl_err write_op_start(struct write_op *write_op, struct site *site, struct buf *entry,
+                           uint64_t timeout_ns)
 {
     struct command command;
     cr_assert_eq(command_decode(entry_payload(entry), &command), TL_OK);
-    *effort = (struct effort){.err = TL_OK};
-    effort->write = (struct node_write){
+    *write_op = (struct write_op){.err = TL_OK};
+    write_op->write = (struct node_write){
         .group = NODE_DATA_GROUP,
         .entry = entry,
         .deadline_ns = site->cluster->now_ns + timeout_ns,
         .causal_token_us = command.causal_token_us,
         .may_resend = command.has_idempotency_key,
-        .on_done = on_effort_done,
-        .context = effort,
+        .on_done = on_write_op_done,
+        .context = write_op,
     };
-    enum tl_err err = node_write(site->node, &effort->write);
-    cr_assert_eq(effort->calls_count, 0, "an outcome before node_write() returned");
+    enum tl_err err = node_write(site->node, &write_op->write);
+    cr_assert_eq(write_op->calls_count, 0, "an outcome before node_write() returned");
     return err;
 }
 
-bool effort_is_over(void *context)
+bool write_op_is_done(void *context)
 {
-    const struct effort *effort = context;
-    return effort->calls_count > 0;
+    const struct write_op *write_op = context;
+    return write_op->calls_count > 0;
 }
 
 enum tl_err site_put(struct site *site, const char *key, const char *value,
                      struct kv_result *out_result)
 {
-    struct effort effort;
-    struct buf *entry = effort_entry(key, value, false, 0, 0);
-    enum tl_err err = effort_start(&effort, site, entry, 5 * CLUSTER_S);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry(key, value, false, 0, 0);
+    enum tl_err err = write_op_start(&write_op, site, entry, 5 * CLUSTER_S);
     cr_assert_eq(err, TL_OK, "put refused: %s", tl_err_text(err));
-    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort), "put hangs");
-    if (out_result != NULL) *out_result = effort.result;
-    return effort.err;
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, write_op_is_done, &write_op), "put hangs");
+    if (out_result != NULL) *out_result = write_op.result;
+    return write_op.err;
 }
 
-static void on_glance_ready(struct node_read *read, enum tl_err err)
+static void on_read_op_ready(struct node_read *read, enum tl_err err)
 {
-    struct glance *glance = read->context;
-    glance->calls_count++;
-    glance->err = err;
+    struct read_op *read_op = read->context;
+    read_op->calls_count++;
+    read_op->err = err;
 }
 
-enum tl_err glance_start(struct glance *glance, struct site *site,
-                         enum node_consistency consistency, uint64_t causal_token_us,
-                         uint64_t timeout_ns)
+enum tl_err read_op_start(struct read_op *read_op, struct site *site,
+                          enum node_consistency consistency, uint64_t causal_token_us,
+                          uint64_t timeout_ns)
 {
-    *glance = (struct glance){.err = TL_OK};
-    glance->read = (struct node_read){
+    *read_op = (struct read_op){.err = TL_OK};
+    read_op->read = (struct node_read){
         .group = NODE_DATA_GROUP,
         .consistency = consistency,
         .causal_token_us = causal_token_us,
         .deadline_ns = site->cluster->now_ns + timeout_ns,
-        .on_ready = on_glance_ready,
-        .context = glance,
+        .on_ready = on_read_op_ready,
+        .context = read_op,
     };
-    enum tl_err err = node_read(site->node, &glance->read, &glance->is_ready_at_once);
-    cr_assert_eq(glance->calls_count, 0, "ready before node_read() returned");
+    enum tl_err err = node_read(site->node, &read_op->read, &read_op->is_ready_at_once);
+    cr_assert_eq(read_op->calls_count, 0, "ready before node_read() returned");
     return err;
 }
 
-bool glance_is_over(void *context)
+bool read_op_is_done(void *context)
 {
-    const struct glance *glance = context;
-    return glance->calls_count > 0 || glance->is_ready_at_once;
+    const struct read_op *read_op = context;
+    return read_op->calls_count > 0 || read_op->is_ready_at_once;
 }
 
 static void on_handover_done(struct node_leader_transfer *transfer, enum tl_err err)

@@ -107,7 +107,7 @@ struct site {
     uint32_t reads_gone_count; /* the number of log reads that failed with TL_ERR_COMPACTED */
 };
 
-struct parcel {
+struct packet {
     uint32_t from;
     uint32_t to;
     enum peer_class class;
@@ -122,9 +122,9 @@ struct cluster {
     struct site sites[CLUSTER_SITES_MAX];
     bool is_cut[CLUSTER_SITES_MAX][CLUSTER_SITES_MAX];
     bool is_connected[CLUSTER_SITES_MAX][CLUSTER_SITES_MAX];
-    struct parcel parcels[CLUSTER_QUEUE_MAX];
-    uint32_t parcels_first;
-    uint32_t parcels_count;
+    struct packet packets[CLUSTER_QUEUE_MAX];
+    uint32_t packets_first;
+    uint32_t packets_count;
 };
 
 /* Creates a test cluster with `seeds_count` initial members, without starting any node. */
@@ -171,7 +171,7 @@ bool cluster_is_ready(void *cluster);
 uint32_t cluster_await_leader(struct cluster *cluster);
 
 /* A write request that a test has submitted, and its result. */
-struct effort {
+struct write_op {
     struct node_write write;
     uint32_t calls_count;
     enum tl_err err;
@@ -179,26 +179,26 @@ struct effort {
 };
 /* Returns the log entry for a put, or for an append if is_append is set. An idempotency_key of 0
  * means that the write has none. */
-struct buf *effort_entry(const char *key, const char *value, bool is_append,
-                         uint64_t idempotency_key, uint64_t causal_token_us);
-TL_MUST_CHECK enum tl_err effort_start(struct effort *effort, struct site *site, struct buf *entry,
-                                       uint64_t timeout_ns);
-bool effort_is_over(void *effort);
+struct buf *write_op_entry(const char *key, const char *value, bool is_append,
+                           uint64_t idempotency_key, uint64_t causal_token_us);
+TL_MUST_CHECK enum tl_err write_op_start(struct write_op *write_op, struct site *site,
+                                         struct buf *entry, uint64_t timeout_ns);
+bool write_op_is_done(void *write_op);
 /* Puts a value through the given node, and runs the cluster until the write completes. */
 enum tl_err site_put(struct site *site, const char *key, const char *value,
                      struct kv_result *out_result);
 
 /* A read request that a test has submitted, and its result. */
-struct glance {
+struct read_op {
     struct node_read read;
     uint32_t calls_count;
     enum tl_err err;
     bool is_ready_at_once;
 };
-TL_MUST_CHECK enum tl_err glance_start(struct glance *glance, struct site *site,
-                                       enum node_consistency consistency, uint64_t causal_token_us,
-                                       uint64_t timeout_ns);
-bool glance_is_over(void *glance);
+TL_MUST_CHECK enum tl_err read_op_start(struct read_op *read_op, struct site *site,
+                                        enum node_consistency consistency, uint64_t causal_token_us,
+                                        uint64_t timeout_ns);
+bool read_op_is_done(void *read_op);
 
 /* A leadership transfer and its result. */
 struct handover {

@@ -32,23 +32,23 @@ static void on_done(struct node_write *write, enum tl_err err, const struct kv_r
 {
     cr_assert_eq(err, TL_OK, "%s", tl_err_text(err));
     if (write->group == 0) cr_assert(checkpoint_decode(result->results, &checkpoint));
-    TL_CONTAINER_OF(write, struct effort, write)->calls_count++;
+    TL_CONTAINER_OF(write, struct write_op, write)->calls_count++;
 }
 
-static struct effort make_effort(void)
+static struct write_op make_write_op(void)
 {
-    return (struct effort){
+    return (struct write_op){
         .write = {.deadline_ns = cluster->now_ns + 5 * CLUSTER_S, .on_done = on_done}};
 }
 
 /* Starts a put, and returns whether it completes within 100 ms. */
-static bool put(struct effort *effort, const char *key)
+static bool put(struct write_op *write_op, const char *key)
 {
-    *effort = make_effort();
-    effort->write.group = TABLET;
-    effort->write.entry = effort_entry(key, "v", false, 0, 0);
-    cr_assert_eq(node_write(site->node, &effort->write), TL_OK);
-    return cluster_run(cluster, 100 * CLUSTER_MS, effort_is_over, effort);
+    *write_op = make_write_op();
+    write_op->write.group = TABLET;
+    write_op->write.entry = write_op_entry(key, "v", false, 0, 0);
+    cr_assert_eq(node_write(site->node, &write_op->write), TL_OK);
+    return cluster_run(cluster, 100 * CLUSTER_MS, write_op_is_done, write_op);
 }
 
 static uint64_t register_tablet(raft_group tablet, uint64_t checkpoint_id)
@@ -59,13 +59,13 @@ static uint64_t register_tablet(raft_group tablet, uint64_t checkpoint_id)
 }
 
 /* Takes the checkpoint for a backup, and returns the test tablet's log index at the checkpoint. */
-static raft_index take_checkpoint(uint64_t id)
+static raft_index create_checkpoint(uint64_t id)
 {
     uint64_t checkpoint_id;
-    struct effort effort = make_effort();
+    struct write_op write_op = make_write_op();
     cr_assert_eq(node_backup_claim_checkpoint(site->node, id, &checkpoint_id), TL_OK);
-    cr_assert_eq(node_checkpoint(site->node, &effort.write, checkpoint_id), TL_OK);
-    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
+    cr_assert_eq(node_checkpoint(site->node, &write_op.write, checkpoint_id), TL_OK);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
     return checkpoint.indexes[TABLET - 1];
 }
 
@@ -104,19 +104,19 @@ static enum tl_err read_state(uint64_t id, struct group_state *out_state)
  * reached. */
 Test(node_backup_checkpoint, a_snapshot_has_the_state_at_the_release_despite_slow_flushes)
 {
-    struct effort effort;
+    struct write_op write_op;
     uint64_t plain;
     site->holds_flush = site->holds_snapshots = true;
-    cr_assert(put(&effort, "{a}1"));
+    cr_assert(put(&write_op, "{a}1"));
     const uint64_t ids[] = {register_tablet(TABLET, 7), register_tablet(TABLET, 8)};
-    raft_index indexes[2] = {take_checkpoint(ids[0])};
-    cr_assert(put(&effort, "{a}2"));
+    raft_index indexes[2] = {create_checkpoint(ids[0])};
+    cr_assert(put(&write_op, "{a}2"));
     cr_assert_eq(node_backup_begin(site->node, TABLET, &plain), TL_OK);
     cluster_pass(cluster, 100 * CLUSTER_MS);
-    indexes[1] = take_checkpoint(ids[1]);
-    cr_assert_not(put(&effort, "{a}3"));
+    indexes[1] = create_checkpoint(ids[1]);
+    cr_assert_not(put(&write_op, "{a}3"));
     site->holds_flush = false;
-    cr_assert(cluster_run(cluster, CLUSTER_S, effort_is_over, &effort));
+    cr_assert(cluster_run(cluster, CLUSTER_S, write_op_is_done, &write_op));
     cluster_pass(cluster, 40 * CLUSTER_S);
     site->holds_snapshots = false;
     for (uint32_t i = 0; i < 2; i++) {
@@ -144,7 +144,7 @@ Test(node_backup_checkpoint, another_checkpoint_does_not_produce_the_snapshot)
 {
     struct group_state state;
     uint64_t id = register_tablet(TABLET, 7);
-    (void)take_checkpoint(register_tablet(TABLET, 8));
+    (void)create_checkpoint(register_tablet(TABLET, 8));
     cr_assert_eq(read_state(id, &state), TL_ERR_TIMEOUT);
 }
 
@@ -152,7 +152,7 @@ static void on_no_space(struct node_write *write, enum tl_err err, const struct 
 {
     (void)result;
     cr_assert_eq(err, TL_ERR_NO_SPACE, "%s", tl_err_text(err));
-    TL_CONTAINER_OF(write, struct effort, write)->calls_count++;
+    TL_CONTAINER_OF(write, struct write_op, write)->calls_count++;
 }
 
 Test(node_backup_checkpoint, a_full_disk_is_not_reported_as_a_timeout)
@@ -161,9 +161,9 @@ Test(node_backup_checkpoint, a_full_disk_is_not_reported_as_a_timeout)
     cluster_pass(cluster, 2 * CLUSTER_S);
     const uint64_t ids[] = {7, CHECKPOINT_ANY};
     for (size_t i = 0; i < TL_COUNT_OF(ids); i++) {
-        struct effort effort = make_effort();
-        effort.write.on_done = on_no_space;
-        cr_assert_eq(node_checkpoint(site->node, &effort.write, ids[i]), TL_OK);
-        cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
+        struct write_op write_op = make_write_op();
+        write_op.write.on_done = on_no_space;
+        cr_assert_eq(node_checkpoint(site->node, &write_op.write, ids[i]), TL_OK);
+        cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
     }
 }

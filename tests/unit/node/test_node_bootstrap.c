@@ -46,8 +46,8 @@ static void form_in_order(const uint32_t order[CLUSTER_NODES])
         const char *missing = cluster->sites[order[CLUSTER_NODES - 1]].address;
         cr_assert_not_null(strstr(waits_for(site), missing), "%s", waits_for(site));
         cr_assert_not_null(strstr(waits_for(site), "no reply"), "%s", waits_for(site));
-        struct glance glance;
-        cr_assert_eq(glance_start(&glance, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_STARTING);
+        struct read_op read_op;
+        cr_assert_eq(read_op_start(&read_op, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_STARTING);
     }
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
     struct node_status first;

@@ -26,18 +26,18 @@ static void put_many(struct cluster *cluster, uint32_t count)
         struct site *site = &cluster->sites[cluster_await_leader(cluster)];
         char key[16];
         snprintf(key, sizeof key, "k%u", i);
-        struct effort effort;
-        struct buf *entry = effort_entry(key, "v", false, 0, 0);
-        enum tl_err err = effort_start(&effort, site, entry, 10 * CLUSTER_S);
+        struct write_op write_op;
+        struct buf *entry = write_op_entry(key, "v", false, 0, 0);
+        enum tl_err err = write_op_start(&write_op, site, entry, 10 * CLUSTER_S);
         if (err != TL_OK) {
             cr_assert_eq(err, TL_ERR_DIVERGED);
             buf_release(entry);
             cluster_pass(cluster, CLUSTER_S); /* Give a diverged leader time to step down. */
             continue;
         }
-        cr_assert(cluster_run(cluster, 20 * CLUSTER_S, effort_is_over, &effort));
-        cr_assert(effort.err == TL_OK || effort.err == TL_ERR_UNKNOWN, "%s",
-                  tl_err_name(effort.err));
+        cr_assert(cluster_run(cluster, 20 * CLUSTER_S, write_op_is_done, &write_op));
+        cr_assert(write_op.err == TL_OK || write_op.err == TL_ERR_UNKNOWN, "%s",
+                  tl_err_name(write_op.err));
     }
     cluster_pass(cluster, 300 * CLUSTER_MS);
 }
@@ -119,12 +119,12 @@ Test(node_digest, a_minority_that_differs_stops_serving_and_reports_it)
         cr_assert_eq(status.differing_count, CLUSTER_NODES - 1);
         cr_assert(is_diverged(site));
         cr_assert_not(node_is_ready(site->node));
-        struct effort effort;
-        struct buf *entry = effort_entry("k", "v", false, 0, 0);
-        cr_assert_eq(effort_start(&effort, site, entry, CLUSTER_S), TL_ERR_DIVERGED);
+        struct write_op write_op;
+        struct buf *entry = write_op_entry("k", "v", false, 0, 0);
+        cr_assert_eq(write_op_start(&write_op, site, entry, CLUSTER_S), TL_ERR_DIVERGED);
         buf_release(entry);
-        struct glance glance;
-        cr_assert_eq(glance_start(&glance, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_DIVERGED);
+        struct read_op read_op;
+        cr_assert_eq(read_op_start(&read_op, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_DIVERGED);
         struct node_leader_transfer transfer = {.group = NODE_DATA_GROUP};
         cr_assert_eq(node_leader_transfer(site->node, &transfer), TL_ERR_DIVERGED);
         cluster_destroy(cluster);

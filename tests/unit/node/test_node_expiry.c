@@ -18,10 +18,11 @@ static struct buf *timed_entry(enum command_type type, uint64_t ttl_s)
 
 static void put_expiring(struct site *site, uint64_t ttl_s)
 {
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, site, timed_entry(COMMAND_PUT, ttl_s), CLUSTER_S), TL_OK);
-    cr_assert(cluster_run(site->cluster, 2 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, site, timed_entry(COMMAND_PUT, ttl_s), CLUSTER_S),
+                 TL_OK);
+    cr_assert(cluster_run(site->cluster, 2 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
 }
 
 /* A lease timestamp needs a fresh clock reading, because the process may have been paused since the
@@ -96,17 +97,17 @@ Test(node_expiry, renewals_have_request_slots_of_their_own)
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[cluster_form(cluster)];
     const uint32_t count = NODE_REQUESTS_MAX + NODE_RENEWALS_MAX;
-    struct effort *efforts = calloc(count + 1, sizeof *efforts);
+    struct write_op *write_ops = calloc(count + 1, sizeof *write_ops);
     for (uint32_t i = 0; i < count; i++) {
         struct buf *entry = timed_entry(i < NODE_REQUESTS_MAX ? COMMAND_PUT : COMMAND_TOUCH, 60);
-        cr_assert_eq(effort_start(&efforts[i], site, entry, 5 * CLUSTER_S), TL_OK);
+        cr_assert_eq(write_op_start(&write_ops[i], site, entry, 5 * CLUSTER_S), TL_OK);
     }
-    cr_assert_eq(effort_start(&efforts[count], site, timed_entry(COMMAND_TOUCH, 60), CLUSTER_S),
+    cr_assert_eq(write_op_start(&write_ops[count], site, timed_entry(COMMAND_TOUCH, 60), CLUSTER_S),
                  TL_ERR_FULL);
-    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, effort_is_over, &efforts[count - 1]));
-    cr_assert_eq(efforts[count - 1].err, TL_OK);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, write_op_is_done, &write_ops[count - 1]));
+    cr_assert_eq(write_ops[count - 1].err, TL_OK);
     cluster_destroy(cluster);
-    free(efforts);
+    free(write_ops);
 }
 
 Test(node_expiry, nothing_expires_because_the_disks_were_full)

@@ -107,8 +107,8 @@ static uint64_t waiting_count(const struct site *site)
 /* Writes or deletes `count` rows at once: k000=0, k001=1 ... */
 static void write_rows(struct site *site, uint32_t first, uint32_t count, bool is_delete)
 {
-    struct effort *efforts = calloc(count, sizeof *efforts);
-    cr_assert_not_null(efforts);
+    struct write_op *write_ops = calloc(count, sizeof *write_ops);
+    cr_assert_not_null(write_ops);
     for (uint32_t i = 0; i < count; i++) {
         char key[16], value[16];
         snprintf(key, sizeof key, "k%03u", first + i);
@@ -121,14 +121,14 @@ static void write_rows(struct site *site, uint32_t first, uint32_t count, bool i
             .content_type = is_delete ? bytes_make(NULL, 0) : bytes_of("text/plain"),
             .value = is_delete ? bytes_make(NULL, 0) : bytes_of(value),
         };
-        cr_assert_eq(effort_start(&efforts[i], site, command_encode(&command), 10 * CLUSTER_S),
+        cr_assert_eq(write_op_start(&write_ops[i], site, command_encode(&command), 10 * CLUSTER_S),
                      TL_OK);
     }
     for (uint32_t i = 0; i < count; i++) {
-        cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &efforts[i]));
-        cr_assert_eq(efforts[i].err, TL_OK);
+        cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, write_op_is_done, &write_ops[i]));
+        cr_assert_eq(write_ops[i].err, TL_OK);
     }
-    free(efforts);
+    free(write_ops);
 }
 
 /* ---- successful reads from local and remote replicas ---- */
@@ -670,17 +670,18 @@ static struct site *form_cold_site(void)
 Test(node_fetch, a_cold_node_prefetches_an_entry_before_its_commit_and_applies_it_afterwards)
 {
     struct site *site = form_cold_site();
-    struct effort put;
+    struct write_op put;
     site->holds_log = true;
-    cr_assert_eq(effort_start(&put, site, effort_entry("key", "new", false, 1, 0), 9 * CLUSTER_S),
-                 TL_OK);
+    cr_assert_eq(
+        write_op_start(&put, site, write_op_entry("key", "new", false, 1, 0), 9 * CLUSTER_S),
+        TL_OK);
     cluster_pass(site->cluster, CLUSTER_MS);
     cr_assert_eq(count_prefetch_jobs(site), 1);
     site->holds_log = false;
     cluster_pass(site->cluster, CLUSTER_S);
     cr_assert_str_eq(site_get(site, "key"), "old");
     site->holds_prefetches = false;
-    cr_assert(cluster_run(site->cluster, CLUSTER_MS, effort_is_over, &put));
+    cr_assert(cluster_run(site->cluster, CLUSTER_MS, write_op_is_done, &put));
     cr_assert_str_eq(site_get(site, "key"), "new");
     cluster_destroy(site->cluster);
 }
@@ -729,13 +730,13 @@ Test(node_fetch, requests_proceed_without_a_prefetch_job_that_is_stuck)
 
 Test(node_fetch, a_turn_stops_applying_when_its_time_is_up)
 {
-    static struct effort puts[20];
+    static struct write_op puts[20];
     struct site *site = form_cold_site();
     site->is_cold = false;
     site->holds_log = true;
     for (uint32_t i = 0; i < TL_COUNT_OF(puts); i++) {
-        struct buf *entry = effort_entry("key", "new", false, 0, 0);
-        cr_assert_eq(effort_start(&puts[i], site, entry, 9 * CLUSTER_S), TL_OK);
+        struct buf *entry = write_op_entry("key", "new", false, 0, 0);
+        cr_assert_eq(write_op_start(&puts[i], site, entry, 9 * CLUSTER_S), TL_OK);
     }
     cluster_pass(site->cluster, CLUSTER_MS);
     raft_index before = site_applied(site);
@@ -744,7 +745,8 @@ Test(node_fetch, a_turn_stops_applying_when_its_time_is_up)
     while (site_applied(site) == before) cr_assert(cluster_step(site->cluster));
     cr_assert_leq(site_applied(site), before + 2);
     site->tick_ns = 0;
-    cr_assert(cluster_run(site->cluster, CLUSTER_S, effort_is_over, &puts[TL_COUNT_OF(puts) - 1]));
+    cr_assert(
+        cluster_run(site->cluster, CLUSTER_S, write_op_is_done, &puts[TL_COUNT_OF(puts) - 1]));
     cluster_destroy(site->cluster);
 }
 

@@ -98,15 +98,15 @@ Test(node_joiner, store_is_admitted_while_more_stores_ask_than_there_are_slots)
 }
 
 /* Returns whether `asker` finds a bootstrap reply from `replier` useful for joining a cluster. */
-static bool is_of_use(struct site *asker, struct site *replier)
+static bool is_reply_useful(struct site *asker, struct site *replier)
 {
     struct buf *reply = reply_to(replier, asker, 8);
     cr_assert_not_null(reply);
     struct bytes payload = bytes_skip(buf_bytes(reply), FRAME_HEADER_BYTES);
-    bool is_of_use =
+    bool is_reply_useful =
         node_on_bootstrap_reply(asker->node, asker->options.join->peer_address, &payload);
     buf_release(reply);
-    return is_of_use;
+    return is_reply_useful;
 }
 
 /* A service name may resolve to any node. A joiner must reject replies from itself and from nodes
@@ -119,9 +119,9 @@ Test(node_joiner, replies_of_itself_and_of_nodes_without_a_cluster_are_of_no_use
     site_join(other, joiner);
     site_start(joiner);
     site_start(other);
-    cr_assert_not(is_of_use(joiner, joiner));
-    cr_assert_not(is_of_use(joiner, other));
-    cr_assert(is_of_use(joiner, &cluster->sites[1]));
+    cr_assert_not(is_reply_useful(joiner, joiner));
+    cr_assert_not(is_reply_useful(joiner, other));
+    cr_assert(is_reply_useful(joiner, &cluster->sites[1]));
     cluster_destroy(cluster);
 }
 

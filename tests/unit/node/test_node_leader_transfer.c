@@ -205,14 +205,14 @@ Test(node_leader_transfer, a_target_that_got_no_timeout_now_is_certain_not_to_ta
     for (uint32_t i = 0; i < 2; i++) {
         cluster_pass(cluster, CLUSTER_S);
         target->holds_log = true;
-        struct effort effort;
-        struct buf *entry = effort_entry("k", "v", false, 0, 0);
-        cr_assert_eq(effort_start(&effort, site, entry, 5 * CLUSTER_S), TL_OK);
+        struct write_op write_op;
+        struct buf *entry = write_op_entry("k", "v", false, 0, 0);
+        cr_assert_eq(write_op_start(&write_op, site, entry, 5 * CLUSTER_S), TL_OK);
         struct handover handover = site_hand_over(i == 0 ? site : other, target);
         cr_assert_eq(handover.err, TL_ERR_TIMEOUT, "%s", tl_err_text(handover.err));
         target->holds_log = false;
         cluster_pass(cluster, 2 * CLUSTER_S);
-        cr_assert_eq(effort.err, TL_OK);
+        cr_assert_eq(write_op.err, TL_OK);
         cr_assert_eq(cluster_leader(cluster), leader);
     }
     cluster_destroy(cluster);
@@ -324,39 +324,39 @@ Test(node_leader_transfer, a_link_that_breaks_leaves_it_unknown)
     cluster_destroy(cluster);
 }
 
-#define EFFORTS_COUNT 30u
+#define WRITE_OPS_COUNT 30u
 
-static bool efforts_are_over(void *context)
+static bool write_ops_are_done(void *context)
 {
-    const struct effort *efforts = context;
-    for (uint32_t i = 0; i < EFFORTS_COUNT; i++) {
-        if (efforts[i].calls_count == 0) return false;
+    const struct write_op *write_ops = context;
+    for (uint32_t i = 0; i < WRITE_OPS_COUNT; i++) {
+        if (write_ops[i].calls_count == 0) return false;
     }
     return true;
 }
 
 Test(node_leader_transfer, writes_that_wait_meanwhile_are_done_by_the_next_leader)
 {
-    static struct effort efforts[EFFORTS_COUNT];
+    static struct write_op write_ops[WRITE_OPS_COUNT];
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct handover handover;
     struct site *target = &cluster->sites[(leader + 1) % 3];
     cr_assert_eq(handover_start(&handover, &cluster->sites[leader], target), TL_OK);
-    for (uint32_t i = 0; i < EFFORTS_COUNT; i++) {
+    for (uint32_t i = 0; i < WRITE_OPS_COUNT; i++) {
         char key[32];
         snprintf(key, sizeof key, "key%u", i);
         /* Send writes to every node before, during and after a leadership transfer. */
-        cr_assert_eq(effort_start(&efforts[i], &cluster->sites[i % 3],
-                                  effort_entry(key, "v", false, 0, 0), 5 * CLUSTER_S),
+        cr_assert_eq(write_op_start(&write_ops[i], &cluster->sites[i % 3],
+                                    write_op_entry(key, "v", false, 0, 0), 5 * CLUSTER_S),
                      TL_OK);
         (void)cluster_step(cluster);
     }
     handover_await(&handover, &cluster->sites[leader]);
     cr_assert(handover.transfer.report.is_changed);
-    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, efforts_are_over, efforts), "one hangs");
-    for (uint32_t i = 0; i < EFFORTS_COUNT; i++) {
-        cr_assert_eq(efforts[i].err, TL_OK, "write %u: %s", i, tl_err_text(efforts[i].err));
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, write_ops_are_done, write_ops), "one hangs");
+    for (uint32_t i = 0; i < WRITE_OPS_COUNT; i++) {
+        cr_assert_eq(write_ops[i].err, TL_OK, "write %u: %s", i, tl_err_text(write_ops[i].err));
     }
     cluster_destroy(cluster);
 }
@@ -384,16 +384,17 @@ Test(node_hand_over, every_group_moves_and_requests_are_served_meanwhile)
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
     cr_assert_not(node_is_handed_over(site->node));
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, site, effort_entry("k", "v", false, 0, 0), 5 * CLUSTER_S),
-                 TL_OK);
+    struct write_op write_op;
+    cr_assert_eq(
+        write_op_start(&write_op, site, write_op_entry("k", "v", false, 0, 0), 5 * CLUSTER_S),
+        TL_OK);
     node_hand_over(site->node);
     uint64_t began_ns = cluster->now_ns;
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_handed_over, site));
     cr_assert_lt(cluster->now_ns - began_ns, 100 * CLUSTER_MS, "it waited for its limit");
     cr_assert_not(leads_any(site));
-    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
     cr_assert_eq(site_put(site, "k2", "v", NULL), TL_OK);
     cr_assert_neq(cluster_await_leader(cluster), leader);
     cluster_destroy(cluster);
@@ -438,22 +439,23 @@ Test(node_hand_over, a_draining_node_refuses_at_once_and_its_peers_writes_go_els
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
-    struct effort effort;
+    struct write_op write_op;
     struct site *other = &cluster->sites[(leader + 1) % 3];
-    cr_assert_eq(effort_start(&effort, other, effort_entry("k", "v", false, 0, 0), 5 * CLUSTER_S),
-                 TL_OK);
+    cr_assert_eq(
+        write_op_start(&write_op, other, write_op_entry("k", "v", false, 0, 0), 5 * CLUSTER_S),
+        TL_OK);
     /* Forward the write to the leader, which starts to shut down before the write arrives. */
     node_turn(other->node);
     node_hand_over(site->node);
     node_drain(site->node);
     struct handover handover;
     cr_assert_eq(handover_start(&handover, site, NULL), TL_ERR_STOPPING);
-    struct effort late;
-    struct buf *entry = effort_entry("l", "v", false, 0, 0);
-    cr_assert_eq(effort_start(&late, site, entry, CLUSTER_S), TL_ERR_STOPPING);
+    struct write_op late;
+    struct buf *entry = write_op_entry("l", "v", false, 0, 0);
+    cr_assert_eq(write_op_start(&late, site, entry, CLUSTER_S), TL_ERR_STOPPING);
     buf_release(entry);
-    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK, "%s", tl_err_text(effort.err));
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK, "%s", tl_err_text(write_op.err));
     cr_assert_neq(cluster_await_leader(cluster), leader);
     cluster_destroy(cluster);
 }
@@ -467,11 +469,11 @@ static bool has_other_leader(void *context)
     return leader != CLUSTER_NONE && leader != site->place;
 }
 
-static void hang(struct cluster *cluster, uint32_t place, struct effort *effort)
+static void hang(struct cluster *cluster, uint32_t place, struct write_op *write_op)
 {
     cluster->sites[place].holds_log = true;
-    struct buf *entry = effort_entry("hung", "v", false, 0, 0);
-    cr_assert_eq(effort_start(effort, &cluster->sites[place], entry, 30 * CLUSTER_S), TL_OK);
+    struct buf *entry = write_op_entry("hung", "v", false, 0, 0);
+    cr_assert_eq(write_op_start(write_op, &cluster->sites[place], entry, 30 * CLUSTER_S), TL_OK);
 }
 
 Test(node_disk, a_leader_whose_disk_hangs_hands_over_and_its_write_completes_later)
@@ -479,8 +481,8 @@ Test(node_disk, a_leader_whose_disk_hangs_hands_over_and_its_write_completes_lat
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
-    struct effort effort;
-    hang(cluster, leader, &effort);
+    struct write_op write_op;
+    hang(cluster, leader, &write_op);
     uint64_t began_ns = cluster->now_ns;
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, has_other_leader, site), "it leads on");
     cr_assert_gt(cluster->now_ns - began_ns, NODE_LOG_COMMIT_SLOW_NS);
@@ -488,8 +490,8 @@ Test(node_disk, a_leader_whose_disk_hangs_hands_over_and_its_write_completes_lat
     cr_assert_eq(site_put(&cluster->sites[(leader + 1) % 3], "k", "v", NULL), TL_OK);
     cluster_pass(cluster, 3 * CLUSTER_S);
     site->holds_log = false;
-    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK, "%s", tl_err_text(effort.err));
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK, "%s", tl_err_text(write_op.err));
     cluster_destroy(cluster);
 }
 
@@ -499,12 +501,12 @@ Test(node_disk, when_all_hang_together_leadership_stays_and_nothing_fails)
     uint32_t leader = cluster_form(cluster);
     uint64_t term = term_of(&cluster->sites[leader]);
     for (uint32_t i = 0; i < 3; i++) cluster->sites[i].holds_log = true;
-    struct effort effort;
-    hang(cluster, leader, &effort);
+    struct write_op write_op;
+    hang(cluster, leader, &write_op);
     cluster_pass(cluster, 700 * CLUSTER_MS);
     for (uint32_t i = 0; i < 3; i++) cluster->sites[i].holds_log = false;
-    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK, "%s", tl_err_text(effort.err));
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK, "%s", tl_err_text(write_op.err));
     cr_assert_eq(cluster_leader(cluster), leader);
     cr_assert_eq(term_of(&cluster->sites[leader]), term);
     cluster_destroy(cluster);
@@ -515,13 +517,13 @@ Test(node_disk, a_follower_whose_disk_hangs_does_not_campaign)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *stalled = &cluster->sites[(leader + 1) % 3];
-    struct effort effort;
+    struct write_op write_op;
     stalled->holds_log = true;
-    cr_assert_eq(effort_start(&effort, &cluster->sites[leader], effort_entry("k", "v", false, 0, 0),
-                              5 * CLUSTER_S),
+    cr_assert_eq(write_op_start(&write_op, &cluster->sites[leader],
+                                write_op_entry("k", "v", false, 0, 0), 5 * CLUSTER_S),
                  TL_OK);
-    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
     cluster_pass(cluster, CLUSTER_S);
     site_kill(&cluster->sites[leader]);
     cluster_pass(cluster, 3 * CLUSTER_S);

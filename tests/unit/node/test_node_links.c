@@ -20,8 +20,8 @@ Test(node_links, appends_and_other_messages_go_in_frames_of_their_own)
     struct site *site = &cluster->sites[leader];
     uint32_t urgent_before = site->urgent_count;
     uint32_t in_order_before = site->appends_count;
-    struct glance glance;
-    cr_assert_eq(glance_start(&glance, site, NODE_LINEARIZABLE, 0, CLUSTER_S), TL_OK);
+    struct read_op read_op;
+    cr_assert_eq(read_op_start(&read_op, site, NODE_LINEARIZABLE, 0, CLUSTER_S), TL_OK);
     cr_assert_eq(site_put(site, "a", "1", NULL), TL_OK);
     cluster_pass(cluster, 100 * CLUSTER_MS);
     cr_assert_gt(site->urgent_count, urgent_before);
@@ -41,16 +41,16 @@ Test(node_links, entries_wait_for_a_backlog_to_leave)
     site_status(site, &before);
     site->backlog = NODE_BACKLOG_BYTES_MAX;
     uint32_t appends_before = site->appends_count;
-    struct effort effort;
-    struct buf *entry = effort_entry("a", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, site, entry, 10 * CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("a", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, site, entry, 10 * CLUSTER_S), TL_OK);
     cluster_pass(cluster, 3 * CLUSTER_S);
-    cr_assert_eq(effort.calls_count, 0);
+    cr_assert_eq(write_op.calls_count, 0);
     cr_assert_eq(site->appends_count, appends_before);
     site->backlog = 0;
     node_turn(site->node); /* The network layer always wakes the node when a send queue drains. */
-    cr_assert(cluster_run(cluster, CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
+    cr_assert(cluster_run(cluster, CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
     struct node_group_status after;
     site_status(site, &after);
     cr_assert_eq(after.raft.term, before.raft.term);

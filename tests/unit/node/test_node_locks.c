@@ -33,48 +33,48 @@ static struct site *form(raft_group tablet)
 
 static void on_done(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
-    struct effort *effort = write->context;
-    effort->calls_count++;
-    effort->err = err;
-    if (result != NULL) effort->result = *result;
+    struct write_op *write_op = write->context;
+    write_op->calls_count++;
+    write_op->err = err;
+    if (result != NULL) write_op->result = *result;
 }
 
-static void set_up(struct effort *effort, raft_group group)
+static void set_up(struct write_op *write_op, raft_group group)
 {
-    *effort = (struct effort){.write = {.group = group,
-                                        .tenant = tenant,
-                                        .deadline_ns = cluster->now_ns + 20 * CLUSTER_S,
-                                        .on_done = on_done,
-                                        .context = effort}};
+    *write_op = (struct write_op){.write = {.group = group,
+                                            .tenant = tenant,
+                                            .deadline_ns = cluster->now_ns + 20 * CLUSTER_S,
+                                            .on_done = on_done,
+                                            .context = write_op}};
 }
 
-static void start(struct effort *effort, struct site *site, raft_group group,
+static void start(struct write_op *write_op, struct site *site, raft_group group,
                   struct command command)
 {
-    set_up(effort, group);
+    set_up(write_op, group);
     command.is_timed = command.ttl_s != 0 || command.lease != 0;
     command.value_bytes_max = VALUE_BYTES_MAX;
-    effort->write.entry = command_encode(&command);
-    cr_assert_eq(node_write(site->node, &effort->write), TL_OK);
+    write_op->write.entry = command_encode(&command);
+    cr_assert_eq(node_write(site->node, &write_op->write), TL_OK);
 }
 
-static struct kv_result await(struct effort *effort, uint64_t span_ns)
+static struct kv_result await(struct write_op *write_op, uint64_t span_ns)
 {
-    cr_assert(cluster_run(cluster, span_ns, effort_is_over, effort));
-    cr_assert_eq(effort->err, TL_OK, "%s", tl_err_text(effort->err));
-    return effort->result;
+    cr_assert(cluster_run(cluster, span_ns, write_op_is_done, write_op));
+    cr_assert_eq(write_op->err, TL_OK, "%s", tl_err_text(write_op->err));
+    return write_op->result;
 }
 
 static struct kv_result run(struct site *site, struct command command)
 {
-    struct effort effort;
-    start(&effort, site, TABLET, command);
-    return await(&effort, 5 * CLUSTER_S);
+    struct write_op write_op;
+    start(&write_op, site, TABLET, command);
+    return await(&write_op, 5 * CLUSTER_S);
 }
 
 /* Sends one step of a cross-tablet transaction without a coordinator: an abort if op_type is
  * COMMAND_FINISH, and otherwise a PREPARE with that operation on KEY. */
-static void start_step(struct effort *effort, struct site *site, uint64_t nonce,
+static void start_step(struct write_op *write_op, struct site *site, uint64_t nonce,
                        enum command_type op_type)
 {
     struct txn_op op = {.type = op_type, .key = bytes_of(KEY)};
@@ -87,16 +87,16 @@ static void start_step(struct effort *effort, struct site *site, uint64_t nonce,
             .id = step.id, .home = HOME, .wait = PREPARE_WAITS_ALWAYS, .part = buf_bytes(part)};
     }
     struct buf *value = attempt_step_encode(type, &step);
-    start(effort, site, TABLET, (struct command){.type = type, .value = buf_bytes(value)});
+    start(write_op, site, TABLET, (struct command){.type = type, .value = buf_bytes(value)});
     buf_release(value);
     buf_release(part);
 }
 
 static enum kv_status run_step(struct site *site, uint64_t nonce, enum command_type op_type)
 {
-    struct effort effort;
-    start_step(&effort, site, nonce, op_type);
-    return await(&effort, 5 * CLUSTER_S).status;
+    struct write_op write_op;
+    start_step(&write_op, site, nonce, op_type);
+    return await(&write_op, 5 * CLUSTER_S).status;
 }
 
 Test(node_locks, a_keyed_transaction_does_not_wait_for_a_silent_leader)
@@ -110,12 +110,12 @@ Test(node_locks, a_keyed_transaction_does_not_wait_for_a_silent_leader)
         struct txn_op ops[] = {{.type = COMMAND_INCR, .key = bytes_of(KEY), .by = 1},
                                {.type = COMMAND_INCR, .key = bytes_of(HOME_KEY), .by = 1}};
         struct buf *body = txn_encode(&(struct txn){.ops_count = {2, 0}, .ops = {ops, NULL}});
-        struct effort effort;
-        start(&effort, site, NODE_ACROSS_TABLETS,
+        struct write_op write_op;
+        start(&write_op, site, NODE_ACROSS_TABLETS,
               (struct command){
                   .type = COMMAND_TXN, .has_idempotency_key = true, .value = buf_bytes(body)});
         buf_release(body);
-        cr_assert_eq(await(&effort, 5 * CLUSTER_S).status, KV_TXN);
+        cr_assert_eq(await(&write_op, 5 * CLUSTER_S).status, KV_TXN);
         cluster_destroy(cluster);
     }
 }
@@ -127,11 +127,11 @@ Test(node_locks, a_touch_that_has_waited_for_a_lock_precedes_the_tick)
     cluster_pass(cluster, 800 * CLUSTER_MS);
     cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
     const struct command touch = {.type = COMMAND_TOUCH, .key = bytes_of(KEY), .ttl_s = 1};
-    struct effort effort;
-    start(&effort, site, TABLET, touch);
+    struct write_op write_op;
+    start(&write_op, site, TABLET, touch);
     cluster_pass(cluster, CLUSTER_S);
     cr_assert_eq(run_step(site, 1, COMMAND_FINISH), KV_DELETED);
-    cr_assert_neq(await(&effort, CLUSTER_S).status, KV_NOT_FOUND);
+    cr_assert_neq(await(&write_op, CLUSTER_S).status, KV_NOT_FOUND);
     cluster_destroy(cluster);
 }
 
@@ -142,7 +142,7 @@ Test(node_locks, overlapping_readers_do_not_starve_a_revocation)
         (uint64_t)run(site, (struct command){.type = COMMAND_GRANT, .ttl_s = 60}).number;
     (void)run(site, (struct command){.type = COMMAND_PUT, .key = bytes_of(KEY), .lease = lease});
     cr_assert_eq(run_step(site, 1, COMMAND_GET), KV_PREPARED);
-    struct effort revocation, reader;
+    struct write_op revocation, reader;
     start(&revocation, site, TABLET, (struct command){.type = COMMAND_REVOKE, .lease = lease});
     cluster_pass(cluster, 10 * CLUSTER_MS);
     start_step(&reader, site, 2, COMMAND_GET);
@@ -158,10 +158,10 @@ Test(node_locks, an_abandoned_intent_does_not_fail_a_checkpoint)
 {
     struct site *site = form(TABLET);
     cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
-    struct effort effort;
-    set_up(&effort, 0);
-    cr_assert_eq(node_checkpoint(site->node, &effort.write, CHECKPOINT_ANY), TL_OK);
-    cr_assert_eq(await(&effort, 500 * CLUSTER_MS).status, KV_CREATED);
+    struct write_op write_op;
+    set_up(&write_op, 0);
+    cr_assert_eq(node_checkpoint(site->node, &write_op.write, CHECKPOINT_ANY), TL_OK);
+    cr_assert_eq(await(&write_op, 500 * CLUSTER_MS).status, KV_CREATED);
     cluster_destroy(cluster);
 }
 
@@ -191,7 +191,7 @@ Test(node_locks, the_keys_of_a_prepare_that_follows_its_abort_are_free_after_a_s
     struct site *site = form(TABLET);
     cr_assert_eq(run_step(site, 1, COMMAND_FINISH), KV_NOT_FOUND);
     cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
-    struct effort put;
+    struct write_op put;
     start(&put, site, TABLET, PUT);
     (void)await(&put, 1300 * CLUSTER_MS);
     cluster_destroy(cluster);
@@ -201,7 +201,7 @@ Test(node_locks, a_forwarded_write_that_waits_for_a_lock_survives_a_leadership_t
 {
     struct site *site = form(TABLET), *leader = leader_site();
     cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
-    struct effort puts[CLUSTER_NODES];
+    struct write_op puts[CLUSTER_NODES];
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) start(&puts[i], &cluster->sites[i], TABLET, PUT);
     cluster_pass(cluster, 2 * NODE_LEADER_WAIT_NS);
     /* The election lasts until a voter has stored its vote. */
@@ -220,7 +220,7 @@ Test(node_locks, the_keys_of_a_failed_sender_are_free_after_a_second)
 {
     for (uint32_t fault = 0; fault < 3; fault++) {
         struct site *site = form(TABLET), *leader = leader_site();
-        struct effort prepares[4], put;
+        struct write_op prepares[4], put;
         for (uint32_t i = 0; i < TL_COUNT_OF(prepares); i++)
             start_step(&prepares[i], site, i + 1, COMMAND_DELETE);
         cluster_pass(cluster, 100 * CLUSTER_MS);
@@ -323,18 +323,18 @@ Test(node_locks, a_fetch_does_not_wait_for_later_intents)
 
 /* ---- tenants ---- */
 
-static struct effort efforts[2 * KV_INTENTS_MAX];
-static uint32_t efforts_count;
+static struct write_op write_ops[2 * KV_INTENTS_MAX];
+static uint32_t write_ops_count;
 
 /* Sends puts, or PREPAREs that read, through all nodes. Returns how many are not refused. */
 static uint32_t count_accepted(uint16_t sender, uint32_t count, bool is_prepare)
 {
-    struct effort *sent = &efforts[efforts_count];
+    struct write_op *sent = &write_ops[write_ops_count];
     tenant = sender;
-    for (uint32_t i = 0; i < count; i++, efforts_count++) {
+    for (uint32_t i = 0; i < count; i++, write_ops_count++) {
         struct site *site = &cluster->sites[i % CLUSTER_NODES];
         if (is_prepare) {
-            start_step(&sent[i], site, efforts_count, COMMAND_GET);
+            start_step(&sent[i], site, write_ops_count, COMMAND_GET);
         } else {
             start(&sent[i], site, TABLET, PUT);
         }
@@ -353,7 +353,7 @@ Test(node_locks, a_tenant_that_is_alone_has_the_whole_limits)
     /* The first transaction of another tenant gets the next intent that becomes free. */
     cr_assert_eq(count_accepted(2, 1, true), 1);
     cr_assert_eq(run_step(site, 0, COMMAND_FINISH), KV_DELETED);
-    cr_assert_eq(await(&efforts[efforts_count - 1], CLUSTER_S).status, KV_PREPARED);
+    cr_assert_eq(await(&write_ops[write_ops_count - 1], CLUSTER_S).status, KV_PREPARED);
     cluster_destroy(cluster);
 }
 
@@ -371,9 +371,9 @@ Test(node_locks, a_tenant_beside_others_has_a_third_of_the_limits)
 /* ---- checkpoints ---- */
 
 /* Runs the cluster until the write has ended, with disks that complete their work every 150 ms. */
-static void await_slowly(struct effort *effort)
+static void await_slowly(struct write_op *write_op)
 {
-    while (effort->calls_count == 0) {
+    while (write_op->calls_count == 0) {
         for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].holds_log = true;
         cluster_pass(cluster, 150 * CLUSTER_MS);
         for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
@@ -386,20 +386,20 @@ static void await_slowly(struct effort *effort)
 Test(node_locks, a_checkpoint_allows_for_slow_disks_and_reports_its_pause)
 {
     struct site *site = form(TABLET);
-    struct effort effort;
+    struct write_op write_op;
     for (uint32_t round = 0; round < 4; round++) {
-        start(&effort, site, TABLET, PUT);
-        await_slowly(&effort);
+        start(&write_op, site, TABLET, PUT);
+        await_slowly(&write_op);
     }
     cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
-    set_up(&effort, 0);
-    cr_assert_eq(node_checkpoint(site->node, &effort.write, 7), TL_OK);
-    await_slowly(&effort);
-    cr_assert_eq(effort.err, TL_OK);
-    set_up(&effort, 0);
-    effort.write.deadline_ns = cluster->now_ns + 5 * CLUSTER_S;
-    cr_assert_eq(node_checkpoint(site->node, &effort.write, 8), TL_OK);
-    cr_assert(cluster_run(cluster, CLUSTER_MS, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_ERR_BUSY);
+    set_up(&write_op, 0);
+    cr_assert_eq(node_checkpoint(site->node, &write_op.write, 7), TL_OK);
+    await_slowly(&write_op);
+    cr_assert_eq(write_op.err, TL_OK);
+    set_up(&write_op, 0);
+    write_op.write.deadline_ns = cluster->now_ns + 5 * CLUSTER_S;
+    cr_assert_eq(node_checkpoint(site->node, &write_op.write, 8), TL_OK);
+    cr_assert(cluster_run(cluster, CLUSTER_MS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_ERR_BUSY);
     cluster_destroy(cluster);
 }

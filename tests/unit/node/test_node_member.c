@@ -16,7 +16,7 @@ static struct raft_conf conf_of(struct site *site, raft_group group)
 
 /* An expected membership: the listed nodes are the only members and the only voters of the metadata
  * and data Raft groups, with no learner and no joint configuration. */
-struct wish {
+struct goal {
     struct cluster *cluster;
     uint32_t places[CLUSTER_SITES];
     uint32_t count;
@@ -27,37 +27,37 @@ static bool is_in(const struct node_status *status)
     return status->members_count > 0;
 }
 
-static bool is_conf_as_wished(const struct wish *wish, const struct raft_conf *conf)
+static bool conf_matches_goal(const struct goal *goal, const struct raft_conf *conf)
 {
-    if (conf->voters_count != wish->count || conf->learners_count > 0) return false;
+    if (conf->voters_count != goal->count || conf->learners_count > 0) return false;
     if (conf->outgoing_count > 0) return false;
-    for (uint32_t i = 0; i < wish->count; i++) {
-        const struct site *site = &wish->cluster->sites[wish->places[i]];
+    for (uint32_t i = 0; i < goal->count; i++) {
+        const struct site *site = &goal->cluster->sites[goal->places[i]];
         if (!raft_conf_is_voter(conf, site->id)) return false;
     }
     return true;
 }
 
-static bool is_as_wished(void *context)
+static bool is_goal_reached(void *context)
 {
-    const struct wish *wish = context;
-    for (uint32_t i = 0; i < wish->count; i++) {
-        struct site *site = &wish->cluster->sites[wish->places[i]];
+    const struct goal *goal = context;
+    for (uint32_t i = 0; i < goal->count; i++) {
+        struct site *site = &goal->cluster->sites[goal->places[i]];
         if (site->node == NULL) continue;
         struct node_status status;
         node_get_status(site->node, &status);
-        if (!is_in(&status) || status.members_count != wish->count) return false;
+        if (!is_in(&status) || status.members_count != goal->count) return false;
         for (raft_group group = 0; group < status.groups_count; group++) {
             struct raft_conf conf = conf_of(site, group);
-            if (!is_conf_as_wished(wish, &conf)) return false;
+            if (!conf_matches_goal(goal, &conf)) return false;
         }
     }
     return true;
 }
 
-static bool comes_true(const struct wish *wish, uint64_t span_ns)
+static bool await_goal(const struct goal *goal, uint64_t span_ns)
 {
-    return cluster_run(wish->cluster, span_ns, is_as_wished, (void *)wish);
+    return cluster_run(goal->cluster, span_ns, is_goal_reached, (void *)goal);
 }
 
 static void request_start(struct request *request, struct site *site, enum node_change_kind kind,
@@ -115,12 +115,12 @@ Test(node_member, a_node_that_joins_gets_everything_and_votes)
     put_many(&cluster->sites[0], 0, 50);
     site_join(&cluster->sites[3], &cluster->sites[1]);
     site_start(&cluster->sites[3]);
-    const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
-    cr_assert(comes_true(&four, 10 * CLUSTER_S));
+    const struct goal four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
+    cr_assert(await_goal(&four, 10 * CLUSTER_S));
     site_join(&cluster->sites[4], &cluster->sites[3]);
     site_start(&cluster->sites[4]);
-    const struct wish five = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = 5};
-    cr_assert(comes_true(&five, 10 * CLUSTER_S));
+    const struct goal five = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = 5};
+    cr_assert(await_goal(&five, 10 * CLUSTER_S));
     expect_many(&cluster->sites[4], 50);
     cr_assert(cluster_is_ready(cluster));
     cluster_destroy(cluster);
@@ -141,13 +141,13 @@ Test(node_member, a_node_that_joins_after_a_compaction_gets_a_snapshot)
         struct site *joiner = &cluster->sites[place];
         site_join(joiner, &cluster->sites[1]);
         site_start(joiner);
-        struct wish all = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = place + 1};
-        cr_assert(comes_true(&all, 20 * CLUSTER_S));
+        struct goal all = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = place + 1};
+        cr_assert(await_goal(&all, 20 * CLUSTER_S));
         cr_assert_geq(node_get_metrics(joiner->node)->snapshots_installed_count, 1);
         expect_many(joiner, 400);
         site_kill(joiner);
         site_start(joiner);
-        cr_assert(comes_true(&all, 20 * CLUSTER_S));
+        cr_assert(await_goal(&all, 20 * CLUSTER_S));
     }
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
@@ -158,14 +158,14 @@ Test(node_member, a_node_that_joins_and_dies_at_once_goes_on_where_it_was)
     struct cluster *cluster = formed();
     put_many(&cluster->sites[0], 0, 20);
     site_join(&cluster->sites[3], &cluster->sites[1]);
-    const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
-    for (uint32_t i = 0; i < 40 && !is_as_wished((void *)&four); i++) {
+    const struct goal four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
+    for (uint32_t i = 0; i < 40 && !is_goal_reached((void *)&four); i++) {
         site_start(&cluster->sites[3]);
         cluster_pass(cluster, (i + 1) * 20 * CLUSTER_MS);
         site_kill(&cluster->sites[3]);
     }
     site_start(&cluster->sites[3]);
-    cr_assert(comes_true(&four, 10 * CLUSTER_S));
+    cr_assert(await_goal(&four, 10 * CLUSTER_S));
     expect_many(&cluster->sites[3], 20);
     cluster_destroy(cluster);
 }
@@ -177,8 +177,8 @@ Test(node_member, changes_go_on_through_restarts_of_everyone)
     struct cluster *cluster = formed();
     site_join(&cluster->sites[3], &cluster->sites[0]);
     site_start(&cluster->sites[3]);
-    const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
-    for (uint32_t i = 0; i < 60 && !is_as_wished((void *)&four); i++) {
+    const struct goal four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
+    for (uint32_t i = 0; i < 60 && !is_goal_reached((void *)&four); i++) {
         cluster_pass(cluster, (i + 1) * 15 * CLUSTER_MS);
         for (uint32_t k = 0; k < 4; k++) {
             if ((i + k) % 4 != 0) site_kill(&cluster->sites[k]);
@@ -187,7 +187,7 @@ Test(node_member, changes_go_on_through_restarts_of_everyone)
             if (cluster->sites[k].node == NULL) site_start(&cluster->sites[k]);
         }
     }
-    cr_assert(comes_true(&four, 20 * CLUSTER_S));
+    cr_assert(await_goal(&four, 20 * CLUSTER_S));
     cluster_destroy(cluster);
 }
 
@@ -207,8 +207,8 @@ static void grow_to_two_and_crash(uint64_t after_ns, bool is_all)
         site_start(&cluster->sites[1]);
     }
     site_start(&cluster->sites[0]);
-    const struct wish two = {.cluster = cluster, .places = {0, 1}, .count = 2};
-    cr_assert(comes_true(&two, 20 * CLUSTER_S), "after %llu ms, %s",
+    const struct goal two = {.cluster = cluster, .places = {0, 1}, .count = 2};
+    cr_assert(await_goal(&two, 20 * CLUSTER_S), "after %llu ms, %s",
               (unsigned long long)(after_ns / CLUSTER_MS), is_all ? "both" : "the first");
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
@@ -241,8 +241,8 @@ Test(node_member, an_operator_adds_a_node_that_waits)
     report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false);
     cr_assert(report.is_changed);
     cr_assert_eq(report.epoch, 1);
-    const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
-    cr_assert(comes_true(&four, 10 * CLUSTER_S));
+    const struct goal four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
+    cr_assert(await_goal(&four, 10 * CLUSTER_S));
     report = change(&cluster->sites[2], NODE_CHANGE_ADD, joiner, false);
     cr_assert_not(report.is_changed, "it is so already");
     cr_assert_null(report.refusal);
@@ -267,14 +267,14 @@ Test(node_member, a_node_that_waits_to_be_added_asks_no_other_and_forms_nothing)
     }
     put_many(&cluster->sites[0], 0, 20);
     cr_assert(change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false).is_changed);
-    const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
-    cr_assert(comes_true(&four, 10 * CLUSTER_S));
+    const struct goal four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
+    cr_assert(await_goal(&four, 10 * CLUSTER_S));
     expect_many(joiner, 20);
     for (uint32_t i = 0; i < 2; i++) {
         site_kill(joiner);
         if (i == 1) site_empty_disk(joiner);
         site_start(joiner);
-        cr_assert(comes_true(&four, 60 * CLUSTER_S), "its address is known");
+        cr_assert(await_goal(&four, 60 * CLUSTER_S), "its address is known");
         expect_many(joiner, 20);
     }
     cluster_destroy(cluster);
@@ -346,7 +346,7 @@ Test(node_member, adding_a_store_of_this_cluster_that_is_no_member_is_refused)
 static void expect_removal_of(struct cluster *cluster, uint32_t place)
 {
     struct site *asked = &cluster->sites[(place + 1) % CLUSTER_NODES];
-    struct wish two = {.cluster = cluster, .count = 0};
+    struct goal two = {.cluster = cluster, .count = 0};
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         if (i != place) two.places[two.count++] = i;
     }
@@ -355,7 +355,7 @@ static void expect_removal_of(struct cluster *cluster, uint32_t place)
     cr_assert(report.is_changed, "%s", report.refusal);
     cr_assert_eq(report.can_lose_before, 1);
     cr_assert_eq(report.can_lose_after, 0);
-    cr_assert(comes_true(&two, 10 * CLUSTER_S));
+    cr_assert(await_goal(&two, 10 * CLUSTER_S));
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert_eq(cluster->sites[place].exit_code, 3, "the removed node ends");
     cr_assert_eq(site_put(asked, "after", "1", NULL), TL_OK);
@@ -398,8 +398,8 @@ Test(node_member, a_removal_that_would_lose_the_quorum_is_refused)
     cr_assert_not(report.is_changed);
     report = change(&cluster->sites[0], NODE_CHANGE_REMOVE, &cluster->sites[2], false);
     cr_assert(report.is_changed, "the dead one can go");
-    const struct wish two = {.cluster = cluster, .places = {0, 1}, .count = 2};
-    cr_assert(comes_true(&two, 10 * CLUSTER_S));
+    const struct goal two = {.cluster = cluster, .places = {0, 1}, .count = 2};
+    cr_assert(await_goal(&two, 10 * CLUSTER_S));
     cluster_destroy(cluster);
 }
 
@@ -424,8 +424,8 @@ Test(node_member, those_that_were_added_and_never_came_can_be_removed)
         report = change(first, NODE_CHANGE_REMOVE, &cluster->sites[i], false);
         cr_assert(report.is_changed, "%s", report.refusal);
     }
-    const struct wish one = {.cluster = cluster, .places = {0}, .count = 1};
-    cr_assert(comes_true(&one, 10 * CLUSTER_S));
+    const struct goal one = {.cluster = cluster, .places = {0}, .count = 1};
+    cr_assert(await_goal(&one, 10 * CLUSTER_S));
     cluster_destroy(cluster);
 }
 
@@ -510,8 +510,8 @@ Test(node_member, a_node_whose_members_have_all_gone_asks_its_join_addresses)
     struct site *away = &cluster->sites[4];
     site_join(last, &cluster->sites[0]);
     site_start(last);
-    const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
-    cr_assert(comes_true(&four, 10 * CLUSTER_S));
+    const struct goal four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
+    cr_assert(await_goal(&four, 10 * CLUSTER_S));
     site_join(away, last);
     site_start(away);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_member, away));
@@ -559,8 +559,8 @@ Test(node_member, a_node_that_was_away_while_the_others_changed_finds_them)
         site_join(&cluster->sites[i], &cluster->sites[0]);
         site_start(&cluster->sites[i]);
     }
-    const struct wish five = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = 5};
-    cr_assert(comes_true(&five, 10 * CLUSTER_S));
+    const struct goal five = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = 5};
+    cr_assert(await_goal(&five, 10 * CLUSTER_S));
     for (uint32_t i = 0; i < 2; i++) {
         struct node_change_report report =
             change(&cluster->sites[4], NODE_CHANGE_REMOVE, &cluster->sites[i], false);
@@ -569,8 +569,8 @@ Test(node_member, a_node_that_was_away_while_the_others_changed_finds_them)
         site_kill(&cluster->sites[i]);
     }
     site_start(&cluster->sites[2]);
-    const struct wish three = {.cluster = cluster, .places = {2, 3, 4}, .count = 3};
-    cr_assert(comes_true(&three, 10 * CLUSTER_S));
+    const struct goal three = {.cluster = cluster, .places = {2, 3, 4}, .count = 3};
+    cr_assert(await_goal(&three, 10 * CLUSTER_S));
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
 }
@@ -598,8 +598,8 @@ Test(node_member, an_emptied_disk_takes_its_seat_after_ten_seconds)
         cr_assert(raft_conf_is_voter(&conf, old), "the seat is its store's still");
         cr_assert_not(raft_conf_is_voter(&conf, site->id));
         cr_assert(raft_conf_is_member(&conf, site->id), "it learns meanwhile");
-        const struct wish three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
-        cr_assert(comes_true(&three, 10 * CLUSTER_S), "site %u", i);
+        const struct goal three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
+        cr_assert(await_goal(&three, 10 * CLUSTER_S), "site %u", i);
         expect_many(site, 30);
     }
     cluster_destroy(cluster);
@@ -630,8 +630,8 @@ Test(node_member, a_store_that_came_for_a_seat_is_not_replaced_for_ten_seconds)
         cr_assert_not(raft_conf_is_member(&conf, site->id));
         cr_assert_not_null(strstr(waits_for(site), "is alive"), "%s", waits_for(site));
     }
-    const struct wish three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
-    cr_assert(comes_true(&three, 20 * CLUSTER_S));
+    const struct goal three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
+    cr_assert(await_goal(&three, 20 * CLUSTER_S));
     cluster_destroy(cluster);
 }
 
@@ -643,8 +643,8 @@ Test(node_member, a_disk_emptied_twice_takes_its_seat_too)
         empty(&cluster->sites[2]);
         cluster_pass(cluster, (i + 1) * 500 * CLUSTER_MS);
     }
-    const struct wish three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
-    cr_assert(comes_true(&three, 20 * CLUSTER_S));
+    const struct goal three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
+    cr_assert(await_goal(&three, 20 * CLUSTER_S));
     expect_many(&cluster->sites[2], 30);
     cluster_destroy(cluster);
 }
@@ -677,8 +677,8 @@ Test(node_member, a_disk_emptied_before_it_voted_is_replaced)
     cr_assert_eq(conf.voters_count, 1);
     site->is_raft_mute = false;
     empty(site);
-    const struct wish two = {.cluster = cluster, .places = {0, 1}, .count = 2};
-    cr_assert(comes_true(&two, 20 * CLUSTER_S), "%s", waits_for(site));
+    const struct goal two = {.cluster = cluster, .places = {0, 1}, .count = 2};
+    cr_assert(await_goal(&two, 20 * CLUSTER_S), "%s", waits_for(site));
     cluster_destroy(cluster);
 }
 
@@ -790,8 +790,8 @@ Test(node_member, an_old_copy_of_a_disk_is_refused)
     cr_assert_eq(site_try_start(site), TL_ERR_FOREIGN, "and again");
     site_empty_disk(site);
     site_start(site);
-    const struct wish three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
-    cr_assert(comes_true(&three, 20 * CLUSTER_S));
+    const struct goal three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
+    cr_assert(await_goal(&three, 20 * CLUSTER_S));
     expect_many(site, 20);
     cluster_destroy(cluster);
 }

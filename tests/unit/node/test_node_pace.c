@@ -60,26 +60,26 @@ static struct site *leader_at(const struct site *site, raft_group group)
 
 static void on_written(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
-    struct effort *effort = write->context;
+    struct write_op *write_op = write->context;
     (void)result;
-    effort->err = err;
-    effort->calls_count++;
+    write_op->err = err;
+    write_op->calls_count++;
 }
 
 static enum tl_err put(struct site *site, raft_group group, uint64_t timeout_ns)
 {
-    struct effort effort = {.err = TL_OK};
-    effort.write = (struct node_write){
+    struct write_op write_op = {.err = TL_OK};
+    write_op.write = (struct node_write){
         .group = group,
-        .entry = effort_entry(KEY, "1", false, 0, 0),
+        .entry = write_op_entry(KEY, "1", false, 0, 0),
         .deadline_ns = site->cluster->now_ns + timeout_ns,
         .on_done = on_written,
-        .context = &effort,
+        .context = &write_op,
     };
-    cr_assert_eq(node_write(site->node, &effort.write), TL_OK);
+    cr_assert_eq(node_write(site->node, &write_op.write), TL_OK);
     node_turn(site->node);
-    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
-    return effort.err;
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, write_op_is_done, &write_op));
+    return write_op.err;
 }
 
 static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)

@@ -23,11 +23,11 @@ static bool is_taken(struct site *site, uint64_t number)
         .has_idempotency_key = true,
         .idempotency_key = {.low = number, .high = 7},
     };
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, site, command_encode(&command), 5 * CLUSTER_S), TL_OK);
-    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK, "%s", tl_err_text(effort.err));
-    return effort.result.status != KV_TOO_MANY_RECORDS;
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, site, command_encode(&command), 5 * CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK, "%s", tl_err_text(write_op.err));
+    return write_op.result.status != KV_TOO_MANY_RECORDS;
 }
 
 static struct cluster *formed(uint32_t few_at)

@@ -19,11 +19,11 @@ static void damage(struct site *site)
 
 static struct kv_result execute(struct site *site, const struct command *command)
 {
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, site, command_encode(command), 5 * CLUSTER_S), TL_OK);
-    cr_assert(cluster_run(site->cluster, 5 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
-    return effort.result;
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, site, command_encode(command), 5 * CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(site->cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
+    return write_op.result;
 }
 
 static void put(struct site *site, const char *key, const char *value)
@@ -84,12 +84,12 @@ Test(node_formats, data_groups_copy_the_mark_of_group_0)
     put(leader, "old", "1");
     cr_assert_eq(status_of(leader).state.formats, FORMATS_OLDEST);
     const struct command mark = {.type = COMMAND_MARK, .by = FORMATS_NEWEST};
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, leader, command_encode(&mark), CLUSTER_S), TL_OK);
-    node_write_cancel(leader->node, &effort.write);
-    effort.write.group = 0;
-    effort.write.entry = command_encode(&mark);
-    cr_assert_eq(node_write(leader->node, &effort.write), TL_OK);
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, leader, command_encode(&mark), CLUSTER_S), TL_OK);
+    node_write_cancel(leader->node, &write_op.write);
+    write_op.write.group = 0;
+    write_op.write.entry = command_encode(&mark);
+    cr_assert_eq(node_write(leader->node, &write_op.write), TL_OK);
     cluster_pass(cluster, CLUSTER_S);
     for (uint32_t i = 0; i < 3; i++) {
         cr_assert_eq(status_of(&cluster->sites[i]).state.formats, FORMATS_NEWEST);
@@ -216,8 +216,8 @@ Test(node_repair, a_damaged_leader_hands_over_and_is_repaired)
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", "v");
     damage(site);
-    struct glance glance;
-    cr_assert_eq(glance_start(&glance, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_DAMAGED);
+    struct read_op read_op;
+    cr_assert_eq(read_op_start(&read_op, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_DAMAGED);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_serving, site));
     cr_assert_str_eq(site_get(site, "k"), "v");
     cr_assert_eq(node_get_metrics(site->node)->tables_repaired_count, 1);
@@ -428,14 +428,14 @@ Test(node_defrag, reads_wait_until_the_new_table_has_caught_up)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = prepare_rewind(cluster);
-    struct glance paused, causal, local;
-    cr_assert_eq(glance_start(&paused, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
+    struct read_op paused, causal, local;
+    cr_assert_eq(read_op_start(&paused, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
     site->holds_snapshots = false;
     cluster_pass(cluster, 100 * CLUSTER_MS);
     cr_assert_str_eq(site_get(site, "k"), "old");
     cr_assert_not(node_read_is_valid(site->node, &paused.read));
-    cr_assert_eq(glance_start(&causal, site, NODE_CAUSAL, 0, CLUSTER_S), TL_OK);
-    cr_assert_eq(glance_start(&local, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
+    cr_assert_eq(read_op_start(&causal, site, NODE_CAUSAL, 0, CLUSTER_S), TL_OK);
+    cr_assert_eq(read_op_start(&local, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
     cluster_pass(cluster, 100 * CLUSTER_MS);
     cr_assert_not(causal.is_ready_at_once || local.is_ready_at_once);
     cr_assert_eq(causal.calls_count + local.calls_count, 0);
@@ -466,11 +466,11 @@ Test(node_repair, a_local_read_after_the_repair_is_not_older_than_a_fetch_during
     site->holds_snapshots = false;
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_serving, site));
     cr_assert_null(site_get(site, "k"));
-    struct glance local;
-    cr_assert_eq(glance_start(&local, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
+    struct read_op local;
+    cr_assert_eq(read_op_start(&local, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
     cr_assert_not(local.is_ready_at_once);
     site->holds_reads = false;
-    cr_assert(cluster_run(cluster, CLUSTER_S, glance_is_over, &local));
+    cr_assert(cluster_run(cluster, CLUSTER_S, read_op_is_done, &local));
     cr_assert_str_eq(site_get(site, "k"), "v");
     cluster_destroy(cluster);
 }

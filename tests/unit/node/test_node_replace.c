@@ -191,9 +191,9 @@ Test(node_replace, a_preferred_leader_waits_twice_as_long_after_each_stall)
     for (uint64_t wait_s = 20; wait_s <= 40; wait_s *= 2) {
         cr_assert_eq(cluster_leader(cluster), preferred->place);
         preferred->holds_log = true;
-        struct effort effort;
-        struct buf *entry = effort_entry("key", "value", false, 0, 0);
-        cr_assert_eq(effort_start(&effort, preferred, entry, CLUSTER_S), TL_OK);
+        struct write_op write_op;
+        struct buf *entry = write_op_entry("key", "value", false, 0, 0);
+        cr_assert_eq(write_op_start(&write_op, preferred, entry, CLUSTER_S), TL_OK);
         cluster_pass(cluster, 3 * CLUSTER_S);
         preferred->holds_log = false;
         cluster_pass(cluster, (wait_s - 2) * CLUSTER_S);

@@ -63,7 +63,7 @@ static bool is_applied(void *context)
     return true;
 }
 
-static void take_away(struct tablet *tablet, uint32_t i, uint64_t epoch)
+static void mark_removed(struct tablet *tablet, uint32_t i, uint64_t epoch)
 {
     if (tablet->replicas[i].left == 0) tablet->replicas[i].left = epoch;
 }
@@ -95,7 +95,7 @@ static void plan(struct cluster *cluster, uint32_t places)
         bool is_listed = at < tablet->replicas_count;
         bool is_wanted = (places >> i & 1) != 0;
         if (is_listed && is_wanted) tablet->replicas[at].left = 0;
-        if (is_listed && !is_wanted) take_away(tablet, at, epoch);
+        if (is_listed && !is_wanted) mark_removed(tablet, at, epoch);
         if (!is_listed && is_wanted) add(tablet, store, epoch);
     }
     node_member_write_next(leader->node, next);

@@ -19,27 +19,27 @@ static void make_key(uint32_t i, char out_key[16])
 
 static void on_written(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
-    struct effort *effort = write->context;
+    struct write_op *write_op = write->context;
     (void)result;
-    effort->err = err;
-    effort->calls_count++;
+    write_op->err = err;
+    write_op->calls_count++;
 }
 
 static void put_key(struct site *site, const char *key, const char *value, bool is_tentative)
 {
-    struct effort effort = {.err = TL_OK};
-    effort.write = (struct node_write){
+    struct write_op write_op = {.err = TL_OK};
+    write_op.write = (struct node_write){
         .group = tablet_of_key(bytes_of(key)),
-        .entry = effort_entry(key, value, false, 0, 0),
+        .entry = write_op_entry(key, value, false, 0, 0),
         .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
         .may_be_tentative = is_tentative,
         .on_done = on_written,
-        .context = &effort,
+        .context = &write_op,
     };
-    cr_assert_eq(node_write(site->node, &effort.write), TL_OK);
-    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK, "%s: %s", key, tl_err_text(effort.err));
-    cr_assert_eq(effort.write.is_tentative, is_tentative);
+    cr_assert_eq(node_write(site->node, &write_op.write), TL_OK);
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK, "%s: %s", key, tl_err_text(write_op.err));
+    cr_assert_eq(write_op.write.is_tentative, is_tentative);
 }
 
 static void put_keys(struct site *site, const char *value)
@@ -51,7 +51,7 @@ static void put_keys(struct site *site, const char *value)
     }
 }
 
-struct look {
+struct fetch_op {
     struct node_fetch fetch;
     uint32_t calls_count;
     enum tl_err err;
@@ -60,9 +60,9 @@ struct look {
 
 static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
 {
-    struct look *look = fetch->context;
-    look->calls_count++;
-    look->err = err;
+    struct fetch_op *fetch_op = fetch->context;
+    fetch_op->calls_count++;
+    fetch_op->err = err;
     if (err != TL_OK) return;
     struct reader rows = reader_make(result->rows);
     struct row_header header;
@@ -70,33 +70,34 @@ static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct f
     struct bytes content_type;
     struct bytes value;
     cr_assert(fetch_row_next(&rows, &key, &header, &content_type, &value));
-    cr_assert_lt(value.count, sizeof look->value);
-    memcpy(look->value, value.data, value.count);
+    cr_assert_lt(value.count, sizeof fetch_op->value);
+    memcpy(fetch_op->value, value.data, value.count);
 }
 
 static bool is_fetched(void *context)
 {
-    return ((struct look *)context)->calls_count > 0;
+    return ((struct fetch_op *)context)->calls_count > 0;
 }
 
-static void start_look(struct look *look, struct site *site, const char *key, uint64_t timeout_ns)
+static void start_fetch(struct fetch_op *fetch_op, struct site *site, const char *key,
+                        uint64_t timeout_ns)
 {
-    *look = (struct look){.calls_count = 0};
-    look->fetch = (struct node_fetch){
+    *fetch_op = (struct fetch_op){.calls_count = 0};
+    fetch_op->fetch = (struct node_fetch){
         .fetch = {.group = tablet_of_key(bytes_of(key)), .kind = FETCH_ROW, .key = bytes_of(key)},
         .deadline_ns = site->cluster->now_ns + timeout_ns,
         .on_done = on_fetched,
-        .context = look,
+        .context = fetch_op,
     };
-    cr_assert_eq(node_fetch(site->node, &look->fetch), TL_OK);
+    cr_assert_eq(node_fetch(site->node, &fetch_op->fetch), TL_OK);
 }
 
-static void expect_look(struct look *look, struct site *site, const char *value)
+static void expect_fetch(struct fetch_op *fetch_op, struct site *site, const char *value)
 {
-    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, is_fetched, look));
-    cr_assert_eq(look->err, TL_OK, "group %u at %s: %s", look->fetch.fetch.group, site->address,
-                 tl_err_text(look->err));
-    cr_assert_str_eq(look->value, value);
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, is_fetched, fetch_op));
+    cr_assert_eq(fetch_op->err, TL_OK, "group %u at %s: %s", fetch_op->fetch.fetch.group,
+                 site->address, tl_err_text(fetch_op->err));
+    cr_assert_str_eq(fetch_op->value, value);
 }
 
 static void expect_keys(struct site *site, const char *value)
@@ -104,9 +105,9 @@ static void expect_keys(struct site *site, const char *value)
     for (uint32_t i = 0; i < KEYS_COUNT; i++) {
         char key[16];
         make_key(i, key);
-        struct look look;
-        start_look(&look, site, key, 5 * CLUSTER_S);
-        expect_look(&look, site, value);
+        struct fetch_op fetch_op;
+        start_fetch(&fetch_op, site, key, 5 * CLUSTER_S);
+        expect_fetch(&fetch_op, site, value);
     }
 }
 
@@ -198,7 +199,7 @@ struct filling {
     bool is_settled;
 };
 
-static void look_at_filling(struct filling *filling)
+static void poll_filling(struct filling *filling)
 {
     struct node_tablet_status tablets[TABLETS_COUNT];
     filling->replicas_count = 0;
@@ -212,14 +213,14 @@ static void look_at_filling(struct filling *filling)
 static bool is_filling(void *context)
 {
     struct filling *filling = context;
-    look_at_filling(filling);
+    poll_filling(filling);
     return filling->replicas_count > 0;
 }
 
 static bool is_filled(void *context)
 {
     struct filling *filling = context;
-    look_at_filling(filling);
+    poll_filling(filling);
     return filling->is_settled;
 }
 
@@ -518,12 +519,12 @@ Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
     struct cluster *cluster = form(4, 1, 0);
     struct site *site = &cluster->sites[3];
     put_keys(site, "1");
-    static struct look looks[KEYS_COUNT];
+    static struct fetch_op fetch_ops[KEYS_COUNT];
     static char keys[KEYS_COUNT][16];
     site->holds_fetches = true;
     for (uint32_t i = 0; i < KEYS_COUNT; i++) {
         make_key(i, keys[i]);
-        start_look(&looks[i], site, keys[i], 100 * CLUSTER_S);
+        start_fetch(&fetch_ops[i], site, keys[i], 100 * CLUSTER_S);
     }
     expect_done(change(site, NODE_CHANGE_RESHARD, NULL, 2));
     cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_quiet, cluster));
@@ -534,10 +535,10 @@ Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
     cr_assert_eq(request_change(&request, site, reshard, NULL), TL_OK);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, has_all_replicas, site));
     for (uint32_t i = 0; i < KEYS_COUNT; i++) {
-        invalid_count += !node_read_is_valid(site->node, &looks[i].fetch.read);
+        invalid_count += !node_read_is_valid(site->node, &fetch_ops[i].fetch.read);
     }
     site->holds_fetches = false;
-    for (uint32_t i = 0; i < KEYS_COUNT; i++) expect_look(&looks[i], site, "1");
+    for (uint32_t i = 0; i < KEYS_COUNT; i++) expect_fetch(&fetch_ops[i], site, "1");
     cr_assert_gt(invalid_count, 0);
     cluster_destroy(cluster);
 }
@@ -662,7 +663,7 @@ static struct cluster *keep_and_move_away(void)
     return cluster;
 }
 
-struct outbox_wish {
+struct outbox_goal {
     struct site *site;
     enum outbox_stage stage;
     uint32_t groups_count_max;
@@ -670,9 +671,9 @@ struct outbox_wish {
 
 static bool is_at_stage(void *context)
 {
-    const struct outbox_wish *wish = context;
-    const struct node *node = wish->site->node;
-    return node->outbox.stage == wish->stage && node->groups_count <= wish->groups_count_max;
+    const struct outbox_goal *goal = context;
+    const struct node *node = goal->site->node;
+    return node->outbox.stage == goal->stage && node->groups_count <= goal->groups_count_max;
 }
 
 static bool has_no_tablets(void *context)
@@ -690,8 +691,8 @@ static void interrupt_sending(enum outbox_stage stage, bool is_killed)
     struct cluster *cluster = keep_and_move_away();
     struct site *site = &cluster->sites[3];
     cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_no_tablets, site));
-    struct outbox_wish wish = {site, stage, 1};
-    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, is_at_stage, &wish));
+    struct outbox_goal goal = {site, stage, 1};
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, is_at_stage, &goal));
     if (is_killed) site_kill(site);
     cluster_isolate(cluster, site->place);
     cluster_pass(cluster, 10 * CLUSTER_S);
@@ -719,16 +720,18 @@ Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetche
     struct site *site = &cluster->sites[3];
     cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_sent_all, site));
     cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_no_tablets, site));
-    struct look look;
-    start_look(&look, site, "key0", 5 * CLUSTER_S);
+    struct fetch_op fetch_op;
+    start_fetch(&fetch_op, site, "key0", 5 * CLUSTER_S);
     node_turn(site->node);
-    const struct fetch_reply old = {
-        .request_id = look.fetch.fetch.request_id, .err = TL_ERR_NOT_FOUND, .result.applied = 1};
+    const struct fetch_reply old = {.request_id = fetch_op.fetch.fetch.request_id,
+                                    .err = TL_ERR_NOT_FOUND,
+                                    .result.applied = 1};
     struct buf *frame = fetch_reply_encode(&old);
     struct bytes payload = bytes_skip(buf_bytes(frame), FRAME_HEADER_BYTES);
-    cr_assert_eq(node_on_frame(site->node, look.fetch.asked, FRAME_FETCH_REPLY, payload), TL_OK);
+    cr_assert_eq(node_on_frame(site->node, fetch_op.fetch.asked, FRAME_FETCH_REPLY, payload),
+                 TL_OK);
     buf_release(frame);
-    expect_look(&look, site, "kept");
+    expect_fetch(&fetch_op, site, "kept");
     cluster_destroy(cluster);
 }
 
@@ -741,8 +744,8 @@ Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
     struct site *site = &cluster->sites[3];
     uint32_t kept_count = isolate_and_keep(cluster);
     cluster_heal(cluster);
-    struct outbox_wish wish = {site, OUTBOX_SENT, 1 + TABLETS_COUNT};
-    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, is_at_stage, &wish));
+    struct outbox_goal goal = {site, OUTBOX_SENT, 1 + TABLETS_COUNT};
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, is_at_stage, &goal));
     const struct node *node = site->node;
     bool is_first = placement_gives(node->placement, cluster->sites[0].id, node->outbox.group);
     struct site *guest = &cluster->sites[is_first ? 0 : 1];
@@ -763,19 +766,19 @@ Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
 
 /* ---- checkpoints across all tablets ---- */
 
-static void start_checkpoint(struct effort *effort, struct site *site, uint64_t id)
+static void start_checkpoint(struct write_op *write_op, struct site *site, uint64_t id)
 {
-    *effort = (struct effort){.write = {.deadline_ns = site->cluster->now_ns + 60 * CLUSTER_S,
-                                        .on_done = on_written,
-                                        .context = effort}};
-    cr_assert_eq(node_checkpoint(site->node, &effort->write, id), TL_OK);
+    *write_op = (struct write_op){.write = {.deadline_ns = site->cluster->now_ns + 60 * CLUSTER_S,
+                                            .on_done = on_written,
+                                            .context = write_op}};
+    cr_assert_eq(node_checkpoint(site->node, &write_op->write, id), TL_OK);
 }
 
 Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
 {
     struct cluster *cluster = form(1, 1, 0);
     struct site *site = &cluster->sites[0];
-    struct effort checkpoint, release = {.err = TL_OK};
+    struct write_op checkpoint, release = {.err = TL_OK};
     site->holds_log = true;
     start_checkpoint(&checkpoint, site, 7);
     cluster_pass(cluster, 10 * CLUSTER_MS);
@@ -791,10 +794,10 @@ Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
     cr_assert_eq(node_write(site->node, &release.write), TL_OK);
     cluster_pass(cluster, CLUSTER_MS);
     site->holds_log = false;
-    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, effort_is_over, &checkpoint));
+    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, write_op_is_done, &checkpoint));
     cr_assert_eq(checkpoint.err, TL_ERR_TIMEOUT);
     start_checkpoint(&checkpoint, site, 8);
-    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, effort_is_over, &checkpoint));
+    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, write_op_is_done, &checkpoint));
     cr_assert_eq(checkpoint.err, TL_OK);
     cluster_destroy(cluster);
 }

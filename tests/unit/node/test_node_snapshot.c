@@ -45,7 +45,7 @@ static raft_index last_of(struct site *site)
 }
 
 /* Writes until the connected nodes have deleted the log entries that the isolated node needs. */
-static void go_on_without(struct scene *scene, raft_index last)
+static void write_until_compacted(struct scene *scene, raft_index last)
 {
     put_rows(scene, 5, ROWS_COUNT);
     for (uint32_t i = 0; i < 50; i++) {
@@ -73,7 +73,7 @@ static struct scene isolate_and_compact(void)
     put_rows(&scene, 0, 5);
     cluster_pass(scene.cluster, 200 * CLUSTER_MS);
     cluster_isolate(scene.cluster, scene.away);
-    go_on_without(&scene, last_of(&scene.cluster->sites[scene.away]));
+    write_until_compacted(&scene, last_of(&scene.cluster->sites[scene.away]));
     return scene;
 }
 
@@ -332,7 +332,7 @@ Test(node_snapshot, a_flush_that_runs_is_waited_for)
     cr_assert_not_null(away->flush);
     cr_assert_eq(away->flush->group, NODE_DATA_GROUP);
     cluster_isolate(scene.cluster, scene.away);
-    go_on_without(&scene, last_of(away));
+    write_until_compacted(&scene, last_of(away));
     raft_index before = site_applied(away);
     cluster_heal(scene.cluster);
     cr_assert(cluster_run(scene.cluster, 10 * CLUSTER_S, is_received, &scene));
@@ -374,7 +374,7 @@ static struct scene leave_reading(void)
     site_start(away);
     cluster_pass(scene.cluster, 100 * CLUSTER_MS);
     cr_assert_gt(away->reads_count, 0, "the replay reads the log");
-    go_on_without(&scene, last_of(away));
+    write_until_compacted(&scene, last_of(away));
     cluster_heal(scene.cluster);
     return scene;
 }
@@ -414,17 +414,17 @@ Test(node_snapshot, what_a_deposed_leader_had_proposed_below_it_has_an_unknown_o
     scene.away = scene.leader;
     struct site *old = &scene.cluster->sites[scene.away];
     cluster_isolate(scene.cluster, scene.away);
-    struct effort effort;
-    struct buf *entry = effort_entry("lost", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, old, entry, 600 * CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("lost", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, old, entry, 600 * CLUSTER_S), TL_OK);
     cluster_pass(scene.cluster, 3 * CLUSTER_S);
     scene.leader = cluster_await_leader(scene.cluster);
-    go_on_without(&scene, last_of(old));
-    cr_assert_eq(effort.calls_count, 0);
+    write_until_compacted(&scene, last_of(old));
+    cr_assert_eq(write_op.calls_count, 0);
     cluster_heal(scene.cluster);
     assert_level(&scene);
-    cr_assert_eq(effort.calls_count, 1);
-    cr_assert_eq(effort.err, TL_ERR_UNKNOWN);
+    cr_assert_eq(write_op.calls_count, 1);
+    cr_assert_eq(write_op.err, TL_ERR_UNKNOWN);
     cr_assert_geq(metrics_of(&scene, scene.away)->snapshots_installed_count, 1);
     cluster_destroy(scene.cluster);
 }
@@ -515,10 +515,10 @@ Test(node_snapshot, log_gets_shorter_when_the_sender_is_heard_to_lead)
     scene.away = scene.leader;
     struct site *away = &scene.cluster->sites[scene.away];
     cluster_isolate(scene.cluster, scene.away);
-    static struct effort efforts[LOST_COUNT];
+    static struct write_op write_ops[LOST_COUNT];
     for (uint32_t i = 0; i < LOST_COUNT; i++) {
-        struct buf *entry = effort_entry("lost", "1", false, 0, 0);
-        cr_assert_eq(effort_start(&efforts[i], away, entry, 600 * CLUSTER_S), TL_OK);
+        struct buf *entry = write_op_entry("lost", "1", false, 0, 0);
+        cr_assert_eq(write_op_start(&write_ops[i], away, entry, 600 * CLUSTER_S), TL_OK);
     }
     cluster_pass(scene.cluster, 3 * CLUSTER_S);
     scene.leader = cluster_await_leader(scene.cluster);
@@ -662,7 +662,7 @@ Test(node_snapshot, a_receiver_that_is_gone_does_not_keep_another_one_waiting)
     put_rows(&scene, 0, 5);
     cluster_pass(scene.cluster, 200 * CLUSTER_MS);
     for (uint32_t i = 0; i < 2; i++) cluster_isolate(scene.cluster, places[i]);
-    go_on_without(&scene, last_of(&scene.cluster->sites[places[0]]));
+    write_until_compacted(&scene, last_of(&scene.cluster->sites[places[0]]));
     cluster_heal(scene.cluster);
     scene.away = places[0];
     bool is_first = cluster_run(scene.cluster, 200 * CLUSTER_MS, is_half_way, &scene);
@@ -723,7 +723,7 @@ static struct scene join_two_at_a_busy_leader(bool holds_followers)
     struct scene scene = {.cluster = small_cluster(CLUSTER_NODES)};
     struct site *sites = scene.cluster->sites;
     scene.leader = cluster_form(scene.cluster);
-    go_on_without(&scene, 1);
+    write_until_compacted(&scene, 1);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         sites[i].holds_snapshots = holds_followers || i == scene.leader;
     }

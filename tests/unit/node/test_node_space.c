@@ -14,10 +14,10 @@
 
 static enum tl_err end_of(struct site *site, struct buf *entry)
 {
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, site, entry, 5 * CLUSTER_S), TL_OK);
-    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort), "it hangs");
-    return effort.err;
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, site, entry, 5 * CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, write_op_is_done, &write_op), "it hangs");
+    return write_op.err;
 }
 
 static enum tl_err delete(struct site *site, const char *key) {
@@ -447,14 +447,14 @@ Test(node_space, a_leader_counts_the_writes_that_its_followers_have_not_reported
     for (uint32_t i = 1; i < CLUSTER_NODES; i++) next_of(cluster, site->place, i)->is_mute = true;
     static char value[64 * KIB];
     memset(value, 'v', sizeof value - 1);
-    static struct effort efforts[40];
-    for (uint32_t i = 0; i < TL_COUNT_OF(efforts); i++) {
-        struct buf *entry = effort_entry("a", value, false, 0, 0);
-        cr_assert_eq(effort_start(&efforts[i], site, entry, 5 * CLUSTER_S), TL_OK);
+    static struct write_op write_ops[40];
+    for (uint32_t i = 0; i < TL_COUNT_OF(write_ops); i++) {
+        struct buf *entry = write_op_entry("a", value, false, 0, 0);
+        cr_assert_eq(write_op_start(&write_ops[i], site, entry, 5 * CLUSTER_S), TL_OK);
     }
     cluster_pass(cluster, 10 * CLUSTER_MS);
-    cr_assert_eq(efforts[0].calls_count, 0);
-    cr_assert_eq(efforts[16].err, TL_ERR_NO_SPACE);
+    cr_assert_eq(write_ops[0].calls_count, 0);
+    cr_assert_eq(write_ops[16].err, TL_ERR_NO_SPACE);
     cluster_destroy(cluster);
 }
 
@@ -485,7 +485,7 @@ Test(node_space, free_pages_lower_the_limit_of_each_kind_of_write)
     leave_free(cluster, 1536 * KIB);
     cr_assert_eq(put_until_full(site, 1), 0);
     cr_assert_eq(site_put(site, "a", "1", NULL), TL_OK);
-    cr_assert_eq(end_of(site, effort_entry("k0", "1", true, 0, 0)), TL_ERR_NO_SPACE);
+    cr_assert_eq(end_of(site, write_op_entry("k0", "1", true, 0, 0)), TL_ERR_NO_SPACE);
 
     /* The copy fits only because the events of the deletions were not stored. */
     leave_free(cluster, 512 * KIB);
@@ -555,21 +555,21 @@ Test(node_space, near_the_reserve_a_touch_renews_an_expiry_but_adds_none)
 /* Deletes an absent key with `count` new idempotency keys. Returns how many were executed. */
 static uint32_t delete_with_new_keys(struct site *site, uint32_t count)
 {
-    static struct effort efforts[1000];
+    static struct write_op write_ops[1000];
     static struct command command = {
         .type = COMMAND_DELETE, .value_bytes_max = VALUE_BYTES_MAX, .has_idempotency_key = true};
     command.key = bytes_of("a");
     for (uint32_t i = 0; i < count; i++) {
         command.idempotency_key.low++;
-        cr_assert_eq(effort_start(&efforts[i], site, command_encode(&command), 5 * CLUSTER_S),
+        cr_assert_eq(write_op_start(&write_ops[i], site, command_encode(&command), 5 * CLUSTER_S),
                      TL_OK);
     }
     pass(site->cluster);
 
     uint32_t executed_count = 0;
     for (uint32_t i = 0; i < count; i++) {
-        cr_assert(efforts[i].calls_count == 1 && efforts[i].err == TL_OK);
-        executed_count += efforts[i].result.status == KV_NOT_FOUND;
+        cr_assert(write_ops[i].calls_count == 1 && write_ops[i].err == TL_OK);
+        executed_count += write_ops[i].result.status == KV_NOT_FOUND;
     }
     return executed_count;
 }

@@ -10,17 +10,17 @@ TestSuite(node_store, .timeout = 600);
 
 static void put_many(struct site *site, uint32_t first, uint32_t count)
 {
-    static struct effort efforts[1024];
-    cr_assert_leq(count, TL_COUNT_OF(efforts));
+    static struct write_op write_ops[1024];
+    cr_assert_leq(count, TL_COUNT_OF(write_ops));
     for (uint32_t i = 0; i < count; i++) {
         char key[16];
         snprintf(key, sizeof key, "k%05u", first + i);
-        struct buf *entry = effort_entry(key, key, false, 0, 0);
-        cr_assert_eq(effort_start(&efforts[i], site, entry, 30 * CLUSTER_S), TL_OK);
+        struct buf *entry = write_op_entry(key, key, false, 0, 0);
+        cr_assert_eq(write_op_start(&write_ops[i], site, entry, 30 * CLUSTER_S), TL_OK);
     }
     for (uint32_t i = 0; i < count; i++) {
-        cr_assert(cluster_run(site->cluster, 30 * CLUSTER_S, effort_is_over, &efforts[i]));
-        cr_assert_eq(efforts[i].err, TL_OK, "%s", tl_err_name(efforts[i].err));
+        cr_assert(cluster_run(site->cluster, 30 * CLUSTER_S, write_op_is_done, &write_ops[i]));
+        cr_assert_eq(write_ops[i].err, TL_OK, "%s", tl_err_name(write_ops[i].err));
     }
 }
 
@@ -103,9 +103,9 @@ Test(node_store, drained_node_replays_nothing)
     cluster_form(cluster);
     put_many(site, 0, 50);
     node_drain(site->node);
-    struct effort effort;
-    struct buf *entry = effort_entry("late", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, site, entry, CLUSTER_S), TL_ERR_STOPPING);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("late", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, site, entry, CLUSTER_S), TL_ERR_STOPPING);
     buf_release(entry);
     cr_assert(!node_is_drained(site->node));
     cluster_pass(cluster, 50 * CLUSTER_MS);
@@ -121,9 +121,9 @@ Test(node_store, drain_ends_while_others_go_on_writing)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
-    struct effort waiting;
-    struct buf *entry = effort_entry("mine", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&waiting, follower, entry, 5 * CLUSTER_S), TL_OK);
+    struct write_op waiting;
+    struct buf *entry = write_op_entry("mine", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&waiting, follower, entry, 5 * CLUSTER_S), TL_OK);
     node_drain(follower->node);
     for (uint32_t i = 0; i < 20; i++) {
         put_many(&cluster->sites[leader], i, 1);
@@ -168,12 +168,12 @@ Test(node_store, leader_refuses_when_no_more_can_be_frozen)
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
     site->holds_flush = true;
-    static struct effort efforts[400];
-    for (uint32_t i = 0; i < TL_COUNT_OF(efforts); i++) {
+    static struct write_op write_ops[400];
+    for (uint32_t i = 0; i < TL_COUNT_OF(write_ops); i++) {
         char key[16];
         snprintf(key, sizeof key, "k%05u", i);
-        struct buf *entry = effort_entry(key, key, false, 0, 0);
-        cr_assert_eq(effort_start(&efforts[i], site, entry, 60 * CLUSTER_S), TL_OK);
+        struct buf *entry = write_op_entry(key, key, false, 0, 0);
+        cr_assert_eq(write_op_start(&write_ops[i], site, entry, 60 * CLUSTER_S), TL_OK);
     }
     cluster_pass(cluster, 500 * CLUSTER_MS);
     struct node_group_status status;
@@ -183,16 +183,16 @@ Test(node_store, leader_refuses_when_no_more_can_be_frozen)
     /* The leader's memtable flush is blocked, so writes through any node fail with
      * TL_ERR_STALLED. */
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        struct effort refused;
-        struct buf *entry = effort_entry("refused", "1", false, 0, 0);
-        cr_assert_eq(effort_start(&refused, &cluster->sites[i], entry, 5 * CLUSTER_S), TL_OK);
-        cr_assert(cluster_run(cluster, CLUSTER_S, effort_is_over, &refused));
+        struct write_op refused;
+        struct buf *entry = write_op_entry("refused", "1", false, 0, 0);
+        cr_assert_eq(write_op_start(&refused, &cluster->sites[i], entry, 5 * CLUSTER_S), TL_OK);
+        cr_assert(cluster_run(cluster, CLUSTER_S, write_op_is_done, &refused));
         cr_assert_eq(refused.err, TL_ERR_STALLED, "%s", tl_err_name(refused.err));
     }
     site->holds_flush = false;
     cluster_pass(cluster, CLUSTER_S);
-    for (uint32_t i = 0; i < TL_COUNT_OF(efforts); i++) cr_assert_eq(efforts[i].err, TL_OK);
-    cr_assert_eq(efforts[399].calls_count, 1);
+    for (uint32_t i = 0; i < TL_COUNT_OF(write_ops); i++) cr_assert_eq(write_ops[i].err, TL_OK);
+    cr_assert_eq(write_ops[399].calls_count, 1);
     cr_assert_null(site_get(site, "refused"));
     cr_assert_eq(site_put(site, "again", "1", NULL), TL_OK);
     cluster_destroy(cluster);
@@ -203,25 +203,25 @@ Test(node_store, log_error_ends_the_process_and_nothing_is_acknowledged)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
-    struct effort effort;
-    struct buf *entry = effort_entry("a", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, site, entry, 2 * CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("a", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, site, entry, 2 * CLUSTER_S), TL_OK);
     site->log_err = TL_ERR_IO;
     cluster_step(cluster); /* Let the node start writing the entry to its log. */
     cluster_step(cluster); /* Let the log write fail with the injected I/O error. */
     cr_assert_eq(site->failures_count, 1);
     cr_assert_eq(site->exit_code, 4);
     uint32_t frames_count = site->frames_count;
-    struct effort later;
-    entry = effort_entry("b", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&later, site, entry, CLUSTER_S), TL_ERR_STOPPING);
+    struct write_op later;
+    entry = write_op_entry("b", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&later, site, entry, CLUSTER_S), TL_ERR_STOPPING);
     buf_release(entry);
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert_eq(site->frames_count, frames_count, "mute");
     cr_assert_eq(site->failures_count, 1, "reported once");
-    cr_assert_eq(effort.calls_count, 0);
+    cr_assert_eq(write_op.calls_count, 0);
     site_kill(site);
-    cr_assert_eq(effort.err, TL_ERR_UNKNOWN);
+    cr_assert_eq(write_op.err, TL_ERR_UNKNOWN);
     cluster_await_leader(cluster);
     cluster_destroy(cluster);
 }
@@ -260,9 +260,9 @@ Test(node_store, log_commit_that_never_ends_ends_the_process)
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
     site->holds_log = true;
-    struct effort effort;
-    struct buf *entry = effort_entry("a", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, site, entry, 60 * CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("a", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, site, entry, 60 * CLUSTER_S), TL_OK);
     cluster_pass(cluster, 5 * CLUSTER_S);
     struct node_status status;
     node_get_status(site->node, &status);
@@ -280,16 +280,16 @@ Test(node_store, process_that_was_stopped_for_long_hears_what_became_of_its_log_
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
-    struct effort effort;
-    struct buf *entry = effort_entry("a", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, site, entry, 60 * CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("a", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, site, entry, 60 * CLUSTER_S), TL_OK);
     node_turn(site->node);
     cr_assert_gt(site->batches_count, 0);
     cluster->now_ns += 25 * CLUSTER_S;
     node_turn(site->node);
     cr_assert_eq(site->failures_count, 0);
-    cr_assert(cluster_run(cluster, CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
+    cr_assert(cluster_run(cluster, CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
     cluster_destroy(cluster);
 }
 
@@ -301,9 +301,9 @@ Test(node_store, process_that_is_stopped_again_and_again_waits_anew_for_its_log_
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
     site->holds_log = true;
-    struct effort effort;
-    struct buf *entry = effort_entry("a", "1", false, 0, 0);
-    cr_assert_eq(effort_start(&effort, site, entry, 60 * CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("a", "1", false, 0, 0);
+    cr_assert_eq(write_op_start(&write_op, site, entry, 60 * CLUSTER_S), TL_OK);
     node_turn(site->node);
     cr_assert_gt(site->batches_count, 0);
     cluster->now_ns += 25 * CLUSTER_S;

@@ -34,14 +34,14 @@ static struct site *isolate(struct cluster *cluster)
 
 static void on_written(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
-    struct effort *effort = write->context;
-    effort->err = err;
-    effort->calls_count++;
-    if (result != NULL) effort->result = *result;
+    struct write_op *write_op = write->context;
+    write_op->err = err;
+    write_op->calls_count++;
+    if (result != NULL) write_op->result = *result;
 }
 
 /* Starts a put that may be accepted without a quorum, or a delete if `value` is NULL. */
-static void begin(struct effort *effort, struct site *site, const char *key, const char *value,
+static void begin(struct write_op *write_op, struct site *site, const char *key, const char *value,
                   uint64_t seen_us)
 {
     const struct command command = {
@@ -50,8 +50,8 @@ static void begin(struct effort *effort, struct site *site, const char *key, con
         .key = bytes_of(key),
         .value = bytes_of(value != NULL ? value : ""),
     };
-    *effort = (struct effort){.err = TL_OK};
-    effort->write = (struct node_write){
+    *write_op = (struct write_op){.err = TL_OK};
+    write_op->write = (struct node_write){
         .group = NODE_DATA_GROUP,
         .entry = command_encode(&command),
         .deadline_ns = site->cluster->now_ns + WAIT_NS,
@@ -59,21 +59,21 @@ static void begin(struct effort *effort, struct site *site, const char *key, con
         .may_be_tentative = true,
         .seen_us = seen_us,
         .on_done = on_written,
-        .context = effort,
+        .context = write_op,
     };
-    cr_assert_eq(node_write(site->node, &effort->write), TL_OK);
+    cr_assert_eq(node_write(site->node, &write_op->write), TL_OK);
 }
 
 static uint64_t write_one(struct site *site, const char *key, const char *value,
                           enum kv_status status, bool is_tentative)
 {
-    struct effort effort;
-    begin(&effort, site, key, value, 0);
-    cr_assert(cluster_run(site->cluster, 2 * WAIT_NS, effort_is_over, &effort), "it hangs");
-    cr_assert_eq(effort.err, TL_OK, "%s: %s", key, tl_err_text(effort.err));
-    cr_assert_eq(effort.result.status, status, "%s: %d", key, (int)effort.result.status);
-    cr_assert_eq(effort.write.is_tentative, is_tentative, "%s", key);
-    return effort.result.time_us;
+    struct write_op write_op;
+    begin(&write_op, site, key, value, 0);
+    cr_assert(cluster_run(site->cluster, 2 * WAIT_NS, write_op_is_done, &write_op), "it hangs");
+    cr_assert_eq(write_op.err, TL_OK, "%s: %s", key, tl_err_text(write_op.err));
+    cr_assert_eq(write_op.result.status, status, "%s: %d", key, (int)write_op.result.status);
+    cr_assert_eq(write_op.write.is_tentative, is_tentative, "%s", key);
+    return write_op.result.time_us;
 }
 
 static void keep(struct site *site, const char *key, const char *value, enum kv_status status)
@@ -83,7 +83,7 @@ static void keep(struct site *site, const char *key, const char *value, enum kv_
 
 /* Returns a key's value, or "-" if the key is absent. The last parameter selects whether
  * uncommitted writes accepted without a quorum are visible. */
-static const char *look(struct site *site, const char *key, bool is_causal)
+static const char *read_value(struct site *site, const char *key, bool is_causal)
 {
     static char text[64];
     struct view_reader *reader = NULL;
@@ -126,7 +126,7 @@ static void expect_everywhere(struct cluster *cluster, const char *key, const ch
 {
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         if (cluster->sites[i].node == NULL) continue;
-        cr_assert_str_eq(look(&cluster->sites[i], key, false), value, "%s at %u", key, i);
+        cr_assert_str_eq(read_value(&cluster->sites[i], key, false), value, "%s at %u", key, i);
     }
 }
 
@@ -148,10 +148,10 @@ Test(node_tentative, writes_are_seen_here_alone_and_then_everywhere)
     keep(site, "old", NULL, KV_DELETED);
     keep(site, "old", NULL, KV_NOT_FOUND);
     keep(site, "never", NULL, KV_NOT_FOUND);
-    cr_assert_str_eq(look(site, "new", true), "2");
-    cr_assert_str_eq(look(site, "old", true), "-");
-    cr_assert_str_eq(look(site, "new", false), "-", "/v1 sees none of it");
-    cr_assert_str_eq(look(site, "old", false), "0");
+    cr_assert_str_eq(read_value(site, "new", true), "2");
+    cr_assert_str_eq(read_value(site, "old", true), "-");
+    cr_assert_str_eq(read_value(site, "new", false), "-", "/v1 sees none of it");
+    cr_assert_str_eq(read_value(site, "old", false), "0");
     expect_everywhere(cluster, "new", "-");
     heal(site);
     expect_everywhere(cluster, "new", "2");
@@ -166,12 +166,12 @@ Test(node_tentative, request_is_completed_when_the_loss_is_known)
     struct site *site = &cluster->sites[CLUSTER_NODES - 1];
     cluster_isolate(cluster, CLUSTER_NODES - 1);
     cluster_pass(cluster, NODE_TENTATIVE_AFTER_NS - 100 * CLUSTER_MS);
-    struct effort effort;
+    struct write_op write_op;
     uint64_t began_ns = cluster->now_ns;
-    begin(&effort, site, "new", "1", 0);
-    cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
-    cr_assert(effort.write.is_tentative);
+    begin(&write_op, site, "new", "1", 0);
+    cr_assert(cluster_run(cluster, WAIT_NS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
+    cr_assert(write_op.write.is_tentative);
     cr_assert_leq(cluster->now_ns - began_ns, 120 * CLUSTER_MS);
     cluster_destroy(cluster);
 }
@@ -180,15 +180,15 @@ Test(node_tentative, reads_go_on_and_say_so)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
     struct site *site = isolate(cluster);
-    struct glance glance;
-    cr_assert_eq(glance_start(&glance, site, NODE_LINEARIZABLE, 0, WAIT_NS), TL_OK);
-    cr_assert(cluster_run(cluster, WAIT_NS, glance_is_over, &glance));
-    cr_assert_eq(glance.err, TL_ERR_NO_QUORUM, "of /v1");
-    cr_assert_eq(glance_start(&glance, site, NODE_LINEARIZABLE, 0, WAIT_NS), TL_OK);
-    glance.read.may_be_tentative = true;
-    cr_assert(cluster_run(cluster, WAIT_NS, glance_is_over, &glance));
-    cr_assert_eq(glance.err, TL_OK);
-    cr_assert(glance.read.is_tentative);
+    struct read_op read_op;
+    cr_assert_eq(read_op_start(&read_op, site, NODE_LINEARIZABLE, 0, WAIT_NS), TL_OK);
+    cr_assert(cluster_run(cluster, WAIT_NS, read_op_is_done, &read_op));
+    cr_assert_eq(read_op.err, TL_ERR_NO_QUORUM, "of /v1");
+    cr_assert_eq(read_op_start(&read_op, site, NODE_LINEARIZABLE, 0, WAIT_NS), TL_OK);
+    read_op.read.may_be_tentative = true;
+    cr_assert(cluster_run(cluster, WAIT_NS, read_op_is_done, &read_op));
+    cr_assert_eq(read_op.err, TL_OK);
+    cr_assert(read_op.read.is_tentative);
     cr_assert_eq(node_get_metrics(site->node)->reads_tentative_count, 1);
     cluster_destroy(cluster);
 }
@@ -201,18 +201,18 @@ Test(node_tentative, client_that_knows_of_something_newer_waits_for_it)
     cr_assert_eq(site_put(&cluster->sites[0], "a", "1", &newer), TL_OK);
     uint64_t own_us = write_one(site, "b", "1", KV_CREATED, true);
     cr_assert_lt(own_us, newer.time_us, "or nothing would be found to be newer");
-    struct effort effort;
-    begin(&effort, site, "b", "2", own_us);
-    cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));
-    cr_assert(effort.write.is_tentative, "what it has from here is no reason to wait");
-    begin(&effort, site, "a", "2", newer.time_us);
+    struct write_op write_op;
+    begin(&write_op, site, "b", "2", own_us);
+    cr_assert(cluster_run(cluster, WAIT_NS, write_op_is_done, &write_op));
+    cr_assert(write_op.write.is_tentative, "what it has from here is no reason to wait");
+    begin(&write_op, site, "a", "2", newer.time_us);
     cluster_pass(cluster, CLUSTER_S);
-    cr_assert_eq(effort.calls_count, 0);
+    cr_assert_eq(write_op.calls_count, 0);
     cluster_heal(cluster);
-    cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
-    cr_assert_not(effort.write.is_tentative);
-    cr_assert_eq(effort.result.status, KV_REPLACED);
+    cr_assert(cluster_run(cluster, WAIT_NS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
+    cr_assert_not(write_op.write.is_tentative);
+    cr_assert_eq(write_op.result.status, KV_REPLACED);
     cluster_destroy(cluster);
 }
 
@@ -221,10 +221,10 @@ Test(node_tentative, without_the_option_nothing_is)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
     struct site *site = isolate(cluster);
-    struct effort effort;
-    begin(&effort, site, "a", "1", 0);
-    cr_assert(cluster_run(cluster, 2 * WAIT_NS, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_ERR_TIMEOUT);
+    struct write_op write_op;
+    begin(&write_op, site, "a", "1", 0);
+    cr_assert(cluster_run(cluster, 2 * WAIT_NS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_ERR_TIMEOUT);
     cluster_destroy(cluster);
 }
 
@@ -238,10 +238,10 @@ Test(node_tentative, node_that_was_started_alone_waits)
     site_kill(site);
     site_start(site);
     cluster_pass(cluster, 2 * CLUSTER_S);
-    struct effort effort;
-    begin(&effort, site, "a", "2", 0);
-    cr_assert(cluster_run(cluster, 2 * WAIT_NS, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_ERR_TIMEOUT);
+    struct write_op write_op;
+    begin(&write_op, site, "a", "2", 0);
+    cr_assert(cluster_run(cluster, 2 * WAIT_NS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_ERR_TIMEOUT);
     heal(site);
     expect_everywhere(cluster, "a", "1");
     cluster_destroy(cluster);
@@ -257,10 +257,10 @@ Test(node_tentative, full_outbox_refuses)
     for (uint32_t i = 0; i + 1 < count; i++) {
         keep(site, "a", value, i == 0 ? KV_CREATED : KV_REPLACED);
     }
-    struct effort effort;
-    begin(&effort, site, "a", value, 0);
-    cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_ERR_NO_QUORUM);
+    struct write_op write_op;
+    begin(&write_op, site, "a", value, 0);
+    cr_assert(cluster_run(cluster, WAIT_NS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_ERR_NO_QUORUM);
     keep(site, "a", "small", KV_REPLACED);
     cluster_destroy(cluster);
 }
@@ -355,7 +355,7 @@ static void lose_reply(struct cluster *cluster, struct site *site)
     }
     site_kill(site);
     cluster_pass(cluster, CLUSTER_S);
-    cr_assert_str_eq(look(&cluster->sites[0], "a", false), "1");
+    cr_assert_str_eq(read_value(&cluster->sites[0], "a", false), "1");
     (void)write_one(&cluster->sites[0], "a", NULL, KV_DELETED, false);
 }
 
@@ -376,10 +376,10 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
     struct site *site = isolate(cluster);
     lose_reply(cluster, site);
     cluster_pass(cluster, 400 * CLUSTER_S);
-    struct effort effort; /* a write that triggers the eviction of old idempotency records */
-    struct buf *entry = effort_entry("b", "1", false, 77, 0);
-    cr_assert_eq(effort_start(&effort, &cluster->sites[0], entry, WAIT_NS), TL_OK);
-    cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));
+    struct write_op write_op; /* a write that triggers the eviction of old idempotency records */
+    struct buf *entry = write_op_entry("b", "1", false, 77, 0);
+    cr_assert_eq(write_op_start(&write_op, &cluster->sites[0], entry, WAIT_NS), TL_OK);
+    cr_assert(cluster_run(cluster, WAIT_NS, write_op_is_done, &write_op));
     struct node_group_status status;
     site_status(&cluster->sites[0], &status);
     cr_assert_eq(status.state.records_first, 1);
@@ -415,7 +415,7 @@ Test(node_tentative, member_that_is_removed_sends_its_writes_first)
     cr_assert(request.change.report.is_changed, "%s", request.change.report.refusal);
     for (uint32_t i = 0; i < 50; i++) {
         (void)snprintf(key, sizeof key, "k%u", i);
-        cr_assert_str_eq(look(&cluster->sites[0], key, false), "1", "%s", key);
+        cr_assert_str_eq(read_value(&cluster->sites[0], key, false), "1", "%s", key);
     }
     cluster_destroy(cluster);
 }

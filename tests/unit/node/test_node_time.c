@@ -125,21 +125,21 @@ static enum tl_err put_with_token(struct cluster *cluster, struct site *site,
                                   uint64_t causal_token_us, uint64_t timeout_ns,
                                   struct kv_result *out_result)
 {
-    struct effort effort;
-    struct buf *entry = effort_entry("b", "1", false, 0, causal_token_us);
-    cr_assert_eq(effort_start(&effort, site, entry, timeout_ns), TL_OK);
-    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, effort_is_over, &effort), "it hangs");
-    *out_result = effort.result;
-    return effort.err;
+    struct write_op write_op;
+    struct buf *entry = write_op_entry("b", "1", false, 0, causal_token_us);
+    cr_assert_eq(write_op_start(&write_op, site, entry, timeout_ns), TL_OK);
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, write_op_is_done, &write_op), "it hangs");
+    *out_result = write_op.result;
+    return write_op.err;
 }
 
 static enum tl_err read_with_token(struct cluster *cluster, struct site *site,
                                    uint64_t causal_token_us, enum node_consistency consistency)
 {
-    struct glance glance;
-    cr_assert_eq(glance_start(&glance, site, consistency, causal_token_us, 5 * CLUSTER_S), TL_OK);
-    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, glance_is_over, &glance), "it hangs");
-    return glance.err;
+    struct read_op read_op;
+    cr_assert_eq(read_op_start(&read_op, site, consistency, causal_token_us, 5 * CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, read_op_is_done, &read_op), "it hangs");
+    return read_op.err;
 }
 
 /* A write's timestamp must not be below its causal token, the latest timestamp that the client has

@@ -141,11 +141,11 @@ Test(node_traits, non_voting_member_refuses_reads_early_if_its_leader_is_silent)
     site_start_all(cluster);
     await_members(cluster, "a*,b,c", 2, 1);
     cluster->sites[1].is_mute = cluster->sites[2].is_mute = true;
-    struct glance glance;
-    cr_assert_eq(glance_start(&glance, &cluster->sites[0], NODE_LINEARIZABLE, 0, 5 * CLUSTER_S),
+    struct read_op read_op;
+    cr_assert_eq(read_op_start(&read_op, &cluster->sites[0], NODE_LINEARIZABLE, 0, 5 * CLUSTER_S),
                  TL_OK);
-    cr_assert(cluster_run(cluster, CLUSTER_S, glance_is_over, &glance));
-    cr_assert_eq(glance.err, TL_ERR_NO_LEADER);
+    cr_assert(cluster_run(cluster, CLUSTER_S, read_op_is_done, &read_op));
+    cr_assert_eq(read_op.err, TL_ERR_NO_LEADER);
     cluster_destroy(cluster);
 }
 

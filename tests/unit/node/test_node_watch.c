@@ -80,8 +80,8 @@ Test(node_watch, a_revision_that_exceeds_a_message_is_not_split)
     struct buf *body = txn_encode(txn);
     const struct command command = {
         .type = COMMAND_TXN, .value_bytes_max = VALUE_BYTES_MAX, .value = buf_bytes(body)};
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, site, command_encode(&command), CLUSTER_S), TL_OK);
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, site, command_encode(&command), CLUSTER_S), TL_OK);
     struct kv_result result;
     cr_assert_eq(site_put(site, "d", "1", &result), TL_OK);
     struct tally tally = {0};
@@ -128,11 +128,11 @@ static uint64_t execute(enum command_type type, const char *key)
 {
     const struct command command = {
         .type = type, .key = bytes_of(key), .value_bytes_max = VALUE_BYTES_MAX};
-    struct effort effort;
-    cr_assert_eq(effort_start(&effort, old_site, command_encode(&command), CLUSTER_S), TL_OK);
-    cr_assert(cluster_run(old_cluster, CLUSTER_S, effort_is_over, &effort));
-    cr_assert_eq(effort.err, TL_OK);
-    return effort.result.group_revision;
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, old_site, command_encode(&command), CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(old_cluster, CLUSTER_S, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_OK);
+    return write_op.result.group_revision;
 }
 
 /* Creates and deletes an unrelated key `count` times, to push earlier events out of the history. */

@@ -152,7 +152,7 @@ static void complete_moves(void)
 
 /* Calls placement_heal() once to reassign voters, and checks that no Raft group is left worse off.
  * Returns false if nothing was reassigned. */
-static bool take_step(void)
+static bool apply_step(void)
 {
     if (!is_majority_alive(world.voters[0])) return false;
     struct heal_outlook outlook = {.plan = &plan, .moves_replicas = true};
@@ -180,10 +180,10 @@ static bool take_step(void)
     return true;
 }
 
-static void take_steps(void)
+static void apply_steps(void)
 {
     complete_moves();
-    for (uint32_t i = 0; take_step(); i++) {
+    for (uint32_t i = 0; apply_step(); i++) {
         CHECK(i < STEPS_MAX);
         complete_moves();
     }
@@ -335,16 +335,16 @@ static void explore(uint32_t events_count, const char *joining_zones, bool has_o
          number++, world = *start) {
         if (!apply_event(number, joining_zones)) continue;
         states_count++;
-        take_steps();
+        apply_steps();
         if (has_overlaps) explore(events_count - 1, joining_zones, true);
-        if (change_states(HEAL_FAULTY, HEAL_ABSENT)) take_steps();
+        if (change_states(HEAL_FAULTY, HEAL_ABSENT)) apply_steps();
         (void)change_states(HEAL_RECOVERING, HEAL_TRUSTED);
         (void)change_states(HEAL_ABSENT, HEAL_LOST);
         record("due", '\0');
-        bool has_step = take_step();
+        bool has_step = apply_step();
         if (has_step && has_overlaps) explore(events_count - 1, joining_zones, true);
         record("done", '\0');
-        if (has_step) take_steps();
+        if (has_step) apply_steps();
         check_converged();
         explore(events_count - 1, joining_zones, has_overlaps);
     }
@@ -366,7 +366,7 @@ static void enumerate(const char *zones, const char *joining_zones)
             seen = calloc(SEEN_SLOTS, sizeof *seen);
             CHECK(seen != NULL);
             form(first, shards_count);
-            take_steps();
+            apply_steps();
             explore(events_count, joining_zones, getenv("HEAL_OVERLAPS") != NULL);
             free(seen);
         }
@@ -396,8 +396,8 @@ Test(placement_heal, a_tablet_shrinks_when_the_only_target_of_its_move_is_lost)
     CHECK(join('a'));
     complete_moves();
     world.states[6] = HEAL_TRUSTED;
-    CHECK(take_step());
+    CHECK(apply_step());
     world.states[6] = HEAL_LOST;
-    take_steps();
+    apply_steps();
     check_converged();
 }

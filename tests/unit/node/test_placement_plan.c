@@ -276,7 +276,7 @@ static const struct step steps[] = {
      "2*3def 2*3cef 3def 3cef 3def"},
 };
 
-static void take_step(const struct step *step)
+static void apply_step(const struct step *step)
 {
     struct plan_result result = {.verdict = PLAN_CHANGED};
     switch (step->change) {
@@ -344,7 +344,7 @@ Test(placement_plan, sequences_give_fixed_plans)
 {
     for (size_t i = 0; i < TL_COUNT_OF(steps); i++) {
         char text[1024];
-        take_step(&steps[i]);
+        apply_step(&steps[i]);
         describe(text, sizeof text);
         cr_assert_str_eq(text, steps[i].expected, "step %zu:\n%s\n%s", i, text, steps[i].expected);
         settle();

@@ -127,7 +127,7 @@ static enum plan_verdict reshard(uint32_t shards_count)
     return placement_plan_reshard(&placement, shards_count, &outlook).verdict;
 }
 
-static enum plan_verdict take_step(bool moves_replicas)
+static enum plan_verdict apply_step(bool moves_replicas)
 {
     struct heal_outlook input = {
         .plan = &outlook, .moves_replicas = moves_replicas, .marks_replaced = true};
@@ -143,7 +143,7 @@ static enum plan_verdict take_step(bool moves_replicas)
 
 static enum plan_verdict heal(void)
 {
-    return take_step(true);
+    return apply_step(true);
 }
 
 static enum plan_verdict replace(uint32_t number)
@@ -154,7 +154,7 @@ static enum plan_verdict replace(uint32_t number)
 
 static enum plan_verdict plan_voters(void)
 {
-    return take_step(false);
+    return apply_step(false);
 }
 
 static bool votes(const struct placement *in, raft_group group, uint32_t i)

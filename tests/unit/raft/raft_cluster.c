@@ -134,8 +134,8 @@ void cluster_fill(struct cluster *cluster, raft_id id, const raft_term *terms, u
 /* ---- starting and stopping nodes ---- */
 
 /* Tells the Raft instance that has sent a snapshot whether the snapshot was installed. */
-static void tell_sender(struct cluster *cluster, struct cluster_snapshot *snapshot,
-                        bool is_installed)
+static void notify_sender(struct cluster *cluster, struct cluster_snapshot *snapshot,
+                          bool is_installed)
 {
     raft_id from = snapshot->from;
     struct raft *raft = from != 0 ? cluster_at(cluster, from)->raft : NULL;
@@ -191,7 +191,7 @@ void cluster_crash(struct cluster *cluster, raft_id id)
     for (uint32_t i = 0; i < node->ops_count; i++) op_clear(&node->ops[i]);
     node->ops_count = 0;
     node->has_log_read = false;
-    tell_sender(cluster, &node->installing, false);
+    notify_sender(cluster, &node->installing, false);
 }
 
 void cluster_destroy(struct cluster *cluster)
@@ -293,7 +293,7 @@ static void push_message(struct cluster *cluster, const struct raft_message *mes
     cluster->messages[cluster->messages_count++] = *message;
 }
 
-static void take_messages(struct cluster *cluster, const struct raft_output *output)
+static void queue_messages(struct cluster *cluster, const struct raft_output *output)
 {
     for (uint32_t i = 0; i < output->messages_count; i++) {
         struct raft_message *m = &output->messages[i];
@@ -307,8 +307,8 @@ static void take_messages(struct cluster *cluster, const struct raft_output *out
     }
 }
 
-static void take_op(struct cluster *cluster, struct cluster_node *node,
-                    const struct raft_append_op *op)
+static void queue_op(struct cluster *cluster, struct cluster_node *node,
+                     const struct raft_append_op *op)
 {
     TL_ASSERT(node->ops_count < CLUSTER_OPS_MAX);
     struct cluster_op *held = &node->ops[node->ops_count++];
@@ -426,8 +426,8 @@ void cluster_reply_log_read(struct cluster *cluster, raft_id id)
     raft_log_read_done(node->raft, read.peer, &node->entries[begin - node->base.index - 1], count);
 }
 
-static void take_snapshots(struct cluster *cluster, struct cluster_node *node,
-                           const struct raft_output *output)
+static void queue_snapshots(struct cluster *cluster, struct cluster_node *node,
+                            const struct raft_output *output)
 {
     for (uint32_t i = 0; i < output->snapshots_count; i++) {
         raft_id peer = output->snapshots[i].peer;
@@ -476,8 +476,8 @@ void cluster_turn(struct cluster *cluster, raft_id id)
         const struct raft_output *output = raft_output(node->raft);
         node->output = *output;
         watch_role(cluster, node);
-        take_messages(cluster, output);
-        if (output->op != NULL) take_op(cluster, node, output->op);
+        queue_messages(cluster, output);
+        if (output->op != NULL) queue_op(cluster, node, output->op);
         if (output->commit != node->commit) {
             tell(cluster, "  %" PRIu64 " commit %" PRIu64 "\n", id, output->commit);
             node->commit = output->commit;
@@ -486,7 +486,7 @@ void cluster_turn(struct cluster *cluster, raft_id id)
             tell(cluster, "  %" PRIu64 " reads %" PRIu64 ".. for %" PRIu64 "\n", id,
                  output->log_reads[i].first, output->log_reads[i].peer);
         }
-        take_snapshots(cluster, node, output);
+        queue_snapshots(cluster, node, output);
         struct raft_log_read reads[RAFT_PEERS_MAX];
         uint32_t reads_count = output->log_reads_count;
         memcpy(reads, output->log_reads, sizeof reads);
@@ -677,7 +677,7 @@ uint32_t cluster_write(struct cluster *cluster, raft_id id, uint32_t count_max)
         op_clear(&op);
         raft_append_done(node->raft, op.sequence);
         cluster_turn(cluster, id);
-        if (op.is_install) tell_sender(cluster, &node->installing, true);
+        if (op.is_install) notify_sender(cluster, &node->installing, true);
     }
     return count;
 }
@@ -819,7 +819,7 @@ void cluster_deliver_snapshot(struct cluster *cluster, bool is_lost)
     if (err == TL_OK) {
         cluster_at(cluster, snapshot.to)->installing = snapshot;
     } else {
-        tell_sender(cluster, &snapshot, false);
+        notify_sender(cluster, &snapshot, false);
     }
 }
 

@@ -169,16 +169,17 @@ Test(raft_replication, proposal_is_refused_without_a_leader_and_stays_the_caller
 Test(raft_replication, entry_times_rise_strictly_whatever_is_wished)
 {
     make_leader();
-    static const uint64_t wishes[] = {1000, 5, 1000, 2000};
+    static const uint64_t wanted_times[] = {1000, 5, 1000, 2000};
     uint64_t before = 0;
-    for (uint32_t i = 0; i < TL_COUNT_OF(wishes); i++) {
+    for (uint32_t i = 0; i < TL_COUNT_OF(wanted_times); i++) {
         raft_index index;
         raft_term term;
         struct buf *entry = entry_create(ENTRY_NOOP, 0);
-        cr_assert_eq(raft_propose(cluster_at(c, 1)->raft, entry, wishes[i], &index, &term), TL_OK);
+        cr_assert_eq(raft_propose(cluster_at(c, 1)->raft, entry, wanted_times[i], &index, &term),
+                     TL_OK);
         uint64_t time_us = entry_time_us(raft_entry(cluster_at(c, 1)->raft, index));
         cr_assert_gt(time_us, before);
-        cr_assert_geq(time_us, wishes[i]);
+        cr_assert_geq(time_us, wanted_times[i]);
         before = time_us;
     }
     cr_assert_eq(before, 2000);
@@ -524,7 +525,7 @@ Test(raft_replication, leaders_word_commits_what_ends_with_an_entry_of_its_term)
     cr_assert_eq(cluster_status(c, 1).commit, 3);
 }
 
-static void accuse(raft_id id)
+static void report_chain_mismatch(raft_id id)
 {
     struct raft_message reply = {.type = RAFT_APPEND_REPLY,
                                  .from = id,
@@ -541,11 +542,11 @@ Test(raft_replication, leader_checks_itself_when_accused_and_stops_when_a_majori
     make_leader();
     cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
     cluster_settle(c);
-    accuse(2);
+    report_chain_mismatch(2);
     cr_assert_eq(cluster_at(c, 1)->output.verify_index, 2);
     cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
     cr_assert_not(cluster_at(c, 1)->output.is_chain_broken);
-    accuse(3);
+    report_chain_mismatch(3);
     cr_assert(cluster_at(c, 1)->output.is_chain_broken);
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER);
     cluster_advance(c, 1, 5000 * MS);

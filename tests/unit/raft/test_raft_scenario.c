@@ -140,7 +140,7 @@ static bool run_building(struct scenario *s, char **words, uint32_t count)
 
 /* Advances the leader by `count` heartbeat intervals. In each interval, only the first message to a
  * peer is delivered, which is the heartbeat. */
-static void beats(struct cluster *c, raft_id from, raft_id to, uint64_t count)
+static void run_heartbeats(struct cluster *c, raft_id from, raft_id to, uint64_t count)
 {
     for (uint64_t i = 0; i < count; i++) {
         cluster_advance(c, from, CLUSTER_BEAT_NS);
@@ -166,7 +166,7 @@ static bool run_moving(struct scenario *s, char **words, uint32_t count)
         cluster_run(c, number(words[1]) * MS);
         c->trace = s->out;
     } else if (strcmp(verb, "beats") == 0) {
-        beats(c, number(words[1]), number(words[2]), number(words[3]));
+        run_heartbeats(c, number(words[1]), number(words[2]), number(words[3]));
     } else if (strcmp(verb, "deliver") == 0) {
         uint32_t count_max = count > 3 ? (uint32_t)number(words[3]) : UINT32_MAX;
         (void)cluster_deliver(c, number(words[1]), number(words[2]), count_max);

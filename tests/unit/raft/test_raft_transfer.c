@@ -36,7 +36,7 @@ static void order(raft_id id)
     cluster_inject(c, &message);
 }
 
-static void assert_disobeys(raft_id id)
+static void assert_ignores_timeout_now(raft_id id)
 {
     uint64_t dropped_count = cluster_status(c, id).messages_dropped_count;
     order(id);
@@ -50,14 +50,15 @@ static void assert_disobeys(raft_id id)
 Test(raft_transfer, a_member_that_may_not_lead_ignores_timeout_now)
 {
     lead(3, 1, 1);
-    assert_disobeys(4); /* A learner must ignore TIMEOUT_NOW. */
-    assert_disobeys(5); /* A non-member must ignore TIMEOUT_NOW. */
+    assert_ignores_timeout_now(4); /* A learner must ignore TIMEOUT_NOW. */
+    assert_ignores_timeout_now(5); /* A non-member must ignore TIMEOUT_NOW. */
     cr_assert_eq(cluster_install(c, 1, 2), TL_ERR_STALE);
     cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
     (void)cluster_drop(c, 1, 2);
     cluster_settle(c);
     cr_assert_eq(cluster_install(c, 1, 2), TL_OK);
-    assert_disobeys(2); /* A node that is installing a snapshot must ignore TIMEOUT_NOW. */
+    assert_ignores_timeout_now(
+        2); /* A node that is installing a snapshot must ignore TIMEOUT_NOW. */
     order(3);
     cr_assert_eq(cluster_status(c, 3).role, RAFT_CANDIDATE);
 }

@@ -36,7 +36,7 @@ static void deliver(struct tls *from, struct tls *to)
 }
 
 /* Returns whether both sides have completed the handshake. */
-static bool shake_hands(void)
+static bool run_handshake(void)
 {
     for (int i = 0; i < 4; i++) {
         (void)tls_handshake(near);
@@ -54,7 +54,7 @@ static bool connect_peers(const char *near_text, const char *far_text)
     key_files_open(&far_files, far_text);
     near = credentials_connect_peer(near_files.credentials);
     far = credentials_accept_peer(far_files.credentials);
-    return shake_hands();
+    return run_handshake();
 }
 
 static bool connect_client(struct tls_trust *trust, const char *host)
@@ -62,7 +62,7 @@ static bool connect_client(struct tls_trust *trust, const char *host)
     end_sessions();
     near = tls_connect(trust, host);
     far = credentials_accept_client(far_files.credentials);
-    return shake_hands();
+    return run_handshake();
 }
 
 static size_t read_all(struct tls *tls, uint8_t *out_bytes, size_t capacity)
@@ -95,7 +95,7 @@ Test(tls, the_public_id_without_the_key_is_refused)
     memcpy((char *)(uintptr_t)status->secrets.all[0].id, SECRET_A_ID, SECRET_ID_BYTES);
     near = credentials_connect_peer(near_files.credentials);
     far = credentials_accept_peer(far_files.credentials);
-    cr_assert_not(shake_hands());
+    cr_assert_not(run_handshake());
     cr_assert_eq(tls_state(far), TLS_FAILED);
 }
 
@@ -109,7 +109,7 @@ Test(tls, a_peer_refuses_a_server_with_a_certificate)
         near = credentials_connect_peer(far_files.credentials);
         if (!is_verifying) SSL_set_verify(near->ssl, SSL_VERIFY_NONE, NULL);
         far = credentials_accept_client(far_files.credentials);
-        cr_assert_not(shake_hands());
+        cr_assert_not(run_handshake());
         cr_assert_eq(tls_state(near), TLS_FAILED);
     }
 }
@@ -120,7 +120,7 @@ Test(tls, a_peer_refuses_a_client_without_a_key)
     struct tls_trust *trust = credentials_trust_self(far_files.credentials);
     near = tls_connect(trust, NULL);
     far = credentials_accept_peer(far_files.credentials);
-    cr_assert_not(shake_hands());
+    cr_assert_not(run_handshake());
     cr_assert_eq(tls_state(far), TLS_FAILED);
     tls_trust_destroy(trust);
 }
@@ -220,7 +220,7 @@ static bool connect_with_groups(const struct credentials *credentials, int versi
     far = credentials_accept_client(credentials);
     cr_assert_eq(SSL_set_max_proto_version(near->ssl, version), 1);
     cr_assert_eq(SSL_set1_groups_list(near->ssl, groups), 1);
-    bool is_connected = shake_hands();
+    bool is_connected = run_handshake();
     end_sessions();
     tls_trust_destroy(trust);
     return is_connected;

@@ -582,7 +582,7 @@ Test(data_dir, tables_that_are_not_kept_are_deleted)
 
 /* ---- inspecting a data directory ---- */
 
-static enum tl_err try_look(void)
+static enum tl_err try_inspect(void)
 {
     return data_dir_open_to_inspect(path, &dir, &fault);
 }
@@ -592,7 +592,7 @@ Test(data_dir, a_directory_of_any_address_can_be_looked_at)
     open_dir();
     make_log();
     struct store_id id = close_dir();
-    cr_assert_eq(try_look(), TL_OK, "%s", fault.reason);
+    cr_assert_eq(try_inspect(), TL_OK, "%s", fault.reason);
     cr_assert(store_id_equal(data_dir_store_id(dir), &id));
     cr_assert_str_eq(data_dir_address(dir), ADDRESS);
     cr_assert_str_eq(data_dir_path(dir), path);
@@ -602,22 +602,22 @@ Test(data_dir, a_directory_in_use_is_not_looked_at)
 {
     open_dir();
     struct data_dir *user = TL_TAKE(&dir);
-    cr_assert_eq(try_look(), TL_ERR_IN_USE);
+    cr_assert_eq(try_inspect(), TL_ERR_IN_USE);
     data_dir_close(user);
-    cr_assert_eq(try_look(), TL_OK);
-    struct data_dir *looker = TL_TAKE(&dir);
+    cr_assert_eq(try_inspect(), TL_OK);
+    struct data_dir *inspector = TL_TAKE(&dir);
     cr_assert_eq(try_open(ADDRESS), TL_ERR_IN_USE, "nor is one used that is looked at");
-    data_dir_close(looker);
+    data_dir_close(inspector);
 }
 
 Test(data_dir, looking_makes_nothing)
 {
-    cr_assert_eq(try_look(), TL_ERR_NOT_FOUND);
+    cr_assert_eq(try_inspect(), TL_ERR_NOT_FOUND);
     cr_assert_eq(mkdir(path, 0700), 0);
-    cr_assert_eq(try_look(), TL_ERR_FOREIGN);
+    cr_assert_eq(try_inspect(), TL_ERR_FOREIGN);
     cr_assert_neq(access(in_dir("lock"), F_OK), 0);
     write_text("thesis.tex", "years of work");
-    cr_assert_eq(try_look(), TL_ERR_FOREIGN);
+    cr_assert_eq(try_inspect(), TL_ERR_FOREIGN);
     cr_assert_neq(access(in_dir("lock"), F_OK), 0);
 }
 
@@ -626,9 +626,9 @@ Test(data_dir, a_file_is_not_ours_to_look_at)
     cr_assert_eq(mkdir(path, 0700), 0);
     write_text("thesis.tex", "years of work");
     (void)snprintf(path, sizeof path, "%s/data/thesis.tex", parent);
-    cr_assert_eq(try_look(), TL_ERR_FOREIGN);
+    cr_assert_eq(try_inspect(), TL_ERR_FOREIGN);
     (void)snprintf(path, sizeof path, "%s/data/thesis.tex/data", parent);
-    cr_assert_eq(try_look(), TL_ERR_NOT_FOUND);
+    cr_assert_eq(try_inspect(), TL_ERR_NOT_FOUND);
 }
 
 Test(data_dir, a_damaged_identity_is_reported_by_a_read_only_look_too)
@@ -636,7 +636,7 @@ Test(data_dir, a_damaged_identity_is_reported_by_a_read_only_look_too)
     open_dir();
     (void)close_dir();
     write_text("identity", "trilith-identity 1\nstore_id ?\n");
-    cr_assert_eq(try_look(), TL_ERR_CORRUPT);
+    cr_assert_eq(try_inspect(), TL_ERR_CORRUPT);
     cr_assert_null(dir);
 }
 

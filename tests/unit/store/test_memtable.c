@@ -121,7 +121,8 @@ struct seen {
     char keys[WALK_ITEMS_MAX][8];
 };
 
-static bool see(void *context, struct bytes env_key, const struct memtable_version *version)
+static bool record_version(void *context, struct bytes env_key,
+                           const struct memtable_version *version)
 {
     struct seen *seen = context;
     cr_assert_lt(seen->count, WALK_ITEMS_MAX);
@@ -155,25 +156,25 @@ static void check_even_keys(uint32_t count, bool (*is_taken)(struct bytes key))
     }
 }
 
-static bool takes_any(struct bytes key)
+static bool accepts_any(struct bytes key)
 {
     return key.count > 0;
 }
 
 /* Accepts only keys that collide in the hash table, as a malicious client might choose them. */
-static bool takes_one_hash(struct bytes key)
+static bool accepts_one_hash(struct bytes key)
 {
     return hash_checksum(key) % 4096 == 0;
 }
 
 Test(memtable, a_key_is_found_among_any_number_of_others)
 {
-    check_even_keys(3 * MEMTABLE_ROWS_MAX, takes_any);
+    check_even_keys(3 * MEMTABLE_ROWS_MAX, accepts_any);
 }
 
 Test(memtable, a_key_is_found_among_others_of_the_same_hash)
 {
-    check_even_keys(200, takes_one_hash);
+    check_even_keys(200, accepts_one_hash);
 }
 
 Test(memtable, walk_gives_every_key_once_in_order_deletions_included)
@@ -185,7 +186,7 @@ Test(memtable, walk_gives_every_key_once_in_order_deletions_included)
     put_text(15, "rd", "late");
 
     struct seen seen = {.count_max = WALK_ITEMS_MAX};
-    memtable_walk(memtable, bytes_make(NULL, 0), 14, see, &seen);
+    memtable_walk(memtable, bytes_make(NULL, 0), 14, record_version, &seen);
     cr_assert_eq(seen.count, 3, "rd is not there at 14");
     cr_assert_str_eq(seen.keys[0], "ra");
     cr_assert_eq(seen.indexes[0], 14);
@@ -200,11 +201,11 @@ Test(memtable, walk_starts_at_the_key_and_stops_on_request)
     put_text(11, "rb", "b");
     put_text(11, "rc", "c");
     struct seen from_b = {.count_max = WALK_ITEMS_MAX};
-    memtable_walk(memtable, bytes_of("rb"), 11, see, &from_b);
+    memtable_walk(memtable, bytes_of("rb"), 11, record_version, &from_b);
     cr_assert_eq(from_b.count, 2);
     cr_assert_str_eq(from_b.keys[0], "rb");
     struct seen one = {.count_max = 1};
-    memtable_walk(memtable, bytes_of("raa"), 11, see, &one);
+    memtable_walk(memtable, bytes_of("raa"), 11, record_version, &one);
     cr_assert_eq(one.count, 1);
     cr_assert_str_eq(one.keys[0], "rb");
 }

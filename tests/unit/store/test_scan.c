@@ -122,8 +122,8 @@ struct seen {
     struct item items[PAGE_ROWS_MAX];
     size_t count;
     size_t value_bytes;
-    uint32_t looks_count; /* how often the scan has checked the time */
-    uint32_t looks_max;   /* the number of time checks after which the scan's time is up */
+    uint32_t time_checks_count; /* how often the scan has checked the time */
+    uint32_t time_checks_max;   /* the number of time checks after which the scan's time is up */
 };
 static struct seen seen;
 
@@ -141,7 +141,7 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
 static bool is_time_up(void *context)
 {
     struct seen *of = context;
-    return ++of->looks_count >= of->looks_max;
+    return ++of->time_checks_count >= of->time_checks_max;
 }
 
 static struct scan_page page_of(struct scan_range range, uint32_t rows_max)
@@ -197,8 +197,8 @@ static void assert_scan_is_valid(const struct scan_range *range, uint32_t rows_m
     for (uint32_t pages_count = 0;; pages_count++) {
         cr_assert_leq(pages_count, 2 * KEYS_MAX, "no progress");
         struct scan_page page = page_of(rest, rows_max);
-        seen.looks_count = 0;
-        seen.looks_max = 1;
+        seen.time_checks_count = 0;
+        seen.time_checks_max = 1;
         if (is_pressed) page.is_time_up = is_time_up;
         run(&page);
         cr_assert_eq(page.rows_count, seen.count);
@@ -335,8 +335,8 @@ Test(scan, deleted_keys_take_time_but_are_not_seen)
     }
     struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
     page.is_time_up = is_time_up;
-    seen.looks_count = 0;
-    seen.looks_max = 3;
+    seen.time_checks_count = 0;
+    seen.time_checks_max = 3;
     run(&page);
     cr_assert_eq(page.rows_count, 0);
     cr_assert_not(page.is_last, "there may be further rows");
@@ -352,8 +352,8 @@ Test(scan, time_is_checked_after_each_long_key)
     }
     struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
     page.is_time_up = is_time_up;
-    seen.looks_count = 0;
-    seen.looks_max = 1;
+    seen.time_checks_count = 0;
+    seen.time_checks_max = 1;
     run(&page);
     cr_assert(page.is_cut && page.rows_count == 1);
 }

@@ -427,7 +427,7 @@ Test(snapshot, the_spool_has_no_name)
 }
 
 /* Changes or deletes a row without updating the table's digest, as disk damage would. */
-static void spoil_row(bool is_deleted)
+static void corrupt_row(bool is_deleted)
 {
     table_close(TL_TAKE(&table));
     MDB_env *env = NULL;
@@ -456,7 +456,7 @@ static void spoil_row(bool is_deleted)
 Test(snapshot, damage_is_not_cut)
 {
     snapshot_destroy(TL_TAKE(&snapshot));
-    spoil_row(false);
+    corrupt_row(false);
     cr_assert_eq(cut_with(cut_options()), TL_ERR_CORRUPT);
     cr_assert_not_null(strstr(fault.reason, "value"), "%s", fault.reason);
     cr_assert_eq(fault.group, FULL_TABLE_GROUP);
@@ -465,7 +465,7 @@ Test(snapshot, damage_is_not_cut)
 Test(snapshot, a_table_that_does_not_add_up_is_not_cut)
 {
     snapshot_destroy(TL_TAKE(&snapshot));
-    spoil_row(true);
+    corrupt_row(true);
     cr_assert_eq(cut_with(cut_options()), TL_ERR_CORRUPT);
     cr_assert_not_null(strstr(fault.reason, "number of rows"), "%s", fault.reason);
 }

@@ -255,7 +255,7 @@ Test(table_verify, a_key_of_no_known_kind_is_found)
 
 /* ---- inspecting a table ---- */
 
-static struct table_options looking(void)
+static struct table_options read_only_options(void)
 {
     return (struct table_options){.dir = dir,
                                   .group = FULL_TABLE_GROUP,
@@ -270,7 +270,7 @@ Test(table_verify, a_table_opened_to_look_at_is_not_written)
     (void)snprintf(lock_path, sizeof lock_path, "%s/lock.mdb", dir);
     table_close(TL_TAKE(&table));
     cr_assert_eq(unlink(lock_path), 0);
-    struct table_options options = looking();
+    struct table_options options = read_only_options();
     cr_assert_eq(table_open(&options, &table, &fault), TL_OK, "%s", fault.reason);
     struct progress progress = {.goes_on = true};
     cr_assert_eq(verify(&progress), TL_OK, "%s", fault.reason);
@@ -283,7 +283,7 @@ Test(table_verify, looking_makes_no_table)
     table_close(TL_TAKE(&table));
     tmpdir_destroy(dir);
     tmpdir_create(dir);
-    struct table_options options = looking();
+    struct table_options options = read_only_options();
     cr_assert_eq(table_open(&options, &table, &fault), TL_ERR_NOT_FOUND);
     char path[TMPDIR_PATH_BYTES_MAX + 16];
     (void)snprintf(path, sizeof path, "%s/data.mdb", dir);

@@ -382,7 +382,7 @@ static const char *plan[STEPS_COUNT];
 static uint32_t rounds_count;
 static bool is_flushed; /* whether a memtable has been flushed but not yet dropped */
 
-static void happen(char what)
+static void run_action(char what)
 {
     switch (what) {
     case 'a':
@@ -407,23 +407,23 @@ static void happen(char what)
     }
 }
 
-static void happen_all(const char *what)
+static void run_actions(const char *what)
 {
-    while (*what != '\0') happen(*what++);
+    while (*what != '\0') run_action(*what++);
 }
 
 static void on_step(int step)
 {
     if (step == 0) rounds_count++;
     const char *what = TL_TAKE(&plan[step]);
-    if (what != NULL) happen_all(what);
+    if (what != NULL) run_actions(what);
 }
 
 /* Sets up a frozen and an active memtable, then runs a read that is interleaved with the given
  * events. */
 static bool run_plan(const char *const steps[STEPS_COUNT])
 {
-    happen_all("fdfdcaza");
+    run_actions("fdfdcaza");
     memcpy(plan, steps, sizeof plan);
     view_begin_hook = on_step;
     raft_index applied = begin();

@@ -74,7 +74,7 @@ static void teardown(void)
 TestSuite(view_install, .init = setup, .fini = teardown, .timeout = 600);
 
 /* Returns the log index that is stored as the key's value, or 0 if the key is absent. */
-static raft_index look(struct view_reader *from, const char *key)
+static raft_index read_stored_index(struct view_reader *from, const char *key)
 {
     struct bytes row;
     enum tl_err err = view_get(from, bytes_of(key), &row, &fault);
@@ -95,17 +95,17 @@ static raft_index begin(struct view_reader *from)
 static void assert_sees_installed(struct view_reader *from)
 {
     cr_assert_eq(begin(from), INSTALLED_INDEX);
-    cr_assert_eq(look(from, "ra"), INSTALLED_INDEX);
-    cr_assert_eq(look(from, "rnew"), INSTALLED_INDEX);
-    cr_assert_eq(look(from, "rold"), 0, "generations are gone");
+    cr_assert_eq(read_stored_index(from, "ra"), INSTALLED_INDEX);
+    cr_assert_eq(read_stored_index(from, "rnew"), INSTALLED_INDEX);
+    cr_assert_eq(read_stored_index(from, "rold"), 0, "generations are gone");
     view_end(from);
 }
 
 static void assert_sees_old(struct view_reader *from)
 {
-    cr_assert_eq(look(from, "ra"), 2);
-    cr_assert_eq(look(from, "rold"), 2);
-    cr_assert_eq(look(from, "rnew"), 0);
+    cr_assert_eq(read_stored_index(from, "ra"), 2);
+    cr_assert_eq(read_stored_index(from, "rold"), 2);
+    cr_assert_eq(read_stored_index(from, "rnew"), 0);
 }
 
 Test(view_install, readers_see_the_installed_table_at_its_index)
@@ -143,8 +143,8 @@ Test(view_install, apply_continues_after_it)
     views_install(views, table_at(1, INSTALLED_INDEX));
     apply();
     cr_assert_eq(begin(reader), INSTALLED_INDEX + 1);
-    cr_assert_eq(look(reader, "ra"), INSTALLED_INDEX + 1);
-    cr_assert_eq(look(reader, "rnew"), INSTALLED_INDEX);
+    cr_assert_eq(read_stored_index(reader, "ra"), INSTALLED_INDEX + 1);
+    cr_assert_eq(read_stored_index(reader, "rnew"), INSTALLED_INDEX);
     view_end(reader);
     struct group_state final = rows_final(INSTALLED_INDEX + 1);
     views_freeze(views, &final, bytes_make(NULL, 0));
@@ -152,7 +152,7 @@ Test(view_install, apply_continues_after_it)
     views_flushed(views);
     cr_assert_eq(views_base(views), INSTALLED_INDEX + 1);
     cr_assert_eq(begin(reader), INSTALLED_INDEX + 1);
-    cr_assert_eq(look(reader, "ra"), INSTALLED_INDEX + 1);
+    cr_assert_eq(read_stored_index(reader, "ra"), INSTALLED_INDEX + 1);
     view_end(reader);
 }
 
@@ -197,7 +197,7 @@ Test(view_install, several_tables_may_wait_for_their_readers)
     views_collect(views);
     cr_assert_null(views_take_retired(views));
     assert_sees_old(reader);
-    cr_assert_eq(look(other, "rnew"), INSTALLED_INDEX);
+    cr_assert_eq(read_stored_index(other, "rnew"), INSTALLED_INDEX);
     view_end(other);
     views_collect(views);
     cr_assert_eq(views_take_retired(views), tables[1]);
@@ -280,8 +280,8 @@ Test(view_install, whatever_step_of_a_read_it_meets_the_read_is_whole)
             has_seen_old = true;
         } else {
             cr_assert_eq(applied, INSTALLED_INDEX);
-            cr_assert_eq(look(reader, "rnew"), INSTALLED_INDEX);
-            cr_assert_eq(look(reader, "rold"), 0);
+            cr_assert_eq(read_stored_index(reader, "rnew"), INSTALLED_INDEX);
+            cr_assert_eq(read_stored_index(reader, "rold"), 0);
             has_seen_new = true;
         }
         view_end(reader);

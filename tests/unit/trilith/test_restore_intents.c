@@ -50,7 +50,7 @@ static void add_commit(uint64_t id, enum txn_branch branch)
         false);
 }
 
-static bool take_row(const char *env_key, const char *value)
+static bool offer_row(const char *env_key, const char *value)
 {
     uint8_t row[256];
     rows_fill(row, 5, bytes_of(value));
@@ -95,9 +95,9 @@ Test(restore_intents, the_branch_of_the_commit_record_is_executed)
     add_intent(2, op(COMMAND_DELETE, "e"), op(COMMAND_PUT, "f"), false);
     add_intent(1, op(COMMAND_APPEND, "g"), op(COMMAND_GET, "h"), false);
     static const char *const keys[] = {"ra", "rb", "rc", "rd", "re", "rg"};
-    for (size_t i = 0; i < TL_COUNT_OF(keys); i++) cr_assert(take_row(keys[i], "1"));
-    cr_assert_not(take_row("rh", "1"));
-    cr_assert_not(take_row("ri", "1"));
+    for (size_t i = 0; i < TL_COUNT_OF(keys); i++) cr_assert(offer_row(keys[i], "1"));
+    cr_assert_not(offer_row("rh", "1"));
+    cr_assert_not(offer_row("ri", "1"));
     add_commit(4, TXN_THEN);
     add_commit(9, TXN_THEN);
     add_commit(1, TXN_THEN);
@@ -123,7 +123,7 @@ Test(restore_intents, the_inconsistent_items_of_a_salvage_leave_the_rows_unchang
     add_intent(2, op(COMMAND_INCR, "b"), op(COMMAND_GET, "b"), false);
     add_intent(3, op(COMMAND_PUT, "b"), op(COMMAND_GET, "b"), false);
     for (uint64_t id = 1; id <= 3; id++) add_commit(id, TXN_THEN);
-    cr_assert_not(take_row("ra", "1"));
-    cr_assert(take_row("rb", "text"));
+    cr_assert_not(offer_row("ra", "1"));
+    cr_assert(offer_row("rb", "text"));
     assert_end("b=text ", 1, 2);
 }

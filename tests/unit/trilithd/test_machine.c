@@ -68,7 +68,7 @@ Test(machine, a_container_has_its_limit_at_the_mount_point)
 }
 
 /* Sets the time of the last failure, relative to now. */
-static void date_failure(const char *dir, time_t offset_s)
+static void set_failure_time(const char *dir, time_t offset_s)
 {
     char path[PATH_MAX];
     (void)snprintf(path, sizeof path, "%s/" DATA_DIR_FAILURES_NAME, dir);
@@ -86,7 +86,7 @@ Test(backoff, the_delay_doubles_from_the_third_failure_up_to_its_limits)
     cr_assert_eq(backoff_delay_s(3600, &count), 0);
     for (uint32_t i = 0; i < 100; i++) {
         backoff_count_failure();
-        date_failure(root, 86400);
+        set_failure_time(root, 86400);
         uint32_t expected_s = delays_s[TL_MIN(i, TL_COUNT_OF(delays_s) - 1)];
         cr_assert_eq(backoff_delay_s(3600, &count), expected_s);
         cr_assert_eq(backoff_delay_s(60, &count), TL_MIN(expected_s, 60u));
@@ -102,10 +102,10 @@ Test(backoff, time_shortens_the_delay_and_ends_the_series)
     cr_assert_eq(setenv("RUNTIME_DIRECTORY", root, 1), 0);
     backoff_init("/nonexistent");
     for (uint32_t i = 0; i < 10; i++) backoff_count_failure();
-    date_failure(root, -100);
+    set_failure_time(root, -100);
     uint32_t delay_s = backoff_delay_s(3600, &count);
     cr_assert(delay_s > 100 && delay_s <= 200, "%u", delay_s);
-    date_failure(root, -1000);
+    set_failure_time(root, -1000);
     cr_assert_eq(backoff_delay_s(3600, &count), 0);
     backoff_count_failure();
     cr_assert_eq(backoff_delay_s(3600, &count), 0);
