@@ -44,10 +44,14 @@ static void keep_backups(struct catalog_file *const *backups, size_t count,
     }
 }
 
-static int compare_names(const void *one, const void *other)
+/* Orders backups by the times in their names. The rest of a name says nothing about age, so the
+ * catalog's order decides within a second. A backup without a manifest may be the newest. */
+static int compare_name_times(const void *one, const void *other)
 {
     const struct catalog_file *const *a = one, *const *b = other;
-    return strcmp((*a)->name, (*b)->name);
+    if ((*a)->name_ms != (*b)->name_ms) return (*a)->name_ms < (*b)->name_ms ? -1 : 1;
+    if ((*a)->is_described != (*b)->is_described) return (*a)->is_described ? -1 : 1;
+    return (*a > *b) - (*a < *b);
 }
 
 /* Returns whether a replay of the backup, or of a later backup, cannot need the segment. */
@@ -105,7 +109,7 @@ void catalog_select_expired(struct catalog *catalog, const struct retention *ret
             file->is_selected = false;
         }
     }
-    qsort(backups, count, sizeof(struct catalog_file *), compare_names);
+    qsort(backups, count, sizeof(struct catalog_file *), compare_name_times);
     keep_backups(backups, count, retention);
     free(backups);
 }

@@ -27,7 +27,7 @@ struct stored {
     uint32_t time_s; /* the time in the name, and that of the restore point */
     raft_index from, to;
     uint64_t gaps_count; /* the number of earlier timelines */
-    bool lacks_point, is_missing, lacks_manifest, is_unsigned;
+    bool lacks_point, is_missing, lacks_manifest, is_unsigned, has_run_id;
 };
 
 static struct catalog_file describe(struct stored stored, struct text *out_manifest)
@@ -43,8 +43,9 @@ static struct catalog_file describe(struct stored stored, struct text *out_manif
     memset(manifest.sha256, 'a', sizeof manifest.sha256 - 1);
     size_t count = strftime(manifest.name, sizeof manifest.name, "%Y%m%dT%H%M%SZ-0000000000000000",
                             gmtime(&(time_t){stored.time_s}));
-    (void)snprintf(manifest.name + count, sizeof manifest.name - count, ".%s.zst",
-                   stored.label >= 'a' ? "1.segment" : "backup");
+    bool is_segment = stored.label >= 'a';
+    (void)snprintf(manifest.name + count, sizeof manifest.name - count, "%s.%s.zst",
+                   is_segment || stored.has_run_id ? ".1" : "", is_segment ? "segment" : "backup");
     manifest_encode(&manifest,
                     stored.is_unsigned ? &(struct manifest_keys){.count = 0} : &catalog.keys,
                     out_manifest);
@@ -292,4 +293,12 @@ Test(catalog, the_retention_keeps_the_period_and_its_first_backup)
     cr_assert_str_eq(expired(2, 0, 0), "");
     cr_assert_str_eq(expired(1, 0, 0), "Aa");
     cr_assert_str_eq(expired(0, 0, 0), "AaBb");
+}
+
+Test(catalog, the_older_of_two_backups_of_one_second_expires)
+{
+    BACKUP('A', 5, 5);
+    BACKUP('B', 5, 6, .has_run_id = true); /* This name sorts first. */
+    catalog_finish(&catalog);
+    cr_assert_str_eq(expired(0, 0, 0), "A");
 }
