@@ -88,7 +88,7 @@ include bench/local.mk
 help:
 	@cat $(srcdir)/scripts/make-help.txt
 	@echo 'Names for `make system`:'
-	@$(srcdir)/tests/system/run.py --list | fold -s -w 78 | sed 's/^/  /'
+	@basename -s .py $(srcdir)/tests/system/*/test_*.py | cut -c 6- | sort | xargs | fold -s -w 78 | sed 's/^/  /'
 	@echo 'Names for long-NAME:'
 	@echo $(LONG_TESTS) | fold -s -w 78 | sed 's/^/  /'
 .PHONY: help
@@ -114,7 +114,7 @@ analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
 .PHONY: analyze shellcheck
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench tests/system/sync_shim.so
 	tests/unit/test_view_threads
-	$(run_system) basic
+	$(run_system)basic.py
 check-sim-sample: trilith-sim
 	./trilith-sim --seed 1001 --seeds 20
 # The two batches take equally long with `make -j2`.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the targets of make against `make help`, the documents and the system tests, and the table of those tests.
+"""Checks the targets of make against `make help`, the documents and the system tests.
 
 The variable builddir names a configured build directory, by default the current one.
 """
@@ -11,26 +11,18 @@ import subprocess
 import sys
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
-sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.join(ROOT, "tests", "system"))
-
-from lib.table import read_table  # noqa: E402
-
 PAGES = (
     "*.md",
     "bench/*.md",
     "docs/**/*.md",
     "examples/*.md",
     "scripts/test",
-    "tests/system/*.py",
-    "tests/system/*.sh",
+    "tests/system/**/*.py",
+    "tests/system/**/*.sh",
 )
 MAKEFILES = ("Makefile.am", "bench/*.mk", "src/*/*.mk", "tests/*/*.mk")
 # Targets that only other targets use, and help itself.
 INTERNAL = {"check-sim-first", "check-sim-second", "help"}
-# Programs in tests/system that the table of system tests need not list: they only start tests, or run on another
-# system.
-NOT_TESTS = {"first_tier.sh", "limits.py", "run.py", "symbolic.sh"}
 
 
 def files(patterns):
@@ -93,43 +85,20 @@ def check_long_tests(database):
             r"(?m)^long-(\w+): OPTIONS = (.*)", files(["tests/system/local.mk"]).popitem()[1]
         )
     )
-    tests = files(["tests/system/*.py"])
     for name in sorted(set(names) ^ set(table)):
         yield f"long-{name} must be both in LONG_TESTS and in the table of options"
     for name, options in table.items():
-        path = f"tests/system/{name}.py"
-        for option in re.findall(r"--[\w-]+", options):
-            if f'add_argument("{option}"' not in tests.get(path, ""):
-                yield f"long-{name}: {path} has no option {option}"
-
-
-def check_table():
-    """Checks that the table of system tests lists every test, because an unlisted test would never run."""
-    listed = {os.path.basename(test.command[0]) for test in read_table().values()}
-    programs = {
-        os.path.basename(path) for path in files(["tests/system/*.py", "tests/system/*.sh"])
-    } - NOT_TESTS
-    yield from (f"tests/system/tests.txt lacks {name}" for name in sorted(programs - listed))
-    yield from (
-        f"tests/system/tests.txt lists {name}, which does not exist"
-        for name in sorted(listed - programs)
-    )
+        text = "".join(files([f"tests/system/*/test_{name}.py"]).values())
+        for setting in re.findall(r"--set (\w+)=", options):
+            if f"\n    {setting} = " not in text:
+                yield f"long-{name}: test_{name}.py has no setting {setting}"
 
 
 def main():
     database = make("--print-data-base", "help")
     targets = set(re.findall(r"(?m)^(?<!# Not a target:\n)([\w-]+):", database))
-    sys.exit(
-        "\n".join(
-            [
-                *check_help(targets),
-                *check_pages(targets),
-                *check_long_tests(database),
-                *check_table(),
-            ]
-        )
-        or 0
-    )
+    errors = [*check_help(targets), *check_pages(targets), *check_long_tests(database)]
+    sys.exit("\n".join(errors) or 0)
 
 
 if __name__ == "__main__":

@@ -121,8 +121,7 @@ errors=$(
     ' $sources
     srcdir=. tests/lint/words.sh
     # System tests must not import each other; shared code belongs in tests/system/lib.
-    tests=$(basename -s .py tests/system/*.py | paste -sd '|' -)
-    grep -nE "^ *(from +|import +([a-z0-9_. ]+, *)*)($tests)([ ,;]|\$)" tests/system/*.py tests/system/lib/*.py bench/*.py |
+    grep -nE '^ *(from|import) +([a-z_]+\.)?test_' tests/system/*/*.py bench/*.py |
         sed 's/: */: /2; s/: /: an import of a test: /'
 )
 # Check that each crash point is documented, and has a counter with which the simulator verifies that a node has crashed

@@ -1,9 +1,18 @@
 #!/bin/sh
-# first_tier.sh - runs the system tests marked tier 1 in tests.txt, or those in $SYSTEM_TESTS, as one test of `make
-# check`.
+# first_tier.sh - runs the system tests of the first tier as one test of `make check`. If SYSTEM_TESTS is set, it runs
+# the files test_NAME.py for those names instead.
 set -eu
-export TRILITH_TEST_LOGS="${builddir:-.}/first-tier-logs"
-rm -rf "$TRILITH_TEST_LOGS"
-# shellcheck disable=SC2086 # The list is split into words.
-"$(dirname "$0")/run.py" --batch ${SYSTEM_TESTS:-1}
-if sed -n 's/^SKIP /first_tier: skipped: /p' "$TRILITH_TEST_LOGS/results" | grep .; then exit 77; fi
+directory=$(dirname "$0")
+if ! /usr/bin/python3 -c 'import pytest, pytest_timeout, xdist' 2>/dev/null; then
+    echo "first_tier: skipped: pytest with the plugins timeout and xdist is not installed"
+    exit 77
+fi
+
+set --
+for name in ${SYSTEM_TESTS:-}; do set -- "$@" "$directory"/*/"test_$name.py"; done
+[ $# -gt 0 ] || set -- "$directory" --tier 1
+
+results=$(mktemp)
+trap 'rm -f "$results"' EXIT
+PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 -m pytest -p no:cacheprovider -n auto --results="$results" "$@"
+if sed -n 's/^SKIP /first_tier: skipped: /p' "$results" | grep .; then exit 77; fi

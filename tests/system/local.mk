@@ -1,9 +1,11 @@
-# System tests run real processes on loopback. tests.txt lists them, and `make help` describes the targets.
+# System tests run real processes on loopback; see docs/testing/system-tests.md. `make help` describes the targets.
 
 # tests/system cannot be distributed as a whole, because a build puts objects and logs in a directory of that name.
-EXTRA_DIST += $(srcdir)/tests/system/*.py $(srcdir)/tests/system/*.sh tests/system/lib tests/system/library_types.c \
-    tests/system/etcd_streams.js tests/system/package.Dockerfile tests/system/stored_formats tests/system/tests.txt \
-    tests/system/cost.txt
+EXTRA_DIST += pyproject.toml tests/conftest.py tests/system/first_tier.sh tests/system/lib tests/system/plugins \
+    tests/system/stored_formats
+EXTRA_DIST += tests/system/api tests/system/backups tests/system/cli tests/system/clients tests/system/etcd \
+    tests/system/installation tests/system/monitoring tests/system/older_apis tests/system/replication \
+    tests/system/security tests/system/sharding tests/system/storage
 CLEANFILES += axe-core-*.tgz
 
 # ---- programs that the tests use ----
@@ -40,12 +42,12 @@ tests_system_poisoned_trilith_LDADD = $(trilith_OBJECTS) $(trilith_LDADD)
 tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
 
 # This program needs the headers of Valgrind, so only check-cost builds it.
-EXTRA_PROGRAMS = tests/system/lockstep
-CLEANFILES += tests/system/lockstep
-tests_system_lockstep_SOURCES = tests/system/lockstep.c
-tests_system_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
-tests_system_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
-tests_system_lockstep_LDADD = $(trilithd_LDADD)
+EXTRA_PROGRAMS = bench/lockstep
+CLEANFILES += bench/lockstep
+bench_lockstep_SOURCES = bench/lockstep.c
+bench_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
+bench_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
+bench_lockstep_LDADD = $(trilithd_LDADD)
 
 system_test_needs = trilithd trilith trilith-bench tests/system/client_load tests/system/clock_shim.so \
     tests/system/sync_shim.so
@@ -54,20 +56,24 @@ system-test-needs: $(system_test_needs)
 .PHONY: system-test-needs
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
-run_system = $(system_test_environment) $(srcdir)/tests/system/run.py
+# The system's Python runs the tests, because the first one in PATH may not see the modules of packages.
+pytest = $(system_test_environment) /usr/bin/python3 -m pytest
+# $(run_system)NAME.py runs one file of tests, and shows its output.
+run_system = $(pytest) -s -v $(abs_srcdir)/tests/system/*/test_
 
 # ---- the system tests of `make check` and `make check-system` ----
 TESTS += tests/system/first_tier.sh
 check-system: $(system_test_needs) libtrilith.so.1
-	$(run_system) --batch 1 2
-# `make system NAME=TEST OPTIONS=ARGUMENTS` runs one system test.
+	$(pytest) $(srcdir)/tests/system -n auto -m 'not alone'
+	$(pytest) $(srcdir)/tests/system -m alone
+# `make system NAME=FILE OPTIONS=ARGUMENTS` runs the tests of test_FILE.py.
 system: $(system_test_needs) libtrilith.so.1
-	$(run_system) $(NAME) $(OPTIONS)
+	$(run_system)$(NAME).py $(OPTIONS)
 .PHONY: check-system system
 
 check-cost:
 	$(install_packages) valgrind
-	$(MAKE) tests/system/lockstep
+	$(MAKE) bench/lockstep
 	$(run_system) cost $(OPTIONS)
 .PHONY: check-cost
 
@@ -109,7 +115,7 @@ check-long: $(long_targets)
 list-long:
 	@echo $(long_targets)
 $(LONG_TESTS:%=long-%): $(system_test_needs)
-	$(run_system) --measure $(@:long-%=%) $(OPTIONS)
+	$(run_system)$(@:long-%=%).py --measure $(OPTIONS)
 .PHONY: check-long list-long $(LONG_TESTS:%=long-%)
 
 check-soak: trilithd trilith tests/system/client_service
@@ -135,7 +141,7 @@ check-scale: $(system_test_needs)
 check-crash-points: $(system_test_needs)
 	$(run_system) crash_points
 check-timing: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/limits.py $(OPTIONS)
+	$(system_test_environment) $(srcdir)/bench/timing.py $(OPTIONS)
 .PHONY: check-crash-points check-timing
 
 # ---- programs that were written for etcd ----
@@ -190,7 +196,7 @@ check-unprivileged:
 check-fresh:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh
 check-symbolic:
-	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh tests/system/symbolic.sh
+	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh tests/system/installation/symbolic.sh
 .PHONY: check-fresh check-symbolic
 
 # Runs the quickstart in gVisor, which has its own loopback and discards file writes, so the programs are built first.

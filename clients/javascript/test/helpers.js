@@ -1,4 +1,4 @@
-// Scripted servers and other support for the tests, which tests/system/client_javascript.py runs.
+// Scripted servers and other support for the tests, which tests/system/clients/test_client_javascript.py runs.
 
 import dns from "node:dns/promises";
 import { once } from "node:events";

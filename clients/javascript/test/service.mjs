@@ -1,4 +1,4 @@
-// The service that tests/system/client_soak.py describes.
+// The service that tests/system/clients/test_client_soak.py describes.
 
 import { randomInt } from "node:crypto";
 import { createInterface } from "node:readline";

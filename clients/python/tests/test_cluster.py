@@ -1,6 +1,6 @@
 """Tests against the secured cluster that the environment names. They delete its keys, and need `trilith` on the PATH.
 
-tests/system/client_python.py provides both.
+tests/system/clients/test_client_python.py provides both.
 """
 
 import asyncio

@@ -23,22 +23,26 @@ import time
 
 from urllib.parse import quote
 
-BUILD = os.environ.get("builddir", ".")
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
-# The environment variable in which run.py tells a test whether to tolerate slow nodes: "long", "default" or "strict"
-# (see tests.txt).
+BUILD = os.path.abspath(
+    os.environ.get("builddir") or ("." if os.path.isfile("trilithd") else f"{ROOT}/build")
+)
+# The environment variable with the argument of the current test's marker `timing`.
 TIMING = "TRILITH_TEST_TIMING"
-IS_STRICT = os.environ.get(TIMING) == "strict"
-PATIENCE_S = 90 if os.environ.get(TIMING) == "long" else 0
-os.umask(
-    os.umask(0) | 0o022
-)  # The umask is restricted, because a node refuses group-writable credential files.
+
+# A node refuses credential files that the group can write.
+os.umask(os.umask(0) | 0o022)
+
+
+def is_strict():
+    """Returns whether the current test must not repeat any request."""
+    return os.environ.get(TIMING) == "strict"
 
 
 def program(name):
     path = os.path.join(BUILD, name)
     if not os.path.exists(path):
-        raise SystemExit(f"{path} is not built")
+        raise FileNotFoundError(f"{path} is not built; run scripts/build build, or set builddir")
     return path
 
 
@@ -82,7 +86,7 @@ def wait_output(nodes, words, code, *texts, absent=()):
 
 def base_directory():
     """Returns the directory in which tests create their temporary directories."""
-    return os.environ.get("TRILITH_TEST_DIR", os.path.abspath(BUILD))
+    return os.environ.get("TRILITH_TEST_DIR", BUILD)
 
 
 def run_on_terminal(command, timeout=120):
@@ -135,12 +139,21 @@ def cpu_us(pids):
     return total / 1000
 
 
+_reservations = []
+
+
 def reserve_port(port):
     """Reserves a port, or raises OSError if any test has already reserved it. The reservation is an abstract socket, so
     it ends with the process and, like the port, belongs to one network namespace."""
     with socket.socket(socket.AF_UNIX) as reservation:
         reservation.bind(f"\0trilith-test-port-{port}")
-        reservation.detach()
+        _reservations.append(reservation.detach())
+
+
+def release_ports():
+    """Ends all reservations of this process."""
+    while _reservations:
+        os.close(_reservations.pop())
 
 
 def free_ports(count):
@@ -224,7 +237,8 @@ class Node:
         self.env = {}  # additional environment variables for each start of the node
         self.wrapper = []  # a command prefix that execs trilithd, for example in a namespace
         self.join = None  # the node to name in --join, or None to start with --view
-        self.patience = PATIENCE_S  # seconds for which a request is repeated while it gets 503 and is not executed
+        # The seconds for which a request is repeated while it gets 503 and is not executed.
+        self.patience = 90 if os.environ.get(TIMING) == "long" else 0
 
     def start(self, options=(), env=None, view=None):
         assert self.process is None or self.process.poll() is not None
@@ -602,6 +616,7 @@ class Cluster:
 def wait_for(condition, timeout, what, *nodes):
     """Polls until the condition holds. Fails after three times `timeout`, to allow for a busy machine, or at once if
     one of the `nodes` exits."""
+    __tracebackhide__ = True  # pytest then shows the caller as the place of the failure.
     timeout *= 3
     deadline = time.monotonic() + timeout
     while True:

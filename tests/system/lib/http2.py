@@ -1,13 +1,15 @@
 """An HTTP/2 client that works with single frames, and checks of the memory that a node holds for its clients."""
 
 import collections
-import hpack
 import os
 import ssl
 import struct
 
 from lib.cluster import Cluster, wait_for
 from lib.secured import MIB, connect, stop
+from lib.needs import optional_module
+
+hpack = optional_module("hpack")
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(

@@ -9,14 +9,19 @@ from lib.needs import NAMESPACES, USER_NAMESPACE, has_user_namespaces
 INSIDE = "TRILITH_TEST_INSIDE"
 
 
+def hide_installation():
+    """Hides /etc/trilith in this mount namespace, because trilith would otherwise use the
+    configuration of an installed node."""
+    if os.path.isdir("/etc/trilith"):
+        run("mount", "-t", "tmpfs", "-o", "mode=755", "empty", "/etc/trilith")
+
+
 def enter():
-    """Runs this program again in a user, a mount and a network namespace of its own, without an installed /etc/trilith.
-    Where user namespaces are not permitted, root is required. tests.txt must list `namespaces` among the test's
-    needs."""
+    """Restarts this program in a user, a mount and a network namespace of its own. Where user
+    namespaces are not permitted, root is required. Tests have the marker `private_network`
+    instead."""
     if INSIDE in os.environ:
-        # /etc/trilith is hidden, because trilith would otherwise use the configuration of an installed node.
-        if os.path.isdir("/etc/trilith"):
-            run("mount", "-t", "tmpfs", "-o", "mode=755", "empty", "/etc/trilith")
+        hide_installation()
         return
     command = [*NAMESPACES, *USER_NAMESPACE * has_user_namespaces()]
     os.execvpe(command[0], [*command, sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})

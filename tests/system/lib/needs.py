@@ -1,34 +1,29 @@
-"""Checks whether this machine meets the needs, such as root or a program, that tests.txt lists for a test."""
+"""Checks whether this machine meets the needs of a test, such as root or a program.
 
+A need is a key of CHECKS, `py:NAME` for a module of Python, an absolute path for a file, or else
+the name of a program.
+"""
+
+import importlib.util
 import os
 import re
 import shutil
 import subprocess
-import sys
 
 from lib.cluster import BUILD, ROOT, program
 from lib.memory import Cgroup
 from lib.old_version import REVISION
 
-SKIPPED = 77  # Automake and tests/run count this exit code as a skip.
-# The environment variable in which run.py lists the test's optional requirements that this machine lacks.
-LACKING = "TRILITH_TEST_LACKING"
 MEMORY_DIRECTORY = "/dev/shm"
 NODE_VERSION_MIN = (20, 19)
 NAMESPACES = ("unshare", "--mount", "--net", "--propagation", "private")
 USER_NAMESPACE = ("--user", "--map-root-user")
 
 
-def has(need):
-    """Returns whether this machine meets an optional requirement from tests.txt. If not, run.py reports the test as
-    skipped."""
-    return need not in os.environ.get(LACKING, "").split()
-
-
-def skip(reason):
-    """Ends the test as skipped. This is for obstacles that cannot be found before the test, such as a failed download."""
-    print(f"{os.path.basename(sys.argv[0]).removesuffix('.py')}: skipped: {reason}", flush=True)
-    sys.exit(SKIPPED)
+def optional_module(name):
+    """Imports a module, or returns None if it is not installed. pytest imports the files of all
+    tiers, so a missing module must affect only the tests that have the need `py:NAME`."""
+    return importlib.import_module(name) if importlib.util.find_spec(name) else None
 
 
 def succeeds(*command):
@@ -47,7 +42,7 @@ def has_user_namespaces():
 
 
 def wants_root(need):
-    """Returns whether this requirement from tests.txt can be met only by running as root."""
+    """Returns whether this need can be met only by running as root."""
     return need in ("root", "loop", "cgroups") or (
         need == "namespaces" and not has_user_namespaces()
     )
@@ -131,8 +126,6 @@ def check_history():
 
 
 CHECKS = {
-    "alone": lambda: None,  # Requirements that run.py itself fulfills, such as running a test alone, need no check.
-    "lab-ports": lambda: None,
     "root": lambda: None,
     "browser": lambda: missing_programs("chromium", "chromedriver"),
     "cgroups": check_cgroups,
@@ -149,9 +142,8 @@ CHECKS = {
 }
 
 
-def obstacle(need, test_program):
-    """Returns why this machine does not meet a test's requirement, or None. Python modules are looked up with the
-    test's own interpreter."""
+def obstacle(need):
+    """Returns why this machine does not meet a need, or None."""
     if wants_root(need) and os.geteuid() != 0:
         return f"`{need}` needs root, or sudo without a password"
     if need in CHECKS:
@@ -159,21 +151,17 @@ def obstacle(need, test_program):
     if need.startswith("/"):
         return None if os.path.exists(need) else f"{need} does not exist"
     if need.startswith("py:"):
-        with open(test_program) as file:
-            interpreter = file.readline().removeprefix("#!").split()
-        script = (
-            "import importlib.util, sys; sys.exit(importlib.util.find_spec(sys.argv[1]) is None)"
-        )
-        return (
-            None
-            if succeeds(*interpreter, "-I", "-c", script, need[3:])
-            else f"the Python module {need[3:]} is not installed"
-        )
+        is_installed = importlib.util.find_spec(need[3:])
+        return None if is_installed else f"the Python module {need[3:]} is not installed"
     return missing_programs(need)
 
 
+def obstacles(needs):
+    """Returns why this machine does not meet the needs, or an empty string."""
+    return "; ".join(filter(None, map(obstacle, needs)))
+
+
 def require(*needs):
-    """Exits unless this machine meets the requirements. This is for programs that tests.txt does not list, such as
-    benchmarks."""
-    if reasons := [reason for need in needs if (reason := obstacle(need, sys.argv[0]))]:
-        raise SystemExit("; ".join(reasons))
+    """Exits unless this machine meets the needs. This is for programs outside pytest."""
+    if reasons := obstacles(needs):
+        raise SystemExit(reasons)

@@ -8,8 +8,9 @@ import shutil
 import subprocess
 import tempfile
 
+import pytest
+
 from lib.cluster import BUILD, ROOT
-from lib.needs import skip
 
 DATE = "2026-12-01"  # npm installs the versions of dependencies that were current on this date.
 INSTALL = (
@@ -44,7 +45,7 @@ def install(*packages):
                     timeout=300,
                 )
             except (OSError, subprocess.SubprocessError):
-                skip(f"npm could not get {', '.join(packages)}")
+                pytest.skip(f"npm could not get {', '.join(packages)}")
             path.mkdir(exist_ok=True)
             os.rename(os.path.join(directory, "node_modules"), modules)
     return modules

@@ -1,5 +1,5 @@
 /* HTTP/2 tests that need the fake node or server internals. The other HTTP/2 tests are in
- * tests/system/http2.py. */
+ * tests/system/api/test_http2.py. */
 
 #include <criterion/criterion.h>
 #include <netinet/tcp.h>

@@ -1,5 +1,5 @@
 /* Tests of the structural check of a table's LMDB file, and of lookups in a damaged file. Comparing
- * cached pages with the disk is tested in tests/system/disk_damage.py. */
+ * cached pages with the disk is tested in tests/system/storage/test_disk_damage.py. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>

@@ -1,5 +1,5 @@
 /* Tests of the building blocks for salvaging damaged data: sets of key ranges, and a B-tree walk
- * over unreadable pages. tests/system/salvage.py tests whole data directories. */
+ * over unreadable pages. tests/system/backups/test_salvage.py tests whole data directories. */
 
 #include <criterion/criterion.h>
 #include <sys/mman.h>

@@ -1,0 +1,282 @@
+"""Tests keys of up to 4,096 bytes in the APIs and tools, with and without shards.
+
+long_keys.py [--only PART] [--watches N]
+
+The part `memory` prints the memory of a watch of a short key, which must not depend on the limit of keys.
+"""
+
+import argparse
+import base64
+import contextlib
+import json
+import os
+
+from urllib.parse import quote
+
+from lib.backups import (
+    back_up_directory,
+    decode,
+    expect,
+    flush,
+    new_cluster,
+    rows_of_file,
+    rows_of_node,
+)
+from lib.cluster import Cluster, run_trilith, trusting
+from lib.etcd_api import Gateway, Grpc, prefix
+from lib.http2 import Client, fields_of
+from lib.limits import at_most
+from lib.watches import Watch, write
+
+KEY_BYTES = 4096
+STEM = b"\xfe" * (KEY_BYTES - 1)  # Each of these bytes needs an escape in a URL.
+KEYS = sorted(
+    {
+        STEM[: length - 1] + bytes([last])
+        for length in (480, 481, 489, 490, 959, 960, KEY_BYTES)
+        for last in (0, 254, 255)
+    }
+)
+# A scan of the first two keys of the longest kind, whose four parameters have 48 KiB.
+LARGEST_SCAN = "/v1/kv?" + "&".join(
+    f"{name}={quote(STEM + last)}"
+    for name, last in (("prefix", b""), ("start", b"\0"), ("after", b""), ("end", b"\xff"))
+)
+WATCH_BYTES_MAX = 9000
+
+
+def keys_of(items):
+    return [decode(item, "key", "key_encoding") for item in items]
+
+
+def put_together(cluster, keys, value="", **more):
+    ops = [
+        {
+            "op": "put",
+            "key": base64.b64encode(key).decode(),
+            "key_encoding": "base64",
+            "value": value,
+            **more,
+        }
+        for key in keys
+    ]
+    write(cluster, "POST", "/v1/txn", json.dumps({"then": ops}))
+
+
+def scan_in_pages(node, query):
+    keys, after = [], ""
+    while after is not None:
+        page = node.request("GET", f"/v1/kv?limit=4{query}{after}").json()
+        keys += keys_of(page["items"])
+        after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"))
+    return keys
+
+
+def check_watches(cluster):
+    """Writes KEYS in one transaction, which spans tablets if there are any."""
+    node = cluster.nodes[0]
+    with contextlib.ExitStack() as stack:
+        watches = {key: stack.enter_context(Watch(node, "key=" + quote(key))) for key in KEYS}
+        below = stack.enter_context(Watch(node, "prefix=" + quote(STEM)))
+        put_together(
+            cluster, KEYS, "v" * 2000
+        )  # A scan of tablets needs a second pass for values of this size.
+        for key, watch in watches.items():
+            assert keys_of(watch.events()) == [key]
+        seen = []
+        while len(seen) < 3:
+            seen += keys_of(below.events())
+        assert sorted(seen) == [key for key in KEYS if len(key) == KEY_BYTES]
+
+
+def check_reads(node):
+    assert scan_in_pages(node, "") == KEYS and scan_in_pages(node, "&reverse") == KEYS[::-1]
+    assert all(node.get(quote(key)).body == b"v" * 2000 for key in KEYS)
+    assert keys_of(node.request("GET", LARGEST_SCAN).json()["items"]) == [
+        STEM + b"\0",
+        STEM + b"\xfe",
+    ]
+
+
+def check_http2(node):
+    key = STEM + b"\1"
+    with Client(node) as client:
+        assert json.loads(client.request("GET", LARGEST_SCAN).body)["count"] == 2
+        watch = client.responses[client.begin(fields_of("GET", "/v1/watch?key=" + quote(key)))]
+        client.read_until(lambda: watch.status != 0)
+        assert client.request("PUT", f"/v1/kv/{quote(key)}?ttl=1", b"v").status == 201
+        client.read_until(lambda: b'"expired":true' in watch.body)
+        assert [
+            client.request("GET", "/v1/kv/" + quote(each)).status
+            for each in (key, key + b"k", b"k" * 65500)
+        ] == [404, 414, 400]
+
+
+def check_lease(cluster):
+    """Lists a lease whose keys exceed the size of a page."""
+    lease = write(cluster, "POST", "/v1/leases?ttl=600&tag=t")["lease"]
+    keys = [(b"{t}%03d" % i).ljust(KEY_BYTES, b"k") for i in range(128)]
+    put_together(cluster, keys, lease=lease)
+    for node in cluster.nodes:
+        first = node.request("GET", f"/v1/leases/{lease}").json()
+        second = node.request("GET", f"/v1/leases/{lease}?after={quote(first['next'])}").json()
+        assert keys_of(first["keys"] + second["keys"]) == keys and second["next"] is None
+    assert write(cluster, "DELETE", f"/v1/leases/{lease}")["deleted"] == len(keys)
+
+
+def check_backup(cluster, *options):
+    path = os.path.join(cluster.dir, "backup")
+    expect(0, "Saved", cluster.nodes, "backup", path)
+    assert sorted(row[0] for row in rows_of_file(path)) == KEYS
+    check_reads(cluster.nodes[-1])  # The backup has flushed the keys to tables.
+    with new_cluster(1, *options) as other:
+        expect(0, f"Restored {len(KEYS)} keys", other.nodes, "restore", path)
+        check_reads(other.nodes[0])
+        assert write(other, "DELETE", "/v1/kv?all")["deleted"] == len(KEYS)
+        with open(path + ".lines", "wb") as file:
+            file.write(run_trilith(cluster.nodes, "export", "--backup", path).stdout)
+        expect(0, "", other.nodes, "import", file.name)
+        check_reads(other.nodes[0])
+
+
+def check_api(cluster, *restore_options):
+    check_watches(cluster)
+    check_reads(cluster.nodes[0])
+    check_http2(cluster.nodes[0])
+    check_lease(cluster)
+    check_backup(cluster, *restore_options)
+    position = run_trilith(cluster.nodes, "checkpoint", text=True).stdout.strip()
+    assert write(cluster, "DELETE", "/v1/kv?prefix=" + quote(STEM))["deleted"] == 3
+    assert scan_in_pages(cluster.nodes[0], "&at=" + quote(position)) == KEYS
+
+
+def check_large_deletion(cluster):
+    """Deletes keys whose lengths end the first step early, and repeats the request."""
+    node, keys = cluster.nodes[0], [b"d" * (KEY_BYTES - 4) + b"%04d" % i for i in range(1000)]
+    for at in range(0, len(keys), 100):
+        put_together(cluster, keys[at : at + 100], "v" * 1000)
+    flush(node, 1)
+    with Watch(node, "prefix=d&previous") as watch:
+        for _ in range(2):
+            assert node.request(
+                "DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"}
+            ).json() == {"deleted": len(keys)}
+        first = keys_of(watch.events())
+        assert (
+            len(first) == (4 << 20) // (1000 + KEY_BYTES - 480)
+            and first + keys_of(watch.events()) == keys
+        )
+    expect(0, "1000", cluster.nodes, "-o", "json", "history", "--prefix", "d")
+
+
+def check_effect(node):
+    """Checks that long keys count against the 4 MiB of a transaction, and that short keys do not."""
+    assert node.put("large", bytes(1 << 20)).status == 201
+    for length, status in ((480, 200), (481, 413)):
+        ops = [{"op": "get", "key": "large"}] * 4 + [{"op": "delete", "key": "k" * length}]
+        assert node.request("POST", "/v1/txn", json.dumps({"then": ops})).status == status
+
+
+def check_etcd(client):
+    short, long = b"e" * 480, b"e" * KEY_BYTES
+    watch, lease = client.watch(key=long), client.must("grant", TTL=600)["ID"]
+    for key in (short, long):
+        client.must("put", key=key, value=b"1", lease=lease)
+    assert [event["kv"]["key"] for event in watch.read()["events"]] == [long]
+    assert [row["key"] for row in client.must("range", **prefix(short))["kvs"]] == [short, long]
+    assert client.must("delete", key=short)["deleted"] == 1
+    result = client.must(
+        "txn",
+        compare=[{"key": long, "version": 1}],
+        success=[{"request_delete_range": {"key": long, "prev_kv": True}}],
+    )
+    assert result["responses"][0]["response_delete_range"]["prev_kvs"][0]["key"] == long
+
+
+def single():
+    with Cluster(1) as cluster:
+        node = cluster.nodes[0]
+        check_api(cluster, "--shards", "1")
+        check_large_deletion(cluster)
+        check_effect(node)
+        for kind in (Grpc, Gateway):
+            with contextlib.closing(kind(node)) as client:
+                check_etcd(client)
+        key = "c" * KEY_BYTES
+        expect(0, "", [node], "lock", key, "--", "true")
+        expect(0, "", [node], "put", key, "by the tool")
+        expect(0, "by the tool", [node], "get", key)
+        assert (
+            node.request(
+                "POST",
+                "/keys/" + "k" * 481,
+                '{"type":"PUT","value":[]}',
+                {"Content-Type": "application/json"},
+            ).status
+            == 414
+        )
+        keys = [row[0] for row in rows_of_node(node)]
+        node.kill()
+        expect(0, "", [node], "inspect", node.dir)
+        assert [row[0] for row in rows_of_file(back_up_directory(node))] == keys
+
+
+def sharded():
+    with Cluster(4, ["--shards", "2"]) as cluster:
+        cluster.wait_preferred_leaders()
+        check_api(cluster)
+
+
+def strangers():
+    """Checks that a long path needs a token, which may come with the same request."""
+    with Cluster(1, secured=True) as cluster:
+        context = trusting(cluster.keys.ca_file)
+        context.set_alpn_protocols(["h2"])
+        with Client(cluster.nodes[0], context) as client:
+            assert client.request("GET", LARGEST_SCAN).status == 400
+            assert (
+                client.request(
+                    "GET", LARGEST_SCAN, None, ("authorization", f"Bearer {cluster.keys.root}")
+                ).status
+                == 200
+            )
+
+
+def memory(count):
+    with Cluster(1, ["--client-memory", "2GiB"]) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        before = node.rss_anon()
+        for first in range(0, count, 1000):
+            client = stack.enter_context(Client(node))
+            watches = [
+                client.responses[client.begin(fields_of("GET", f"/v1/watch?key=k{i}"))]
+                for i in range(first, min(first + 1000, count))
+            ]
+            for watch in watches:
+                client.read_until(lambda: watch.status != 0)
+                assert watch.status == 200, watch
+        each = (node.rss_anon() - before) / count
+        print(f"long_keys: {count} watches need {each:.0f} bytes each")
+        at_most("memory of a watch", each, WATCH_BYTES_MAX, " bytes")
+
+
+def main():
+    parts = {
+        "single": single,
+        "sharded": sharded,
+        "strangers": strangers,
+        "memory": lambda: memory(args.watches),
+    }
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--only", choices=parts)
+    parser.add_argument("--watches", type=int, default=3000)
+    args = parser.parse_args()
+    for name in [args.only] if args.only else parts:
+        parts[name]()
+        print(f"long_keys: {name}: ok", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,437 @@
+"""Tests transactions across tablets on six real nodes with two shards.
+
+transactions.py [--seed S] [--faults N] [--backups N] [--only PART] [--throughput SECONDS]
+
+responses    Random transactions get the same responses as from a cluster without shards, apart from revisions.
+contention   64 clients transfer among 4 accounts, and a plain writer increments one of them. All make progress.
+locked       A transaction whose home has no quorum keeps its keys locked, and nothing else.
+bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off, and the
+             cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in restored
+             backups. Each acknowledged transfer is executed once, and none that was refused.
+
+With --throughput, the test measures transfers and checkpoints instead.
+"""
+
+import argparse
+import itertools
+import json
+import os
+import random
+import subprocess
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
+
+from lib.bench import run_bench
+from lib.cluster import Cluster, program, run_trilith, wait_for
+from lib.shards import wait_equal
+from lib.transactions import (
+    ACCOUNTS,
+    BANKS,
+    ITEMS,
+    Renamer,
+    Teller,
+    Worker,
+    Workers,
+    account,
+    check_receipts,
+    increments,
+    keys_on_two_nodes,
+    read_rows,
+    tablet_of,
+    total,
+    wait_without_attempts,
+)
+
+SHARDS = ["--shards", "2", "--enable-fault-injection"]
+RENAMERS = 8
+
+
+# ---- comparing responses with those of an unsharded cluster ----
+
+
+def random_transaction(chooser):
+    keys = [f"random/{number}" for number in range(12)]
+
+    def condition():
+        return {
+            "key": chooser.choice(keys),
+            **chooser.choice(({"exists": True}, {"version": 1}, {"value": "1"})),
+        }
+
+    def branch():
+        fields = {
+            "put": {"value": chooser.choice(("1", "text"))},
+            "append": {"value": "1"},
+            "incr": {"by": 3},
+            "delete": {},
+            "get": {},
+        }
+        return [
+            {"op": (op := chooser.choice(list(fields))), "key": key, **fields[op]}
+            for key in chooser.sample(keys, chooser.randrange(6))
+        ]
+
+    return json.dumps(
+        {
+            "if": [condition() for _ in range(chooser.randrange(3))],
+            "then": branch(),
+            "else": branch(),
+        }
+    )
+
+
+def without_revisions(response):
+    return response.status, json.loads(
+        response.body, object_hook=lambda fields: {**fields, "revision": "revision" in fields}
+    )
+
+
+def responses(cluster, args):
+    chooser = random.Random(args.seed)
+    with Cluster(1) as control:
+        for number in range(300):
+            body, headers = random_transaction(chooser), {"Idempotency-Key": f"random-{number}"}
+            expected = without_revisions(control.nodes[0].request("POST", "/v1/txn", body))
+            for _ in range(chooser.choice((1, 2))):
+                response = Worker(cluster, number, args.seed).insist(
+                    "POST", "/v1/txn", body, headers
+                )
+                assert without_revisions(response) == expected, (body, response.body, expected)
+    node = cluster.nodes[0]
+    written = node.request(
+        "POST", "/v1/txn", increments(*((f"revision/{number}", 1) for number in range(8)))
+    ).json()
+    assert written["revision"] == 0, written
+    for result in written["results"]:
+        assert result["revision"] in (node.get(result["key"]).revision, None), result
+
+
+# ---- transactions that contend for the same keys ----
+
+
+class Contender(Worker):
+    def __init__(self, cluster, number, seed, accounts):
+        super().__init__(cluster, number, seed)
+        self.accounts, self.balances = accounts, Counter()
+
+    def step(self):
+        headers = {
+            "Idempotency-Key": f"contender-{self.number}",
+            "Trilith-Sequence": str(self.operations + 1),
+        }
+        if self.number == 0:
+            changes = {self.accounts[0]: 1}
+            response = self.insist("POST", f"/v1/kv/{self.accounts[0]}?op=incr", None, headers)
+        else:
+            changes = dict(zip(self.random.sample(self.accounts, 2), (1, -1)))
+            response = self.insist("POST", "/v1/txn", increments(*changes.items()), headers)
+        assert response.status == 200, response
+        self.balances.update(changes)
+        return True
+
+
+def contention(cluster, args):
+    node = cluster.nodes[0]
+    accounts = [f"hot/{name}" for name in "abcd"]
+    assert len({tablet_of(node, key) for key in accounts}) == 4
+    clients = [Contender(cluster, number, args.seed, accounts) for number in range(65)]
+    with Workers(clients) as workers:
+        workers.wait_progress(5)
+    for key in accounts:
+        assert int(node.get(key).body) == sum(client.balances[key] for client in clients), key
+    counts = sorted(client.operations for client in clients[1:])
+    print(
+        f"transactions: contention: {counts[0]} to {counts[-1]} transfers of each client, {clients[0].operations} plain writes; "
+        f"{sum(client.failures for client in clients)} failed requests"
+    )
+    for mode in ("transfer", "tagged-transfer"):
+        done = subprocess.run(
+            [
+                program("trilith-bench"),
+                "-t",
+                node.address,
+                "-m",
+                mode,
+                "-c",
+                "1",
+                "-s",
+                "1",
+                "-k",
+                "9",
+            ],
+            capture_output=True,
+        )
+        assert done.returncode == 0, done
+    assert "Transactions across tablets: " in run_trilith(cluster.nodes, "status").stdout.decode()
+    assert sum(each.metrics()["trilith_lock_waits_total"] for each in cluster.nodes) > 0
+
+
+# ---- a transaction whose coordinating Raft group has no quorum ----
+
+
+def locked(cluster, _):
+    (key, participant), (home_key, home) = keys_on_two_nodes(cluster)
+    shards = participant.request("GET", "/v1/cluster").json()["shards"]
+    home_nodes = [
+        n
+        for shard in shards
+        if home.address in shard["members"]
+        for n in cluster.nodes
+        if n.address in shard["members"]
+    ]
+    tablet, body, headers = (
+        tablet_of(participant, key),
+        increments((key, 1), (home_key, 1)),
+        {"Idempotency-Key": "locked"},
+    )
+    # Slow down the disks of the nodes that decide the transaction's outcome, so that they can be killed before the
+    # decision commits.
+    for node in home_nodes:
+        assert node.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
+    with ThreadPoolExecutor() as pool:
+        pending = pool.submit(participant.request_once, "POST", "/v1/txn", body, headers, 60)
+        wait_for(lambda: total([participant], "intents") == 1, 10, "the intent")
+        for node in home_nodes:
+            node.kill()
+        requests = [
+            pool.submit(participant.request_once, method, f"/v1/kv/{key}", None, None, 60)
+            for method in ("GET", "DELETE")
+        ]
+        for request in requests:
+            error = request.result().json()["error"]
+            assert (error["code"], error["outcome"], error["tablet"]) == (
+                "locked",
+                "not_executed",
+                tablet,
+            ), error
+        assert pending.result().status in (503, 504), pending.result()
+    assert participant.put(f"{{{key}}}other", "1").status == 201
+    assert participant.request("GET", f"/v1/kv/{key}?consistency=local").status == 404
+    assert participant.request_once("POST", "/v1/checkpoints", None, None, 60).status == 503
+    assert participant.metrics()["trilith_intent_age_seconds"] > 1
+    assert (
+        f"The oldest intent has locked keys of tablet {tablet} "
+        in run_trilith([participant], "status").stdout.decode()
+    )
+    for node in home_nodes:
+        node.start()
+    cluster.wait_ready()
+    wait_without_attempts(cluster)
+    assert participant.get(key).status == participant.get(home_key).status
+    assert Worker(cluster, 0, 0).insist("POST", "/v1/txn", body, headers).status == 200
+    assert participant.get(key).body == participant.get(home_key).body == b"1"
+
+
+# ---- bank transfers during failures ----
+
+
+class Auditor(Worker):
+    def step(self):
+        bank = self.random.randrange(BANKS)
+        body = json.dumps(
+            {"then": [{"op": "get", "key": account(bank, number)} for number in range(ACCOUNTS)]}
+        )
+        response = self.request("POST", "/v1/txn", body, {})
+        if response.status == 200:
+            assert (
+                sum(int(result.get("value", 0)) for result in response.json()["results"]) == 0
+            ), response.body
+        time.sleep(0.3)
+        return response.status == 200
+
+
+class Scanner(Worker):
+    def step(self):
+        position = self.insist("POST", "/v1/checkpoints").json()["position"]
+        rows, after = {}, ""
+        while after is not None:
+            response = self.insist(
+                "GET",
+                f"/v1/kv?prefix=bank/&end=bank/receipt&limit=400&at={position}&after={quote(after)}",
+            )
+            # A replica that was recently moved or restarted may lack the history for a scan at a past position, and
+            # responds with 410.
+            if response.status == 410:
+                return False
+            rows.update((item["key"], int(item["value"])) for item in response.json()["items"])
+            after = response.json()["next"]
+        check_moment(rows)
+        time.sleep(0.3)
+        return True
+
+
+def check_moment(rows):
+    sums = [
+        sum(rows.get(account(bank, number), 0) for number in range(ACCOUNTS))
+        for bank in range(BANKS)
+    ]
+    assert sums == [0] * BANKS, sums
+    items = {key.split("/")[2] for key in rows if key.startswith("bank/item/")}
+    assert len(items) == RENAMERS * ITEMS, f"{RENAMERS * ITEMS - len(items)} items are missing"
+
+
+def restored_rows(path):
+    with Cluster(1, ["--await-restore"], start=False) as restored:
+        node = restored.nodes[0].start()
+        wait_for(
+            lambda: b"restor" in run_trilith([node], "status").stdout,
+            30,
+            "a node that waits for a restore",
+            node,
+        )
+        done = run_trilith([node], "restore", path)
+        assert done.returncode == 0, done
+        return read_rows(node)
+
+
+class Saver(Worker):
+    def __init__(self, cluster, seed, count):
+        super().__init__(cluster, 0, seed)
+        self.count, self.paths = count, []
+
+    def step(self):
+        if len(self.paths) == self.count:
+            self.stop_now.wait(0.1)
+            return True
+        path = os.path.join(self.cluster.dir, f"{len(self.paths)}.backup")
+        if run_trilith(self.cluster.nodes, "backup", path, timeout=600).returncode != 0:
+            return False
+        self.paths.append(path)
+        self.stop_now.wait(1)
+        return True
+
+
+def kill(cluster, victim):
+    victim.kill()
+    yield
+    victim.start()
+
+
+def pause(cluster, victim):
+    victim.pause()
+    yield
+    victim.resume()
+
+
+def cut_off(cluster, victim):
+    for action in ("fail-link", "fix-link"):
+        for other in cluster.nodes:
+            if other is not victim:
+                assert (
+                    victim.request(
+                        "POST", f"/v1/faults/{action}", json.dumps({"to": other.address})
+                    ).status
+                    == 200
+                )
+        if action == "fail-link":
+            yield
+
+
+def reshard(cluster, victim):
+    count = 5 - len(victim.request("GET", "/v1/cluster").json()["shards"])
+    response = Worker(cluster, 0, 0).insist(
+        "PUT", "/key-value-store-shard/reshard", json.dumps({"shard-count": count})
+    )
+    assert response.status == 200, response
+    yield
+
+
+def bank(cluster, args):
+    node, chooser = cluster.nodes[0], random.Random(args.seed)
+    tellers = [Teller(cluster, number, args.seed) for number in range(8)]
+    renamers = [Renamer(cluster, number, args.seed) for number in range(RENAMERS)]
+    for renamer in renamers:
+        renamer.create_items()
+    auditor, scanner, saver = (
+        Auditor(cluster, 0, args.seed),
+        Scanner(cluster, 0, args.seed),
+        Saver(cluster, args.seed, args.backups),
+    )
+    faults, faults_count = itertools.cycle((kill, pause, cut_off, reshard)), 0
+    with Workers([*tellers, *renamers, auditor, scanner, saver]) as workers:
+        while faults_count < args.faults or len(saver.paths) < args.backups:
+            for _ in next(faults)(cluster, chooser.choice(cluster.nodes)):
+                Workers(tellers).wait_progress(10)
+            faults_count += 1
+            cluster.wait_ready()
+            workers.wait_progress(1)
+    wait_without_attempts(cluster)
+    wait_equal(cluster)
+    rows = read_rows(node)
+    check_moment(rows)
+    check_receipts(rows, tellers, True)
+    for path in saver.paths:
+        rows = restored_rows(path)
+        check_moment(rows)
+        check_receipts(rows, tellers, False)
+    outcomes = Counter(
+        tuple(sorted(possible)) for teller in tellers for _, possible in teller.transfers.values()
+    )
+    print(
+        f"transactions: bank: {faults_count} faults; {outcomes[1,]} transfers acknowledged, {outcomes[0,]} refused and "
+        f"{outcomes[0, 1]} unknown; {auditor.operations} read-only transactions, {scanner.operations} scans, {len(saver.paths)} backups"
+    )
+
+
+# ---- measuring throughput ----
+
+
+def measure(cluster, seconds):
+    cluster.wait_preferred_leaders()
+    print("| clients | mode | requests/s | median | 99th percentile |\n|---|---|---|---|---|")
+    for clients, mode in itertools.product((1, 64, 512), ("tagged-transfer", "transfer")):
+        r = run_bench(cluster, "--mode", mode, "--connections", clients, "--seconds", seconds)
+        print(
+            f"| {clients} | {mode} | {r['ops_per_s']:.0f} | {r['p50_us'] / 1000:.1f} ms | {r['p99_us'] / 1000:.1f} ms |",
+            flush=True,
+        )
+    for mode in ("put", "transfer"):
+
+        def sums():
+            metrics = [node.metrics() for node in cluster.nodes]
+            return [
+                sum(each[f"trilith_checkpoints_{name}"] for each in metrics)
+                for name in ("seconds_total", 'total{outcome="ok"}')
+            ]
+
+        before = sums()
+        with ThreadPoolExecutor() as pool:
+            load = pool.submit(
+                run_bench, cluster, "--mode", mode, "--connections", 16, "--seconds", seconds
+            )
+            end = time.monotonic() + seconds
+            while time.monotonic() < end:
+                assert cluster.nodes[0].request("POST", "/v1/checkpoints").status == 201
+            load.result()
+        held, count = (after - first for after, first in zip(sums(), before))
+        print(
+            f"{count:.0f} checkpoints beside 16 clients in the mode {mode}: {1000 * held / count:.1f} ms each"
+        )
+
+
+def main():
+    parts = {part.__name__: part for part in (responses, contention, locked, bank)}
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--seed", type=int, default=int(time.time()))
+    parser.add_argument("--faults", type=int, default=4)
+    parser.add_argument("--backups", type=int, default=2)
+    parser.add_argument("--only", choices=parts)
+    parser.add_argument("--throughput", type=int, metavar="SECONDS", help="of each measurement")
+    args = parser.parse_args()
+    print(f"transactions: seed {args.seed}", flush=True)
+    with Cluster(6, SHARDS) as cluster:
+        if args.throughput:
+            measure(cluster, args.throughput)
+            return
+        for name in [args.only] if args.only else parts:
+            began = time.monotonic()
+            parts[name](cluster, args)
+            print(f"transactions: {name} ({time.monotonic() - began:.0f} s)", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,212 @@
+"""Tests /v1/schedule and `trilith schedule`: each destination and each log archive has its own claim, record and alert."""
+
+import json
+import os
+
+from concurrent.futures import ThreadPoolExecutor
+
+from lib.alerts import expect_alert, run
+from lib.backups import expect
+from lib.cluster import Cluster, wait_for
+
+SCHEDULES_MAX = 16
+USAGE, NOT_FOUND, REFUSED = 2, 3, 4  # exit codes
+ARCHIVE_ALERT = "TrilithArchiveOverdue"
+FAR = 's3:a "b" \\n{c}%s'.ljust(
+    400, "\\"
+)  # the longest name, with characters that a label must escape
+
+
+def schedule(node, *words, code=0, text=""):
+    return expect(code, text, [node], "schedule", *words).stdout
+
+
+def post(node, action, body):
+    return node.request("POST", f"/v1/schedule/{action}", json.dumps(body))
+
+
+def overdue(node, kind="backups"):
+    """Returns for each listed schedule whether it is overdue."""
+    return {
+        each["name"]: each["overdue"] for each in node.request("GET", "/v1/cluster").json()[kind]
+    }
+
+
+def test_mistakes(node):
+    for fields in (
+        {"name": ""},
+        {"name": FAR + "x"},
+        {"name": "a\n"},
+        {"name": "ö"},
+        {"name": None},
+        {"archive": True},
+        {"name": "a", "archive": 1},
+    ):
+        assert (
+            post(node, "claim", {"holder": "a", **fields}).status
+            == post(node, "forget", fields).status
+            == 400
+        ), fields
+    for body in (
+        {"time_ms": 1},
+        {"name": "a"},
+        {"name": "a", "time_ms": 0},
+        {"name": "a", "time_ms": 2**60},
+    ):
+        assert post(node, "archived", body).status == 400, body
+    assert post(node, "forget", []).status == 400
+    for words in (
+        ("claim", "a", "--name", ""),
+        ("claim", "a", "--archive"),
+        ("archived", "1"),
+        ("archived", "now", "--name", "a"),
+        ("forget", ""),
+    ):
+        schedule(node, *words, code=USAGE)
+    assert (
+        b"upgraded"
+        not in expect(1, "holder", [node], "schedule", "claim", "a b", "--name", "a").stderr
+    )
+    schedule(node, "release", "a", "--name", "unknown")
+    assert overdue(node) == overdue(node, "archives") == {}
+    expect_alert(node.metrics(), True)
+
+
+def test_claims(node):
+    selections = ((), ("--name", "near"), ("--name", FAR), ("--name", FAR, "--archive"))
+    for number, selection in enumerate(selections):
+        schedule(node, "claim", f"run{number}", "--ttl", "1h", *selection)
+    for number, selection in enumerate(selections):
+        schedule(node, "release", "rival", *selection)
+        schedule(node, "claim", "rival", *selection, code=REFUSED, text="backup_running")
+        schedule(node, "release", f"run{number}", *selection)
+        schedule(node, "claim", "a", *selection)
+
+
+def test_records(node):
+    schedule(node, "record", "/near/1", "--name", "near", "--bytes", "5")
+    schedule(
+        node,
+        "claim",
+        "a",
+        "--name",
+        "near",
+        "--interval",
+        "365d",
+        code=REFUSED,
+        text="backup_not_due",
+    )
+    schedule(node, "claim", "a", "--name", FAR, "--interval", "365d")
+    expect(0, f"in /near/1\nNo backup has been recorded for {FAR}.\n", [node], "status")
+    expect_alert(node.metrics(), True)
+    for interval, is_overdue in (("1h", True), ("1d", False)):
+        schedule(
+            node,
+            "record",
+            "s3:1",
+            "--name",
+            FAR,
+            "--bytes",
+            "7",
+            "--duration",
+            "3h",
+            "--interval",
+            interval,
+        )
+        assert overdue(node) == {"near": False, FAR: is_overdue}
+        expect_alert(node.metrics(), is_overdue)
+    assert (
+        node.request("GET", "/v1/cluster").json()["last_backup"]["bytes"]
+        == node.metrics()["trilith_backup_size_bytes"]
+        == 5
+    )
+    run("promtool", "check", "metrics", text_in=node.request("GET", "/metrics").body.decode())
+
+
+def test_archive(node):
+    expect(0, f"Log archive for {FAR}: nothing has been archived.", [node], "status")
+    expect_alert(node.metrics(), True, ARCHIVE_ALERT)
+    now_ms = json.loads(schedule(node, "claim", "a", "--name", FAR, "--archive", "-o", "json"))[
+        "time_ms"
+    ]
+    for ahead_s, is_overdue in ((-400, True), (8 * 3600, True), (0, False)):
+        schedule(node, "archived", str(now_ms + 1000 * ahead_s), "--name", FAR)
+        expect(0, " old (overdue).\n" if is_overdue else " old.\n", [node], "status")
+        expect_alert(node.metrics(), is_overdue, ARCHIVE_ALERT)
+
+
+def test_unnamed(node):
+    """Checks that an old record without a name raises the alert, unless a named schedule has the same directory."""
+    schedule(node, "record", "/other/0", "--bytes", "1", "--duration", "9d")
+    expect_alert(node.metrics(), True)
+    schedule(node, "forget")
+    assert set(overdue(node)) == {"near", FAR}
+    schedule(node, "record", "/near/0", "--bytes", "1", "--duration", "9d")
+    expect_alert(node.metrics(), False)
+
+
+def test_restart_and_restore(node):
+    path = os.path.join(node.cluster.dir, "backup")
+    expect(0, "Saved", [node], "backup", path)
+    with Cluster(1) as new:
+        expect(0, "Restored", new.nodes, "restore", path)
+        assert overdue(new.nodes[0]) == overdue(new.nodes[0], "archives") == {}
+    node.kill()
+    node.cluster.wait_ready([node.start()])
+    wait_for(
+        lambda: (overdue(node), overdue(node, "archives"))
+        == ({"near": False, FAR: False}, {FAR: False}),
+        20,
+        "the schedules",
+    )
+
+
+def test_forget(node):
+    schedule(node, "archived", "1", "--name", "near")
+    schedule(node, "forget", FAR, "--archive")
+    schedule(node, "forget", FAR, "--archive", code=NOT_FOUND)
+    schedule(node, "forget", "near")
+    assert (overdue(node), overdue(node, "archives")) == ({FAR: False}, {})
+    schedule(node, "forget", FAR)
+
+
+def test_limit(node):
+    """Lets all nodes claim more new names than the limit allows, at the same time."""
+
+    def claim_all(other):
+        return [
+            post(other, "claim", {"name": f"d{i}", "holder": other.address, "ttl": 3600}).status
+            for i in range(SCHEDULES_MAX + 1)
+        ]
+
+    with ThreadPoolExecutor() as pool:
+        statuses = [sorted(each) for each in zip(*pool.map(claim_all, node.cluster.nodes))]
+    assert statuses == [[200, 412, 412]] * SCHEDULES_MAX + [[409] * 3], statuses
+    schedule(
+        node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="schedule forget"
+    )
+    schedule(node, "claim", "a", "--name", "more", code=1, text="too_many_schedules")
+    schedule(node, "claim", "a")
+    schedule(node, "forget", "d3")
+    schedule(node, "claim", "a", "--name", "more")
+
+
+def main():
+    with Cluster(3) as cluster:
+        for test in (
+            test_mistakes,
+            test_claims,
+            test_records,
+            test_archive,
+            test_unnamed,
+            test_restart_and_restore,
+            test_forget,
+            test_limit,
+        ):
+            test(cluster.nodes[0])
+            print("ok", test.__name__, flush=True)
+    print("schedules: each destination and each archive had its own claim, record and alert")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,300 @@
+"""Moves data from a real etcd with `trilith backup --etcd`, and back with the commands of docs/etcd.md.
+
+etcd_move.py [CASE...]
+"""
+
+import contextlib
+import glob
+import os
+import re
+import select
+import socket
+import socketserver
+import subprocess
+import threading
+import time
+
+from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
+from lib.etcd_api import EXHAUSTED, OUT_OF_RANGE, EtcdGateway, Grpc, expect_error, prefix, put_all
+from lib.etcd_server import running_etcd
+from lib.etcdctl import ENVIRONMENT, Etcdctl
+from lib.secured import MIB, TIMEOUT, Certificate, run
+
+ALL = {"key": b"\0", "range_end": b"\0"}
+KEYS = [b"key/%04d" % number for number in range(1100)]  # more than one page of make-mirror
+VALUE_BYTES_MAX = 2 * MIB
+
+
+def text_of(path):
+    with open(os.path.join(ROOT, path)) as file:
+        return file.read()
+
+
+KEY_BYTES_MAX = int(
+    re.search(r"#define KEY_BYTES_MAX (\d+)", text_of("include/trilith/wire/row.h"))[1]
+)
+
+
+def backup(url, path, *options, code=0, **variables):
+    """Runs backup --etcd, checks its exit code and that a failure leaves no output, and returns its messages."""
+    if os.path.exists(path):
+        os.remove(path)
+    done = subprocess.run(
+        [program("trilith"), "backup", "--etcd", url, *options, path],
+        capture_output=True,
+        text=True,
+        env={**ENVIRONMENT, **variables},
+        timeout=3 * TIMEOUT,
+    )
+    assert done.returncode == code and not done.stdout, done
+    assert glob.glob(path + "*") == ([] if code else [path])
+    return done.stderr
+
+
+def restore(cluster, path):
+    done = run_trilith(cluster.nodes, "restore", path)
+    assert done.returncode == 0, done
+    cluster.wait_ready()
+
+
+def exported(path):
+    return subprocess.check_output(
+        [program("trilith"), "export", "--backup", path], stderr=subprocess.DEVNULL
+    )
+
+
+@contextlib.contextmanager
+def intercepting(etcd, action):
+    """Yields the URL of a proxy to etcd, which calls `action` and drops the connection when the second page of KEYS is
+    first requested."""
+    actions = [action]
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection(
+                (etcd.host, etcd.port)
+            ) as server:
+                while data := (source := select.select([self.request, server], [], [])[0][0]).recv(
+                    MIB
+                ):
+                    if source is self.request and b"key/" in data and actions:
+                        actions.pop()()
+                        return
+                    (self.request if source is server else server).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as proxy:
+        threading.Thread(target=proxy.serve_forever, args=(0.05,)).start()
+        try:
+            yield f"http://127.0.0.1:{proxy.server_address[1]}"
+        finally:
+            proxy.shutdown()
+    assert not actions, "the backup has asked for no second page"
+
+
+def keys_and_leases():
+    """Checks that keys and leases arrive unchanged, and that every revision of etcd is compacted afterwards."""
+    with Cluster(1) as cluster, running_etcd(
+        cluster, f"--max-request-bytes={4 * MIB}"
+    ) as etcd, EtcdGateway(etcd) as old:
+        url, path = f"http://{etcd.address}", os.path.join(cluster.dir, "backup")
+        assert "Saved 0 keys" in backup(url, path)
+        leases = [old.must("grant", ID=number, TTL=1000)["ID"] for number in (0, -5, 7)]
+        put_all(old, KEYS, b"first")
+        put_all(old, [b"\0", b"\0\0", b"\xff", *KEYS[::7]])
+        old.must("put", key=b"large", value=os.urandom(VALUE_BYTES_MAX))
+        old.must("put", key=b"l" * KEY_BYTES_MAX, lease=leases[0])
+        for number, key in enumerate(KEYS[:20]):
+            old.must("put", key=key, lease=leases[number % 2])
+        old.must("delete", key=KEYS[500])
+        wait_for(lambda: old.must("timetolive", ID=7)["TTL"] < 998, TIMEOUT, "the leases to age")
+        wanted = old.must("range", **ALL)
+        assert "warning" not in backup(url, path, TRILITH_TOKEN_FILE="/nowhere")
+        later = old.must("put", key=b"later")["header"]["revision"]
+        restore(cluster, path)
+        with Grpc(cluster.leader()) as new:
+            assert new.must("range", **ALL)["kvs"] == wanted["kvs"]
+            assert sorted(lease["ID"] for lease in new.must("leases")["leases"]) == sorted(leases)
+            for lease in leases:
+                here, there = (
+                    client.must("timetolive", ID=lease, keys=True) for client in (new, old)
+                )
+                assert there["TTL"] <= here["TTL"] < 998 and here.get("keys", []) == sorted(
+                    there.get("keys", [])
+                ), (here, there)
+                assert new.must("keepalive", ID=lease)["TTL"] == 1000
+            for revision in (wanted["header"]["revision"], later, later + 10**8):
+                expect_error(
+                    new.call("range", key=b"later", revision=revision), OUT_OF_RANGE, "compacted"
+                )
+                assert (
+                    new.watch(key=b"later", start_revision=revision + 1).read()["compact_revision"]
+                    > revision
+                )
+            new.must("revoke", ID=-5)
+            assert new.must("range", **ALL, count_only=True)["count"] == wanted["count"] - 10
+
+        assert "TMPDIR must name" in backup(url, "-", code=1, TMPDIR="/nowhere")
+        old.must("put", key=b"m" * (KEY_BYTES_MAX + 1))
+        old.must("put", key=b"too\nlarge", value=bytes(VALUE_BYTES_MAX + 1))
+        for target in (path, "-"):
+            lines = backup(url, target, code=1).splitlines()
+            assert f"mmm...: the key has {KEY_BYTES_MAX + 1} bytes" in lines[0], lines
+            assert f"too%0Alarge: the value has {VALUE_BYTES_MAX + 1} bytes" in lines[1] and lines[
+                2
+            ].endswith(": 2"), lines
+
+
+def meanwhile():
+    """Checks writes, the end of a lease, a compaction, a hung connection and the death of etcd between two pages."""
+    with Cluster(1) as cluster, running_etcd(cluster) as etcd, Grpc(etcd) as old:
+        path = os.path.join(cluster.dir, "backup")
+        put_all(old, KEYS[:100], b"first")
+        wanted = old.must("range", **ALL)["kvs"]
+        revision = old.must("put", key=b"leased", lease=old.must("grant", ID=1, TTL=1000)["ID"])[
+            "header"
+        ]["revision"]
+
+        def write():
+            put_all(old, KEYS[90:110], b"second")
+            old.must("delete", key=KEYS[80])
+            old.must("revoke", ID=1)
+
+        with intercepting(etcd, write) as url:
+            messages = backup(url, path)
+        assert re.search(
+            rf"etcd was written to .* {revision} .* {revision + 3}\nSaved 101 keys", messages
+        ), messages
+        restore(cluster, path)
+        with Grpc(cluster.leader()) as new:
+            wait_for(
+                lambda: "kvs" not in new.must("range", key=b"leased"),
+                TIMEOUT,
+                "the revoked lease to end",
+            )
+            assert new.must("range", **ALL)["kvs"] == wanted
+        with intercepting(
+            etcd,
+            lambda: old.must("compact", revision=old.must("put", key=b"a")["header"]["revision"]),
+        ) as url:
+            assert "has been compacted; stop the programs" in backup(url, path, code=1)
+        finished = threading.Event()
+        with intercepting(etcd, lambda: finished.wait(TIMEOUT)) as url:
+            backup(url, path, "--timeout=3s")
+            finished.set()
+        with intercepting(etcd, etcd.kill) as url:
+            backup(url, path, "--timeout=3s", code=5)
+
+
+def secured():
+    """Checks TLS, client certificates and users, on an etcd without the JSON gateway."""
+    with Cluster(1, start=False) as cluster:
+        ca, other_ca = (Certificate(cluster.dir, name) for name in ("ca", "other"))
+        server = Certificate(cluster.dir, "server", ca, usage="serverAuth")
+        root, guest = (
+            ["--client-cert", each.file, "--client-key", each.key_file]
+            for each in (
+                Certificate(cluster.dir, name, ca, usage="clientAuth") for name in ("root", "guest")
+            )
+        )
+        url, path = f"https://127.0.0.1:{free_ports(1)[0]}", os.path.join(cluster.dir, "backup")
+        with running_etcd(
+            cluster,
+            "--cert-file",
+            server.file,
+            "--key-file",
+            server.key_file,
+            "--trusted-ca-file",
+            ca.file,
+            "--client-cert-auth",
+            "--enable-grpc-gateway=false",
+            "--bcrypt-cost=4",
+            more_urls=[url],
+        ) as etcd:
+            with Grpc(etcd) as old:
+                put_all(old, KEYS, b"v" * 300)
+            plain = f"http://{etcd.address}"
+            backup(plain, path)
+            wanted = exported(path)
+            assert "certificate" in backup(url, path, "--ca", other_ca.file, *root, code=5)
+            assert "--client-cert" in backup(url, path, "--ca", ca.file, code=5)
+            assert "scheme" in backup(url.replace("https", "http"), path, code=5)
+            for words in (
+                "user add root --new-user-password a:b",
+                "role add root",
+                "user grant-role root root",
+                "auth enable",
+            ):
+                Etcdctl([etcd])(*words.split())
+            assert "permission denied" in backup(url, path, "--ca", ca.file, *guest, code=1)
+            assert "ETCDCTL_USER" in backup(plain, path, code=1)
+            assert "authentication failed" in backup(plain, path, code=1, ETCDCTL_USER="root:a")
+            backup(url, path, "--ca", ca.file, *root)
+            assert exported(path) == wanted
+            backup(plain, path, ETCDCTL_USER="root:a:b")
+            assert exported(path) == wanted
+        for words in (
+            [""],
+            [f"{url},{url}"],
+            [f"{url}/v3"],
+            ["http://a:b@c"],
+            [plain, "--ca", ca.file],
+            [url, "--dir=d"],
+            [url, "--token-file=t"],
+        ):
+            backup(words[0], path, *words[1:], code=2)
+
+
+def way_back():
+    """Runs the manual's commands on a store that exceeds one response."""
+    script = re.search(
+        r"^## Moving back to etcd$.*?^```sh\n(.*?)^```",
+        text_of("docs/etcd.md"),
+        re.DOTALL | re.MULTILINE,
+    )[1]
+    with Cluster(1) as cluster, running_etcd(cluster) as etcd, Grpc(cluster.leader()) as old, Grpc(
+        etcd
+    ) as new:
+        node = cluster.leader()
+        put_all(old, [b"\0", b"\xff", *KEYS], b"\0small")
+        for number in range(129):
+            assert (
+                node.request("PUT", f"/v1/kv/large/{number:03}", bytes([number]) * MIB).status
+                == 201
+            )
+        expect_error(old.call("range", **ALL), EXHAUSTED, "128 MiB")
+        began = time.monotonic()
+        old.must("put", key=b"-leased key", value=b"v", lease=old.must("grant", TTL=1000)["ID"])
+        path = (
+            os.path.dirname(os.path.abspath(program("trilith"))) + os.pathsep + os.environ["PATH"]
+        )
+        subprocess.run(
+            ["timeout", str(5 * TIMEOUT), "bash", "-c", script],
+            cwd=cluster.dir,
+            check=True,
+            env={**ENVIRONMENT, "PATH": path, "OLD": node.address, "NEW": etcd.address},
+        )
+        assert "kvs" not in old.must("range", key=b"mirror-marker")
+        leased = new.must("range", key=b"-leased key")["kvs"][0]
+        ttl = new.must("timetolive", ID=leased["lease"])["grantedTTL"]
+        assert leased["value"] == b"v" and 1000 - (time.monotonic() - began) <= ttl <= 1000, (
+            leased,
+            ttl,
+        )
+        assert {
+            row["key"]: row["value"] for row in new.must("range", **prefix(b"key/"))["kvs"]
+        } == dict.fromkeys(KEYS, b"\0small")
+        for number in range(129):
+            assert (
+                new.must("range", key=b"large/%03d" % number)["kvs"][0]["value"]
+                == bytes([number]) * MIB
+            ), number
+        assert new.must("range", **ALL, count_only=True)["count"] == len(KEYS) + 132
+        # This backup meets 36 large values after many small ones, so it must shrink its pages.
+        new.must("delete", key=b"large/036", range_end=b"large0")
+        assert f"Saved {len(KEYS) + 39} keys" in backup(
+            etcd.address, os.path.join(cluster.dir, "backup")
+        )
+
+
+if __name__ == "__main__":
+    run("etcd_move", __doc__, (keys_and_leases, meanwhile, secured), (way_back,))

@@ -1,0 +1,413 @@
+"""Tests etcd's API for long-lived clients and for probes, with Python's gRPC library and npm's etcd3.
+
+A function whose name begins with `check` also runs against the installed etcd, which confirms its expectations.
+
+etcd_streams.py [CASE...]
+"""
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
+
+import os
+import subprocess
+import time
+
+from lib import npm
+from lib.cluster import ROOT, Cluster, wait_for
+from lib.etcd_api import (
+    DENIED,
+    INVALID,
+    NOT_FOUND,
+    UNAUTHENTICATED,
+    UNAVAILABLE,
+    UNIMPLEMENTED,
+    Gateway,
+    Grpc,
+    error_of,
+    expect_error,
+    message_of,
+    prefix,
+    to_json,
+)
+from lib.etcd_grpcio import Grpcio
+from lib.etcd_server import is_healthy, running_etcd
+from lib.http2 import Client, fields_of
+from lib.needs import has
+from lib.secured import MIB, PATIENCE, TIMEOUT, add_token, ask, run, stop, wait_live, wait_logged
+
+ETCD3_VERSION = "1.1.2"
+END = error_of(0, "")
+SERVING, NOT_SERVING = {"status": "SERVING"}, {"status": "NOT_SERVING"}
+METRICS = (
+    "etcd_server_has_leader",
+    "etcd_server_leader_changes_seen_total",
+    "etcd_server_proposals_failed_total",
+    "etcd_server_quota_backend_bytes",
+    "etcd_mvcc_db_total_size_in_bytes",
+    "etcd_mvcc_db_total_size_in_use_in_bytes",
+)
+
+
+def create(key, **fields):
+    return {"create_request": {"key": key, **fields}}
+
+
+def cancel(number):
+    return {"cancel_request": {"watch_id": number}}
+
+
+def put(client, key, value=b"1"):
+    return client.must("put", key=key, value=value)["header"]["revision"]
+
+
+def keys_of(response):
+    return [event["kv"]["key"] for event in response["events"]]
+
+
+# ---- tests of watch streams ----
+
+
+def check_half_closed_watch(node):
+    with Grpcio(node) as client:
+        stream = client.watch(key=b"half")
+        stream.half_close()
+        for _ in range(2):
+            put(client, b"half")
+            assert keys_of(stream.read()) == [b"half"]
+
+
+def end_half_closed_streams(node):
+    """Checks that a node ends a half-closed stream that has no watches left. etcd leaves such streams open, but Trilith
+    allows only 4,096 streams per connection."""
+    with Grpcio(node) as client:
+        stream = client.watch(key=b"half")
+        stream.send(cancel(0))
+        stream.send({"progress_request": {}})
+        stream.half_close()
+        assert stream.read()["canceled"] and stream.read()["watch_id"] == -1
+        assert stream.read() == END
+    with Grpc(node) as client:
+        requests = message_of("watch", create(b"half")) + message_of("watch", cancel(0))
+        for _ in range(9):
+            for stream in [client.start("watch", requests) for _ in range(500)]:
+                assert (
+                    stream.read()["created"] and stream.read()["canceled"] and stream.read() == END
+                )
+        put(client, b"half")
+
+
+def check_idle_notifications(node):
+    """Checks that an idle watch gets a progress notification every 2 s, but only with progress_notify."""
+    with Grpcio(node) as client:
+        began = time.monotonic()
+        stream = client.watch(key=b"idle")
+        stream.send(create(b"idle", progress_notify=True))
+        revision = stream.read()["header"]["revision"]
+        for _ in range(2):
+            response = stream.read()
+            assert (
+                response == {"header": response["header"], "watch_id": 1}
+                and response["header"]["revision"] == revision
+            )
+        assert time.monotonic() - began >= 4
+
+
+def check_fragments(node):
+    """Checks that a watch with `fragment` receives a revision of 5 MiB in several responses."""
+    keys = [b"large/%d" % number for number in range(5)]
+    with Grpcio(node) as client, Gateway(node) as gateway:
+        for key in keys:
+            put(client, key, bytes(MIB))
+        streams = [
+            each.watch(**prefix(b"large/"), prev_kv=True, fragment=True)
+            for each in (client, gateway)
+        ]
+        whole = gateway.watch(**prefix(b"large/"), prev_kv=True)
+        revision = client.must("txn", success=[{"request_put": {"key": key}} for key in keys])[
+            "header"
+        ]["revision"]
+        for stream in streams:
+            parts = [stream.read()]
+            while parts[-1].get("fragment"):
+                parts.append(stream.read())
+            assert len(parts) > 1 and all(
+                part["header"]["revision"] == revision for part in parts
+            ), str(parts)[:500]
+            events = [event for part in parts for event in part["events"]]
+            assert [(event["kv"]["key"], event["prev_kv"]["value"]) for event in events] == [
+                (key, bytes(MIB)) for key in keys
+            ]
+        put(client, b"large/next")
+        assert all(
+            "fragment" not in (response := stream.read()) and keys_of(response) == [b"large/next"]
+            for stream in streams
+        )
+        response = whole.read()
+        assert "fragment" not in response and keys_of(response)[: len(keys)] == keys
+
+
+def check_progress_after_put(node):
+    with Grpcio(node) as client:
+        stream = client.watch(key=b"quiet")
+        for _ in range(100):
+            revision = put(client, b"other")
+            stream.send({"progress_request": {}})
+            response = stream.read()
+            assert response["watch_id"] == -1 and response["header"]["revision"] >= revision, (
+                response,
+                revision,
+            )
+
+
+# ---- the JSON gateway ----
+
+
+def check_several_requests(node):
+    with Gateway(node) as gateway:
+        stream = gateway.open("watch", create(b"one"), create(b"two"), cancel(0))
+        responses = [stream.read() for _ in range(3)]
+        assert [
+            (each.get("watch_id", 0), "created" in each, "canceled" in each) for each in responses
+        ] == [(0, True, False), (1, True, False), (0, False, True)], responses
+        put(gateway, b"one")
+        put(gateway, b"two")
+        assert keys_of(stream.read()) == [b"two"]
+        leases = [(gateway.must("grant", TTL=ttl)["ID"], ttl) for ttl in (100, 200)] + [(12345, 0)]
+        stream = gateway.open("keepalive", *({"ID": number} for number, _ in leases))
+        assert [
+            ((response := stream.read())["ID"], response.get("TTL", 0)) for _ in leases
+        ] == leases
+        assert stream.read() == END
+
+
+def refuse_further_requests(node):
+    with Gateway(node) as gateway:
+        first = to_json(create(b"one"))
+        for rest, text in (
+            (b"{", "JSON"),
+            (b",{}", "JSON"),
+            (b"[]", "JSON"),
+            (to_json(create(bytes(50000))), "too large"),
+        ):
+            stream = gateway.open_body("watch", first + rest)
+            assert stream.read()["created"]
+            expect_error(stream.read(), INVALID, text)
+        expect_error(gateway.post("range", to_json({"key": b"one"}) * 2), INVALID, "JSON")
+        # Send 20,000 empty requests first, so that parsing the body spans many iterations of the event loop.
+        stream = gateway.open_body("watch", b"{}" * 20000 + first + to_json(cancel(0)))
+        assert stream.read()["created"] and stream.read()["canceled"] and stream.read() == END
+
+
+# ---- probes and maintenance ----
+
+
+def check_unknown_calls(node):
+    """Checks that an unknown gRPC method gets UNIMPLEMENTED before the client has finished its request."""
+    with Grpcio(node) as client:
+        for path in (
+            "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+            "/etcdserverpb.KV/None",
+            "/grpc.health.v1.Health/None",
+            "/v1/status",
+            "/v3/watch",
+        ):
+            expect_error(client.open_path(path).read(), UNIMPLEMENTED)
+
+
+def watch_health(client, **request):
+    stream = client.open("health_watch", request)
+    stream.half_close()
+    return stream
+
+
+def check_health(node):
+    with Grpcio(node, is_plain=True) as client:
+        assert client.call("health") == SERVING and watch_health(client).read() == SERVING
+        expect_error(client.call("health", service="other"), NOT_FOUND, "unknown service")
+        assert watch_health(client, service="other").read() == {"status": "SERVICE_UNKNOWN"}
+    assert ask(node, {}, "GET", "/health?serializable=true", tls=None).json()["health"] == "true"
+
+
+def probe_without_host(node):
+    """Checks that health probes work without a host name in the request. This is not run against etcd, whose version
+    3.4 lacks /livez and /readyz."""
+    with Client(node) as client:
+        for path, status in (
+            ("/livez", 200),
+            ("/readyz", 200),
+            ("/health", 200),
+            ("/v1/status", 400),
+        ):
+            assert client.wait(client.begin(fields_of("GET", path)[:3])).status == status, path
+        for path in ("/livez?verbose", "/livez?verbose=true"):
+            assert client.request("GET", path).body == b"[+]ping ok\nok\n"
+
+
+def defragment(client):
+    """Defragments the database and returns its new size."""
+    client.must("defragment")
+    return client.must("status")["dbSize"]
+
+
+def check_defragment(node):
+    with Grpcio(node) as client:
+        for number in range(8):
+            put(client, b"waste/%d" % number, bytes(MIB))
+        before = defragment(client)
+        client.must(
+            "compact", revision=client.must("delete", **prefix(b"waste/"))["header"]["revision"]
+        )
+        assert before > 8 * MIB
+        # Defragmentation is repeated, because etcd compacts in the background.
+        wait_for(lambda: defragment(client) < before - 7 * MIB, 10, "a smaller file", node)
+        metrics = node.metrics()
+        leader, changes, failed, quota, size, used = (metrics[name] for name in METRICS)
+        assert (
+            (leader, failed) == (1, 0)
+            and changes >= 1
+            and 0 < used <= size < before - 7 * MIB < quota
+        ), metrics
+        assert (
+            node.request("POST", "/v3/maintenance/defragment", b"{}", timeout=TIMEOUT).status == 200
+        )
+
+
+CHECKS = (
+    check_half_closed_watch,
+    check_idle_notifications,
+    check_fragments,
+    check_several_requests,
+    check_unknown_calls,
+    check_health,
+    check_defragment,
+)
+
+
+def control():
+    with Cluster(0) as cluster, running_etcd(
+        cluster, "--experimental-watch-progress-notify-interval", "2s"
+    ) as etcd:
+        for check in (*CHECKS, check_progress_after_put):
+            check(etcd)
+
+
+def one_node():
+    with Cluster(1, ["--watch-progress-interval", "2s"]) as cluster:
+        for check in (
+            *CHECKS,
+            end_half_closed_streams,
+            refuse_further_requests,
+            probe_without_host,
+        ):
+            check(cluster.nodes[0])
+        stop(*cluster.nodes)
+
+
+def follower():
+    """Checks that etcd's liveness probes succeed without a quorum, but not before the node has joined a cluster."""
+    with Cluster(3, ["--election-timeout", "1s"], start=False) as cluster:
+        first, *others = cluster.nodes
+        wait_live(first.start())
+        assert first.request("GET", "/health?serializable=true").status == 503
+        with Grpcio(first) as client:
+            stream = watch_health(client)
+            assert stream.read() == client.call("health") == NOT_SERVING
+            for node in others:
+                node.start()
+            assert stream.read() == SERVING
+        cluster.wait_ready()
+        node = cluster.followers()[0]
+        check_progress_after_put(node)
+        for other in cluster.nodes:
+            if other is not node:
+                other.kill()
+        wait_for(
+            lambda: node.metrics()["etcd_server_has_leader"] == 0,
+            30,
+            "the loss of the leader",
+            node,
+        )
+        with Grpcio(node) as client:
+            failed = node.metrics()["etcd_server_proposals_failed_total"]
+            expect_error(client.call_once("put", {"key": b"a"}), UNAVAILABLE)
+            assert node.metrics()["etcd_server_proposals_failed_total"] == failed + 1
+            for query, status in (
+                ("exclude=NOSPACE&serializable=true", 200),
+                ("serializable=false", 503),
+            ):
+                assert (
+                    node.request("GET", f"/health?{query}", timeout=TIMEOUT).status == status
+                ), query
+            stream = watch_health(client)
+            assert stream.read() == SERVING
+            stop(node)
+            expect_error(stream.read(), UNAVAILABLE)
+
+
+def secured():
+    with Cluster(1, secured=True) as cluster:
+        node = cluster.nodes[0]
+        check_health(node)
+        check_unknown_calls(node)
+        with Grpcio(node, is_plain=True) as client:
+            assert "code" in client.call("members")
+        for token, code in (
+            (None, UNAUTHENTICATED),
+            (add_token(node, "writer", write=[""]), DENIED),
+            (cluster.keys.root, None),
+        ):
+            with Grpcio(node, token) as client:
+                assert client.call("defragment").get("code") == code
+        defrag = node.request("GET", "/v1/status").json()["defrag"]
+        assert (defrag["number"], defrag["running"]) == (1, False), defrag
+        wait_logged(
+            node, "name=root method=POST path=/etcdserverpb.Maintenance/Defragment status=200"
+        )
+        stop(node)
+
+
+# ---- the npm package etcd3 ----
+
+
+def check_etcd3(node, modules):
+    """Runs etcd_streams.js, and restarts the node when that script prints "restart"."""
+    environment = {
+        name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")
+    }
+    with subprocess.Popen(
+        ["node", os.path.join(ROOT, "tests/system/etcd/etcd_streams.js"), node.address],
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        env={**environment, "NODE_PATH": modules},
+    ) as script:
+        try:
+            assert script.stdout.readline() == "restart\n"
+            command = node.process.args
+            node.kill()
+            with open(node.log, "ab") as log:
+                node.process = subprocess.Popen(
+                    command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
+                )
+            wait_for(lambda: is_healthy(node), PATIENCE, "the restart", node)
+            with Grpcio(node) as client:
+                put(client, b"watched", b"after")
+            script.communicate("\n", 3 * TIMEOUT)
+            assert script.returncode == 0
+        finally:
+            script.kill()
+
+
+def etcd3():
+    if not has("npm"):
+        return
+    modules = npm.install(f"etcd3@{ETCD3_VERSION}")
+    with Cluster(1) as cluster, running_etcd(cluster) as etcd:
+        for node in (etcd, cluster.nodes[0]):
+            check_etcd3(node, modules)
+
+
+def main():
+    run("etcd_streams", __doc__, (control, one_node, follower, secured, etcd3))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,132 @@
+"""Checks the archive of scripts/build-archive.
+
+Unpacked in another directory, its programs load only glibc from outside, and work with TLS. With --image IMAGE they run in a
+container of that image instead, which has no network and gets no further packages.
+"""
+
+import argparse
+import os
+import re
+import subprocess
+import tempfile
+
+from lib.cluster import BUILD, ROOT, base_directory, free_ports
+from lib.engine import docker
+
+GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
+
+# A shell script that tests the programs of the release archive. It runs in an empty directory, and its arguments are
+# the programs' directory and a free port.
+SESSION = """
+PATH=$1:$PATH
+export TRILITH_ENDPOINTS=127.0.0.1:$2 TRILITH_TOKEN_FILE=keys/root.token
+trilith-backup --help >/dev/null
+trilith init keys >/dev/null
+trilith init other >/dev/null
+trilithd --address "$TRILITH_ENDPOINTS" --view "$TRILITH_ENDPOINTS" --data-dir data --secret-file keys/secret 2>log &
+node=$!
+trap 'kill $node; wait $node || { cat log >&2; exit 1; }' EXIT
+until grep -qs ' event=ready' log; do kill -0 $node; sleep 0.1; done
+trilith --ca keys/ca.pem put stone granite >/dev/null
+if trilith --ca other/ca.pem get stone; then exit 1; fi
+if TRILITH_ENDPOINTS=https://$TRILITH_ENDPOINTS trilith get stone; then exit 1; fi
+trilith --ca keys/ca.pem get stone
+"""
+
+# A shell script that makes a backup through a symbolic link, without the release archive's programs in PATH. It needs
+# zstd, which minimal container images lack.
+BACKUP = """
+mkdir backups
+touch empty.conf
+ln -s "$1/trilith-backup" link
+PATH=${PATH#*:} TRILITH_CA=keys/ca.pem BACKUP_DESTINATION=$PWD/backups ./link run --config empty.conf >&2
+zstd -dc backups/*.backup.zst | trilith verify - >&2
+test -f "$1/../share/man/man1/trilith-backup.1"
+"""
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300, **options)
+    assert done.returncode == 0, done
+    return done.stdout.strip()
+
+
+def only_glibc_comes_from_outside(top):
+    for name in ("trilithd", "trilith"):
+        libraries = dict(
+            re.findall(
+                r"(\S+) => (.*?)(?: \(0x\w+\))?$", run("ldd", f"{top}/bin/{name}"), re.MULTILINE
+            )
+        )
+        assert "libssl.so.3" in libraries, libraries
+        for soname, path in libraries.items():
+            assert os.path.realpath(path).startswith(f"{top}/lib/") != bool(
+                GLIBC.fullmatch(soname)
+            ), (soname, path)
+
+
+def the_licenses_are_included(top):
+    names = os.listdir(f"{top}/share/licenses")
+    for part in ("trilith", "h2o", "libssl", "libcurl", "chart.js", "SOURCES"):
+        assert any(part in name for name in names), (part, names)
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--image", help="a Docker image, such as debian:trixie-slim")
+    image = parser.parse_args().image
+    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+        archive = run(
+            os.path.join(ROOT, "scripts", "build-archive"), BUILD, os.path.join(directory, "out")
+        )
+        if image:
+            unpack = (
+                "mkdir /opt/t /var/tmp/t; tar -xzf - -C /opt/t --strip-components=1; cd /var/tmp/t"
+            )
+            with open(archive, "rb") as file:
+                value = docker(
+                    "run",
+                    "--rm",
+                    "--interactive",
+                    "--network",
+                    "none",
+                    "--env",
+                    "TRILITH_ALLOW_ANY_FS=yes",
+                    image,
+                    "timeout",
+                    "120",
+                    "sh",
+                    "-ec",
+                    unpack + SESSION,
+                    "sh",
+                    "/opt/t/bin",
+                    "8080",
+                    stdin=file,
+                )
+        else:
+            top = os.path.join(os.path.realpath(directory), "another place")
+            os.mkdir(top)
+            run("tar", "-xzf", archive, "-C", top, "--strip-components=1")
+            only_glibc_comes_from_outside(top)
+            the_licenses_are_included(top)
+            value = run(
+                "timeout",
+                "120",
+                "sh",
+                "-ec",
+                SESSION + BACKUP,
+                "sh",
+                f"{top}/bin",
+                str(free_ports(1)[0]),
+                cwd=directory,
+            )
+        assert value == "granite", value
+    print(
+        f"archive: a secured node and the command line work {f'in {image}' if image else 'with only glibc from outside'}"
+    )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,363 @@
+"""Quick checks of the files that deploy a node: the systemd units, the package's configuration and the Kubernetes manifests.
+
+It also tests the notifications that the unit waits for. package.py and statefulset.py use these files in containers.
+"""
+
+import os
+import re
+import select
+import signal
+import socket
+import subprocess
+
+import yaml
+
+from lib.cluster import ROOT, Cluster, program, wait_for
+from lib.kubernetes import ZONE, environment_of
+
+TIMEOUT = 60
+# The package's trilith.conf omits the options that are only for the command line or for tests.
+NOT_IN_FILE = {
+    "config",
+    "check-config",
+    "help",
+    "usage",
+    "version",
+    "allow-any-fs",
+    "enable-fault-injection",
+}
+
+
+def read(name):
+    with open(os.path.join(ROOT, name)) as file:
+        return file.read()
+
+
+def write(directory, name, text):
+    with open(os.path.join(directory, name), "w") as file:
+        file.write(text)
+    return file.name
+
+
+def run(*command, **options):
+    done = subprocess.run(
+        command,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=TIMEOUT,
+        **options,
+    )
+    assert done.returncode == 0, (command, done.stdout)
+    return done.stdout
+
+
+def has_message(manager):
+    return bool(select.select([manager], [], [], 0)[0])
+
+
+def test_notifications(cluster):
+    """Checks the notifications that a node sends to systemd, while the node has no quorum."""
+    node = cluster.nodes[0]
+    # The socket is addressed through /proc, because the directory's path may be too long for a Unix socket.
+    path = f"/proc/{os.getpid()}/fd/{os.open(cluster.dir, os.O_RDONLY)}/notify"
+    for name in (path, f"@{os.path.basename(cluster.dir)}"):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.bind(name.replace("@", "\0"))
+            with socket.create_server((node.host, node.port + 10000)):
+                node.start(env={"NOTIFY_SOCKET": name})
+                wait_for(
+                    lambda: "event=start_delayed" in node.log_text(),
+                    20,
+                    "the node to wait for its peer port",
+                    node,
+                )
+                assert not has_message(manager)
+            manager.settimeout(TIMEOUT)
+            assert manager.recv(100) == b"READY=1"
+            socket.create_connection((node.host, node.port + 10000)).close()
+            assert node.request("GET", "/readyz").status == 503
+            assert node.kill(signal.SIGTERM) == 0
+            assert manager.recv(100) == b"STOPPING=1" and not has_message(manager)
+        os.unlink(node.log)
+    for name in (path + "-missing", "relative", "/" + "x" * 200):
+        node.start(env={"NOTIFY_SOCKET": name})
+        wait_for(lambda: "event=notify_failed" in node.log_text(), 20, "a warning", node)
+        assert node.request("GET", "/livez").status == 200 and node.kill(signal.SIGTERM) == 0
+        os.unlink(node.log)
+
+
+def test_configuration(cluster):
+    """Checks that debian/trilith.conf lists every option with a valid value, and that its defaults match --help."""
+    text, usage = read("debian/trilith.conf"), " ".join(run(program("trilithd"), "--help").split())
+    values = dict(re.findall(r"^#?([a-z0-9-]+) = (.*)", text, re.MULTILINE))
+    options = set(re.findall(r"--([a-z0-9-]+)", run(program("trilithd"), "--usage")))
+    assert set(values) == options - NOT_IN_FILE, set(values) ^ (options - NOT_IN_FILE)
+    for name, description in re.findall(r"--([a-z0-9-]+)=(.*?)(?= --[a-z0-9-]+\[?=|$)", usage):
+        if default := re.search(r"\((\w+)\)", description):
+            assert values[name] == default[1], (name, default[1])
+    assert re.findall(r"^([a-z0-9-]+) =", text, re.MULTILINE) == ["data-dir", "secret-file"]
+    text = re.sub(r"^#(?!join|replicas|tls-)(?=[a-z])", "", text, flags=re.MULTILINE)
+    text = text.replace("/etc/trilith/secret", cluster.keys.secret_file).replace(
+        "/var/lib/trilith", cluster.nodes[1].dir
+    )
+    run(program("trilithd"), "--check-config", "--config", write(cluster.dir, "trilith.conf", text))
+
+
+def test_build_dependencies():
+    installed = re.findall(r"^build +(\S+)", read("scripts/install-packages"), re.MULTILINE)
+    declared = re.findall(r"^ ([a-z0-9+.-]+)(?: <.*>)?,$", read("debian/control"), re.MULTILINE)
+    assert {name for name in installed if name.endswith("-dev")} == {
+        name for name in declared if name.endswith("-dev")
+    }
+
+
+def check_variables(cluster, variables):
+    paths = {
+        "TRILITH_DATA_DIR": cluster.nodes[1].dir,
+        "TRILITH_SECRET_FILE": cluster.keys.secret_file,
+        "TRILITH_ALLOW_ANY_FS": "yes",
+    }
+    assert "unknown_variable" not in run(
+        program("trilithd"), "--check-config", env={**variables, **paths}
+    )
+
+
+def test_manifests(cluster):
+    objects = {
+        (found["kind"], found["metadata"]["name"]): found["spec"]
+        for found in yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    }
+    pods = objects["StatefulSet", "trilith"]
+    names, pod = objects["Service", pods["serviceName"]], pods["template"]["spec"]
+    [container] = pod["containers"]
+    assert (
+        pods["podManagementPolicy"] == "Parallel"
+        and names["publishNotReadyAddresses"]
+        and names["clusterIP"] == "None"
+    )
+    for spec in objects.values():
+        assert (
+            spec["selector"].get("matchLabels", spec["selector"])
+            == pods["template"]["metadata"]["labels"]
+        ), spec
+    assert (
+        objects["PodDisruptionBudget", "trilith"]["maxUnavailable"] <= (pods["replicas"] - 1) // 2
+    )
+    assert "USER {runAsUser}:{runAsGroup}\n".format(**pod["securityContext"]) in read("Dockerfile")
+    assert not pod["enableServiceLinks"]
+
+    variables = environment_of(container, "trilith-0", "shop", {})
+    assert environment_of(container, "trilith-0", "shop", {ZONE: "east"})["TRILITH_ZONE"] == "east"
+    [spread] = pod["topologySpreadConstraints"]
+    assert spread["topologyKey"] == ZONE and spread["labelSelector"] == pods["selector"]
+    assert variables["TRILITH_VIEW"].split(",") == [
+        f"trilith-{i}.{pods['serviceName']}.shop.svc:8080" for i in range(pods["replicas"])
+    ]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    assert (
+        os.path.dirname(variables["TRILITH_DATA_DIR"])
+        == mounts[pods["volumeClaimTemplates"][0]["metadata"]["name"]]
+    )
+    assert os.path.dirname(variables["TRILITH_SECRET_FILE"]) == mounts["secret"]
+    check_variables(cluster, variables)
+
+    # Probe as the kubelet does, without TLS or a token. A node without a quorum must be live but not ready.
+    node = cluster.nodes[0].start()
+    wait_for(lambda: "event=listening" in node.log_text(), 20, "the node to listen", node)
+    cluster.tls, cluster.headers = None, {}
+    for probe, status in (("startupProbe", 200), ("livenessProbe", 200), ("readinessProbe", 503)):
+        assert node.request("GET", container[probe]["httpGet"]["path"]).status == status, probe
+
+
+def test_zones(cluster):
+    """Checks that each StatefulSet of the multi-zone manifest is pinned to its nodes' zone, and otherwise matches the
+    basic manifest."""
+
+    def common_part(spec):
+        pod = spec["template"]["spec"]
+        [container] = pod["containers"]
+        variables = [
+            entry
+            for entry in container["env"]
+            if entry["name"] not in ("TRILITH_VIEW", "TRILITH_SHARDS")
+        ]
+        return (
+            {**spec, "replicas": 0, "selector": 0, "template": 0, "updateStrategy": 0},
+            {**container, "env": variables},
+            {**pod, "containers": 0, "nodeSelector": 0, "topologySpreadConstraints": 0},
+        )
+
+    *others, model = yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    *same_others, sets = yaml.safe_load_all(read("deploy/kubernetes-zones.yml"))
+    assert same_others == others
+    zones, views = {}, set()
+    for found in sets["items"]:
+        spec = found["spec"]
+        pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
+        assert common_part(spec) == common_part(model["spec"])
+        assert spec["updateStrategy"] == {"type": "OnDelete"}
+        assert (
+            spec["selector"]["matchLabels"]
+            == labels
+            == {**model["spec"]["selector"]["matchLabels"], **pod["nodeSelector"]}
+        )
+        for i in range(spec["replicas"]):
+            variables = environment_of(
+                pod["containers"][0], f"{found['metadata']['name']}-{i}", "shop", labels
+            )
+            assert variables["TRILITH_ZONE"] == pod["nodeSelector"][ZONE]
+            zones[variables["TRILITH_ADDRESS"]] = variables["TRILITH_ZONE"]
+            views.add(variables["TRILITH_VIEW"])
+    [view] = views
+    assert sorted(view.split(",")) == sorted(zones) and len(set(zones.values())) == 3
+    assert len(zones) == 3 * int(variables["TRILITH_SHARDS"])
+    check_variables(cluster, variables)
+
+
+def test_cron_job(directory):
+    """Checks that the backup pod has a node's security restrictions, does not match the nodes' selector, and has valid
+    settings."""
+    *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    model = nodes["spec"]["template"]["spec"]
+    pod = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"][
+        "template"
+    ]
+    [container], [node] = pod["spec"]["containers"], model["containers"]
+    assert not nodes["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    assert container["securityContext"] == node["securityContext"]
+    assert {**pod["spec"]["securityContext"], "fsGroupChangePolicy": "OnRootMismatch"} == model[
+        "securityContext"
+    ]
+    variables = environment_of(container, "backup", "shop", {})
+    assert variables["TRILITH_ENDPOINTS"].removesuffix(":8080") in environment_of(
+        node, "trilith-0", "shop", {}
+    )["TRILITH_ALIAS"].split(",")
+    run(
+        f"{ROOT}/scripts/{container['command'][0]}",
+        "list",
+        "--config",
+        write(directory, "backup.conf", ""),
+        env={
+            **variables,
+            "BACKUP_DESTINATION": directory,
+            "PATH": os.path.dirname(os.path.abspath(program("trilith")))
+            + os.pathsep
+            + os.environ["PATH"],
+        },
+    )
+
+
+def test_archiver():
+    """Checks that the archiver's pod is the backup pod with another command, and that only its Deployment selects it."""
+    job = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"][
+        "template"
+    ]["spec"]
+    spec = yaml.safe_load(read("deploy/kubernetes-archive.yml"))["spec"]
+    pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
+    [spread], [container] = pod.pop("topologySpreadConstraints"), job["containers"]
+    assert (
+        spec["selector"]["matchLabels"]
+        == spread["labelSelector"]["matchLabels"]
+        == labels
+        == {"app.kubernetes.io/name": "trilith-archive"}
+    )
+    del job["restartPolicy"]
+    container.update(
+        name="archive",
+        command=["trilith-backup", "archive"],
+        env=[{"name": "BACKUP_CONTINUOUS", "value": "yes"}, *container["env"]],
+    )
+    assert pod == job
+
+
+def rate_unit(directory, name, text):
+    """Verifies a systemd unit and returns its security rating. The program is replaced by /bin/true, because
+    `systemd-analyze verify` requires it to exist."""
+    unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S+", "=/bin/true", text))
+    assert name not in (output := run("systemd-analyze", "verify", "--man=no", unit)), output
+    return re.search(
+        rf"exposure level for {name}: (\S+)",
+        run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit),
+    )[1]
+
+
+def test_units(directory):
+    """Checks that the systemd template unit differs from trilith.service only in its name and paths. Returns their
+    security rating."""
+    unit, template = read("debian/trilith.service"), run(
+        "sed", "-f", "debian/template-unit.sed", "debian/trilith.service", cwd=ROOT
+    )
+    assert {"StartLimitIntervalSec=0", "Restart=always", "RestartPreventExitStatus=2 3"} <= set(
+        unit.splitlines()
+    )
+    changed = [
+        new
+        for old, new in zip(unit.splitlines(), template.splitlines(), strict=True)
+        if new != old and new[0] != "#"
+    ]
+    assert changed == [
+        "Description=Trilith database node %i",
+        "ExecStart=/usr/bin/trilithd --config /etc/trilith/nodes/%i.conf",
+        "StateDirectory=trilithd/%i",
+        "RuntimeDirectory=trilithd/%i",
+    ], changed
+    [rating] = {
+        rate_unit(directory, "trilith.service", unit),
+        rate_unit(directory, "trilithd@1.service", template),
+    }
+    return rating
+
+
+def test_backup_units(directory):
+    """Checks the units of backups and of the log archive, for the first destination and for a further one."""
+
+    def derive(script, text):
+        return run(
+            "sed", "-f", f"{ROOT}/debian/{script}-unit.sed", write(directory, "source", text)
+        )
+
+    backup = read("debian/trilith.trilith-backup.service")
+    units = backup, derive("archive", backup), read("debian/trilith.trilith-backup.timer")
+    templates = [derive("destination", unit) for unit in units]
+    for instance, (backup, archive, timer) in (("", units), ("@far", templates)):
+        assert rate_unit(directory, f"trilith-archive{instance}.service", archive) == rate_unit(
+            directory, f"trilith-backup{instance}.service", backup
+        )
+        assert {"Type=exec", "Restart=on-failure", "WantedBy=multi-user.target"} <= set(
+            archive.splitlines()
+        ) and "Wants=" not in archive
+        output = run(
+            "systemd-analyze",
+            "verify",
+            "--man=no",
+            write(directory, f"trilith-backup{instance}.timer", timer),
+        )
+        assert "trilith-backup" not in output, output
+    config = "/etc/trilith/backup-%i.conf"
+    for verb, template in zip(("run", "archive"), templates):
+        assert {
+            f"ConditionPathExists={config}",
+            f"ExecStart=/usr/bin/trilith-backup {verb} --config {config}",
+        } <= set(template.splitlines())
+    assert "Wants=trilith-archive@%i.service" in templates[0].splitlines()
+
+
+def main():
+    test_build_dependencies()
+    with Cluster(3, start=False, secured=True) as cluster:
+        test_notifications(cluster)
+        test_configuration(cluster)
+        test_manifests(cluster)
+        test_zones(cluster)
+        rating = test_units(cluster.dir)
+        test_backup_units(cluster.dir)
+        test_cron_job(cluster.dir)
+        test_archiver()
+    print(
+        f"deployment: the notifications, the configuration and the manifests are right, and the unit has an exposure of {rating}"
+    )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,196 @@
+"""Checks without a Docker engine that the container image can be built.
+
+The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction, and
+runs the Dockerfile's build command there. It also runs the health check against a secured node, with proxy
+variables set, and checks the ports and mounts of the compose files. containers.py tests the image itself.
+"""
+
+import glob
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+
+import yaml
+
+from lib.cluster import ROOT, Cluster, base_directory, h2o_directory
+
+COMPOSE_FILES = (
+    "compose.yml",
+    "docker/partition/compose.yml",
+    "docker/secure/compose.yml",
+    "docker/shards/compose.yml",
+)
+
+
+def read(name):
+    with open(os.path.join(ROOT, name)) as file:
+        return file.read()
+
+
+def ignore_rules():
+    """Returns (admits, regular expression) for each line of .dockerignore. A rule for a directory covers its contents."""
+    rules = []
+    for line in read(".dockerignore").splitlines():
+        if line and not line.startswith("#"):
+            pattern = (
+                re.escape(line.removeprefix("!"))
+                .replace(r"\*\*/", "(.+/)?")
+                .replace(r"\*", "[^/]*")
+            )
+            rules.append((line.startswith("!"), re.compile(pattern + "(/.*)?")))
+    return rules
+
+
+def copy_context(target):
+    """Copies the files that .dockerignore admits to `target`. The last rule that matches a path decides."""
+    rules = ignore_rules()
+    for directory, subdirectories, names in os.walk(ROOT):
+        if (
+            directory == ROOT
+        ):  # Build directories are skipped, because other tests create and delete files there.
+            subdirectories[:] = [name for name in subdirectories if not name.startswith("build")]
+        for name in names:
+            path = os.path.relpath(os.path.join(directory, name), ROOT)
+            if next((admits for admits, rule in reversed(rules) if rule.fullmatch(path)), True):
+                os.makedirs(os.path.dirname(os.path.join(target, path)), exist_ok=True)
+                shutil.copy2(os.path.join(ROOT, path), os.path.join(target, path))
+
+
+def instructions(name):
+    """Returns the arguments of each Dockerfile instruction with this name."""
+    return re.findall(rf"^{name} (.*)", read("Dockerfile").replace("\\\n", " "), re.MULTILINE)
+
+
+def the_context_builds(directory):
+    context, out = os.path.join(directory, "src"), os.path.join(directory, "out")
+    copy_context(context)
+    for words in map(str.split, instructions("COPY")):
+        if not words[0].startswith("--from="):
+            for source in words[:-1]:
+                assert os.path.exists(
+                    os.path.join(context, source)
+                ), f"COPY: .dockerignore hides {source}"
+    [build] = [command for command in instructions("RUN") if "./configure" in command]
+    # Outside Docker, the build may need a locally built libh2o instead of Debian's package.
+    if h2o := h2o_directory():
+        build = build.replace("./configure", f"./configure --with-h2o={h2o}")
+    # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would not inherit make's
+    # variables.
+    subprocess.run(
+        ["sh", "-ec", build.replace("/out/", f"{out}/")],
+        cwd=context,
+        check=True,
+        env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"},
+    )
+    for name in ("trilithd", "trilith"):
+        subprocess.run([os.path.join(out, "bin", name), "--version"], check=True)
+
+
+def the_health_check_ignores_proxies():
+    [command] = [arguments.split(" CMD ", 1)[1] for arguments in instructions("HEALTHCHECK")]
+    proxies = {
+        "PATH": os.environ["PATH"],
+        "http_proxy": "http://127.0.0.1:9",
+        "ALL_PROXY": "http://127.0.0.1:9",
+    }
+
+    def check(variable, node):
+        return subprocess.run(
+            ["sh", "-c", command],
+            env={**proxies, variable: f"name:{node.port}"},
+            capture_output=True,
+        ).returncode
+
+    with Cluster(1, secured=True) as cluster:
+        [node] = cluster.nodes
+        for variable in ("TRILITH_ADDRESS", "SOCKET_ADDRESS", "ip_port"):
+            assert check(variable, node) == 0, variable
+        node.kill()
+        assert check("TRILITH_ADDRESS", node) != 0
+
+
+def the_image_has_the_tools_for_backups():
+    needed = set(re.findall(r"\bneed (\w+)$", read("scripts/trilith-backup"), re.MULTILINE))
+    assert needed and needed <= set(" ".join(instructions("RUN")).split()), needed
+    assert "scripts/trilith-backup /usr/local/bin/" in instructions("COPY")
+
+
+def the_compose_files_name_the_image():
+    """Checks that the compose files build a target of the Dockerfile, and set TRILITH_ADDRESS, because SOCKET_ADDRESS
+    would let nodes accept writes without a quorum."""
+    targets = [arguments.split()[-1] for arguments in instructions("FROM")]
+    for name in COMPOSE_FILES:
+        for service in yaml.safe_load(read(name))["services"].values():
+            context = os.path.join(ROOT, os.path.dirname(name), service["build"]["context"])
+            assert os.path.samefile(context, ROOT) and service["build"]["target"] in targets, (
+                name,
+                service,
+            )
+            assert "TRILITH_ADDRESS" in service["environment"], (name, service)
+
+
+def ports_are_published_on_loopback():
+    assert set(glob.glob("docker/*/compose.yml", root_dir=ROOT)) < set(COMPOSE_FILES)
+    ports = [
+        port
+        for name in COMPOSE_FILES
+        for service in yaml.safe_load(read(name))["services"].values()
+        for port in service["ports"]
+    ]
+    for page in ("README.md", *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)):
+        for command in re.findall(r"docker run .*", read(page).replace("\\\n", " ")):
+            ports += re.findall(r" (?:-p|--publish)[ =](\S+)", command)
+    assert all(port.startswith("127.0.0.1:") for port in ports), ports
+
+
+def the_directory_of_the_secret_is_mounted():
+    """Checks that the containers mount the secret's directory. A mount of the file alone would not show its replacement
+    by a rename."""
+    for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
+        [mount] = [volume for volume in service["volumes"] if isinstance(volume, dict)]
+        assert mount["target"] == os.path.dirname(
+            service["environment"]["TRILITH_SECRET_FILE"]
+        ), service
+        assert mount["read_only"], service
+
+
+def the_examples_wait_for_the_nodes():
+    """Checks that every documented `docker compose up` has --wait, without which it returns before the cluster has
+    formed."""
+    names = (
+        "README.md",
+        "docker/partition/lab.sh",
+        *COMPOSE_FILES,
+        *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True),
+    )
+    commands = [
+        command
+        for name in names
+        for command in re.findall(r"docker compose [^`\n]*\bup\b[^`\n]*", read(name))
+    ]
+    assert commands and all("--wait" in command for command in commands), commands
+
+
+def the_nodes_for_real_data_restart():
+    for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
+        assert service["restart"] == "unless-stopped", service
+
+
+def main():
+    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+        the_context_builds(directory)
+    assert re.fullmatch(r"\d+:\d+", instructions("USER")[-1]) and instructions("EXPOSE")
+    the_health_check_ignores_proxies()
+    the_image_has_the_tools_for_backups()
+    the_compose_files_name_the_image()
+    ports_are_published_on_loopback()
+    the_directory_of_the_secret_is_mounted()
+    the_examples_wait_for_the_nodes()
+    the_nodes_for_real_data_restart()
+    print("image: the files that .dockerignore admits build, and the health check works")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,452 @@
+"""Builds the Debian packages, and runs the commands of docs/operations on fresh machines, which are containers with systemd.
+
+The variable RELEASE is 12 or 13, and by default the release of this machine. The packages are built from the committed HEAD. The test
+keeps the images trilith-test-minimal and trilith-test-machine, which have nothing of Trilith.
+"""
+
+import argparse
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+
+from lib import package_unit
+from lib.cluster import ROOT
+from lib.engine import Network, blocks_of, docker
+from lib.needs import skip
+from lib.package import (
+    COMPILER,
+    OBJECT_STORAGE,
+    PAGES,
+    SESSION_TOOLS,
+    SUITES,
+    Manual,
+    build_machine_image,
+    build_packages,
+    choose_release,
+    field,
+    find_package,
+    in_parallel,
+)
+from lib.package_machine import Machine
+
+FILES = (
+    "/usr/share/man/man1/trilith.1.gz",
+    "/usr/share/man/man8/trilithd.8.gz",
+    "/usr/share/trilith/alerts.yml",
+    "/usr/share/bash-completion/completions/trilith",
+    "/usr/share/bash-completion/completions/trilithd",
+    "/usr/share/man/man1/trilith-backup.1.gz",
+    "/usr/share/doc/trilith/docs/grafana.json",
+    "/usr/share/doc/trilith/docs/operations/install.md",
+)
+
+
+# ---- building and checking the Debian packages ----
+
+
+def make_older(package, directory):
+    """Returns a copy of the Debian package with a lower version number in its metadata and executables, to test package
+    upgrades."""
+    version = field(package, "Version")
+    lower = re.sub(r"\d", "0", version)
+    tree, older = (
+        f"{directory}/older",
+        f"{directory}/trilith_{lower}_{field(package, 'Architecture')}.deb",
+    )
+    subprocess.run(["dpkg-deb", "--raw-extract", package, tree], check=True)
+    for name in ("DEBIAN/control", "usr/bin/trilithd", "usr/bin/trilith"):
+        with open(f"{tree}/{name}", "r+b") as file:
+            content, count = re.subn(
+                rb"(?<![\d_.])" + re.escape(version.encode()), lower.encode(), file.read()
+            )
+            assert count > 0, f"{name} does not contain the version {version}"
+            file.seek(0)
+            file.write(content)
+    os.remove(f"{tree}/DEBIAN/md5sums")
+    subprocess.run(
+        ["dpkg-deb", "--root-owner-group", "-Zgzip", "--build", tree, older],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
+    return older
+
+
+# ---- running the procedures of the operations manual ----
+
+
+def install(manual, package):
+    first = manual.cluster[0]
+    assert (first.service("ActiveState"), first.service("UnitFileState")) == (
+        "inactive",
+        "disabled",
+    )
+    first.run(f"ls -L {' '.join(FILES)}")
+    assert first.run("systemd-analyze verify --man=no trilith.service 2>&1") == ""
+    print(
+        first.run(
+            "systemd-analyze security --offline=yes --threshold=20 /lib/systemd/system/trilith.service | tail -n 1"
+        )
+    )
+    manual.follow("install.md", "Create the secret", settings=manual.settings)
+    manual.follow("install.md", "Configure and start")
+    manual.follow("install.md", "Write", settings=manual.settings)
+    manual.expect_version(package)
+    assert (
+        first.run("stat -c '%U %G %a' /var/lib/trilith /etc/trilith/secret")
+        == "trilith trilith 700\nroot trilith 640"
+    )
+    assert first.run(f"ps -o user= {first.service('MainPID')}") == "trilith"
+
+
+def use_the_service(manual):
+    """Checks that a reload keeps the node's process, that systemd's sandbox permits background jobs, and that the node
+    starts at boot."""
+    _, second, third = manual.cluster
+    pids = manual.each("MainPID")
+    second.run("sudo systemctl reload trilith")
+    second.wait_log("event=reloading")
+    manual.follow("troubleshoot.md", "Scrubbing")
+    second.wait_log("event=scrubbed")
+    manual.follow("capacity.md", "Returning free space")
+    second.wait_log("event=defragmented")
+    assert manual.each("MainPID") == pids
+    docker("restart", "--time", "60", third.id)
+    third.wait_booted()
+    assert third.service("ActiveState") == "active"
+    print("ok reload and boot", flush=True)
+
+
+def upgrade(manual, package):
+    pids = manual.each("MainPID")
+    manual.follow("configure.md", "Configuration")
+    for machine in manual.cluster:
+        machine.receive(package)
+    output = manual.follow("install.md", "Install the newer package")
+    assert output.count("keeps running its previous version") == len(manual.cluster), output
+    assert manual.each("MainPID") == pids and set(manual.each("UnitFileState")) == {"enabled"}
+    assert field(package, "Version") not in manual.trilith("members")
+    manual.cluster[0].run("grep -x 'log-retain = 256MiB' /etc/trilith/trilith.conf")
+    output = manual.follow("install.md", "Restart the nodes")
+    assert output.endswith("granite"), output
+    manual.expect_version(package)
+    manual.follow("install.md", "Finish the upgrade")
+
+
+def observe(manual):
+    manual.follow("monitor.md", "Monitoring")
+    assert "\ntrilith_can_lose" in manual.follow("monitor.md", "Prometheus")
+    assert "event=" in manual.follow("troubleshoot.md", "Troubleshooting")
+    manual.follow("upgrade.md", "Checking whether a node can be stopped")
+    assert "db2:8080" in manual.follow("upgrade.md", "Stopping and restarting")
+    manual.follow("troubleshoot.md", "Damaged data", 2)
+    manual.follow("troubleshoot.md", "Damaged data", 1)
+    third = manual.cluster[2]
+    assert third.run("sudo find /var/lib/trilith ! -user trilith") == ""
+    third.run("sudo systemctl start trilith")
+    third.wait("curl -f http://db3:8080/readyz")
+
+
+def replace_the_secret(manual):
+    first, pids = manual.cluster[0], manual.each("MainPID")
+    old = first.run("cp keys/root.token old.token; cat keys/secret")
+    first.run("".join([manual.settings, *blocks_of("../security.md")["Replacing the secret"]]))
+    new = first.run("cat keys/secret")
+    assert len(new) == len(old) and new != old and manual.each("MainPID") == pids
+    assert {machine.run("sudo cat /etc/trilith/secret") for machine in manual.cluster} == {new}
+    assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
+    assert "unauthenticated" in first.run(
+        "! trilith --ca keys/ca.pem --token-file old.token get shop/stone 2>&1"
+    )
+    print("ok security.md: Replacing the secret", flush=True)
+
+
+def back_up_on_schedule(manual):
+    """Follows the manual's steps for scheduled backups, with a local directory as the rclone remote. backup_s3.py tests
+    the timers and S3."""
+    first = manual.cluster[0]
+    # Stop the backup timers, so that no other machine makes the backup that the test expects on the first machine's
+    # disk.
+    for machine in manual.cluster:
+        machine.run(
+            "systemctl is-active trilith-backup.timer; sudo systemctl stop trilith-backup.timer"
+        )
+    assert ".backup.zst " in manual.follow("backup.md", "Backups on a schedule")
+    manual.follow("backup.md", OBJECT_STORAGE, 1)
+    recipient = first.run("age-keygen -y backup.key")
+    manual.follow(
+        "backup.md",
+        OBJECT_STORAGE,
+        2,
+        settings=f"endpoint=none access_key=none secret_key=none recipient={recipient}\n",
+    )
+    manual.trilith("put shop/stone slate")
+    first.run(
+        r"printf '[store]\ntype = alias\nremote = /mnt\n' | sudo tee /etc/trilith/rclone.conf; sudo trilith-backup run --force"
+    )
+    manual.follow("backup.md", "Restoring a backup", 1, 2)
+    assert ".backup.zst.age" in manual.follow("backup.md", "Restoring a scheduled backup")
+    assert manual.trilith("get shop/stone") == "slate"
+
+
+def restore_a_point_in_time(manual):
+    """Continues with the settings of back_up_on_schedule(), whose destination only the first machine can reach."""
+    first = manual.cluster[0]
+    first.run(
+        "sudo find /mnt/backups/trilith -type f -delete; sudo sed -i /RECIPIENTS/d /etc/trilith/backup.conf"
+    )
+    manual.sign_and_archive([first])
+    first.wait("trilith-backup list | grep ^Period")
+    manual.trilith("put shop/stone shale")
+    first.wait("trilith-backup cat | trilith export --backup - | grep shale")
+    moment = f"moment={first.run('date +@%s.%3N')}\n"
+    manual.trilith("delete --prefix shop/")
+    first.wait("trilith-backup cat | trilith export --backup - --prefix shop/ | grep '\"keys\":0'")
+    manual.follow("undelete.md", "From the log archive", settings=moment)
+    assert manual.trilith("get shop/stone") == "shale"
+    first.run("sudo systemctl stop trilith-archive")
+    manual.follow("backup.md", "Restoring a backup", 1, 2)
+    manual.follow("backup.md", "Restoring a point in time", settings=moment)
+    assert manual.trilith("get shop/stone") == "shale"
+    for machine in manual.cluster:
+        machine.run("sudo rm /etc/trilith/{backup.conf,rclone.conf,signing.key}")
+
+
+def back_up_and_restore(manual):
+    first = manual.cluster[0]
+    manual.follow("backup.md", "Backups")
+    back_up_on_schedule(manual)
+    restore_a_point_in_time(manual)
+    manual.trilith("put shop/stone basalt")
+    manual.follow("backup.md", "Restoring a backup")
+    assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
+
+    manual.trilith("put shop/stone marble")
+    first.wait(
+        "trilith -e db1:8080 --secret-file /etc/trilith/secret get --consistency local shop/stone | grep marble"
+    )
+    for machine in manual.cluster[1:]:
+        machine.run("sudo systemctl stop trilith; sudo find /var/lib/trilith -mindepth 1 -delete")
+    manual.follow("backup.md", "After a lost majority", 1, 2)
+    assert (
+        first.run("sudo find /var/lib/trilith ! -user trilith; stat -c %a survivor.backup") == "600"
+    )
+    manual.follow("backup.md", "Restoring a backup", 1, 2)
+    manual.follow("backup.md", "After a lost majority", 3)
+    assert manual.trilith("get shop/stone") == "marble"
+
+
+def change_members(manual):
+    third, fourth = manual.machines["db3"], manual.machines["db4"]
+    manual.follow("members.md", "Adding a node")
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8080", "db4:8080")
+    manual.follow("members.md", "Removing a node")
+    assert fourth.service("ExecMainStatus") == "3"
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8080")
+    identity = third.run("sudo sha256sum /var/lib/trilith/identity")
+    manual.follow("members.md", "Replacing a disk")
+    assert third.run("sudo sha256sum /var/lib/trilith/identity") != identity
+    manual.follow("members.md", "Replacing a disk", 1, 2)
+    manual.follow("members.md", "Changing a node's address")
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8090")
+    assert third.run("sudo trilith get --consistency local shop/stone") == "marble"
+
+
+def can_limit_memory():
+    return docker("info", "--format", "{{.MemoryLimit}}") == "true"
+
+
+def limit_the_memory(manual):
+    third = manual.machines["db3"]
+    assert "event=small_memory" not in third.log()
+    manual.follow("capacity.md", "Machines with little memory")
+    if can_limit_memory():
+        third.wait_log("event=small_memory")
+        print("ok the node notices MemoryMax", flush=True)
+
+
+def use_the_library(machine, packages):
+    machine.receive(*packages)
+    machine.run(f"sudo apt-get install -y ./lib*.deb {COMPILER}")
+    for source in machine.run("ls /usr/share/doc/trilith/examples/*.c").split():
+        machine.run(
+            f"gcc -o example {source} $(pkg-config --cflags --libs trilith); ldd example | grep 'libtrilith.so.1 => /'"
+        )
+    print("ok library", flush=True)
+
+
+def run_the_sessions(machine):
+    """Runs the documents' examples that start their own clusters, with the installed programs."""
+    machine.receive(f"{ROOT}/tests", f"{ROOT}/docs", f"{ROOT}/README.md")
+    machine.run(f"sudo apt-get install -y {SESSION_TOOLS}; sudo chown admin: /srv")
+    pages = " ".join(f"docs/operations/{page}" for page in PAGES)
+    output = machine.run(
+        f"builddir=/usr/bin TRILITH_TEST_DIR=/srv tests/system/run.py documents {pages}",
+        timeout=900,
+    )
+    print("ok", output.splitlines()[-1], flush=True)
+
+
+def remove(manual):
+    first = manual.cluster[0]
+    manual.follow("install.md", "Remove the package")
+    assert set(manual.each("ActiveState")) == {"inactive"}
+    assert re.findall(r"event=(\w+)", first.log())[-1] == "stopped"
+    first.run("test ! -e /usr/bin/trilithd; grep ^address /etc/trilith/trilith.conf")
+    sums = "sudo find /var/lib/trilith /etc/trilith/secret -type f -exec sha256sum {} + | sort"
+    kept = first.run(sums)
+    output = manual.follow("install.md", "Purge the package")
+    for path in ("/var/lib/trilith", "/etc/trilith/secret"):
+        assert output.count(f"{path} was kept") == len(manual.cluster), output
+    assert first.run(sums) == kept and "data.mdb" in kept
+    assert first.run("ls /etc/trilith; find /etc/systemd -name 'trilith*'") == "secret"
+    manual.follow("install.md", "Delete the data")
+
+
+def run_several_nodes(manual, older, newer):
+    """Tests several nodes per machine as services trilithd@NAME, from installing the package to purging it."""
+
+    def each(name):
+        return [
+            machine.run(f"systemctl show --value --property {name} trilithd@{node}")
+            for machine in manual.cluster
+            for node in "12"
+        ]
+
+    first, _, third = manual.cluster
+    for machine in manual.cluster:
+        machine.receive(older)
+    first.run("rm -rf keys")
+    manual.follow("install.md", "Install")
+    manual.follow("install.md", "Create the secret", settings=manual.settings)
+    manual.follow("install.md", "Start two nodes on each machine")
+    assert (
+        first.run("stat -c '%U %a' /var/lib/trilithd/[12] /run/trilithd/[12] | uniq")
+        == "trilith 700"
+    )
+    pids = each("MainPID")
+    for path, mode in (("/var/lib/trilithd/1", "rw"), ("/var/lib/trilithd/2", "ro")):
+        options = first.run(
+            f"sudo findmnt --task {pids[0]} --target {path} --noheadings --output VFS-OPTIONS | tail -n 1"
+        )
+        assert options.startswith(mode), (path, options)
+
+    for machine in manual.cluster:
+        machine.receive(newer)
+    output = manual.follow("install.md", "Install the newer package")
+    assert (
+        output.count("keeps running its previous version") == len(manual.cluster)
+        and each("MainPID") == pids
+    ), output
+    manual.follow("install.md", "Divide the memory")
+    manual.follow("install.md", "Restart these nodes")
+    assert manual.trilith("members").count(field(newer, "Version")) == len(pids)
+    if can_limit_memory():
+        assert third.run("sudo journalctl --unit 'trilithd@*' | grep -c event=small_memory") == "2"
+
+    docker("stop", "--time", "60", third.id)
+    assert manual.trilith("get shop/stone") == "granite"
+    docker("start", third.id)
+    third.wait_booted()
+    assert set(each("ActiveState")) == {"active"}
+
+    manual.follow("install.md", "Remove the package")
+    assert set(each("MainPID")) == {"0"}
+    assert manual.follow("install.md", "Purge the package").count(
+        "/var/lib/trilithd was kept"
+    ) == len(manual.cluster)
+    first.run("sudo ls /var/lib/trilithd/{1,2}/identity /etc/trilith/nodes/{1,2}.conf")
+    assert first.run("find /etc/systemd -type l -name 'trilith*'") == ""
+
+
+def operate(manual, older, newer):
+    install(manual, older)
+    use_the_service(manual)
+    upgrade(manual, newer)
+    observe(manual)
+    replace_the_secret(manual)
+    back_up_and_restore(manual)
+    change_members(manual)
+    limit_the_memory(manual)
+    remove(manual)
+    run_several_nodes(manual, older, newer)
+
+
+def check(manual, suite, older, newer, libraries):
+    image = build_machine_image(suite, [newer, *libraries])
+    with Network() as network:
+        machines = [
+            Machine(network, image, name, limits_memory=name == "db3")
+            for name in ("db1", "db2", "db3", "db4", "single1", "single2")
+        ]
+        manual.machines, manual.cluster = {machine.name: machine for machine in machines}, machines[
+            :3
+        ]
+        first_single, second_single = machines[4:]
+        try:
+            for machine in machines:
+                machine.wait_booted()
+                machine.receive(older if machine in manual.cluster else newer)
+            manual.follow("install.md", "Install", each=machines)
+            # The checks of the systemd unit run concurrently, because they mostly wait for restarts.
+            in_parallel(
+                lambda task: task(),
+                [
+                    lambda: operate(manual, older, newer),
+                    lambda: package_unit.check_failures_and_signals(first_single),
+                    lambda: package_unit.check_late_files_and_mistakes(second_single),
+                ],
+            )
+            use_the_library(first_single, libraries)
+            run_the_sessions(second_single)
+        except Exception:
+            for machine in machines:
+                print(
+                    f"--- {machine.name}", *machine.log().splitlines()[-15:], sep="\n", flush=True
+                )
+            raise
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--packages",
+        metavar="DIRECTORY",
+        help="test these packages of the release instead of building them",
+    )
+    parser.add_argument(
+        "--output", metavar="DIRECTORY", help="copy the packages to this directory after the test"
+    )
+    options = parser.parse_args()
+    packages = options.packages
+    release = choose_release(packages)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    manual = Manual()
+    with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory:
+        build_commands = manual.take("install.md", "Building the packages", 1)
+        packages = packages or build_packages(SUITES[release], build_commands, directory)
+        newer, *libraries = (
+            find_package(packages, name) for name in ("trilith", "libtrilith1", "libtrilith-dev")
+        )
+        older = make_older(newer, directory)
+        check(manual, SUITES[release], older, newer, libraries)
+        assert not manual.unused, f"blocks that were not run: {sorted(manual.unused)}"
+        if options.output:
+            shutil.copytree(
+                packages, options.output, ignore=shutil.ignore_patterns("*.log"), dirs_exist_ok=True
+            )
+        print(
+            f"package: Debian {release}: installed {field(older, 'Version')}, upgraded to {field(newer, 'Version')}, "
+            f"ran the {sum(map(len, manual.blocks.values()))} blocks of {len(PAGES)} pages, and purged"
+        )
+    if not can_limit_memory():
+        skip("the engine cannot limit memory, so the effect of MemoryMax was not checked")
+
+
+if __name__ == "__main__":
+    main()

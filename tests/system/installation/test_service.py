@@ -1,0 +1,191 @@
+"""Tests the features for running under a supervisor: --check-config, --log-level, --election-timeout, SIGHUP, the
+warning of unknown variables, the version, and the pause after storage failures."""
+
+import os
+import pty
+import shutil
+import signal
+import subprocess
+import time
+
+from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
+
+
+def check(*options, **variables):
+    return subprocess.run(
+        [program("trilithd"), "--check-config", *options],
+        env={**os.environ, **variables},
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+
+
+def checks_the_configuration(cluster):
+    """Tests --check-config with valid and invalid settings, while a node with the same configuration is running."""
+    node, path = cluster.nodes[0], os.path.join(cluster.dir, "node.conf")
+    with open(path, "w") as file:
+        file.write(f"address = {node.address}\ndata-dir = {node.dir}\nawait-restore = false\n")
+    done = check("--config", path)
+    assert (done.returncode, done.stdout, done.stderr) == (
+        0,
+        "The configuration is valid.\n",
+        "",
+    ), done
+    done = check("--config", path, "--secret-file", path + ".absent")
+    assert done.returncode == 2 and ".absent" in done.stderr, done
+    for directory, reason in (
+        (f"{path}/data", "Not a directory"),
+        ("/dev/shm/absent/data", "tmpfs"),
+    ):
+        done = check("--config", path, "--data-dir", directory, TRILITH_ALLOW_ANY_FS="no")
+        assert done.returncode == 2 and reason in done.stderr, done
+    unused = os.path.join(cluster.dir, "unused")
+    done = check(
+        "--config", path, "--data-dir", unused, TRILITH_LOG_RETIAN="1GiB", TRILITH_ENDPOINTS="a:1"
+    )
+    assert (
+        done.returncode == 0
+        and done.stderr.count("unknown_variable") == 1
+        and "TRILITH_LOG_RETIAN" in done.stderr
+    ), done
+    assert not os.path.exists(unused)
+    done = run_trilith(
+        [node],
+        "put",
+        "k",
+        "v",
+        env={**os.environ, "TRILITH_ENDPOINT": "a:1", "TRILITH_VIEW": "a:1"},
+        text=True,
+    )
+    assert (
+        done.returncode == 0
+        and done.stderr.count("warning") == 1
+        and "TRILITH_ENDPOINT " in done.stderr
+    ), done
+
+
+def shows_the_version(cluster):
+    version = subprocess.check_output([program("trilithd"), "--version"], text=True).split()[1]
+    assert version.startswith(
+        subprocess.check_output([f"{ROOT}/scripts/version"], text=True).strip().split("~")[0]
+    )
+    assert version != "0.1.0~dev" or not os.path.exists(f"{ROOT}/.git")
+    for words, count in ((["status", "--group", "1"], 3), (["members"], 3)):
+        assert (
+            run_trilith(cluster.nodes, "-o", "table", *words, text=True).stdout.count(version)
+            == count
+        ), words
+    assert cluster.nodes[0].metrics()[f'trilith_build_info{{version="{version}"}}'] == 1
+
+
+def waits_for_the_election_timeout(cluster):
+    """Checks that followers wait for --election-timeout before replacing a leader that hangs with its connections
+    open."""
+    leader = cluster.leader()
+    rest = [node for node in cluster.nodes if node is not leader]
+    assert leader.put("before", "x").status == 201
+    began = time.monotonic()
+    leader.process.send_signal(signal.SIGSTOP)
+    try:
+        wait_for(
+            lambda: any(node.status()["leader"] == node.address for node in rest),
+            30,
+            "another leader",
+        )
+        assert time.monotonic() - began > 1
+    finally:
+        leader.process.send_signal(signal.SIGCONT)
+
+
+def a_hangup_reloads():
+    with Cluster(1, secured=True) as cluster:
+        node = cluster.nodes[0]
+        node.process.send_signal(signal.SIGHUP)
+        wait_for(lambda: "event=reloading" in node.log_text(), 10, "the reload", node)
+        assert node.put("after", "x").status == 201 and "event=stopping" not in node.log_text()
+
+
+def a_hangup_on_a_terminal_stops(cluster):
+    master, terminal = pty.openpty()
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    process = subprocess.Popen(
+        [
+            program("trilithd"),
+            "--address",
+            address,
+            "--data-dir",
+            os.path.join(cluster.dir, "terminal"),
+        ],
+        stdin=terminal,
+        stderr=subprocess.DEVNULL,
+        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
+    )
+    try:
+        wait_for(
+            lambda: subprocess.run(
+                [program("trilith"), "-e", address, "put", "k", "v"], capture_output=True
+            ).returncode
+            == 0,
+            30,
+            "the node",
+        )
+        process.send_signal(signal.SIGHUP)
+        assert process.wait(30) == 0
+    finally:
+        process.kill()
+        process.wait()
+        os.close(master)
+        os.close(terminal)
+
+
+def pauses_after_storage_failures():
+    """Checks that a node pauses at startup after three storage failures in a row, which a file size limit causes."""
+    with Cluster(1, start=False) as cluster:
+        node = cluster.nodes[0]
+        node.wrapper = ["prlimit", "--fsize=100000"]
+        for _ in range(3):
+            assert node.start().wait() == 4 and "event=start_paused" not in node.log_text()
+        node.wrapper = []
+        node.start()
+        wait_for(lambda: "event=start_paused" in node.log_text(), 20, "the pause", node)
+        assert "storage_failures=3 " in node.log_text()
+        cluster.wait_ready()
+        shutil.rmtree(os.path.join(node.dir, "log"))
+        try:
+            node.put("a", "1")
+        except OSError:
+            pass
+        assert node.wait() == 4
+        node.start()
+        wait_for(lambda: "storage_failures=4 " in node.log_text(), 20, "the longer pause", node)
+        assert node.kill(signal.SIGTERM) == 0 and "storage-failures" not in os.listdir(node.dir)
+
+
+def a_missing_configuration_may_arrive(cluster):
+    command = [program("trilithd"), "--config", os.path.join(cluster.dir, "absent.conf")]
+    assert [
+        subprocess.run(words, capture_output=True).returncode
+        for words in (command, [*command, "--check-config"])
+    ] == [1, 2]
+
+
+def main():
+    signal.signal(
+        signal.SIGHUP, signal.SIG_DFL
+    )  # Under nohup, the nodes would otherwise inherit an ignored SIGHUP.
+    with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
+        checks_the_configuration(cluster)
+        a_missing_configuration_may_arrive(cluster)
+        shows_the_version(cluster)
+        waits_for_the_election_timeout(cluster)
+        a_hangup_on_a_terminal_stops(cluster)
+        log = cluster.nodes[0].log_text()
+        assert "level=warn event=auth_disabled" in log and "level=info" not in log, log
+    a_hangup_reloads()
+    pauses_after_storage_failures()
+    print("service: ok")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,476 @@
+"""Runs the commands of docs/operations/kubernetes.md against a real API server and controller manager, with pods in containers.
+
+statefulset.py [--bin DIRECTORY] [--image IMAGE]
+
+The test takes the place of the kubelet: it runs each pod that the controller creates in Docker, with the pod's variables, user,
+volumes and readiness probe. Docker's name server stands in for the services. Without --image it builds and keeps the image
+trilith-test-node.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import threading
+
+from lib.cluster import BUILD, ROOT, Cluster
+from lib.engine import Network, commands_of, docker
+from lib.kubernetes import ZONE, ControlPlane, environment_of, paced
+from lib.needs import succeeds
+from lib.secured import expect
+
+NAMESPACE = "trilith"
+CORE = f"/api/v1/namespaces/{NAMESPACE}"
+NODE_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith"
+STATEFULSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/trilith"
+# This shell code emulates `kubectl -n NAMESPACE exec POD -- COMMAND...`, which would otherwise need a real kubelet.
+SHELL = """
+image=registry.example.com/trilith:1
+kubectl() {
+    if [ "$3" = exec ]; then docker exec "$NETWORK-$4" "${@:6}"; else command kubectl --cache-dir=cache "$@"; fi
+}
+"""
+
+
+class Kubelet(threading.Thread):
+    """A substitute for the kubelet, which runs a Docker container for each pod and reports the results of its readiness
+    probe."""
+
+    def __init__(self, plane, network, image):
+        super().__init__()
+        self.plane, self.network, self.image = plane, network, image
+        self.containers, self.volumes = (
+            {},
+            set(),
+        )  # the containers by pod uid, and the Docker volumes
+        self.is_over, self.paused, self.error = threading.Event(), threading.Lock(), None
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, kind, *_):
+        self.is_over.set()
+        self.join()
+        for name in self.containers.values():
+            if kind is not None:
+                print(f"--- {name}", flush=True)
+                subprocess.run(["docker", "logs", "--tail", "15", name], check=False)
+            docker("rm", "--force", "--volumes", name)
+        for volume in self.volumes:
+            docker("volume", "rm", volume)
+        if self.error:
+            raise self.error
+
+    def run(self):
+        try:
+            while not self.is_over.wait(0.2):
+                with self.paused:
+                    self.synchronize()
+        except Exception as error:
+            self.error = error
+            # Killing the API server ends any kubectl command that is waiting for the pods.
+            self.plane.processes["kube-apiserver"].kill()
+
+    def synchronize(self):
+        pods = {pod["metadata"]["uid"]: pod for pod in self.plane.get(NODE_PODS)["items"]}
+        for uid in self.containers.keys() - pods.keys():
+            docker("stop", self.containers[uid])
+            assert (
+                docker("wait", self.containers[uid]) == "0"
+            ), "a node did not stop within its grace period"
+            docker("rm", "--volumes", self.containers.pop(uid))
+        for uid, pod in pods.items():
+            if uid in self.containers:
+                self.probe(pod)
+            else:
+                self.start_pod(pod)
+
+    def prepare_volume(self, volume, group):
+        """Returns the name of a Docker volume that emulates a PersistentVolumeClaim, with the owner and mode that
+        fsGroup gives, or None if the claim is not usable."""
+        if "secret" in volume:
+            source = self.plane.get(f"{CORE}/secrets/{volume['secret']['secretName']}")
+            setup = f"""mkdir ..data; while read -r key value; do echo "$value" | base64 -d >..data/$key; done
+                chmod {volume['secret']['defaultMode']:o} ..data/*; ln -s ..data/* ."""
+            content = "".join(f"{key} {value}\n" for key, value in source["data"].items())
+        else:
+            response = self.plane.request(
+                "GET",
+                f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}",
+            )
+            if (
+                response.status == 404
+                or "deletionTimestamp" in (source := response.json())["metadata"]
+            ):
+                return None
+            setup, content = "mkdir lost+found; chmod g+rwxs .", ""
+        name = f"{self.network.name}-{source['metadata']['uid']}"
+        if name not in self.volumes:
+            self.volumes.add(name)
+            docker(
+                "run",
+                "--rm",
+                "--interactive",
+                "--network",
+                "none",
+                "--user",
+                "0",
+                "--volume",
+                f"{name}:/volume",
+                "--workdir",
+                "/volume",
+                "--entrypoint",
+                "sh",
+                self.image,
+                "-ec",
+                f"{setup}; chown -R 0:{group} .",
+                input=content,
+            )
+        return name
+
+    def names_of(self, pod):
+        """Returns a pod's DNS names. A starting pod has its own name only if its service sets
+        publishNotReadyAddresses."""
+        spec = pod["spec"]
+        service = self.plane.get(f"{CORE}/services/{spec['subdomain']}")["spec"]
+        assert service["selector"].items() <= pod["metadata"]["labels"].items()
+        own = (
+            [f"{spec['hostname']}.{spec['subdomain']}.{NAMESPACE}.svc"]
+            if service.get("publishNotReadyAddresses")
+            else []
+        )
+        return [*own, f"trilith.{NAMESPACE}.svc"]
+
+    def start_pod(self, pod):
+        spec, name = pod["spec"], f"{self.network.name}-{pod['metadata']['name']}"
+        [container], user = spec["containers"], spec["securityContext"]
+        assert (
+            not {"command", "args"} & container.keys()
+            and container["securityContext"]["readOnlyRootFilesystem"]
+        )
+        volumes = {
+            volume["name"]: self.prepare_volume(volume, user["fsGroup"])
+            for volume in spec["volumes"]
+        }
+        if None in volumes.values():
+            return
+        variables = environment_of(
+            container, pod["metadata"]["name"], NAMESPACE, pod["metadata"]["labels"]
+        )
+        self.network.run(
+            f"--name={name}",
+            f"--hostname={spec['hostname']}",
+            f"--user={user['runAsUser']}:{user['runAsGroup']}",
+            "--read-only",
+            f"--group-add={user['fsGroup']}",
+            "--security-opt=no-new-privileges",
+            "--no-healthcheck",
+            f"--stop-timeout={spec['terminationGracePeriodSeconds']}",
+            *(
+                f"--cap-drop={capability}"
+                for capability in container["securityContext"]["capabilities"]["drop"]
+            ),
+            *(f"--network-alias={alias}" for alias in self.names_of(pod)),
+            *(f"--env={key}={value}" for key, value in variables.items()),
+            *(
+                f"--volume={volumes[mount['name']]}:{mount['mountPath']}:nocopy,{'ro' if mount.get('readOnly') else 'rw'}"
+                for mount in container["volumeMounts"]
+            ),
+            self.image,
+        )
+        self.containers[pod["metadata"]["uid"]] = name
+
+    def probe(self, pod):
+        name, [container] = self.containers[pod["metadata"]["uid"]], pod["spec"]["containers"]
+        ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+        address = docker(
+            "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name
+        )
+        assert address, f"{name} has exited"
+        urls = [
+            "http://{}:{}{}".format(
+                address,
+                ports[container[kind]["httpGet"]["port"]],
+                container[kind]["httpGet"]["path"],
+            )
+            for kind in ("startupProbe", "livenessProbe", "readinessProbe")
+        ]
+        is_ready = succeeds(
+            "docker",
+            "exec",
+            name,
+            "curl",
+            "--fail",
+            "--fail-early",
+            "--noproxy",
+            "*",
+            "--max-time",
+            "2",
+            *urls,
+        )
+        # The uid keeps this status update from affecting a newer pod with the same name.
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+        response = self.plane.request(
+            "PATCH",
+            f"{CORE}/pods/{pod['metadata']['name']}/status",
+            {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status},
+        )
+        assert response.status in (200, 404, 409, 422), response
+
+
+class Page:
+    def __init__(self, plane, kubelet):
+        self.plane, self.kubelet, self.blocks = plane, kubelet, commands_of("kubernetes.md")
+        del self.blocks["Before you start"]
+        os.symlink(os.path.join(ROOT, "deploy"), os.path.join(plane.dir, "deploy"))
+
+    def run(self, commands):
+        variables = {**os.environ, "KUBECONFIG": "config", "NETWORK": self.kubelet.network.name}
+        done = subprocess.run(
+            ["bash", "-ec", SHELL + commands],
+            cwd=self.plane.dir,
+            env=variables,
+            capture_output=True,
+            text=True,
+            timeout=300,
+        )
+        assert (
+            done.returncode == 0 and "Warning" not in done.stderr
+        ), f"{commands}\n{done.stdout}{done.stderr}"
+        return done.stdout.strip()
+
+    def follow(self, heading):
+        self.run(self.blocks.pop(heading))
+        print(f"ok {heading}", flush=True)
+
+    def client(self, *words):
+        """Runs `trilith` in a separate container that has only a client's Kubernetes Secret and the name of the
+        Service."""
+        data = self.plane.get(f"{CORE}/secrets/shop")["data"]
+        return docker(
+            "run",
+            "--rm",
+            "--network",
+            self.kubelet.network.name,
+            f"--env=TOKEN={data['token']}",
+            f"--env=CA={data['ca.pem']}",
+            "--entrypoint",
+            "sh",
+            self.kubelet.image,
+            "-ec",
+            'cd /tmp; echo "$TOKEN" | base64 -d >token; echo "$CA" | base64 -d >ca.pem; exec trilith "$@"',
+            "sh",
+            "-e",
+            f"trilith.{NAMESPACE}.svc:8080",
+            "--ca",
+            "ca.pem",
+            "--token-file",
+            "token",
+            *words,
+        )
+
+    def wait_pods(self, count, without=()):
+        """Waits until this many pods are ready and up to date, and those with the given uids are gone."""
+
+        def is_settled():
+            found = self.plane.get(STATEFULSET)
+            status = found["status"]
+            uids = {
+                pod["metadata"]["uid"]
+                for pod in self.plane.get(NODE_PODS)["items"]
+                if {"type": "Ready", "status": "True"}.items()
+                <= pod["status"].get("conditions", [{}])[0].items()
+            }
+            return (
+                status["observedGeneration"] == found["metadata"]["generation"]
+                and status.get("updatedReplicas", 0) == count
+                and len(uids) == count
+                and uids == set(self.kubelet.containers)
+                and not uids & set(without)
+            )
+
+        self.plane.wait_for(paced(is_settled), 60, f"{count} pods")
+
+    def check_cluster(self, count):
+        """Checks that the test key is readable, and that the cluster has exactly `count` members, all of them
+        voters."""
+        assert self.client("get", "shop/stone") == "granite"
+
+        def has_voters():
+            members = self.run("kubectl -n trilith exec trilith-0 -- trilith -o json members")
+            return [member["role"] for member in json.loads(members)["members"]] == [
+                "voter"
+            ] * count
+
+        self.plane.wait_for(has_voters, 30, f"{count} voters")
+        self.run(
+            "until kubectl -n trilith exec trilith-0 -- trilith members can-stop trilith-0.trilith-nodes.trilith.svc:8080; "
+            "do sleep 1; done"
+        )
+
+
+def check_budget(page):
+    def evict(name):
+        return page.plane.request(
+            "POST",
+            f"{CORE}/pods/{name}/eviction",
+            {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}},
+        )
+
+    evicted = page.plane.get(f"{CORE}/pods/trilith-2")["metadata"]["uid"]
+    # The kubelet is paused, so that the evicted pod cannot return and replenish the disruption budget.
+    with page.kubelet.paused:
+        page.plane.wait_for(
+            paced(lambda: evict("trilith-2").status == 201), 30, "the budget to allow an eviction"
+        )
+        expect(evict("trilith-1"), 429)
+    page.wait_pods(3, without=[evicted])
+    page.check_cluster(3)
+    print("ok the disruption budget", flush=True)
+
+
+def check_backup(page):
+    """Runs the pod of the backup CronJob, with a directory in the pod as the rclone remote."""
+    page.run(r"printf '[store]\ntype = alias\nremote = /tmp\n' >rclone.conf")
+    page.follow("Backups")
+    job = page.plane.get(f"/apis/batch/v1/namespaces/{NAMESPACE}/cronjobs/trilith-backup")["spec"][
+        "jobTemplate"
+    ]
+    pod, kubelet = job["spec"]["template"]["spec"], page.kubelet
+    [container], user = pod["containers"], pod["securityContext"]
+    paths = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    mounts = [
+        f"--tmpfs={paths[volume['name']]}"
+        if "emptyDir" in volume
+        else f"--volume={kubelet.prepare_volume(volume, user['fsGroup'])}:{paths[volume['name']]}:ro"
+        for volume in pod["volumes"]
+    ]
+    docker(
+        "run",
+        "--rm",
+        "--network",
+        kubelet.network.name,
+        "--read-only",
+        "--cap-drop=ALL",
+        *mounts,
+        *(
+            f"--env={key}={value}"
+            for key, value in environment_of(container, "backup", NAMESPACE, {}).items()
+        ),
+        f"--user={user['runAsUser']}:{user['runAsGroup']}",
+        "--entrypoint=",
+        kubelet.image,
+        *container["command"],
+    )
+    page.plane.wait_for(
+        lambda: "store:backups/trilith" in page.client("status"), 30, "the record of the backup"
+    )
+    # The API server validates the archiver's Deployment. deployment.py shows that its pod is like the one above.
+    page.follow("The log archive")
+    page.run("kubectl -n trilith delete -f backup.yml -f archive.yml")
+
+
+def check_growth(page):
+    page.run(
+        r"""sed -i -e 's/replicas: 3/replicas: 4/' -e 's/trilith-2.$(DOMAIN):8080/&,trilith-3.$(DOMAIN):8080/' trilith.yml
+        kubectl -n trilith apply -f trilith.yml"""
+    )
+    page.wait_pods(4)
+    page.check_cluster(4)
+    print("ok a fourth node", flush=True)
+
+
+def check_zones(page):
+    """Replaces the cluster with the three-zone manifest, and tests a rolling restart after a change of the pod
+    template."""
+
+    def get_pods():
+        return {pod["metadata"]["uid"]: pod["spec"] for pod in page.plane.get(NODE_PODS)["items"]}
+
+    trilith = "kubectl -n trilith exec trilith-a-0 -- trilith"
+    page.run("kubectl -n trilith delete -f trilith.yml")
+    page.plane.wait_for(paced(lambda: not page.kubelet.containers), 60, "the pods to end")
+    page.follow("Starting a cluster in three zones")
+    page.run(f"{trilith} put shop/stone slate")
+    before = get_pods()
+    page.run("sed -i 's/cpu: 500m/cpu: 600m/' trilith.yml; kubectl -n trilith apply -f trilith.yml")
+    page.follow("Restarting the nodes of three zones")
+    page.plane.wait_for(
+        paced(lambda: len(page.kubelet.containers.keys() - before.keys()) == 6),
+        60,
+        "six new containers",
+    )
+    after = get_pods()
+    assert len(after) == 6 and not after.keys() & before.keys()
+    assert {pod["containers"][0]["resources"]["requests"]["cpu"] for pod in after.values()} == {
+        "600m"
+    }
+    assert page.run(f"{trilith} get shop/stone") == "slate"
+    for pod in after.values():
+        assert (
+            page.run(f"kubectl -n trilith exec {pod['hostname']} -- printenv TRILITH_ZONE")
+            == pod["nodeSelector"][ZONE]
+        )
+
+
+def test(page):
+    page.follow("Starting a cluster")
+    page.follow("Clients")
+    page.client("put", "shop/stone", "granite")
+    page.check_cluster(3)
+    check_backup(page)
+    check_budget(page)
+
+    before = list(page.kubelet.containers)
+    page.follow("Restarting and upgrading")
+    page.wait_pods(3, without=before)
+    page.check_cluster(3)
+
+    page.follow("Stopping all nodes")
+    page.wait_pods(0)
+    page.follow("Starting them again")
+    page.check_cluster(3)
+
+    replaced, volumes = page.plane.get(f"{CORE}/pods/trilith-1")["metadata"]["uid"], len(
+        page.kubelet.volumes
+    )
+    page.follow("Replacing a volume")
+    page.wait_pods(3, without=[replaced])
+    assert len(page.kubelet.volumes) == volumes + 1
+    page.check_cluster(3)
+
+    check_growth(page)
+    check_zones(page)
+    assert not page.blocks, f"commands that were not run: {list(page.blocks)}"
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--bin", help="the directory of Kubernetes' programs, if they are not in the PATH"
+    )
+    parser.add_argument("--image", help="an existing image of Trilith")
+    args = parser.parse_args()
+    os.environ["PATH"] = os.pathsep.join(
+        [os.path.abspath(path) for path in (BUILD, args.bin) if path] + [os.environ["PATH"]]
+    )
+    image = args.image or "trilith-test-node"
+    if not args.image:
+        docker("build", "-t", image, ROOT, timeout=1800)
+    with Cluster(1) as store, ControlPlane(store.dir) as plane, Network() as network:
+        plane.start_api_server([f"http://{store.view}"])
+        plane.start_controllers()
+        # Stop kube-scheduler: without any Kubernetes nodes, it would only overwrite the pods' conditions.
+        plane.kill("kube-scheduler")
+        with Kubelet(plane, network, image) as kubelet:
+            test(Page(plane, kubelet))
+    print(
+        "statefulset: the cluster started from nothing and after a full stop, and kept its data through all changes"
+    )
+
+
+if __name__ == "__main__":
+    main()

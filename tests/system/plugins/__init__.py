@@ -1,0 +1,1 @@
+"""The options, markers and fixtures that docs/testing/system-tests.md describes."""

@@ -1,0 +1,50 @@
+"""Selects the tests by their tiers, and decides their order and concurrency."""
+
+import os
+
+import pytest
+
+
+def marker_value(item, name, default):
+    """Returns the argument of the most specific marker: that of a parameter, test or file."""
+    markers = [mark for node in item.listchain() for mark in node.own_markers if mark.name == name]
+    return markers[-1].args[0] if markers else default
+
+
+def tier_of(item):
+    return marker_value(item, "tier", 2)
+
+
+def needs_of(item):
+    needs = {need for marker in item.iter_markers("needs") for need in marker.args}
+    if item.get_closest_marker("private_network"):
+        needs.add("namespaces")
+    return sorted(needs)
+
+
+def tiers(text):
+    numbers = {1, 2, 3} if text == "all" else set(map(int, text.split(",")))
+    if not numbers <= {1, 2, 3}:
+        raise ValueError(text)
+    return numbers
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--tier", type=tiers, default={1, 2}, help="1, 2, 3, a list, or all (default: 1,2)"
+    )
+
+
+def pytest_collection_modifyitems(config, items):
+    chosen = config.getoption("tier")
+    config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in chosen])
+    items[:] = [item for item in items if tier_of(item) in chosen]
+
+    slow_files = {item.path for item in items if item.get_closest_marker("slow")}
+    items.sort(key=lambda item: item.path not in slow_files)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_xdist_auto_num_workers():
+    """Returns more workers than there are cores, because the tests mostly wait."""
+    return min(len(os.sched_getaffinity(0)), 4) + 3

@@ -1,0 +1,193 @@
+"""Checks that clients cannot fill the disks of three nodes so far that deletions are refused.
+
+full_disk.py [--mib SIZE] [--shards | --no-shards] [--old TRILITHD] [CASE...]
+
+Each case fills the volumes until 507, deletes some keys, and lets 32 clients write until nothing more is accepted. Then all
+nodes are killed and restarted. Every acknowledged write must be there, and deletions and a defrag must return the space.
+With --old, that program runs until the restart, and may use up the reserve; the case fails if it uses the last block.
+"""
+
+import argparse
+import collections
+import contextlib
+import itertools
+import json
+import os
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from lib import disk
+from lib.cluster import program, run_trilith, wait_for
+from lib.disk import MIB, cluster_on_images
+
+CLIENTS = 32
+FILLER = os.urandom(MIB).hex()
+
+Case = collections.namedtuple(
+    "Case", "first_bytes deletes later_bytes overwrites options", defaults=[False, ()]
+)
+CASES = {
+    "scattered": Case(
+        3000, True, 500_000
+    ),  # The free pages are not adjacent, so the large values cannot use them.
+    "few_keys": Case(30_000, True, 500_000),
+    "two_pages": Case(3000, True, 4200),
+    "largest": Case(100_000, True, 2_000_000, options=("--max-value-size", "2MiB")),
+    "overwrites": Case(30_000, True, 500_000, overwrites=True),
+    "no_deletions": Case(500_000, False, 500_000),
+    "small_rows": Case(600, True, 500_000),  # These deletions copy pages, and free none.
+    "long_log": Case(30_000, True, 500_000, options=("--log-retain", "4GiB")),
+}
+
+
+def value_of(key, size):
+    return key + FILLER[: size - len(key)]
+
+
+def in_parallel(cluster, work, items):
+    """Calls work(send, item) in all clients. A client ends when `work` returns False, or no item is left."""
+    items = iter(items)
+
+    def client(number):
+        with contextlib.closing(cluster.nodes[number % 3].connection(60)) as connection:
+
+            def send(method, path, body=None):
+                deadline = time.monotonic() + 120
+                while True:
+                    connection.request(method, path, body)
+                    response = connection.getresponse()
+                    text = response.read().decode()
+                    if response.status not in (429, 503, 504) or time.monotonic() > deadline:
+                        return response.status, text
+                    time.sleep(0.05)
+
+            for item in items:
+                if work(send, item) is False:
+                    return
+
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        list(pool.map(client, range(CLIENTS)))
+
+
+def fill(cluster, sizes, keys, size):
+    """Writes until each client has got 507. Records the acknowledged writes in `sizes`, and returns their number."""
+    written = []
+
+    def put(send, key):
+        status, text = send("PUT", f"/v1/kv/{key}", value_of(key, size))
+        if status == 507:
+            assert json.loads(text)["error"]["code"] == "disk_full", text
+            return False
+        assert status in (200, 201), text
+        written.append(key)
+        return True
+
+    in_parallel(cluster, put, keys)
+    sizes.update(dict.fromkeys(written, size))
+    return len(written)
+
+
+def delete_every_third(cluster, sizes):
+    def delete(send, key):
+        status, text = send("DELETE", f"/v1/kv/{key}")
+        assert status in (200, 404), text  # 404 follows an attempt with an unknown outcome.
+        del sizes[key]
+
+    keys = sorted(sizes)[::3]
+    random.Random(1).shuffle(keys)
+    in_parallel(cluster, delete, keys)
+
+
+def check_values(cluster, sizes):
+    found = {
+        row["key"]: len(row["value"])
+        for row in cluster.nodes[0].rows("k")
+        if row["value"] == value_of(row["key"], len(row["value"]))
+    }
+    # A value is longer if an overwrite with an unknown outcome was executed.
+    lost = [key for key, size in sizes.items() if found.get(key, 0) < size]
+    assert not lost, lost[:10]
+
+
+def restart(cluster, path):
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes:
+        node.program = path
+        node.start()
+    cluster.wait_ready()
+
+
+def run(name, shards, args):
+    case = CASES[name]
+    with cluster_on_images(args.mib * MIB, *case.options, *["--shards", "1"] * shards) as (
+        cluster,
+        images,
+    ):
+        sizes = {}
+
+        def report(step):
+            free = [image.free() // MIB for image in images]
+            print(
+                f"full_disk: {name}{', shards' * shards}: {step}: {len(sizes)} keys, {free} MiB free",
+                flush=True,
+            )
+            return min(free)
+
+        if args.old:
+            restart(cluster, args.old)
+        keys = map("k{:07}".format, itertools.count())
+        fill(cluster, sizes, keys, case.first_bytes)
+        report("filled")
+        if case.deletes:
+            delete_every_third(cluster, sizes)
+            cluster.wait_flushed()
+
+        # Writes are refused while earlier ones may still need the space, so the first 507 is not the end.
+        later = iter(sorted(sizes)) if case.overwrites else keys
+        while fill(cluster, sizes, later, case.later_bytes) > 0:
+            cluster.wait_flushed()
+        assert report("filled again") >= 32 or args.old, "new data has used the last reserve"
+
+        restart(cluster, program("trilithd"))
+        check_values(cluster, sizes)
+        delete_every_third(cluster, sizes)
+        report("deleted")
+        done = run_trilith(cluster.nodes, "delete", "--prefix", "k", text=True)
+        assert done.returncode == 0, done
+        sizes.clear()
+        cluster.wait_flushed()
+        report("emptied")
+        done = run_trilith(cluster.nodes, "defrag", text=True, timeout=600)
+        assert done.returncode == 0, done
+        wait_for(
+            lambda: all(image.free() > 128 * MIB for image in images),
+            10,
+            "the space to be returned",
+        )
+        wait_for(
+            lambda: all(
+                n.put("again", FILLER[:500_000]).status in (200, 201) for n in cluster.nodes
+            ),
+            10,
+            "writes",
+        )
+        report("defragmented")
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--mib", type=int, default=700)
+    parser.add_argument("--shards", action=argparse.BooleanOptionalAction)
+    parser.add_argument("--old")
+    parser.add_argument("cases", nargs="*", default=list(CASES))
+    args = parser.parse_args()
+    disk.enter()
+    for name in args.cases:
+        for shards in (False, True) if args.shards is None else (args.shards,):
+            run(name, shards, args)
+
+
+if __name__ == "__main__":
+    main()

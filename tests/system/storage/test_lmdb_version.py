@@ -1,0 +1,119 @@
+"""Checks that configure and the programs refuse LMDB 1.0 and its files, and change no file."""
+
+import os
+import signal
+import struct
+import subprocess
+from pathlib import Path
+
+from lib.cluster import ROOT, Cluster, program
+
+# The beginning of a file of LMDB 1.0: page number, transaction id, padding, flags, bounds, magic number, format version.
+NEWER_META = struct.pack("=QQHHIII", 0, 0, 0, 8, 0, 0xBEEFC0DE, 3)
+
+
+def pretend(cluster, *version):
+    """Returns an environment in which the loaded LMDB reports this version."""
+    library = os.path.join(cluster.dir, "version.so")
+    source = (
+        'char *mdb_version(int *a, int *b, int *c) { *a = %d; *b = %d; *c = %d; return ""; }'
+        % version
+    )
+    subprocess.run(
+        ["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=source, text=True, check=True
+    )
+    return {
+        "LD_PRELOAD": library,
+        "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
+    }
+
+
+def expect_refused(cluster, commands, code, text, env):
+    def files():
+        return {path: path.stat().st_mtime_ns for path in Path(cluster.dir).rglob("*")}
+
+    before = files()
+    for name, *words in commands:
+        done = subprocess.run(
+            [program(name), *words],
+            env={**os.environ, **env},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=60,
+        )
+        assert done.returncode == code and text in done.stderr, done
+        assert files() == before, words
+
+
+def check_configure(cluster):
+    """Runs configure on links to the sources, because it refuses a source directory that is configured already."""
+    source = Path(cluster.dir, "source")
+    source.mkdir()
+    for path in Path(ROOT).iterdir():
+        if not path.name.startswith(("config.", "conftest", "confdefs")):
+            (source / path.name).symlink_to(path)
+    (source / "lmdb.h").write_text(
+        "#define MDB_VERINT(a, b, c) (a << 24 | b << 16 | c)\n"
+        "#define MDB_VERSION_FULL MDB_VERINT(1, 0, 1)\n"
+    )
+    done = subprocess.run(
+        [source / "configure", f"LMDB_CFLAGS=-I{source}"],
+        cwd=cluster.dir,
+        capture_output=True,
+        text=True,
+    )
+    assert done.returncode == 1 and "LMDB 1.0" in done.stderr, done
+
+
+def main():
+    with Cluster(1) as cluster:
+        [node] = cluster.nodes
+        assert node.put("stone", "granite").status == 201
+        assert node.kill(signal.SIGTERM) == 0
+        new = os.path.join(cluster.dir, "new")
+        server = ["trilithd", "--address", node.address, "--data-dir"]
+        readers = [
+            [*server, node.dir],
+            ["trilith", "inspect", node.dir],
+            ["trilith", "backup", "--dir", node.dir, new],
+            ["trilith", "backup", "--dir", node.dir, "--salvage", new],
+        ]
+        others = [
+            [*server, new],
+            [*server, new, "--check-config"],
+            ["trilith", "archive", "replay", cluster.dir, "latest", new],
+        ]
+        for version in (1, 0, 1), (0, 9, 90):
+            expect_refused(
+                cluster,
+                readers + others,
+                2,
+                "is LMDB %d.%d.%d" % version,
+                pretend(cluster, *version),
+            )
+
+        # The marker would make a node rebuild its log, or set its store aside.
+        Path(node.dir, "damaged").touch()
+        for name in "log", "kv.0.0", "kv.1.0":
+            with open(os.path.join(node.dir, name, "data.mdb"), "r+b") as file:
+                intact = os.pread(file.fileno(), len(NEWER_META), 0)
+                os.pwrite(file.fileno(), NEWER_META, 0)
+                expect_refused(cluster, readers, 3, "written by LMDB 1.0", {})
+                os.pwrite(file.fileno(), intact, 0)
+        Path(node.dir, "damaged").unlink()
+
+        # A later release of 0.9 is accepted, and the verbs of a client work with any library.
+        node.start(env=pretend(cluster, 0, 9, 36))
+        cluster.wait_ready()
+        value = subprocess.check_output(
+            [program("trilith"), "-e", node.address, "get", "stone"],
+            env={**os.environ, **pretend(cluster, 1, 0, 1)},
+        )
+        assert value.strip() == b"granite", value
+        check_configure(cluster)
+    print("lmdb_version: LMDB 1.0 and its files are refused, and no file is changed")
+
+
+if __name__ == "__main__":
+    main()

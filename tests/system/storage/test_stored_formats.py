@@ -1,0 +1,288 @@
+"""Checks that the data directories and backups of each closed format version still have the same content.
+
+stored_formats.py [--write]
+
+stored_formats/N.tar.xz was written when format version N was closed, and never changes. For a node without shards and for a node with
+shards, the archive has a data directory, a backup, and the responses to some reads. The node was killed, so half of its
+writes are in the tables, and the other half must be replayed from the log.
+
+stored_formats/too-old.tar.xz has a data directory and a backup in format 4. The programs must refuse both, and change no file.
+
+--write adds the archive for the format version of this build. First extend write_data() by what that version can store.
+"""
+
+import argparse
+import base64
+import glob
+import hashlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import tempfile
+
+from urllib.parse import quote
+
+from lib.cluster import ROOT, Cluster, Node, base_directory, run_trilith
+from lib.needs import skip
+from lib.secured import add_token, ask, bearer, expect
+
+ARCHIVES = os.path.join(ROOT, "tests", "system", "stored_formats")
+KINDS = {"single": [], "sharded": ["--shards", "1"]}
+TTL_S = 1_000_000_000
+ALL_ROWS = "/v1/kv"
+CHANGING_FIELDS = ("ttl", "remaining", "expired", "overlap_end_ms")
+
+
+class FixedCluster(Cluster):
+    """A secured cluster of one node. A data directory belongs to an address, so the node's address is fixed."""
+
+    def __init__(self, kind, start=True):
+        super().__init__(1, [*KINDS[kind], "--zone", "north"], start=start, secured=True)
+        self.node = self.nodes[0]
+
+    def make_nodes(self, count):
+        return [Node(self, 1805, "127.0.5.1")]
+
+    def trilith(self, *words):
+        done = run_trilith(self.nodes, "--secret-file", self.keys.secret_file, *words, text=True)
+        assert done.returncode == 0, (words, done.stdout, done.stderr)
+        return done.stdout.strip()
+
+    def read(self, path):
+        """Returns the JSON of a response, without the fields that change as time passes."""
+        body = expect(self.node.request("GET", path), 200).body
+        return json.loads(
+            body,
+            object_hook=lambda fields: {
+                k: v for k, v in fields.items() if k not in CHANGING_FIELDS
+            },
+        )
+
+
+# ---- writing an archive ----
+
+
+def write_compound_transaction(node, name):
+    def encode(text):
+        return base64.b64encode(text.encode()).decode()
+
+    def put(key):
+        return {"request_put": {"key": encode(f"{name}/{key}"), "value": encode(key)}}
+
+    compare = {
+        "key": encode(f"{name}/"),
+        "range_end": encode(f"{name}0"),
+        "target": "VERSION",
+        "result": "GREATER",
+        "version": 0,
+    }
+    nested = put("nested")
+    for _ in range(8):
+        nested = {"request_txn": {"success": [nested]}}
+    txn = {"compare": [compare], "success": [put("outer"), nested]}
+    assert expect(node.request("POST", "/v3/kv/txn", json.dumps(txn)), 200).json()["succeeded"]
+
+
+def write_data(cluster, kind, name):
+    """Writes keys below `name`. Returns the paths of reads that show these writes, and a token that may read the keys."""
+    node = cluster.node
+    expect(node.put(f"{name}/large", bytes(range(256)) * 40, {"Content-Type": "image/png"}), 201)
+    expect(node.put(f"{name}/expiring?ttl={TTL_S}", "soon"), 201)
+    for sequence in "1", "2", "2":
+        node.request(
+            "POST",
+            f"/v1/kv/{name}/count?op=incr",
+            headers={"Idempotency-Key": name, "Trilith-Sequence": sequence},
+        )
+    assert node.get(f"{name}/count").body == b"2"
+    cluster.trilith(
+        "txn",
+        json.dumps(
+            {"then": [{"op": "put", "key": f"{name}/txn/{n}", "value": str(n)} for n in range(12)]}
+        ),
+    )
+    if kind == "single":
+        write_compound_transaction(node, name)
+    lease = cluster.trilith("lease", "grant", "--ttl", str(TTL_S), "--tag", name)
+    cluster.trilith("put", f"{name}/{{{name}}}", "leased", "--lease", lease)
+    cluster.trilith("lease", "renew", lease)
+    for length, query in (
+        (481, ""),
+        (1000, f"?ttl={TTL_S}"),
+        (2000, f"?lease={lease}"),
+        (4095, ""),
+        (4096, ""),
+    ):
+        expect(node.put(quote(f"{name}/{{{name}}}".ljust(length, "k")) + query, "long"), 201)
+    expect(node.put(f"{name}/txn/1".ljust(3000, "k"), "deleted"), 201)
+    expect(
+        node.request(
+            "POST",
+            "/v1/schedule/record",
+            json.dumps({"name": name, "destination": f"/{name}/backup", "bytes": 1}),
+        ),
+        200,
+    )
+    position = cluster.trilith("checkpoint")
+    cluster.trilith("delete", "--prefix", f"{name}/txn/1")
+    cluster.trilith("token", "add", f"{name}-backup", "--backup", "--expires", "90d")
+    add_token(node, name, read=[f"{name}/"])
+    token = cluster.trilith("token", "rotate", name, "--overlap", "1h")
+    return [f"/v1/leases/{lease}", f"{ALL_ROWS}?at={position}"], token
+
+
+def write_kind(kind, directory):
+    """Saves a node's data directory, backup and responses in `directory`, and returns their format version."""
+    os.mkdir(directory)
+    with FixedCluster(kind) as cluster:
+        tokens = {}
+        flushed_paths, tokens["flushed"] = write_data(cluster, kind, "flushed")
+        assert cluster.node.kill(signal.SIGTERM) == 0
+        cluster.node.start()
+        cluster.wait_ready()
+        logged_paths, tokens["logged"] = write_data(cluster, kind, "logged")
+        responses = {
+            path: cluster.read(path)
+            for path in (ALL_ROWS, "/v1/tokens", *flushed_paths, *logged_paths)
+        }
+        with open(os.path.join(directory, "expected.json"), "w") as file:
+            json.dump({"tokens": tokens, "responses": responses}, file, indent=1)
+        cluster.node.kill()
+        subprocess.run(
+            ["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")],
+            check=True,
+        )
+        # Take the backup after copying the data directory, because a backup flushes the tables and the copy must need
+        # log replay.
+        cluster.node.start()
+        cluster.wait_ready()
+        cluster.trilith("backup", os.path.join(directory, "backup"))
+        return cluster.read("/v1/cluster")["format_version"]
+
+
+def write_archive():
+    with tempfile.TemporaryDirectory(dir=base_directory()) as directory:
+        [version] = {write_kind(kind, os.path.join(directory, kind)) for kind in KINDS}
+        path = os.path.join(ARCHIVES, f"{version}.tar.xz")
+        if os.path.exists(path):
+            raise SystemExit(
+                f"{path} exists: format version {version} is closed, and a change needs a new version"
+            )
+        subprocess.run(
+            ["tar", "-cJf", path, "--sparse", "--owner=0", "--group=0", "-C", directory, *KINDS],
+            check=True,
+        )
+
+
+# ---- checking an archive ----
+
+
+def is_contained(expected, found):
+    """Returns whether the JSON values are equal, apart from fields that a later version has added."""
+    if isinstance(expected, dict):
+        return all(
+            name in found and is_contained(value, found[name]) for name, value in expected.items()
+        )
+    if isinstance(expected, list):
+        return len(expected) == len(found) and all(map(is_contained, expected, found))
+    return expected == found
+
+
+def check_content(cluster, responses, tokens):
+    for path, expected in responses.items():
+        found = cluster.read(path)
+        assert is_contained(expected, found), (path, expected, found)
+    for name, token in tokens.items():
+        expect(ask(cluster.node, bearer(token), "GET", f"/v1/kv/{name}/count"), 200)
+    cluster.trilith("scrub")
+    expect(cluster.node.put("new", "value"), 201)
+
+
+def check_kind(kind, directory):
+    with open(os.path.join(directory, "expected.json")) as file:
+        expected = json.load(file)
+    with FixedCluster(kind, start=False) as cluster:
+        os.rename(os.path.join(directory, "data"), cluster.node.dir)
+        cluster.node.start()
+        cluster.wait_ready()
+        check_content(cluster, **expected)
+        assert "level=error" not in cluster.node.log_text()
+    with FixedCluster(kind) as cluster:
+        cluster.trilith("restore", os.path.join(directory, "backup"))
+        check_content(
+            cluster,
+            {ALL_ROWS: {"items": expected["responses"][ALL_ROWS]["items"]}},
+            expected["tokens"],
+        )
+
+
+def digests_of(directory):
+    """Returns the paths of all files and folders below the directory, with a digest for each file."""
+    return {
+        path: path.is_file() and hashlib.sha256(path.read_bytes()).digest()
+        for path in pathlib.Path(directory).rglob("*")
+    }
+
+
+def check_too_old():
+    with Cluster(1) as empty, FixedCluster("single", start=False) as cluster:
+        directory, output = os.path.join(cluster.dir, "too-old"), os.path.join(
+            cluster.dir, "output"
+        )
+        os.mkdir(directory)
+        subprocess.run(
+            ["tar", "-xmf", os.path.join(ARCHIVES, "too-old.tar.xz"), "-C", directory], check=True
+        )
+        data, backup = os.path.join(directory, "data"), os.path.join(directory, "backup")
+        before = digests_of(directory)
+        cluster.node.dir = data
+        assert (
+            cluster.node.start().wait() == 3
+            and "format 4, which is too old" in cluster.node.log_text()
+        )
+        for words in (
+            ["inspect", data],
+            ["backup", "--dir", data, output],
+            ["backup", "--dir", data, "--salvage", output],
+            ["verify", backup],
+            ["export", "--backup", backup],
+            ["restore", backup],
+        ):
+            done = run_trilith(empty.nodes, *words, text=True)
+            assert (
+                done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr
+            ), done
+        assert digests_of(directory) == before
+        # A cluster must remain writable after it has refused to restore a backup.
+        expect(empty.nodes[0].put("new", "value"), 201)
+    print("stored_formats: a directory and a backup in format 4 are refused and unchanged")
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--write", action="store_true")
+    args = parser.parse_args()
+    if sys.byteorder != "little" or sys.maxsize < 1 << 32:
+        skip("the data directories are for little-endian machines with 64 bits")
+    if args.write:
+        write_archive()
+    archives = sorted(glob.glob(os.path.join(ARCHIVES, "[0-9]*.tar.xz")))
+    assert archives, f"{ARCHIVES} is empty"
+    for archive in archives:
+        with tempfile.TemporaryDirectory(dir=base_directory()) as directory:
+            subprocess.run(["tar", "-xmf", archive, "-C", directory], check=True)
+            for kind in KINDS:
+                check_kind(kind, os.path.join(directory, kind))
+        print(
+            f"stored_formats: {os.path.basename(archive)}: the data directories open, and the backups are restored"
+        )
+    check_too_old()
+
+
+if __name__ == "__main__":
+    main()
