@@ -7,6 +7,7 @@ trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS
     $(XXHASH_LIBS) $(OPENSSL_LIBS)
 EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/client_python.py \
     bench/cold.py bench/compare.py bench/watch.py bench/README.md
+EXTRA_DIST += bench/compare_kubernetes.py bench/shard_throughput.py
 
 bench-cold: trilithd trilith trilith-bench
 	$(install_packages) fio e2fsprogs mount

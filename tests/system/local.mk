@@ -100,7 +100,7 @@ long-loop_latency: OPTIONS = --seconds 20
 long-members: OPTIONS = --rounds 5
 long-power_cut: OPTIONS = --cuts 300
 long-repair: OPTIONS = --flips 200
-long-resharding: OPTIONS = --rows 1000000
+long-resharding: OPTIONS = --tier 3
 long-slow_flush: OPTIONS = --seconds 300 --roles follower,leader
 long-snapshot: OPTIONS = --rows 1000000 --kills 10
 long-soak: OPTIONS = --minutes 10
@@ -127,14 +127,15 @@ check-workers: trilithd trilith
 
 # ---- large clusters ----
 # Up to 72 nodes would saturate one disk, so their data is in memory.
-run_scale = TRILITH_TEST_DIR=$${TRILITH_TEST_DIR:-/dev/shm} $(run_system) --measure
+in_memory = TRILITH_TEST_DIR=$${TRILITH_TEST_DIR:-/dev/shm}
+run_scale = $(in_memory) $(run_system)
 check-scale: $(system_test_needs)
-	$(run_scale) scale --only zones --shards 24 --spares 0 --idle 30 --replace-after 10
-	$(run_scale) scale --only growth,upgrade
-	$(run_system) healing-all
-	$(run_scale) contention-all
-	$(run_scale) distant_zones
-	$(run_scale) scale_cost
+	$(run_scale)scale.py --measure -k lost_zone --set shards=24 --set spares=0 --set idle=30 --set replace_after=10
+	$(run_scale)scale.py --measure --tier 3
+	$(run_system)healing.py --tier all
+	$(run_scale)contention.py --measure --tier all
+	$(run_scale)distant_zones.py --measure --tier 3
+	$(in_memory) TRILITH_ALLOW_ANY_FS=yes $(system_test_environment) $(srcdir)/bench/scale_cost.py
 .PHONY: check-scale
 
 # ---- tests that need a special build or a quiet machine ----
@@ -155,16 +156,16 @@ kubernetes/bin/kube-apiserver:
 	micromamba create -q -y -p '$(abs_builddir)/kubernetes' --override-channels -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34
 check-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages) etcd-server
-	$(run_system) kubernetes --bin '$(KUBERNETES_BIN)' $(OPTIONS)
+	$(run_system)kubernetes.py --tier 3 --set bin='$(KUBERNETES_BIN)' $(OPTIONS)
 compare-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(srcdir)/scripts/install-packages --all
-	$(run_system) --measure kubernetes-compare --bin '$(KUBERNETES_BIN)'
+	$(system_test_environment) $(srcdir)/bench/compare_kubernetes.py --bin '$(KUBERNETES_BIN)'
 check-patroni: trilithd trilith
 	$(install_packages) patroni python3-etcd postgresql
-	$(run_system) patroni
+	$(run_system)patroni.py --tier 3
 check-etcd-e2e: trilithd
 	$(install_packages) curl iproute2 etcd-client golang-go golang-etcd-server-dev
-	$(run_system) etcd_e2e
+	$(run_system)etcd_e2e.py --tier 3 $(OPTIONS)
 .PHONY: check-etcd-e2e check-kubernetes check-patroni compare-kubernetes
 
 # ---- ways to install and deploy ----

@@ -1,4 +1,5 @@
-// Tests the server at the address in the first argument with the npm client etcd3. etcd_streams.py runs this script.
+// Tests the server at the address in the first argument with the npm client etcd3.
+// test_etcd_streams.py runs this script.
 "use strict";
 
 const assert = require("node:assert/strict");

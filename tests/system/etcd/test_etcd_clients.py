@@ -1,14 +1,13 @@
-"""Runs etcdctl and the tests of etcd3gw against three nodes, also with failures, tokens and certificates.
-
-etcd_clients.py [CASE...]
-"""
-# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
+"""Runs etcdctl and the tests of etcd3gw against three nodes, also with failures, tokens and
+certificates."""
 
 import base64
 import re
 import signal
 import subprocess
 import sys
+
+import pytest
 
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (
@@ -26,50 +25,53 @@ from lib.etcd_api import (
     message_of,
     prefix,
 )
-from lib.etcdctl import ENVIRONMENT, Etcdctl
+from lib.etcdctl import Etcdctl, client_environment
 from lib.http2 import DATA, END_STREAM, frame
-from lib.secured import TIMEOUT, Certificate, add_token, ask, run, stop
+from lib.secured import TIMEOUT, Certificate, add_token, ask, stop
+
+pytestmark = pytest.mark.needs("etcdctl", "py:hpack")
+
+# The TTL of a lease that must outlast elections. etcdctl renews it after a third of this time.
+KEPT_TTL_S = 24
 
 
 # ---- the commands of etcdctl ----
 
 
-def check_keys(ctl):
+@pytest.fixture(scope="module")
+def nodes():
+    """The nodes of a shared cluster, whose requests outlast a stall of the disk."""
+    with Cluster(3, ["--request-timeout", f"{TIMEOUT}s"]) as cluster:
+        yield cluster.nodes
+        stop(*cluster.nodes)
+
+
+@pytest.fixture
+def ctl(nodes):
+    return Etcdctl(nodes)
+
+
+@pytest.mark.tier(1)
+def test_commands_for_keys(ctl):
     for key, value in (("k/1", "c"), ("k/2", "b"), ("k/3", "a")):
         assert ctl("put", key, value) == ["OK"]
     revision = ctl.revision()
     assert ctl("put", "k/1", "d", "--prev-kv") == ["OK", "k/1", "c"]
-    assert ctl("get", "k/1") == ["k/1", "d"] and ctl("get", "k/1", f"--rev={revision}") == [
-        "k/1",
-        "c",
-    ]
-    assert ctl(
-        "get", "k/", "--prefix", "--sort-by=VALUE", "--order=ASCEND", "--limit=2", "--keys-only"
-    ) == ["k/3", "k/2"]
+    assert ctl("get", "k/1") == ["k/1", "d"]
+    assert ctl("get", "k/1", f"--rev={revision}") == ["k/1", "c"]
+    options = ("--sort-by=VALUE", "--order=ASCEND", "--limit=2", "--keys-only")
+    assert ctl("get", "k/", "--prefix", *options) == ["k/3", "k/2"]
+
     txn = 'value("k/1") = "d"\nversion("k/2") > "0"\n\nput k/1 e\nget k/1\n\nget k/2\n\n'
     assert ctl("txn", text=txn) == ["SUCCESS", "OK", "k/1", "e"]
     assert ctl("txn", text=txn) == ["FAILURE", "k/2", "b"]
     assert ctl("del", "k/2", "k/4", "--prev-kv") == ["2", "k/2", "b", "k/3", "a"]
     with ctl.start("watch", "k/", "--prefix", "--prev-kv", f"--rev={revision + 2}") as watch:
-        assert watch.take(15) == [
-            "PUT",
-            "k/1",
-            "d",
-            "k/1",
-            "e",
-            "DELETE",
-            "k/2",
-            "b",
-            "k/2",
-            "",
-            "DELETE",
-            "k/3",
-            "a",
-            "k/3",
-            "",
-        ]
+        assert watch.read_lines(5) == ["PUT", "k/1", "d", "k/1", "e"]
+        assert watch.read_lines(5) == ["DELETE", "k/2", "b", "k/2", ""]
+        assert watch.read_lines(5) == ["DELETE", "k/3", "a", "k/3", ""]
         ctl("put", "k/4", "f")
-        assert watch.take(3) == ["PUT", "k/4", "f"]
+        assert watch.read_lines(3) == ["PUT", "k/4", "f"]
     assert ctl("compaction", str(revision + 1)) == ["compacted", "revision", str(revision + 1)]
     assert ctl("get", "k/1", f"--rev={revision + 1}") == ["k/1", "d"]
     ctl.fails("required revision has been compacted", "get", "k/1", f"--rev={revision}")
@@ -77,7 +79,8 @@ def check_keys(ctl):
     ctl.fails("required revision is a future revision", "compaction", str(revision + 1000))
 
 
-def check_leases(ctl):
+@pytest.mark.tier(1)
+def test_commands_for_leases(ctl):
     lease = ctl("lease", "grant", "1000")[1]
     ctl("put", "leased", "1", f"--lease={lease}")
     assert ctl("lease", "timetolive", lease, "--keys")[-1] == "keys([leased])"
@@ -88,76 +91,91 @@ def check_leases(ctl):
     ctl.fails("requested lease not found", "put", "leased", "1", f"--lease={lease}")
 
 
-def check_turns(ctl, client, *words):
-    """Checks that a second contender for a lock or an election waits until the first releases it."""
-    keys = prefix(words[1].encode() + b"/")
-    with ctl.start(*words) as first:
-        assert first.take()[0].startswith(words[1] + "/")
+@pytest.mark.tier(1)
+def test_lock_runs_a_command(ctl):
+    assert ctl("lock", "--ttl=1000", "free", "echo", "locked") == ["locked"]
+
+
+@pytest.mark.tier(1)
+@pytest.mark.parametrize(
+    "name, words",
+    [("mutex", ["lock", "--ttl=1000", "mutex"]), ("election", ["elect", "election", "proposal"])],
+    ids=["lock", "elect"],
+)
+def test_a_second_contender_waits_for_the_first(ctl, nodes, name, words):
+    keys = prefix(name.encode() + b"/")
+    with Grpc(nodes[1]) as client, ctl.start(*words) as first:
+        assert first.read_lines()[0].startswith(name + "/")
         with ctl.start(*words) as second:
             wait_for(
                 lambda: client.must("range", **keys)["count"] == 2, 20, "the second holder to wait"
             )
             rows = client.must("range", **keys, sort_target="CREATE")["kvs"]
             if words[0] == "elect":
-                with ctl.start("elect", "--listen", words[1]) as observer:
-                    assert observer.take(2) == [rows[0]["key"].decode(), words[2]]
+                with ctl.start("elect", "--listen", name) as observer:
+                    assert observer.read_lines(2) == [rows[0]["key"].decode(), words[2]]
             assert second.lines.empty()
             first.process.send_signal(signal.SIGINT)
-            assert second.take() == [rows[1]["key"].decode()] and first.process.wait(TIMEOUT) == 0
+            assert second.read_lines() == [rows[1]["key"].decode()]
+            assert first.process.wait(TIMEOUT) == 0
 
 
-def check_members(ctl, cluster):
+@pytest.mark.tier(1)
+def test_commands_for_members_and_endpoints(ctl, nodes):
     members = ctl.json("member", "list")["members"]
-    assert sorted(member["clientURLs"] for member in members) == sorted(
-        [f"http://{node.address}"] for node in cluster.nodes
-    )
+    urls = [[f"http://{node.address}"] for node in nodes]
+    assert sorted(member["clientURLs"] for member in members) == sorted(urls)
     names = {member["ID"]: member["name"] for member in members}
-    statuses = ctl.json("endpoint", "status", "--cluster")
-    assert (
-        len(statuses) == 3
-        and len({status["Status"]["header"]["cluster_id"] for status in statuses}) == 1
-    )
+    statuses = []
+
+    def have_leader():
+        statuses[:] = ctl.json("endpoint", "status", "--cluster")
+        return all(status["Status"].get("leader") in names for status in statuses)
+
+    wait_for(have_leader, 30, "all endpoints to name a leader")
+    assert len(statuses) == 3
+    assert len({status["Status"]["header"]["cluster_id"] for status in statuses}) == 1
     for status in statuses:
-        assert (
-            status["Endpoint"] == "http://" + names[status["Status"]["header"]["member_id"]]
-        ), status
-        assert (
-            status["Status"]["leader"] in names and status["Status"]["version"] == "3.5.25"
-        ), status
+        assert status["Endpoint"] == "http://" + names[status["Status"]["header"]["member_id"]]
+        assert status["Status"]["version"] == "3.5.25"
+
     assert [endpoint["health"] for endpoint in ctl.json("endpoint", "health")] == [True] * 3
     assert ctl("alarm", "list") == []
     ctl.fails("Unimplemented", "user", "list")
-    assert cluster.nodes[0].request("GET", "/health").json() == {"health": "true"}
-    assert cluster.nodes[0].request("GET", "/version").json() == {
-        "etcdserver": "3.5.25",
-        "etcdcluster": "3.5.0",
-    }
+
+    def get(path):
+        return nodes[0].request("GET", path, timeout=TIMEOUT).json()
+
+    wait_for(lambda: get("/health") == {"health": "true"}, 30, "a healthy node")
+    assert get("/version") == {"etcdserver": "3.5.25", "etcdcluster": "3.5.0"}
 
 
-def check_mirror(ctl):
-    with Cluster(1) as other:
-        target = other.nodes[0]
-        with ctl.start("make-mirror", "--prefix=k/", "--dest-prefix=copy/", target.address):
-            wait_for(lambda: target.get("copy/4").body == b"f", 20, "the copy of an old key")
-            ctl("put", "k/5", "g")
-            ctl("del", "k/1")
-            wait_for(
-                lambda: [row["key"] for row in target.rows("copy/")] == ["copy/4", "copy/5"],
-                20,
-                "the copy of the changes",
-            )
+@pytest.mark.tier(1)
+def test_make_mirror_copies_keys_and_changes(ctl, new_cluster):
+    [target] = new_cluster(1, ["--request-timeout", f"{TIMEOUT}s"]).nodes
+    ctl("put", "source/1", "e")
+    ctl("put", "source/4", "f")
+    with ctl.start("make-mirror", "--prefix=source/", "--dest-prefix=copy/", target.address):
+        wait_for(lambda: target.get("copy/4").body == b"f", 20, "the copy of an old key")
+        ctl("put", "source/5", "g")
+        ctl("del", "source/1")
+        wait_for(
+            lambda: [row["key"] for row in target.rows("copy/")] == ["copy/4", "copy/5"],
+            20,
+            "the copy of the changes",
+        )
 
 
-def check_shared_keys(ctl, node):
+@pytest.mark.tier(1)
+def test_etcdctl_and_the_native_api_share_keys(ctl, nodes):
+    node = nodes[2]
     with ctl.start("watch", "shared", f"--rev={ctl.revision() + 1}") as watch:
-        revision = node.put("shared", b"1").revision
-        assert watch.take(3) == ["PUT", "shared", "1"]
+        revision = node.put("shared", b"1", timeout=TIMEOUT).revision
+        assert watch.read_lines(3) == ["PUT", "shared", "1"]
     (row,) = ctl.json("get", "shared")["kvs"]
-    assert (base64.b64decode(row["value"]), row["mod_revision"], row["version"]) == (
-        b"1",
-        revision,
-        1,
-    ), row
+    assert base64.b64decode(row["value"]) == b"1"
+    assert (row["mod_revision"], row["version"]) == (revision, 1)
+
     lease = ctl("lease", "grant", "1000")[1]
     revision = ctl.json("put", "shared", "2", f"--lease={lease}")["header"]["revision"]
     assert (node.get("shared").body, node.get("shared").revision) == (b"2", revision)
@@ -165,61 +183,52 @@ def check_shared_keys(ctl, node):
     assert node.get("shared").status == 404
 
 
-def commands():
-    with Cluster(3) as cluster, Grpc(cluster.nodes[1]) as client:
-        ctl = Etcdctl(cluster.nodes)
-        check_keys(ctl)
-        check_leases(ctl)
-        assert ctl("lock", "free", "echo", "locked") == ["locked"]
-        check_turns(ctl, client, "lock", "mutex")
-        check_turns(ctl, client, "elect", "election", "proposal")
-        check_members(ctl, cluster)
-        check_mirror(ctl)
-        check_shared_keys(ctl, cluster.nodes[2])
-        expect_error(
-            client.call("authenticate", name="a", password="b"),
-            PRECONDITION,
-            "authentication is not enabled",
-        )
-        assert Etcdctl(cluster.nodes, "--user=a:b")("get", "k/5") == ["k/5", "g"]
-        client.close()
-        stop(*cluster.nodes)
+@pytest.mark.tier(1)
+def test_an_unsecured_cluster_ignores_credentials(ctl, nodes):
+    with Grpc(nodes[1]) as client:
+        response = client.call("authenticate", name="a", password="b")
+    expect_error(response, PRECONDITION, "authentication is not enabled")
+    ctl("put", "public", "g")
+    assert Etcdctl(nodes, "--user=a:b")("get", "public") == ["public", "g"]
 
 
 # ---- the test suite of the Python client etcd3gw ----
 
-# The tests of etcd3gw always use the port 2379, so this program replaces that port when they connect.
+# The tests of etcd3gw always use the port 2379, so this program replaces that port when they
+# connect.
 ETCD3GW = """
 import socket, sys, unittest
 resolve = socket.getaddrinfo
-socket.getaddrinfo = lambda host, port, *more, **named: resolve("127.0.0.1", int(sys.argv[1]), *more, **named)
-tests = unittest.defaultTestLoader.loadTestsFromNames(["etcd3gw.tests.test_client", "etcd3gw.tests.test_etcd3gw"])
+port = int(sys.argv[1])
+socket.getaddrinfo = lambda _host, _port, *more, **named: resolve("127.0.0.1", port, *more, **named)
+names = ["etcd3gw.tests.test_client", "etcd3gw.tests.test_etcd3gw"]
+tests = unittest.defaultTestLoader.loadTestsFromNames(names)
 result = unittest.TextTestRunner().run(tests)
 print(result.testsRun, len(result.skipped), result.wasSuccessful())
 """
 
 
-def etcd3gw():
-    with Cluster(3) as cluster:
-        done = subprocess.run(
-            [sys.executable, "-c", ETCD3GW, str(cluster.followers()[0].port)],
-            capture_output=True,
-            text=True,
-            env=ENVIRONMENT,
-            timeout=10 * TIMEOUT,
-        )
-        # etcd3gw has 27 tests in Debian 12, and 38 in Debian 13.
-        summary = re.search(r"\b(\d+) 0 True\n\Z", done.stdout)
-        assert summary and int(summary[1]) >= 27, done.stdout[-500:] + done.stderr[-5000:]
-        stop(*cluster.nodes)
+@pytest.mark.needs("py:etcd3gw", "py:oslotest")
+def test_the_suite_of_etcd3gw_passes(cluster):
+    done = subprocess.run(
+        [sys.executable, "-c", ETCD3GW, str(cluster.followers()[0].port)],
+        capture_output=True,
+        text=True,
+        env=client_environment(),
+        timeout=10 * TIMEOUT,
+    )
+    # etcd3gw has 27 tests in Debian 12, and 38 in Debian 13.
+    summary = re.search(r"\b(\d+) 0 True\n\Z", done.stdout)
+    assert summary and int(summary[1]) >= 27, done.stdout[-500:] + done.stderr[-5000:]
+    stop(*cluster.nodes)
 
 
 # ---- etcd clients during node failures ----
 
 
 def restart_during_writes(cluster, node, ctl):
-    """Restarts a node while etcdctl writes, and returns the number of puts. All must succeed, because etcdctl retries a
-    put that was not executed."""
+    """Restarts a node while etcdctl writes, and returns the number of puts. All must succeed,
+    because etcdctl retries a put that was not executed."""
     node.process.send_signal(signal.SIGTERM)
     count = 0
     while node.running or count == 0:
@@ -231,13 +240,13 @@ def restart_during_writes(cluster, node, ctl):
     return count
 
 
-def check_stopping_node(cluster):
-    """Finishes sending puts to a node that is shutting down, and checks that each response states correctly whether the
-    put was executed."""
+@pytest.mark.tier(1)
+def test_a_stopping_node_reports_which_puts_it_executed(cluster):
+    """The last byte of each put arrives while the node is shutting down."""
     node = cluster.leader()
     with Grpc(node) as client:
-        # With `hasleader`, etcd's clients do not retry after a `no leader` error, so the stopping node must report a
-        # different error.
+        # With `hasleader`, etcd's clients do not retry after a `no leader` error, so the stopping
+        # node must report a different error.
         client.metadata.append(("hasleader", "true"))
         watch = client.watch(key=b"none")
         messages = [message_of("put", {"key": b"stopping/%d" % i}) for i in range(20)]
@@ -254,113 +263,102 @@ def check_stopping_node(cluster):
     with Grpc(next(other for other in cluster.nodes if other.running)) as client:
         for i, response in enumerate(responses):
             assert response.get("error") in (None, NOT_EXECUTED[1]), response
-            assert ("kvs" in client.must("range", key=b"stopping/%d" % i)) == (
-                "header" in response
-            ), (i, response)
+            is_stored = "kvs" in client.must("range", key=b"stopping/%d" % i)
+            assert is_stored == ("header" in response), i
 
 
-def failures():
-    with Cluster(3) as cluster:
-        ctl = Etcdctl(cluster.nodes)
-        lease = ctl("lease", "grant", "12")[1]
-        with ctl.start("lease", "keep-alive", lease) as keeper, ctl.start(
-            "watch", "w", f"--rev={ctl.revision() + 1}"
-        ) as watch:
-
-            def check_both(value):
-                ctl("put", "w", value, f"--lease={lease}")
-                assert watch.take(3) == ["PUT", "w", value]
-
-            def check_renewal():
-                assert all(
-                    "keepalived with TTL(12)" in line
-                    for line in keeper.take(keeper.lines.qsize() + 1)
-                )
-
-            keeper.take()
-            check_both("first")
-            leader = cluster.leader()
-            leader.kill()
-            cluster.leader()
-            check_both("killed")
-            check_renewal()
-            leader.start()
-            cluster.wait_ready()
-            count = 0
-            for node in cluster.nodes:
-                count += restart_during_writes(cluster, node, ctl)
-                check_both(node.address)
-            check_renewal()
-            assert ctl.json("get", "counted")["kvs"][0]["version"] == count
-            ctl("put", "w", "last", "--lease=" + ctl("lease", "grant", "2")[1])
-            assert watch.take(6) == ["PUT", "w", "last", "DELETE", "w", ""]
-        check_stopping_node(cluster)
+def put_with_short_lease(ctl, key, value):
+    """Returns whether the key was written. On a busy machine, the lease can expire before that."""
+    done = ctl.run("put", key, value, "--lease=" + ctl("lease", "grant", "2")[1])
+    assert done.returncode == 0 or "requested lease not found" in done.stderr
+    return done.returncode == 0
 
 
-def long_waits():
-    """Checks that a waiting `etcdctl lock` and `etcdctl watch` keep working after every node has discarded the
-    revisions at which they started."""
-    with Cluster(3, ["--history", "16MiB"]) as cluster:
-        ctl = Etcdctl(cluster.nodes)
-        with Grpc(cluster.nodes[0]) as client:
-            lease = client.must("grant", TTL=1000)["ID"]
-            revision = client.must("put", key=b"mutex/holder", lease=lease)["header"]["revision"]
-        with ctl.start("lock", "--ttl=1000", "mutex") as waiter, ctl.start(
-            "watch", "rare", f"--rev={revision + 1}"
-        ) as watch:
+@pytest.mark.tier(1)
+def test_watches_and_leases_survive_kills_and_restarts(cluster):
+    ctl = Etcdctl(cluster.nodes)
+    lease = ctl("lease", "grant", str(KEPT_TTL_S))[1]
+    since = f"--rev={ctl.revision() + 1}"
+    with ctl.start("lease", "keep-alive", lease) as keeper, ctl.start("watch", "w", since) as watch:
 
-            def wait_for_watches():
-                wait_for(
-                    lambda: sum(node.metrics()["trilith_watches"] for node in cluster.nodes) == 2,
-                    60,
-                    "both watches",
-                )
+        def check_both(value):
+            ctl("put", "w", value, f"--lease={lease}")
+            assert watch.read_lines(3) == ["PUT", "w", value]
 
-            wait_for_watches()
-            with Grpc(cluster.nodes[0]) as client:
-                for _ in range(12):
-                    client.must("put", key=b"other", value=bytes(1 << 20))
-            for node in cluster.nodes:
-                stop(node)
-                node.start()
-                cluster.wait_ready()
-                wait_for_watches()
+        def check_renewal():
+            for line in keeper.read_lines(keeper.lines.qsize() + 1):
+                assert f"keepalived with TTL({KEPT_TTL_S})" in line
+
+        keeper.read_lines()
+        check_both("first")
+        leader = cluster.leader()
+        leader.kill()
+        cluster.leader()
+        check_both("killed")
+        check_renewal()
+        leader.start()
+        cluster.wait_ready()
+
+        count = 0
+        for node in cluster.nodes:
+            count += restart_during_writes(cluster, node, ctl)
+            check_both(node.address)
+        check_renewal()
+        assert ctl.json("get", "counted")["kvs"][0]["version"] == count
+
+        wait_for(lambda: put_with_short_lease(ctl, "w", "last"), 30, "a put with a short lease")
+        assert watch.read_lines(6) == ["PUT", "w", "last", "DELETE", "w", ""]
+
+
+def test_waiters_outlast_the_history(new_cluster):
+    """Checks that a waiting `etcdctl lock` and `etcdctl watch` keep working after every node has
+    discarded the revisions at which they started."""
+    cluster = new_cluster(3, ["--history", "16MiB"])
+    ctl = Etcdctl(cluster.nodes)
+    with Grpc(cluster.nodes[0]) as client:
+        lease = client.must("grant", TTL=1000)["ID"]
+        revision = client.must("put", key=b"mutex/holder", lease=lease)["header"]["revision"]
+    with ctl.start("lock", "--ttl=1000", "mutex") as waiter, ctl.start(
+        "watch", "rare", f"--rev={revision + 1}"
+    ) as watch:
+
+        def wait_for_watches():
             wait_for(
-                lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes)
-                >= 2,
+                lambda: sum(node.metrics()["trilith_watches"] for node in cluster.nodes) == 2,
                 60,
-                "both proofs",
+                "both watches",
             )
-            ctl("put", "rare", "1")
-            ctl("del", "mutex/holder")
-            assert watch.take(3) == ["PUT", "rare", "1"] and waiter.take()[0].startswith("mutex/")
-        ctl.fails("required revision has been compacted", "watch", "other", f"--rev={revision + 1}")
-        ctl("compaction", str(ctl.revision()))
-        ctl.fails(
-            "required revision has been compacted", "watch", "absent", f"--rev={revision + 1}"
+
+        wait_for_watches()
+        with Grpc(cluster.nodes[0]) as client:
+            for _ in range(12):
+                client.must("put", key=b"other", value=bytes(1 << 20))
+        for node in cluster.nodes:
+            stop(node)
+            node.start()
+            cluster.wait_ready()
+            wait_for_watches()
+        wait_for(
+            lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes)
+            >= 2,
+            60,
+            "both proofs",
         )
+        ctl("put", "rare", "1")
+        ctl("del", "mutex/holder")
+        assert watch.read_lines(3) == ["PUT", "rare", "1"]
+        assert waiter.read_lines()[0].startswith("mutex/")
+    ctl.fails("required revision has been compacted", "watch", "other", f"--rev={revision + 1}")
+    ctl("compaction", str(ctl.revision()))
+    ctl.fails("required revision has been compacted", "watch", "absent", f"--rev={revision + 1}")
 
 
 # ---- tokens and certificates ----
 
 
-def check_strangers(node, transport, token):
-    with transport(node) as stranger, transport(node, token[:-4] + "0000") as guesser:
-        for name in set(CALLS) - {"members", "authenticate"}:
-            for client in (stranger, guesser):
-                expect_error(client.call(name), UNAUTHENTICATED, "etcdserver: invalid auth token")
-        assert len(stranger.must("members")["members"]) == 3
-        assert stranger.must("authenticate", name="shop", password=token)["token"] == token
-        for name, password in (("root", token), ("shop", token[:-1]), ("shop", ""), ("", "")):
-            expect_error(
-                stranger.call("authenticate", name=name, password=password),
-                INVALID,
-                "authentication failed",
-            )
-
-
 def check_rights(shop, root):
-    """Checks the etcd calls that are allowed and denied to a token that may write shop/ and read prices/."""
+    """Checks the etcd calls that are allowed and denied to a token that may write shop/ and read
+    prices/."""
     own, price, other = {"key": b"shop/a"}, {"key": b"prices/a"}, {"key": b"secret"}
     foreign, lease = (client.must("grant", TTL=1000)["ID"] for client in (root, shop))
     allowed = [
@@ -414,11 +412,7 @@ def check_rights(shop, root):
     revision = root.must("range", **own)["header"]["revision"]
     for name, request in denied:
         response = shop.call(name, **request)
-        assert response == {"code": DENIED, "error": "etcdserver: permission denied"}, (
-            name,
-            request,
-            response,
-        )
+        assert response == {"code": DENIED, "error": "etcdserver: permission denied"}, request
     assert root.must("range", **own)["header"]["revision"] == revision
     for keys in (other, prefix(b"sho"), {}, {**own, "range_end": b"\0"}):
         response = shop.open("watch", {"create_request": keys}).read()
@@ -431,43 +425,31 @@ def check_rights(shop, root):
     root.must("revoke", ID=foreign)
 
 
-def check_removal(cluster, token):
-    """Checks that removing a token ends its open streams before they deliver any later change."""
-    node = cluster.nodes[1]
-    with Grpc(node, token) as grpc, Gateway(node, token) as gateway:
-        watches = [client.watch(**prefix(b"shop/")) for client in (grpc, gateway)]
-        empty = grpc.open("watch")
-        renewal = {"ID": grpc.must("grant", TTL=1000)["ID"]}
-        keeper = grpc.open("keepalive", renewal)
-        assert keeper.read()["TTL"] == 1000
-        assert node.request("DELETE", "/v1/tokens/shop").status == 200
-        node.put("shop/new", b"1")
-        keeper.send(renewal)
-        empty.send({"progress_request": {}})
-        for response in (
-            *(stream.read() for stream in (*watches, empty, keeper)),
-            grpc.call("range", key=b"shop/new"),
-        ):
-            expect_error(response, UNAUTHENTICATED, "invalid auth token")
+@pytest.mark.needs("openssl")
+class TestSecured:
+    @pytest.fixture(scope="class")
+    def secured(self):
+        """A cluster that accepts the client certificates of its attribute `authority`."""
+        with Cluster(3, secured=True, start=False) as cluster:
+            cluster.authority = Certificate(cluster.dir, "authority")
+            cluster.options += ["--tls-client-ca", cluster.authority.file]
+            cluster.wait_ready([node.start() for node in cluster.nodes])
+            yield cluster
+            stop(*cluster.nodes)
 
+    @pytest.fixture(scope="class")
+    def node(self, secured):
+        return secured.followers()[0]
 
-def secured():
-    with Cluster(3, secured=True, start=False) as cluster:
-        authority = Certificate(cluster.dir, "authority")
-        for node in cluster.nodes:
-            node.start(["--tls-client-ca", authority.file])
-        cluster.wait_ready()
-        node = cluster.followers()[0]
-        token = add_token(node, "shop", write=["shop/"], read=["prices/"])
-        add_token(node, "holder", certificate=True, write=["held/"])
-        root, shop = (
-            Etcdctl(cluster.nodes, f"--user={user}")
-            for user in (f"root:{cluster.keys.root}", f"shop:{token}")
-        )
-        assert root("put", "prices/a", "1") == ["OK"] and shop("get", "prices/", "--prefix") == [
-            "prices/a",
-            "1",
-        ]
+    @pytest.fixture(scope="class")
+    def token(self, node):
+        return add_token(node, "shop", write=["shop/"], read=["prices/"])
+
+    def test_etcdctl_logs_in_with_a_token(self, secured, token):
+        root = Etcdctl(secured.nodes, f"--user=root:{secured.keys.root}")
+        shop = Etcdctl(secured.nodes, f"--user=shop:{token}")
+        assert root("put", "prices/a", "1") == ["OK"]
+        assert shop("get", "prices/", "--prefix") == ["prices/a", "1"]
         assert shop("lock", "shop/lock", "echo", "locked") == ["locked"]
         assert [endpoint["health"] for endpoint in shop.json("endpoint", "health")] == [True] * 3
         assert all(
@@ -476,62 +458,88 @@ def secured():
         )
         shop.fails("permission denied", "put", "prices/a", "2")
         shop.fails("permission denied", "watch", "secret")
-        Etcdctl(cluster.nodes, f"--user=root:{token}").fails("authentication failed", "get", "a")
-        Etcdctl(cluster.nodes).fails("invalid auth token", "get", "a")
-        holder, unknown = (
-            Etcdctl(cluster.nodes, "--cert", certificate.file, "--key", certificate.key_file)
-            for certificate in (
-                Certificate(cluster.dir, name, authority) for name in ("holder", "shop")
-            )
-        )
+        Etcdctl(secured.nodes, f"--user=root:{token}").fails("authentication failed", "get", "a")
+        Etcdctl(secured.nodes).fails("invalid auth token", "get", "a")
+
+    @pytest.mark.usefixtures("token")
+    def test_etcdctl_logs_in_with_a_certificate(self, secured, node):
+        def etcdctl_of(name):
+            certificate = Certificate(secured.dir, name, secured.authority)
+            return Etcdctl(secured.nodes, "--cert", certificate.file, "--key", certificate.key_file)
+
+        add_token(node, "holder", certificate=True, write=["held/"])
+        holder = etcdctl_of("holder")
         assert holder("put", "held/a", "1") == ["OK"]
         holder.fails("permission denied", "get", "shop/a")
-        unknown.fails("invalid auth token", "get", "shop/a")
+        etcdctl_of("shop").fails("invalid auth token", "get", "shop/a")
+
+    def test_probes_need_no_token(self, node):
         for path in ("/version", "/health"):
             assert ask(node, {}, "GET", path).status == 200
-        assert (
-            ask(
-                node,
-                {"Authorization": token},
-                "POST",
-                "/v3/kv/range",
-                {"key": "c2hvcC9h"},
-                tls=None,
-            ).json()["code"]
-            == DENIED
-        )
-        for transport in (Grpc, Gateway):
-            check_strangers(node, transport, token)
-            with transport(node, token) as client, transport(node, cluster.keys.root) as admin:
-                check_rights(client, admin)
-                ended = admin.must("grant", TTL=100)["ID"]
-                admin.must("revoke", ID=ended)
-                assert "lease already exists" in str(client.call("grant", TTL=100, ID=ended))
-        assert (
-            ask(
-                node, {"Origin": "https://evil.example"}, "POST", "/v3/cluster/member/list", {}
-            ).status
-            == 403
-        )
-        check_removal(cluster, token)
-        shop.fails("authentication failed", "get", "shop/a")
-        stop(*cluster.nodes)
+
+    def test_a_token_is_refused_without_tls(self, node, token):
+        body = {"key": "c2hvcC9h"}
+        response = ask(node, {"Authorization": token}, "POST", "/v3/kv/range", body, tls=None)
+        assert response.json()["code"] == DENIED
+
+    @pytest.mark.parametrize("transport", [Grpc, Gateway])
+    def test_calls_without_a_valid_token_are_refused(self, node, token, transport):
+        with transport(node) as stranger, transport(node, token[:-4] + "0000") as guesser:
+            for name in set(CALLS) - {"members", "authenticate"}:
+                for client in (stranger, guesser):
+                    expect_error(
+                        client.call(name), UNAUTHENTICATED, "etcdserver: invalid auth token"
+                    )
+            assert len(stranger.must("members")["members"]) == 3
+            assert stranger.must("authenticate", name="shop", password=token)["token"] == token
+            for name, password in (("root", token), ("shop", token[:-1]), ("shop", ""), ("", "")):
+                expect_error(
+                    stranger.call("authenticate", name=name, password=password),
+                    INVALID,
+                    "authentication failed",
+                )
+
+    @pytest.mark.parametrize("transport", [Grpc, Gateway])
+    def test_a_token_has_only_its_rights(self, secured, node, token, transport):
+        with transport(node, token) as client, transport(node, secured.keys.root) as admin:
+            check_rights(client, admin)
+            ended = admin.must("grant", TTL=100)["ID"]
+            admin.must("revoke", ID=ended)
+            assert "lease already exists" in str(client.call("grant", TTL=100, ID=ended))
+
+    def test_other_origins_are_refused(self, node):
+        headers = {"Origin": "https://evil.example"}
+        assert ask(node, headers, "POST", "/v3/cluster/member/list", {}).status == 403
+
+    def test_the_streams_of_a_removed_token_end_before_any_later_change(self, secured):
+        node = secured.nodes[1]
+        token = add_token(node, "removed", write=["shop/"])
+        with Grpc(node, token) as grpc, Gateway(node, token) as gateway:
+            watches = [client.watch(**prefix(b"shop/")) for client in (grpc, gateway)]
+            empty = grpc.open("watch")
+            renewal = {"ID": grpc.must("grant", TTL=1000)["ID"]}
+            keeper = grpc.open("keepalive", renewal)
+            assert keeper.read()["TTL"] == 1000
+
+            assert node.request("DELETE", "/v1/tokens/removed").status == 200
+            node.put("shop/new", b"1")
+            keeper.send(renewal)
+            empty.send({"progress_request": {}})
+            for response in (
+                *(stream.read() for stream in (*watches, empty, keeper)),
+                grpc.call("range", key=b"shop/new"),
+            ):
+                expect_error(response, UNAUTHENTICATED, "invalid auth token")
+        ctl = Etcdctl(secured.nodes, f"--user=removed:{token}")
+        ctl.fails("authentication failed", "get", "shop/a")
 
 
-def sharded():
-    with Cluster(2, ["--shards", "1"]) as cluster:
-        for transport in (Grpc, Gateway):
-            with transport(cluster.nodes[0]) as client:
-                for name in CALLS:
-                    expect_error(client.call(name), UNIMPLEMENTED, "shards")
-        Etcdctl(cluster.nodes).fails("a cluster with shards", "put", "a", "1")
-        health = cluster.nodes[0].request("GET", "/health")
-        assert health.status == 503 and "/readyz" in health.json()["reason"]
-
-
-def main():
-    run("etcd_clients", __doc__, (failures, long_waits, etcd3gw, commands, secured, sharded))
-
-
-if __name__ == "__main__":
-    main()
+def test_a_sharded_cluster_refuses_all_calls(new_cluster):
+    cluster = new_cluster(2, ["--shards", "1"])
+    for transport in (Grpc, Gateway):
+        with transport(cluster.nodes[0]) as client:
+            for name in CALLS:
+                expect_error(client.call(name), UNIMPLEMENTED, "shards")
+    Etcdctl(cluster.nodes).fails("a cluster with shards", "put", "a", "1")
+    health = cluster.nodes[0].request("GET", "/health")
+    assert health.status == 503 and "/readyz" in health.json()["reason"]

@@ -1,48 +1,36 @@
-"""Sends the same random requests to etcd and to a cluster of three nodes, and checks that the responses are equal.
+"""Sends the same random requests to etcd and to a cluster of three nodes, and checks that the
+responses are equal.
 
-Each request goes through gRPC or through the JSON gateway, and to any node. One watch that is open all the time, and
-watches from past revisions, must return the same events. The reference is Debian's etcd, 3.4 or 3.5. The functions
-under "known differences" list all exceptions.
+Each request goes through gRPC or through the JSON gateway, and to any node. One watch that is open
+all the time, and watches from past revisions, must return the same events. The reference is
+Debian's etcd, 3.4 or 3.5. The functions under "known differences" list all exceptions.
 """
-# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
-import argparse
 import collections
 import contextlib
 import itertools
 import random
 import re
 
+import pytest
+
 from lib.cluster import Cluster
 from lib.etcd_api import ENUMS, EtcdGateway, Gateway, Grpc
 from lib.etcd_server import running_etcd
 from lib.secured import stop
 
+pytestmark = pytest.mark.needs("etcd", "py:hpack")
+
+
+class Settings:
+    seeds = 1  # the number of consecutive seeds, each with a new cluster
+    requests = 2000  # the number of requests for each seed
+
+
 KEYS = sorted(
-    [
-        b"\0",
-        b"\0\0",
-        b"a",
-        b"a\0",
-        b"a/",
-        b"a/1",
-        b"a/2",
-        b"a/3",
-        b"a0",
-        b"ab",
-        b"b",
-        b"b/{x}",
-        b"c",
-        b"c\xff",
-        b"d d",
-        b"k" * 480,
-        b"k" * 4095,
-        b"k" * 4096,
-        b"\xc3\xa4",
-        b"\xff",
-        b"\xff\xff",
-        b"\xff" * 4096,
-    ]
+    [b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0", b"ab", b"b", b"b/{x}"]
+    + [b"c", b"c\xff", b"d d", b"k" * 480, b"k" * 4095, b"k" * 4096]
+    + [b"\xc3\xa4", b"\xff", b"\xff\xff", b"\xff" * 4096]
 )
 # These keys are too long to be stored, but are valid as bounds of a range.
 LONG_KEYS = [b"k" * 4096 + b"\0", b"k" * 5000, b"j" * 4097, b"\xff" * 4097]
@@ -59,7 +47,8 @@ class Generator(random.Random):
     revision, compacted = 1, 0
 
     def some(self, **choices):
-        """Returns a random subset of the keyword arguments, each of which is given as (probability, value)."""
+        """Returns a random subset of the keyword arguments, each of which is given as (probability,
+        value)."""
         return {
             name: value
             for name, (probability, value) in choices.items()
@@ -84,14 +73,8 @@ class Generator(random.Random):
         return self.choice(
             [self.revision - self.randrange(30)] * 6
             + [self.randint(self.compacted, self.revision)] * 6
-            + [
-                self.compacted,
-                self.compacted - 1,
-                self.revision,
-                self.revision + 1,
-                self.revision + 2,
-                -1,
-            ]
+            + [self.compacted, self.compacted - 1]
+            + [self.revision, self.revision + 1, self.revision + 2, -1]
         )
 
     def lease(self):
@@ -234,7 +217,8 @@ class Generator(random.Random):
 
 
 def branches_of(txn):
-    """Yields the success and failure branches of a transaction and of all its nested transactions."""
+    """Yields the success and failure branches of a transaction and of all its nested
+    transactions."""
     for branch in (txn.get("success", []), txn.get("failure", [])):
         yield branch
         for op in branch:
@@ -247,8 +231,8 @@ def ops_of(branches, kind):
 
 
 def is_sorted_wrongly(get):
-    """Returns whether a range request has a sort target and a limit but no order. etcd then sorts only the first keys,
-    whereas Trilith sorts all keys."""
+    """Returns whether a range request has a sort target and a limit but no order. etcd then sorts
+    only the first keys, whereas Trilith sorts all keys."""
     return (
         get.get("limit", 0) > 0
         and get.get("sort_target", "KEY") != "KEY"
@@ -257,9 +241,9 @@ def is_sorted_wrongly(get):
 
 
 def has_unnoticed_duplicate(branch):
-    """Returns whether a branch has a conflict that etcd misses. etcd does not notice a put within a deleted range if
-    the delete has no end, or if both are in nested transactions and the put comes first. For Trilith that is a
-    duplicate key."""
+    """Returns whether a branch has a conflict that etcd misses. etcd does not notice a put within a
+    deleted range if the delete has no end, or if both are in nested transactions and the put comes
+    first. For Trilith that is a duplicate key."""
     levels = [[[op], *branches_of(op.get("request_txn", {}))] for op in branch]
     for (put_at, put_levels), (delete_at, delete_levels) in itertools.permutations(
         enumerate(levels), 2
@@ -281,10 +265,10 @@ def has_unnoticed_duplicate(branch):
 
 
 def is_known_to_differ(name, request, generator):
-    """Returns whether etcd and Trilith are known to respond differently to the request, which the test then skips."""
-    if (
-        name == "compact"
-    ):  # etcd accepts a compaction at revision 0, which has no effect, only once.
+    """Returns whether etcd and Trilith are known to respond differently to the request, which the
+    test then skips."""
+    # etcd accepts a compaction at revision 0, which has no effect, only once.
+    if name == "compact":
         return request["revision"] == 0 == generator.compacted
     if name != "txn":
         return name == "range" and is_sorted_wrongly(request)
@@ -292,10 +276,12 @@ def is_known_to_differ(name, request, generator):
     if any(is_sorted_wrongly(get) for get in ops_of(branches, "request_range")):
         return True
     revisions = [get.get("revision", 0) for get in ops_of(branches, "request_range")]
-    # A negative revision means the newest revision, but within a transaction etcd reports it as compacted.
+    # A negative revision means the newest revision, but within a transaction etcd reports it as
+    # compacted.
     if any(revision < 0 for revision in revisions):
         return True
-    # If a transaction may write, Trilith rejects an invalid revision even in a branch that is not taken.
+    # If a transaction may write, Trilith rejects an invalid revision even in a branch that is not
+    # taken.
     if ops_of(branches, "request_put") or ops_of(branches, "request_delete_range"):
         if any(
             revision > 0 and not generator.compacted <= revision <= generator.revision
@@ -310,11 +296,11 @@ def normalize(name, request, response):
     for field in ("cluster_id", "member_id", "raft_term"):
         if field in response.get("header", {}):
             response["header"][field] = "any"
-    if name == "timetolive" and response.get("grantedTTL", 0) - 1000 < response.get(
-        "TTL", 0
-    ) <= response.get("grantedTTL", 0):
+    granted = response.get("grantedTTL", 0)
+    if name == "timetolive" and granted - 1000 < response.get("TTL", 0) <= granted:
         response["TTL"] = "nearly all"
-    # If both the key and the lease of a put with ignore_value are missing, etcd reports the lease and Trilith the key.
+    # If both the key and the lease of a put with ignore_value are missing, etcd reports the lease
+    # and Trilith the key.
     if (
         name == "put"
         and request.get("ignore_value")
@@ -322,8 +308,8 @@ def normalize(name, request, response):
         and "not found" in response.get("error", "")
     ):
         return {"error": "the key or the lease was not found"}
-    # Lease 0 never exists, so a node responds to its renewal without asking the leader, and may report an older
-    # revision.
+    # Lease 0 never exists, so a node responds to its renewal without asking the leader, and may
+    # report an older revision.
     if name == "keepalive" and request["ID"] == 0:
         del response["header"]["revision"]
     # etcd lists leases and their keys in no particular order.
@@ -343,8 +329,8 @@ def normalize(name, request, response):
 
 
 def hide_ties(request, response):
-    """Normalizes rows that have equal sort values. etcd returns them in any order, and a limit may cut off any of
-    them."""
+    """Normalizes rows that have equal sort values. etcd returns them in any order, and a limit may
+    cut off any of them."""
     field = {
         "VERSION": "version",
         "CREATE": "create_revision",
@@ -368,7 +354,8 @@ def hide_ties(request, response):
 
 
 def compare(what, expected, actual):
-    """Fails if the responses of etcd and Trilith differ, even if only in the order of their fields."""
+    """Fails if the responses of etcd and Trilith differ, even if only in the order of their
+    fields."""
     if repr(expected) != repr(actual):
         texts = [
             re.sub(
@@ -388,7 +375,8 @@ def compare_calls(generator, count, reference, nodes):
         if is_known_to_differ(name, request, generator):
             continue
         transport, node = generator.choice([Gateway, Gateway, Grpc]), generator.choice(nodes)
-        # A serializable read is sure to see the last write only on the node that acknowledged that write.
+        # A serializable read is sure to see the last write only on the node that acknowledged that
+        # write.
         if "serializable" in repr(request):
             node = writer
         expected, actual = (
@@ -409,7 +397,8 @@ def compare_calls(generator, count, reference, nodes):
 
 
 def read_watch(stream, request, last_revision):
-    """Reads a watch up to `last_revision`, and returns its responses in a form that ignores how events were batched."""
+    """Reads a watch up to `last_revision`, and returns its responses in a form that ignores how
+    events were batched."""
     responses, events = [], []
     while not events or events[-1]["kv"]["mod_revision"] < last_revision:
         response = normalize("watch", request, stream.read())
@@ -428,7 +417,8 @@ def read_watch(stream, request, last_revision):
 
 
 def compare_events(request, streams, last_revision):
-    """Checks that the watches on etcd and Trilith deliver the same events, and returns the number of events."""
+    """Checks that the watches on etcd and Trilith deliver the same events, and returns the number
+    of events."""
     last_revision -= request.get("filters") == ["NODELETE"]
     expected, actual = (read_watch(stream, request, last_revision) for stream in streams)
     compare(request, expected[0], actual[0])
@@ -439,7 +429,8 @@ def compare_events(request, streams, last_revision):
 
 
 def end_history(reference, node):
-    """Writes and then deletes every key, so that every watch receives a final event. Returns the last revision."""
+    """Writes and then deletes every key, so that every watch receives a final event. Returns the
+    last revision."""
     for side in (reference, node):
         side[Grpc].must("txn", success=[{"request_put": {"key": key}} for key in KEYS])
         last_revision = side[Grpc].must("delete", **EVERYTHING)["header"]["revision"]
@@ -447,21 +438,14 @@ def end_history(reference, node):
 
 
 def compare_ids(generator, reference, node):
-    """Compares the ids that etcd and Trilith assign when watches are created and canceled in one stream. A create
-    follows each cancel, which may get no response."""
+    """Compares the ids that etcd and Trilith assign when watches are created and canceled in one
+    stream. A create follows each cancel, which may get no response."""
     streams = [side[Grpc].open("watch") for side in (reference, node)]
     for _ in range(60):
-        requests = [
-            {"cancel_request": {"watch_id": generator.randint(-1, 20)}}
-        ] * generator.randrange(2)
-        requests.append(
-            {
-                "create_request": {
-                    **generator.keys(),
-                    **generator.some(watch_id=(0.5, generator.randint(0, 20))),
-                }
-            }
-        )
+        cancel = {"cancel_request": {"watch_id": generator.randint(-1, 20)}}
+        requests = [cancel] * generator.randrange(2)
+        fields = generator.keys() | generator.some(watch_id=(0.5, generator.randint(0, 20)))
+        requests.append({"create_request": fields})
         sides = []
         for stream in streams:
             for request in requests:
@@ -484,7 +468,8 @@ def compare_past_watches(generator, count, reference, nodes, last_revision):
             continue
         transport, count = generator.choice([Gateway, Grpc]), count - 1
         node = generator.choice(nodes)
-        # Bring the node up to date with a linearizable read, because a refused watch reports the node's local revision.
+        # Bring the node up to date with a linearizable read, because a refused watch reports the
+        # node's local revision.
         node[Grpc].must("range", key=b"a")
         streams = [
             side[transport].open("watch", {"create_request": request}) for side in (reference, node)
@@ -494,7 +479,7 @@ def compare_past_watches(generator, count, reference, nodes, last_revision):
 
 
 def run_seed(seed, requests_count):
-    print(f"seed {seed}", flush=True)
+    print(f"seed {seed}")
     generator = Generator(seed)
     with Cluster(3) as cluster, running_etcd(cluster) as etcd, contextlib.ExitStack() as stack:
         reference = {
@@ -516,25 +501,12 @@ def run_seed(seed, requests_count):
         stop(*cluster.nodes)
     errors = [(error, count) for (_, error), count in outcomes.items() if error]
     print(
-        f"{outcomes.total()} responses are equal, with {sum(count for _, count in errors)} errors of {len(dict(errors))} kinds, "
-        f"and so are {events_count} events of {generator.revision} revisions"
+        f"{outcomes.total()} responses are equal, with {sum(count for _, count in errors)} errors "
+        f"of {len(dict(errors))} kinds, and so are {events_count} events of {generator.revision} "
+        "revisions"
     )
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "--seed", type=int, default=random.randrange(10**6), help="the first seed"
-    )
-    parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
-    parser.add_argument("--requests", type=int, default=2000)
-    args = parser.parse_args()
-    for seed in range(args.seed, args.seed + args.seeds):
-        run_seed(seed, args.requests)
-    print("etcd_differential: ok")
-
-
-if __name__ == "__main__":
-    main()
+def test_random_requests_get_the_responses_of_etcd(settings, seed):
+    for offset in range(settings.seeds):
+        run_seed(seed + offset, settings.requests)

@@ -1,12 +1,13 @@
-"""Tests etcd's services Lock and Election, with Python's gRPC library, the JSON gateway and etcdctl.
+"""Tests etcd's services Lock and Election, with Python's gRPC library, the JSON gateway and
+etcdctl.
 
-A function whose name begins with `check` also runs against the installed etcd, which confirms its expectations.
-
-etcd_locks.py [CASE...]
+A test with the marker `with_control` also runs against the installed etcd, which confirms its
+expectations.
 """
-# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import signal
+
+import pytest
 
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (
@@ -26,9 +27,36 @@ from lib.etcd_api import (
 from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import running_etcd
 from lib.etcdctl import Etcdctl
-from lib.secured import PATIENCE, add_token, run, stop
+from lib.secured import PATIENCE, add_token, stop
+
+pytestmark = pytest.mark.needs("etcd", "etcdctl", "openssl", "py:grpc", "py:hpack")
+with_control = pytest.mark.parametrize("node", ["control", "trilith"], indirect=True)
 
 UNKNOWN = 2
+
+
+@pytest.fixture(scope="module")
+def control():
+    with Cluster(0) as cluster, running_etcd(cluster) as etcd:
+        yield etcd
+
+
+@pytest.fixture(scope="module")
+def trilith():
+    with Cluster(1) as cluster:
+        yield cluster.nodes[0]
+        stop(*cluster.nodes)
+
+
+@pytest.fixture
+def node(request):
+    return request.getfixturevalue(getattr(request, "param", "trilith"))
+
+
+@pytest.fixture
+def client(node):
+    with Grpcio(node) as client:
+        yield client
 
 
 def grant(client):
@@ -55,7 +83,8 @@ def wait_for_queue(client, name, leases):
 
 
 def start_lock(client, name, lease):
-    """Starts a Lock call and returns its stream, whose result() blocks until the lock is acquired."""
+    """Starts a Lock call and returns its stream, whose result() blocks until the lock is
+    acquired."""
     return client.start("lock", message_of("lock", {"name": name, "lease": lease}))
 
 
@@ -63,9 +92,8 @@ def wait_for_watches(node, count):
     wait_for(lambda: node.metrics()["trilith_watches"] == count, PATIENCE, f"{count} watches", node)
 
 
-def check_lock(node, client):
-    """Checks that waiters get a lock in the order of their calls, and that a waiter that cancels its call leaves the
-    queue."""
+@with_control
+def test_waiters_get_a_lock_in_order_unless_they_cancel(client):
     leases = [grant(client) for _ in range(4)]
     for _ in range(2):
         assert client.must("lock", name=b"m", lease=leases[0])["key"] == key_of(b"m", leases[0])
@@ -87,7 +115,8 @@ def check_lock(node, client):
     assert client.must("timetolive", ID=lease)["grantedTTL"] == 60
 
 
-def check_election(node, client):
+@with_control
+def test_a_leader_is_elected_proclaims_and_resigns(client):
     first, second = grant(client), grant(client)
     assert client.call("leader", name=b"e") == error_of(UNKNOWN, "election: no leader")
     observer = client.open("observe", {"name": b"e"})
@@ -121,15 +150,15 @@ def check_election(node, client):
         expect_error(client.call(name), UNKNOWN, "must be provided")
 
 
-def check_with_etcdctl(node, client):
-    """Checks that a lock held through etcdctl excludes callers of the Lock service, and vice versa."""
+@with_control
+def test_etcdctl_and_the_lock_service_exclude_each_other(node, client):
     ctl, lease = Etcdctl([node]), grant(client)
     held = client.must("lock", name=b"go", lease=lease)["key"]
     with ctl.start("lock", "go") as go:
         wait_for(lambda: len(queue_of(client, b"go")) == 2, PATIENCE, "etcdctl to wait")
         assert go.lines.empty()
         client.must("unlock", key=held)
-        [other] = go.take()
+        [other] = go.read_lines()
         waiter = client.open("lock", {"name": b"go", "lease": lease})
         waiter.half_close()
         wait_for(
@@ -139,7 +168,8 @@ def check_with_etcdctl(node, client):
         assert waiter.read()["key"] == held and queue_of(client, b"go") == [held]
 
 
-def check_gateway(node, client):
+@with_control
+def test_locks_work_through_the_gateway(node, client):
     leases = [grant(client) for _ in range(3)]
     with Gateway(node) as gateway:
         held = gateway.must("lock", name=b"json", lease=leases[0])["key"]
@@ -154,8 +184,8 @@ def check_gateway(node, client):
         assert gateway.receive("lock", waiter)["key"] == key_of(b"json", leases[2])
 
 
-def wake_one_at_a_time(node, client):
-    """Checks that releasing a lock wakes only the next waiter, even if the queue has more than 1,000 keys."""
+def test_a_release_wakes_only_the_next_waiter(node, client):
+    """The queue has more than 1,000 keys."""
     with Grpc(node) as raw:
         holder = grant(client)
         client.must("lock", name=b"long", lease=holder)
@@ -181,13 +211,13 @@ def wake_one_at_a_time(node, client):
         for lease, call in zip([holder] + leases, calls):
             client.must("revoke", ID=lease)
             assert "key" in call.result()
-        # Each waiter for the lock may be woken once, plus one extra wakeup because the first holder's many keys are
-        # deleted in two revisions.
+        # Each waiter for the lock may be woken once, plus one extra wakeup because the first
+        # holder's many keys are deleted in two revisions.
         assert node.metrics()["trilith_watch_messages_total"] - before[0] <= len(leases) + 1
         assert client.must("status")["raftIndex"] - before[1] < 2 * len(leases)
 
 
-def refuse_bad_calls(node, client):
+def test_expired_leases_and_invalid_calls_are_refused(node, client):
     holder, lease = grant(client), grant(client)
     client.must("lock", name=b"expired", lease=holder)
     with Grpc(node) as raw:
@@ -215,115 +245,87 @@ def refuse_bad_calls(node, client):
     assert client.must("leader", name=b"large")["kv"]["value"] == large
 
 
-CHECKS = (check_lock, check_election, check_with_etcdctl, check_gateway)
+def test_a_waiter_keeps_its_place_through_failures(cluster):
+    """Checks that a lock's waiter survives a loss of quorum, and keeps its place in the queue when
+    it retries on another node."""
+    first, second, third = cluster.nodes
+    with (
+        Grpcio(first) as client,
+        Grpc(first) as staying,
+        Grpc(second) as moving,
+        Grpc(first) as moved,
+    ):
+        leases = [grant(client) for _ in range(3)]
+        client.must("lock", name=b"m", lease=leases[0])
+        interrupted = start_lock(moving, b"m", leases[1])
+        wait_for_watches(second, 1)
+        last = start_lock(staying, b"m", leases[2])
+        wait_for_watches(first, 1)
+        stop(second)
+        expect_error(interrupted.result(), UNAVAILABLE)
+        third.kill()
+        wait_for_watches(first, 0)
+        second.start()
+        wait_for_watches(first, 1)
+        repeated = start_lock(moved, b"m", leases[1])
+        wait_for_watches(first, 2)
+        wait_for_queue(client, b"m", leases)
+        for lease, call in zip(leases, (repeated, last)):
+            client.must("unlock", key=key_of(b"m", lease))
+            assert "key" in call.result()
 
+        # Cancel a Lock call while the write of its key cannot be committed.
+        second.pause()
+        with Grpc(first) as lost:
+            start_lock(lost, b"early", leases[0])
+            wait_for(lambda: first.metrics()["trilith_http_waiting"] > 0, PATIENCE, "the call")
+        wait_for(lambda: first.metrics()["trilith_http_waiting"] == 0, PATIENCE, "the cancellation")
+        second.resume()
+        acquired = client.must("lock", name=b"early", lease=leases[1])
+        assert acquired["key"] == key_of(b"early", leases[1])
 
-def run_all(node, steps):
-    for step in steps:
-        with Grpcio(node) as client:
-            step(node, client)
-
-
-def control():
-    with Cluster(1) as cluster, running_etcd(cluster) as etcd:
-        run_all(etcd, CHECKS)
-
-
-def one_node():
-    with Cluster(1) as cluster:
-        run_all(cluster.nodes[0], (*CHECKS, wake_one_at_a_time, refuse_bad_calls))
-        stop(*cluster.nodes)
-
-
-def failures():
-    """Checks that a lock's waiter survives a loss of quorum, and keeps its place in the queue when it retries on
-    another node."""
-    with Cluster(3) as cluster:
-        first, second, third = cluster.nodes
-        with Grpcio(first) as client, Grpc(first) as staying, Grpc(second) as moving, Grpc(
-            first
-        ) as moved:
-            leases = [grant(client) for _ in range(3)]
-            client.must("lock", name=b"m", lease=leases[0])
-            interrupted = start_lock(moving, b"m", leases[1])
-            wait_for_watches(second, 1)
-            last = start_lock(staying, b"m", leases[2])
+        # Canceling a Lock call must not delete the key that a later call with the same lease has
+        # written.
+        with Grpc(first) as lost:
+            start_lock(lost, b"m", leases[0])
             wait_for_watches(first, 1)
-            stop(second)
-            expect_error(interrupted.result(), UNAVAILABLE)
-            third.kill()
-            wait_for_watches(first, 0)
-            second.start()
-            wait_for_watches(first, 1)
-            repeated = start_lock(moved, b"m", leases[1])
+            repeated = start_lock(moved, b"m", leases[0])
             wait_for_watches(first, 2)
-            wait_for_queue(client, b"m", leases)
-            for lease, call in zip(leases, (repeated, last)):
-                client.must("unlock", key=key_of(b"m", lease))
-                assert "key" in call.result()
-
-            # Cancel a Lock call while the write of its key cannot be committed.
-            second.pause()
-            with Grpc(first) as lost:
-                start_lock(lost, b"early", leases[0])
-                wait_for(lambda: first.metrics()["trilith_http_waiting"] > 0, PATIENCE, "the call")
-            wait_for(
-                lambda: first.metrics()["trilith_http_waiting"] == 0, PATIENCE, "the cancellation"
-            )
-            second.resume()
-            assert client.must("lock", name=b"early", lease=leases[1])["key"] == key_of(
-                b"early", leases[1]
-            )
-
-            # Canceling a Lock call must not delete the key that a later call with the same lease has written.
-            with Grpc(first) as lost:
-                start_lock(lost, b"m", leases[0])
-                wait_for_watches(first, 1)
-                repeated = start_lock(moved, b"m", leases[0])
-                wait_for_watches(first, 2)
-            wait_for_watches(first, 1)
-            client.must("unlock", key=key_of(b"m", leases[2]))
-            assert repeated.result()["key"] == key_of(b"m", leases[0])
+        wait_for_watches(first, 1)
+        client.must("unlock", key=key_of(b"m", leases[2]))
+        assert repeated.result()["key"] == key_of(b"m", leases[0])
 
 
-def secured():
-    with Cluster(1, secured=True) as cluster:
-        [node] = cluster.nodes
-        token = add_token(node, "shop", write=["shop/"], read=["prices/"])
-        with Grpcio(node, token) as shop, Grpcio(node, cluster.keys.root) as root:
-            own, foreign = grant(shop), grant(root)
-            leader = root.must("campaign", name=b"prices", lease=foreign)["leader"]
-            held = root.must("lock", name=b"shop", lease=foreign)["key"]
-            for name, request in (
-                ("lock", {"name": b"prices", "lease": own}),
-                ("lock", {"name": b"sho"}),
-                ("campaign", {"name": b"x"}),
-                ("lock", {"name": b"shop", "lease": foreign}),
-                ("leader", {"name": b"x"}),
-                ("observe", {"name": b""}),
-                ("unlock", {"key": leader["key"]}),
-                ("proclaim", {"leader": leader}),
-                ("resign", {"leader": leader}),
-            ):
-                expect_error(shop.call(name, **request), DENIED)
-            streams = [
-                shop.open("observe", {"name": b"prices"}),
-                shop.open("lock", {"name": b"shop", "lease": own}),
-            ]
-            for stream in streams:
-                stream.half_close()
-            assert streams[0].read()["kv"]["key"] == leader["key"]
-            wait_for_watches(node, 2)
-            assert node.request("DELETE", "/v1/tokens/shop").status == 200
-            root.must("unlock", key=held)
-            for stream in streams:
-                expect_error(stream.read(), UNAUTHENTICATED)
-            wait_for_queue(root, b"shop", [])
-
-
-def main():
-    run("etcd_locks", __doc__, (failures, control, one_node, secured))
-
-
-if __name__ == "__main__":
-    main()
+def test_locks_and_elections_need_rights(new_cluster):
+    cluster = new_cluster(1, secured=True)
+    [node] = cluster.nodes
+    token = add_token(node, "shop", write=["shop/"], read=["prices/"])
+    with Grpcio(node, token) as shop, Grpcio(node, cluster.keys.root) as root:
+        own, foreign = grant(shop), grant(root)
+        leader = root.must("campaign", name=b"prices", lease=foreign)["leader"]
+        held = root.must("lock", name=b"shop", lease=foreign)["key"]
+        for name, request in (
+            ("lock", {"name": b"prices", "lease": own}),
+            ("lock", {"name": b"sho"}),
+            ("campaign", {"name": b"x"}),
+            ("lock", {"name": b"shop", "lease": foreign}),
+            ("leader", {"name": b"x"}),
+            ("observe", {"name": b""}),
+            ("unlock", {"key": leader["key"]}),
+            ("proclaim", {"leader": leader}),
+            ("resign", {"leader": leader}),
+        ):
+            expect_error(shop.call(name, **request), DENIED)
+        streams = [
+            shop.open("observe", {"name": b"prices"}),
+            shop.open("lock", {"name": b"shop", "lease": own}),
+        ]
+        for stream in streams:
+            stream.half_close()
+        assert streams[0].read()["kv"]["key"] == leader["key"]
+        wait_for_watches(node, 2)
+        assert node.request("DELETE", "/v1/tokens/shop").status == 200
+        root.must("unlock", key=held)
+        for stream in streams:
+            expect_error(stream.read(), UNAUTHENTICATED)
+        wait_for_queue(root, b"shop", [])

@@ -1,7 +1,5 @@
-"""Moves data from a real etcd with `trilith backup --etcd`, and back with the commands of docs/etcd.md.
-
-etcd_move.py [CASE...]
-"""
+"""Moves data from a real etcd with `trilith backup --etcd`, and back with the commands of
+docs/etcd.md."""
 
 import contextlib
 import glob
@@ -14,15 +12,20 @@ import subprocess
 import threading
 import time
 
+import pytest
+
 from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
 from lib.etcd_api import EXHAUSTED, OUT_OF_RANGE, EtcdGateway, Grpc, expect_error, prefix, put_all
 from lib.etcd_server import running_etcd
-from lib.etcdctl import ENVIRONMENT, Etcdctl
-from lib.secured import MIB, TIMEOUT, Certificate, run
+from lib.etcdctl import Etcdctl, client_environment
+from lib.secured import MIB, TIMEOUT, Certificate
+
+pytestmark = pytest.mark.needs("etcd", "etcdctl", "jq", "openssl", "py:hpack")
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 KEYS = [b"key/%04d" % number for number in range(1100)]  # more than one page of make-mirror
 VALUE_BYTES_MAX = 2 * MIB
+KEY_BYTES_MAX = 4096
 
 
 def text_of(path):
@@ -30,20 +33,16 @@ def text_of(path):
         return file.read()
 
 
-KEY_BYTES_MAX = int(
-    re.search(r"#define KEY_BYTES_MAX (\d+)", text_of("include/trilith/wire/row.h"))[1]
-)
-
-
 def backup(url, path, *options, code=0, **variables):
-    """Runs backup --etcd, checks its exit code and that a failure leaves no output, and returns its messages."""
+    """Runs backup --etcd, checks its exit code and that a failure leaves no output, and returns its
+    messages."""
     if os.path.exists(path):
         os.remove(path)
     done = subprocess.run(
         [program("trilith"), "backup", "--etcd", url, *options, path],
         capture_output=True,
         text=True,
-        env={**ENVIRONMENT, **variables},
+        env={**client_environment(), **variables},
         timeout=3 * TIMEOUT,
     )
     assert done.returncode == code and not done.stdout, done
@@ -65,18 +64,16 @@ def exported(path):
 
 @contextlib.contextmanager
 def intercepting(etcd, action):
-    """Yields the URL of a proxy to etcd, which calls `action` and drops the connection when the second page of KEYS is
-    first requested."""
+    """Yields the URL of a proxy to etcd, which calls `action` and drops the connection when the
+    second page of KEYS is first requested."""
     actions = [action]
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self):
-            with contextlib.suppress(OSError), socket.create_connection(
-                (etcd.host, etcd.port)
-            ) as server:
-                while data := (source := select.select([self.request, server], [], [])[0][0]).recv(
-                    MIB
-                ):
+            address = etcd.host, etcd.port
+            with contextlib.suppress(OSError), socket.create_connection(address) as server:
+                sockets = [self.request, server]
+                while data := (source := select.select(sockets, [], [])[0][0]).recv(MIB):
                     if source is self.request and b"key/" in data and actions:
                         actions.pop()()
                         return
@@ -91,11 +88,10 @@ def intercepting(etcd, action):
     assert not actions, "the backup has asked for no second page"
 
 
-def keys_and_leases():
-    """Checks that keys and leases arrive unchanged, and that every revision of etcd is compacted afterwards."""
-    with Cluster(1) as cluster, running_etcd(
-        cluster, f"--max-request-bytes={4 * MIB}"
-    ) as etcd, EtcdGateway(etcd) as old:
+def test_keys_and_leases_arrive_unchanged(new_cluster):
+    """Every revision of etcd is compacted afterwards, and oversized rows fail the backup."""
+    cluster = new_cluster(1)
+    with running_etcd(cluster, f"--max-request-bytes={4 * MIB}") as etcd, EtcdGateway(etcd) as old:
         url, path = f"http://{etcd.address}", os.path.join(cluster.dir, "backup")
         assert "Saved 0 keys" in backup(url, path)
         leases = [old.must("grant", ID=number, TTL=1000)["ID"] for number in (0, -5, 7)]
@@ -118,9 +114,8 @@ def keys_and_leases():
                 here, there = (
                     client.must("timetolive", ID=lease, keys=True) for client in (new, old)
                 )
-                assert there["TTL"] <= here["TTL"] < 998 and here.get("keys", []) == sorted(
-                    there.get("keys", [])
-                ), (here, there)
+                assert there["TTL"] <= here["TTL"] < 998, (here, there)
+                assert here.get("keys", []) == sorted(there.get("keys", [])), (here, there)
                 assert new.must("keepalive", ID=lease)["TTL"] == 1000
             for revision in (wanted["header"]["revision"], later, later + 10**8):
                 expect_error(
@@ -139,20 +134,19 @@ def keys_and_leases():
         for target in (path, "-"):
             lines = backup(url, target, code=1).splitlines()
             assert f"mmm...: the key has {KEY_BYTES_MAX + 1} bytes" in lines[0], lines
-            assert f"too%0Alarge: the value has {VALUE_BYTES_MAX + 1} bytes" in lines[1] and lines[
-                2
-            ].endswith(": 2"), lines
+            assert f"too%0Alarge: the value has {VALUE_BYTES_MAX + 1} bytes" in lines[1], lines
+            assert lines[2].endswith(": 2"), lines
 
 
-def meanwhile():
-    """Checks writes, the end of a lease, a compaction, a hung connection and the death of etcd between two pages."""
+def test_a_backup_handles_changes_between_its_pages():
+    """Checks writes, the end of a lease, a compaction, a hung connection and the death of etcd
+    between two pages."""
     with Cluster(1) as cluster, running_etcd(cluster) as etcd, Grpc(etcd) as old:
         path = os.path.join(cluster.dir, "backup")
         put_all(old, KEYS[:100], b"first")
         wanted = old.must("range", **ALL)["kvs"]
-        revision = old.must("put", key=b"leased", lease=old.must("grant", ID=1, TTL=1000)["ID"])[
-            "header"
-        ]["revision"]
+        lease = old.must("grant", ID=1, TTL=1000)["ID"]
+        revision = old.must("put", key=b"leased", lease=lease)["header"]["revision"]
 
         def write():
             put_all(old, KEYS[90:110], b"second")
@@ -185,104 +179,86 @@ def meanwhile():
             backup(url, path, "--timeout=3s", code=5)
 
 
-def secured():
+def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
     """Checks TLS, client certificates and users, on an etcd without the JSON gateway."""
-    with Cluster(1, start=False) as cluster:
-        ca, other_ca = (Certificate(cluster.dir, name) for name in ("ca", "other"))
-        server = Certificate(cluster.dir, "server", ca, usage="serverAuth")
-        root, guest = (
-            ["--client-cert", each.file, "--client-key", each.key_file]
-            for each in (
-                Certificate(cluster.dir, name, ca, usage="clientAuth") for name in ("root", "guest")
-            )
+    cluster = new_cluster(1, start=False)
+    ca, other_ca = (Certificate(cluster.dir, name) for name in ("ca", "other"))
+    server = Certificate(cluster.dir, "server", ca, usage="serverAuth")
+    root, guest = (
+        ["--client-cert", each.file, "--client-key", each.key_file]
+        for each in (
+            Certificate(cluster.dir, name, ca, usage="clientAuth") for name in ("root", "guest")
         )
-        url, path = f"https://127.0.0.1:{free_ports(1)[0]}", os.path.join(cluster.dir, "backup")
-        with running_etcd(
-            cluster,
-            "--cert-file",
-            server.file,
-            "--key-file",
-            server.key_file,
-            "--trusted-ca-file",
-            ca.file,
-            "--client-cert-auth",
-            "--enable-grpc-gateway=false",
-            "--bcrypt-cost=4",
-            more_urls=[url],
-        ) as etcd:
-            with Grpc(etcd) as old:
-                put_all(old, KEYS, b"v" * 300)
-            plain = f"http://{etcd.address}"
-            backup(plain, path)
-            wanted = exported(path)
-            assert "certificate" in backup(url, path, "--ca", other_ca.file, *root, code=5)
-            assert "--client-cert" in backup(url, path, "--ca", ca.file, code=5)
-            assert "scheme" in backup(url.replace("https", "http"), path, code=5)
-            for words in (
-                "user add root --new-user-password a:b",
-                "role add root",
-                "user grant-role root root",
-                "auth enable",
-            ):
-                Etcdctl([etcd])(*words.split())
-            assert "permission denied" in backup(url, path, "--ca", ca.file, *guest, code=1)
-            assert "ETCDCTL_USER" in backup(plain, path, code=1)
-            assert "authentication failed" in backup(plain, path, code=1, ETCDCTL_USER="root:a")
-            backup(url, path, "--ca", ca.file, *root)
-            assert exported(path) == wanted
-            backup(plain, path, ETCDCTL_USER="root:a:b")
-            assert exported(path) == wanted
+    )
+    url, path = f"https://127.0.0.1:{free_ports(1)[0]}", os.path.join(cluster.dir, "backup")
+    options = ["--cert-file", server.file, "--key-file", server.key_file]
+    options += ["--trusted-ca-file", ca.file, "--client-cert-auth"]
+    options += ["--enable-grpc-gateway=false", "--bcrypt-cost=4"]
+    with running_etcd(cluster, *options, more_urls=[url]) as etcd:
+        with Grpc(etcd) as old:
+            put_all(old, KEYS, b"v" * 300)
+        plain = f"http://{etcd.address}"
+        backup(plain, path)
+        wanted = exported(path)
+        assert "certificate" in backup(url, path, "--ca", other_ca.file, *root, code=5)
+        assert "--client-cert" in backup(url, path, "--ca", ca.file, code=5)
+        assert "scheme" in backup(url.replace("https", "http"), path, code=5)
         for words in (
-            [""],
-            [f"{url},{url}"],
-            [f"{url}/v3"],
-            ["http://a:b@c"],
-            [plain, "--ca", ca.file],
-            [url, "--dir=d"],
-            [url, "--token-file=t"],
+            "user add root --new-user-password a:b",
+            "role add root",
+            "user grant-role root root",
+            "auth enable",
         ):
-            backup(words[0], path, *words[1:], code=2)
+            Etcdctl([etcd])(*words.split())
+        assert "permission denied" in backup(url, path, "--ca", ca.file, *guest, code=1)
+        assert "ETCDCTL_USER" in backup(plain, path, code=1)
+        assert "authentication failed" in backup(plain, path, code=1, ETCDCTL_USER="root:a")
+        backup(url, path, "--ca", ca.file, *root)
+        assert exported(path) == wanted
+        backup(plain, path, ETCDCTL_USER="root:a:b")
+        assert exported(path) == wanted
+    for words in (
+        [""],
+        [f"{url},{url}"],
+        [f"{url}/v3"],
+        ["http://a:b@c"],
+        [plain, "--ca", ca.file],
+        [url, "--dir=d"],
+        [url, "--token-file=t"],
+    ):
+        backup(words[0], path, *words[1:], code=2)
 
 
-def way_back():
+def test_the_manual_moves_data_back_to_etcd(new_cluster):
     """Runs the manual's commands on a store that exceeds one response."""
     script = re.search(
         r"^## Moving back to etcd$.*?^```sh\n(.*?)^```",
         text_of("docs/etcd.md"),
         re.DOTALL | re.MULTILINE,
     )[1]
-    with Cluster(1) as cluster, running_etcd(cluster) as etcd, Grpc(cluster.leader()) as old, Grpc(
-        etcd
-    ) as new:
-        node = cluster.leader()
+    cluster = new_cluster(1)
+    node = cluster.leader()
+    with running_etcd(cluster) as etcd, Grpc(node) as old, Grpc(etcd) as new:
         put_all(old, [b"\0", b"\xff", *KEYS], b"\0small")
         for number in range(129):
-            assert (
-                node.request("PUT", f"/v1/kv/large/{number:03}", bytes([number]) * MIB).status
-                == 201
-            )
+            assert node.put(f"large/{number:03}", bytes([number]) * MIB).status == 201
         expect_error(old.call("range", **ALL), EXHAUSTED, "128 MiB")
         began = time.monotonic()
         old.must("put", key=b"-leased key", value=b"v", lease=old.must("grant", TTL=1000)["ID"])
-        path = (
-            os.path.dirname(os.path.abspath(program("trilith"))) + os.pathsep + os.environ["PATH"]
-        )
+        path = os.path.dirname(program("trilith")) + os.pathsep + os.environ["PATH"]
         subprocess.run(
             ["timeout", str(5 * TIMEOUT), "bash", "-c", script],
             cwd=cluster.dir,
             check=True,
-            env={**ENVIRONMENT, "PATH": path, "OLD": node.address, "NEW": etcd.address},
+            env={**client_environment(), "PATH": path, "OLD": node.address, "NEW": etcd.address},
         )
         assert "kvs" not in old.must("range", key=b"mirror-marker")
         leased = new.must("range", key=b"-leased key")["kvs"][0]
         ttl = new.must("timetolive", ID=leased["lease"])["grantedTTL"]
-        assert leased["value"] == b"v" and 1000 - (time.monotonic() - began) <= ttl <= 1000, (
-            leased,
-            ttl,
-        )
-        assert {
-            row["key"]: row["value"] for row in new.must("range", **prefix(b"key/"))["kvs"]
-        } == dict.fromkeys(KEYS, b"\0small")
+        assert leased["value"] == b"v", (leased, ttl)
+        assert 1000 - (time.monotonic() - began) <= ttl <= 1000, leased
+        rows = new.must("range", **prefix(b"key/"))["kvs"]
+        assert {row["key"]: row["value"] for row in rows} == dict.fromkeys(KEYS, b"\0small")
         for number in range(129):
             assert (
                 new.must("range", key=b"large/%03d" % number)["kvs"][0]["value"]
@@ -291,10 +267,5 @@ def way_back():
         assert new.must("range", **ALL, count_only=True)["count"] == len(KEYS) + 132
         # This backup meets 36 large values after many small ones, so it must shrink its pages.
         new.must("delete", key=b"large/036", range_end=b"large0")
-        assert f"Saved {len(KEYS) + 39} keys" in backup(
-            etcd.address, os.path.join(cluster.dir, "backup")
-        )
-
-
-if __name__ == "__main__":
-    run("etcd_move", __doc__, (keys_and_leases, meanwhile, secured), (way_back,))
+        messages = backup(etcd.address, os.path.join(cluster.dir, "backup"))
+        assert f"Saved {len(KEYS) + 39} keys" in messages

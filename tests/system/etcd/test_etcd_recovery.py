@@ -1,13 +1,12 @@
-"""Tests etcd's API on nodes that are not up to date, and leases on disks that are full or slow.
-
-etcd_recovery.py [CASE...]
-"""
+"""Tests etcd's API on nodes that are not up to date, and leases on disks that are full or slow."""
 
 import contextlib
 import json
 import os
 import signal
 import time
+
+import pytest
 
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.etcd_api import (
@@ -21,9 +20,9 @@ from lib.etcd_api import (
     prefix,
 )
 from lib.etcd_server import running_etcd
-from lib.needs import has
-from lib.secured import run
 from lib.shim import Shim
+
+pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("py:hpack")]
 
 FAULTS = ["--enable-fault-injection"]
 
@@ -33,7 +32,8 @@ def inject(node, name, **body):
 
 
 def count_locally(node):
-    """Returns the number of keys that a serializable Range finds, or None if the client must try another node."""
+    """Returns the number of keys that a serializable Range finds, or None if the client must try
+    another node."""
     with Gateway(node) as client:
         try:
             response = client.call_once(
@@ -63,79 +63,70 @@ def wait_recovered(node):
     wait_for(has_recovered, 30, "the replica", node)
 
 
-@contextlib.contextmanager
-def holding_cluster():
-    """Yields a three-node cluster, and for each node a handle that can block the flushes of its log."""
-    with Cluster(3, start=False) as cluster:
-        shims = {
-            node: Shim(os.path.join(cluster.dir, f"shim{node.port}")) for node in cluster.nodes
-        }
-        for node in cluster.nodes:
-            node.start(env=shims[node].env)
-        cluster.wait_ready()
-        yield cluster, shims
+@pytest.fixture
+def holding_cluster(new_cluster):
+    """A cluster of three nodes, and for each node a handle that can block the flushes of its
+    log."""
+    cluster = new_cluster(3, start=False)
+    shims = {node: Shim(os.path.join(cluster.dir, f"shim{node.port}")) for node in cluster.nodes}
+    for node in cluster.nodes:
+        node.start(env=shims[node].env)
+    cluster.wait_ready()
+    return cluster, shims
 
 
-def emptied():
-    """Checks that a node whose disk was emptied never shows fewer keys than the cluster has."""
-    with Cluster(3) as cluster:
-        fill(cluster, 50)
-        node = cluster.followers()[0]
-        node.kill()
-        node.empty()
-        node.start()
+def test_an_emptied_node_never_shows_fewer_keys(cluster):
+    fill(cluster, 50)
+    node = cluster.followers()[0]
+    node.kill()
+    node.empty()
+    node.start()
 
-        def is_served():
-            count = count_locally(node)
-            assert count in (None, 50), count
-            return count
+    def is_served():
+        count = count_locally(node)
+        assert count in (None, 50)
+        return count
 
-        wait_for(is_served, 60, "a serializable read", node)
+    wait_for(is_served, 60, "a serializable read", node)
 
 
-def survivor():
-    """Checks that the last surviving node serves local reads after a clean restart, but only an export after a
-    crash."""
-    with Cluster(3) as cluster:
-        fill(cluster, 20)
-        cluster.wait_equal()
-        node, *others = cluster.nodes
-        for other in others:
-            other.kill()
-        node.kill(signal.SIGTERM)
-        wait_recovered(node.start())
-        assert count_locally(node) == 20 and node.get("k0?consistency=local").body == b"v"
+def test_the_last_node_serves_local_reads_unless_it_crashed(cluster):
+    """After a crash, it serves only an export."""
+    fill(cluster, 20)
+    cluster.wait_equal()
+    node, *others = cluster.nodes
+    for other in others:
+        other.kill()
+    node.kill(signal.SIGTERM)
+    wait_recovered(node.start())
+    assert count_locally(node) == 20 and node.get("k0?consistency=local").body == b"v"
 
-        for other in others:
-            other.start()
-        cluster.wait_ready()
-        fill(cluster, 30)
-        cluster.wait_equal()
-        for any_node in cluster.nodes:
-            any_node.kill()
-        wait_recovered(node.start())
-        assert count_locally(node) is None
-        for path in (
-            "/v1/kv/k0?consistency=local",
-            "/v1/kv?consistency=local",
-            "/v1/kv/k0?consistency=causal",
-        ):
-            response = node.request("GET", path, repeats=False)
-            assert response.status == 503 and b'"outcome":"not_executed"' in response.body, (
-                path,
-                response,
-            )
-        lines = run_trilith(
-            [node], "export", "--consistency", "local", "-", check=True
-        ).stdout.splitlines()
-        # The export must include the newest entries, even if the surviving node does not know that they are committed.
-        assert {json.loads(line).get("key") for line in lines} >= {
-            f"k{i}" for i in range(20)
-        }, lines
+    for other in others:
+        other.start()
+    cluster.wait_ready()
+    fill(cluster, 30)
+    cluster.wait_equal()
+    for any_node in cluster.nodes:
+        any_node.kill()
+    wait_recovered(node.start())
+    assert count_locally(node) is None
+    for path in (
+        "/v1/kv/k0?consistency=local",
+        "/v1/kv?consistency=local",
+        "/v1/kv/k0?consistency=causal",
+    ):
+        response = node.request("GET", path, repeats=False)
+        assert response.status == 503, (path, response)
+        assert b'"outcome":"not_executed"' in response.body, (path, response)
+    lines = run_trilith(
+        [node], "export", "--consistency", "local", "-", check=True
+    ).stdout.splitlines()
+    # The export must include the newest entries, even if the surviving node does not know that they
+    # are committed.
+    assert {json.loads(line).get("key") for line in lines} >= {f"k{i}" for i in range(20)}
 
 
-def lagging():
-    """Checks that a lagging node refuses writes whose responses would need rows from its own replica."""
+def test_a_lagging_node_refuses_writes_that_return_rows(holding_cluster):
     put = {"key": b"k0", "value": b"executed"}
     calls = [
         ("txn", {"success": [{"request_put": put}, {"request_range": {"key": b"k1"}}]}),
@@ -152,102 +143,94 @@ def lagging():
                 response = stream.result()
                 assert response.get("error") in NOT_EXECUTED, response
 
-    with holding_cluster() as (cluster, shims):
-        fill(cluster, 2)
-        node = cluster.followers()[0]
-        shims[node].set("hold", 1)
-        fill(cluster, 2)
-        wait_for(
-            lambda: int(node.get("k0?consistency=local").headers["Trilith-Age-Ms"]) > 300,
-            10,
-            "the lag",
-        )
-        expect_refusals(node)
-        shims[node].set("hold", 0)
-        with Grpc(node) as client:
-            assert client.must("put", **put, prev_kv=True)["prev_kv"]["value"] == b"v"
+    cluster, shims = holding_cluster
+    fill(cluster, 2)
+    node = cluster.followers()[0]
+    shims[node].set("hold", 1)
+    fill(cluster, 2)
+    wait_for(
+        lambda: int(node.get("k0?consistency=local").headers["Trilith-Age-Ms"]) > 300,
+        10,
+        "the lag",
+    )
+    expect_refusals(node)
+    shims[node].set("hold", 0)
+    with Grpc(node) as client:
+        assert client.must("put", **put, prev_kv=True)["prev_kv"]["value"] == b"v"
 
-        # Restart the node and keep it from catching up, as if it were waiting for a snapshot.
-        node.kill()
-        fill(cluster, 1)
-        others = [other for other in cluster.nodes if other is not node]
+    # Restart the node and keep it from catching up, as if it were waiting for a snapshot.
+    node.kill()
+    fill(cluster, 1)
+    others = [other for other in cluster.nodes if other is not node]
+    for other in others:
+        other.pause()
+    wait_recovered(node.start(env=shims[node].env))
+    shims[node].set("hold", 1)
+    for other in others:
+        other.resume()
+    with Grpc(others[0]) as client:
+        client.must("range", key=b"k0")
+        expect_refusals(node)
+        assert client.must("range", key=b"k0")["kvs"][0]["value"] == b"v"
+
+
+@pytest.mark.parametrize("is_silent", [False, True], ids=["killed", "silent"])
+def test_a_follower_serves_serializable_reads_without_a_quorum(holding_cluster, is_silent):
+    """The follower's disk stalls, so it has not applied a write that it acknowledged. A silent
+    leader does not close its connections."""
+    cluster, shims = holding_cluster
+    fill(cluster, 3)
+    cluster.wait_equal()
+    node = cluster.followers()[0]
+    shims[node].set("hold", 1)
+    with Grpc(node) as client:
+        client.must("put", key=b"last")
+    if is_silent:
+        wait_for(lambda: "event=disk_slow" in node.log_text(), 10, "the disk to stall", node)
+    for other in cluster.nodes:
+        if other is not node:
+            (other.pause if is_silent else other.kill)()
+    assert [count_locally(node) for _ in range(3)] == [3, 3, 3]
+    with Grpc(node) as client:
+        client.metadata.append(("hasleader", "true"))
+        response = client.call_once("range", {"key": b"k0"})
+        assert response.get("error") == "etcdserver: no leader", response
+        status = client.must("status")
+        assert status["errors"] == ["etcdserver: no leader"] and not status.get("leader"), status
+
+
+def test_renewals_and_streams_end_when_the_leader_is_lost(new_cluster):
+    """Checks that renewals and streams with `hasleader` end when the leader is lost, although the
+    timeout of requests is longer than the client waits."""
+    cluster = new_cluster(3, ["--request-timeout", "300s"])
+    node = cluster.followers()[0]
+    others = [other for other in cluster.nodes if other is not node]
+    with Grpc(node) as client, Grpc(node) as demanding, Gateway(node) as gateway:
+        lease = {"ID": client.must("grant", TTL=600)["ID"]}
+        demanding.metadata.append(("hasleader", "true"))
+        patient, idle = client.open("keepalive"), [demanding.open(name) for name in STREAMS]
         for other in others:
             other.pause()
-        wait_recovered(node.start(env=shims[node].env))
-        shims[node].set("hold", 1)
+        # The node still forwards these two renewals to the silent leader.
+        for stream in (client.open("keepalive", lease), gateway.open("keepalive", lease)):
+            assert stream.read()["error"] in NOT_EXECUTED
+        idle += [demanding.open(name) for name in STREAMS]
+        times = []
+        for _ in range(5):
+            began = time.monotonic()
+            assert client.call_once("keepalive", lease)["error"] in NOT_EXECUTED
+            times.append(time.monotonic() - began)
+        assert min(times) < 0.7, f"each renewal has waited for an election: {times}"
+        for stream in idle:
+            assert stream.read() == error_of(UNAVAILABLE, "etcdserver: no leader")
+        client.sync()
+        assert not patient.response.has_ended
         for other in others:
             other.resume()
-        with Grpc(others[0]) as client:
-            client.must("range", key=b"k0")
-            expect_refusals(node)
-            assert client.must("range", key=b"k0")["kvs"][0]["value"] == b"v"
+        assert client.must("keepalive", **lease)["TTL"] == 600
 
 
-def outage(is_silent=False):
-    """Checks that a follower serves serializable reads without a quorum, even if it has not applied a write that it
-    acknowledged."""
-    with holding_cluster() as (cluster, shims):
-        fill(cluster, 3)
-        cluster.wait_equal()
-        node = cluster.followers()[0]
-        shims[node].set("hold", 1)
-        with Grpc(node) as client:
-            client.must("put", key=b"last")
-        if is_silent:
-            wait_for(lambda: "event=disk_slow" in node.log_text(), 10, "the disk to stall", node)
-        for other in cluster.nodes:
-            if other is not node:
-                (other.pause if is_silent else other.kill)()
-        assert [count_locally(node) for _ in range(3)] == [3, 3, 3]
-        with Grpc(node) as client:
-            client.metadata.append(("hasleader", "true"))
-            response = client.call_once("range", {"key": b"k0"})
-            assert response.get("error") == "etcdserver: no leader", response
-            status = client.must("status")
-            assert status["errors"] == ["etcdserver: no leader"] and not status.get(
-                "leader"
-            ), status
-
-
-def silent_outage():
-    """Checks that a follower with a stalled disk serves serializable reads when the leader goes silent without closing
-    its connections."""
-    outage(is_silent=True)
-
-
-def lost_leader():
-    """Checks that renewals and streams with `hasleader` end when the leader is lost, although the timeout of requests
-    is longer than the client waits."""
-    with Cluster(3, ["--request-timeout", "300s"]) as cluster:
-        node = cluster.followers()[0]
-        others = [other for other in cluster.nodes if other is not node]
-        with Grpc(node) as client, Grpc(node) as demanding, Gateway(node) as gateway:
-            lease = {"ID": client.must("grant", TTL=600)["ID"]}
-            demanding.metadata.append(("hasleader", "true"))
-            patient, idle = client.open("keepalive"), [demanding.open(name) for name in STREAMS]
-            for other in others:
-                other.pause()
-            # The node still forwards these two renewals to the silent leader.
-            for stream in (client.open("keepalive", lease), gateway.open("keepalive", lease)):
-                assert stream.read()["error"] in NOT_EXECUTED
-            idle += [demanding.open(name) for name in STREAMS]
-            times = []
-            for _ in range(5):
-                began = time.monotonic()
-                assert client.call_once("keepalive", lease)["error"] in NOT_EXECUTED
-                times.append(time.monotonic() - began)
-            assert min(times) < 0.7, f"each renewal has waited for an election: {times}"
-            for stream in idle:
-                assert stream.read() == error_of(UNAVAILABLE, "etcdserver: no leader")
-            client.sync()
-            assert not patient.response.has_ended
-            for other in others:
-                other.resume()
-            assert client.must("keepalive", **lease)["TTL"] == 600
-
-
-def full_disks():
-    """Checks that a lease does not expire while its renewals are refused because the disks are full."""
+def test_a_lease_does_not_expire_while_full_disks_refuse_its_renewals():
     with Cluster(3, FAULTS) as cluster, Gateway(cluster.leader()) as client:
         lease = client.must("grant", TTL=4)["ID"]
         for node in cluster.nodes:
@@ -281,34 +264,25 @@ def renew_many(node, before_renewals=lambda: None):
         stream = client.open("keepalive", *({"ID": number} for number in ids))
         for number in ids:
             response = stream.read()
-            assert (response.get("ID", 0), response.get("TTL")) == (number, ttls.get(number)), (
-                number,
-                response,
-            )
+            assert (response.get("ID", 0), response.get("TTL")) == (number, ttls.get(number))
 
 
-def many_renewals():
-    """Checks that the pending lease renewals of a stream share log entries, so that each does not wait for a flush of
-    its own."""
-    with Cluster(2, FAULTS) as cluster:
-        if has("etcd"):
-            with running_etcd(cluster) as etcd:
-                renew_many(etcd)
-        leader, applied = cluster.leader(), []
-
-        def slow_down():
-            applied.append(cluster.data_group(leader)["applied"])
-            inject(leader, "slow-disk", ms=200)
-
-        renew_many(cluster.followers()[0], slow_down)
-        entries = cluster.data_group(leader)["applied"] - applied[0]
-        print(f"1,100 renewals took {entries} entries")
-        assert entries < 30, entries
+@pytest.mark.needs("etcd")
+def test_the_control_responds_to_renewals_in_order(new_cluster):
+    with running_etcd(new_cluster(0)) as etcd:
+        renew_many(etcd)
 
 
-if __name__ == "__main__":
-    run(
-        "etcd_recovery",
-        __doc__,
-        (emptied, full_disks, lagging, survivor, outage, silent_outage, lost_leader, many_renewals),
-    )
+def test_the_renewals_of_a_stream_share_log_entries(new_cluster):
+    """Otherwise each renewal would wait for a flush of its own."""
+    cluster = new_cluster(2, FAULTS)
+    leader, applied = cluster.leader(), []
+
+    def slow_down():
+        applied.append(cluster.data_group(leader)["applied"])
+        inject(leader, "slow-disk", ms=200)
+
+    renew_many(cluster.followers()[0], slow_down)
+    entries = cluster.data_group(leader)["applied"] - applied[0]
+    print(f"1,100 renewals took {entries} entries")
+    assert entries < 30

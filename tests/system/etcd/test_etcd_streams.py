@@ -1,14 +1,15 @@
-"""Tests etcd's API for long-lived clients and for probes, with Python's gRPC library and npm's etcd3.
+"""Tests etcd's API for long-lived clients and for probes, with Python's gRPC library and npm's
+etcd3.
 
-A function whose name begins with `check` also runs against the installed etcd, which confirms its expectations.
-
-etcd_streams.py [CASE...]
+A test with the marker `with_control` also runs against the installed etcd, which confirms its
+expectations.
 """
-# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import os
 import subprocess
 import time
+
+import pytest
 
 from lib import npm
 from lib.cluster import ROOT, Cluster, wait_for
@@ -30,8 +31,10 @@ from lib.etcd_api import (
 from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import is_healthy, running_etcd
 from lib.http2 import Client, fields_of
-from lib.needs import has
-from lib.secured import MIB, PATIENCE, TIMEOUT, add_token, ask, run, stop, wait_live, wait_logged
+from lib.secured import MIB, PATIENCE, TIMEOUT, add_token, ask, stop, wait_live, wait_logged
+
+pytestmark = pytest.mark.needs("etcd", "py:grpc", "py:hpack")
+with_control = pytest.mark.parametrize("node", ["control", "trilith"], indirect=True)
 
 ETCD3_VERSION = "1.1.2"
 END = error_of(0, "")
@@ -44,6 +47,25 @@ METRICS = (
     "etcd_mvcc_db_total_size_in_bytes",
     "etcd_mvcc_db_total_size_in_use_in_bytes",
 )
+
+
+@pytest.fixture(scope="module")
+def control():
+    option = "--experimental-watch-progress-notify-interval=2s"
+    with Cluster(0) as cluster, running_etcd(cluster, option) as etcd:
+        yield etcd
+
+
+@pytest.fixture(scope="module")
+def trilith():
+    with Cluster(1, ["--watch-progress-interval", "2s"]) as cluster:
+        yield cluster.nodes[0]
+        stop(*cluster.nodes)
+
+
+@pytest.fixture
+def node(request):
+    return request.getfixturevalue(getattr(request, "param", "trilith"))
 
 
 def create(key, **fields):
@@ -65,7 +87,8 @@ def keys_of(response):
 # ---- tests of watch streams ----
 
 
-def check_half_closed_watch(node):
+@with_control
+def test_a_half_closed_watch_delivers_events(node):
     with Grpcio(node) as client:
         stream = client.watch(key=b"half")
         stream.half_close()
@@ -74,9 +97,8 @@ def check_half_closed_watch(node):
             assert keys_of(stream.read()) == [b"half"]
 
 
-def end_half_closed_streams(node):
-    """Checks that a node ends a half-closed stream that has no watches left. etcd leaves such streams open, but Trilith
-    allows only 4,096 streams per connection."""
+def test_a_half_closed_stream_without_watches_ends(node):
+    """etcd leaves such streams open, but Trilith allows only 4,096 streams per connection."""
     with Grpcio(node) as client:
         stream = client.watch(key=b"half")
         stream.send(cancel(0))
@@ -88,14 +110,14 @@ def end_half_closed_streams(node):
         requests = message_of("watch", create(b"half")) + message_of("watch", cancel(0))
         for _ in range(9):
             for stream in [client.start("watch", requests) for _ in range(500)]:
-                assert (
-                    stream.read()["created"] and stream.read()["canceled"] and stream.read() == END
-                )
+                assert stream.read()["created"]
+                assert stream.read()["canceled"]
+                assert stream.read() == END
         put(client, b"half")
 
 
-def check_idle_notifications(node):
-    """Checks that an idle watch gets a progress notification every 2 s, but only with progress_notify."""
+@with_control
+def test_an_idle_watch_gets_notifications_only_with_progress_notify(node):
     with Grpcio(node) as client:
         began = time.monotonic()
         stream = client.watch(key=b"idle")
@@ -103,15 +125,13 @@ def check_idle_notifications(node):
         revision = stream.read()["header"]["revision"]
         for _ in range(2):
             response = stream.read()
-            assert (
-                response == {"header": response["header"], "watch_id": 1}
-                and response["header"]["revision"] == revision
-            )
+            assert response == {"header": response["header"], "watch_id": 1}
+            assert response["header"]["revision"] == revision
         assert time.monotonic() - began >= 4
 
 
-def check_fragments(node):
-    """Checks that a watch with `fragment` receives a revision of 5 MiB in several responses."""
+@with_control
+def test_a_large_revision_arrives_in_fragments(node):
     keys = [b"large/%d" % number for number in range(5)]
     with Grpcio(node) as client, Gateway(node) as gateway:
         for key in keys:
@@ -121,25 +141,22 @@ def check_fragments(node):
             for each in (client, gateway)
         ]
         whole = gateway.watch(**prefix(b"large/"), prev_kv=True)
-        revision = client.must("txn", success=[{"request_put": {"key": key}} for key in keys])[
-            "header"
-        ]["revision"]
+        puts = [{"request_put": {"key": key}} for key in keys]
+        revision = client.must("txn", success=puts)["header"]["revision"]
         for stream in streams:
             parts = [stream.read()]
             while parts[-1].get("fragment"):
                 parts.append(stream.read())
-            assert len(parts) > 1 and all(
-                part["header"]["revision"] == revision for part in parts
-            ), str(parts)[:500]
+            assert len(parts) > 1, str(parts)[:500]
+            assert all(part["header"]["revision"] == revision for part in parts), str(parts)[:500]
             events = [event for part in parts for event in part["events"]]
             assert [(event["kv"]["key"], event["prev_kv"]["value"]) for event in events] == [
                 (key, bytes(MIB)) for key in keys
             ]
         put(client, b"large/next")
-        assert all(
-            "fragment" not in (response := stream.read()) and keys_of(response) == [b"large/next"]
-            for stream in streams
-        )
+        for stream in streams:
+            response = stream.read()
+            assert "fragment" not in response and keys_of(response) == [b"large/next"]
         response = whole.read()
         assert "fragment" not in response and keys_of(response)[: len(keys)] == keys
 
@@ -151,16 +168,19 @@ def check_progress_after_put(node):
             revision = put(client, b"other")
             stream.send({"progress_request": {}})
             response = stream.read()
-            assert response["watch_id"] == -1 and response["header"]["revision"] >= revision, (
-                response,
-                revision,
-            )
+            assert response["watch_id"] == -1, (response, revision)
+            assert response["header"]["revision"] >= revision, response
+
+
+def test_the_progress_of_the_control_includes_the_last_put(control):
+    check_progress_after_put(control)
 
 
 # ---- the JSON gateway ----
 
 
-def check_several_requests(node):
+@with_control
+def test_a_gateway_body_can_have_several_requests(node):
     with Gateway(node) as gateway:
         stream = gateway.open("watch", create(b"one"), create(b"two"), cancel(0))
         responses = [stream.read() for _ in range(3)]
@@ -172,13 +192,12 @@ def check_several_requests(node):
         assert keys_of(stream.read()) == [b"two"]
         leases = [(gateway.must("grant", TTL=ttl)["ID"], ttl) for ttl in (100, 200)] + [(12345, 0)]
         stream = gateway.open("keepalive", *({"ID": number} for number, _ in leases))
-        assert [
-            ((response := stream.read())["ID"], response.get("TTL", 0)) for _ in leases
-        ] == leases
+        responses = [stream.read() for _ in leases]
+        assert [(response["ID"], response.get("TTL", 0)) for response in responses] == leases
         assert stream.read() == END
 
 
-def refuse_further_requests(node):
+def test_an_invalid_later_request_ends_a_gateway_stream(node):
     with Gateway(node) as gateway:
         first = to_json(create(b"one"))
         for rest, text in (
@@ -191,7 +210,8 @@ def refuse_further_requests(node):
             assert stream.read()["created"]
             expect_error(stream.read(), INVALID, text)
         expect_error(gateway.post("range", to_json({"key": b"one"}) * 2), INVALID, "JSON")
-        # Send 20,000 empty requests first, so that parsing the body spans many iterations of the event loop.
+        # Send 20,000 empty requests first, so that parsing the body spans many iterations of the
+        # event loop.
         stream = gateway.open_body("watch", b"{}" * 20000 + first + to_json(cancel(0)))
         assert stream.read()["created"] and stream.read()["canceled"] and stream.read() == END
 
@@ -200,7 +220,8 @@ def refuse_further_requests(node):
 
 
 def check_unknown_calls(node):
-    """Checks that an unknown gRPC method gets UNIMPLEMENTED before the client has finished its request."""
+    """Checks that an unknown gRPC method gets UNIMPLEMENTED before the client has finished its
+    request."""
     with Grpcio(node) as client:
         for path in (
             "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
@@ -210,6 +231,11 @@ def check_unknown_calls(node):
             "/v3/watch",
         ):
             expect_error(client.open_path(path).read(), UNIMPLEMENTED)
+
+
+@with_control
+def test_unknown_calls_are_refused_at_once(node):
+    check_unknown_calls(node)
 
 
 def watch_health(client, **request):
@@ -226,9 +252,13 @@ def check_health(node):
     assert ask(node, {}, "GET", "/health?serializable=true", tls=None).json()["health"] == "true"
 
 
-def probe_without_host(node):
-    """Checks that health probes work without a host name in the request. This is not run against etcd, whose version
-    3.4 lacks /livez and /readyz."""
+@with_control
+def test_health_checks_succeed(node):
+    check_health(node)
+
+
+def test_probes_need_no_host_name(node):
+    """This is not run against etcd, whose version 3.4 lacks /livez and /readyz."""
     with Client(node) as client:
         for path, status in (
             ("/livez", 200),
@@ -247,7 +277,8 @@ def defragment(client):
     return client.must("status")["dbSize"]
 
 
-def check_defragment(node):
+@with_control
+def test_defragment_shrinks_the_database(node):
     with Grpcio(node) as client:
         for number in range(8):
             put(client, b"waste/%d" % number, bytes(MIB))
@@ -260,108 +291,70 @@ def check_defragment(node):
         wait_for(lambda: defragment(client) < before - 7 * MIB, 10, "a smaller file", node)
         metrics = node.metrics()
         leader, changes, failed, quota, size, used = (metrics[name] for name in METRICS)
-        assert (
-            (leader, failed) == (1, 0)
-            and changes >= 1
-            and 0 < used <= size < before - 7 * MIB < quota
-        ), metrics
+        assert (leader, failed) == (1, 0), metrics
+        assert changes >= 1, metrics
+        assert 0 < used <= size < before - 7 * MIB < quota, metrics
         assert (
             node.request("POST", "/v3/maintenance/defragment", b"{}", timeout=TIMEOUT).status == 200
         )
 
 
-CHECKS = (
-    check_half_closed_watch,
-    check_idle_notifications,
-    check_fragments,
-    check_several_requests,
-    check_unknown_calls,
-    check_health,
-    check_defragment,
-)
-
-
-def control():
-    with Cluster(0) as cluster, running_etcd(
-        cluster, "--experimental-watch-progress-notify-interval", "2s"
-    ) as etcd:
-        for check in (*CHECKS, check_progress_after_put):
-            check(etcd)
-
-
-def one_node():
-    with Cluster(1, ["--watch-progress-interval", "2s"]) as cluster:
-        for check in (
-            *CHECKS,
-            end_half_closed_streams,
-            refuse_further_requests,
-            probe_without_host,
+def test_liveness_needs_a_cluster_but_no_quorum(new_cluster):
+    cluster = new_cluster(3, ["--election-timeout", "1s"], start=False)
+    first, *others = cluster.nodes
+    wait_live(first.start())
+    assert first.request("GET", "/health?serializable=true").status == 503
+    with Grpcio(first) as client:
+        stream = watch_health(client)
+        assert stream.read() == client.call("health") == NOT_SERVING
+        for node in others:
+            node.start()
+        assert stream.read() == SERVING
+    cluster.wait_ready()
+    node = cluster.followers()[0]
+    check_progress_after_put(node)
+    for other in cluster.nodes:
+        if other is not node:
+            other.kill()
+    wait_for(
+        lambda: node.metrics()["etcd_server_has_leader"] == 0,
+        30,
+        "the loss of the leader",
+        node,
+    )
+    with Grpcio(node) as client:
+        failed = node.metrics()["etcd_server_proposals_failed_total"]
+        expect_error(client.call_once("put", {"key": b"a"}), UNAVAILABLE)
+        assert node.metrics()["etcd_server_proposals_failed_total"] == failed + 1
+        for query, status in (
+            ("exclude=NOSPACE&serializable=true", 200),
+            ("serializable=false", 503),
         ):
-            check(cluster.nodes[0])
-        stop(*cluster.nodes)
-
-
-def follower():
-    """Checks that etcd's liveness probes succeed without a quorum, but not before the node has joined a cluster."""
-    with Cluster(3, ["--election-timeout", "1s"], start=False) as cluster:
-        first, *others = cluster.nodes
-        wait_live(first.start())
-        assert first.request("GET", "/health?serializable=true").status == 503
-        with Grpcio(first) as client:
-            stream = watch_health(client)
-            assert stream.read() == client.call("health") == NOT_SERVING
-            for node in others:
-                node.start()
-            assert stream.read() == SERVING
-        cluster.wait_ready()
-        node = cluster.followers()[0]
-        check_progress_after_put(node)
-        for other in cluster.nodes:
-            if other is not node:
-                other.kill()
-        wait_for(
-            lambda: node.metrics()["etcd_server_has_leader"] == 0,
-            30,
-            "the loss of the leader",
-            node,
-        )
-        with Grpcio(node) as client:
-            failed = node.metrics()["etcd_server_proposals_failed_total"]
-            expect_error(client.call_once("put", {"key": b"a"}), UNAVAILABLE)
-            assert node.metrics()["etcd_server_proposals_failed_total"] == failed + 1
-            for query, status in (
-                ("exclude=NOSPACE&serializable=true", 200),
-                ("serializable=false", 503),
-            ):
-                assert (
-                    node.request("GET", f"/health?{query}", timeout=TIMEOUT).status == status
-                ), query
-            stream = watch_health(client)
-            assert stream.read() == SERVING
-            stop(node)
-            expect_error(stream.read(), UNAVAILABLE)
-
-
-def secured():
-    with Cluster(1, secured=True) as cluster:
-        node = cluster.nodes[0]
-        check_health(node)
-        check_unknown_calls(node)
-        with Grpcio(node, is_plain=True) as client:
-            assert "code" in client.call("members")
-        for token, code in (
-            (None, UNAUTHENTICATED),
-            (add_token(node, "writer", write=[""]), DENIED),
-            (cluster.keys.root, None),
-        ):
-            with Grpcio(node, token) as client:
-                assert client.call("defragment").get("code") == code
-        defrag = node.request("GET", "/v1/status").json()["defrag"]
-        assert (defrag["number"], defrag["running"]) == (1, False), defrag
-        wait_logged(
-            node, "name=root method=POST path=/etcdserverpb.Maintenance/Defragment status=200"
-        )
+            assert node.request("GET", f"/health?{query}", timeout=TIMEOUT).status == status, query
+        stream = watch_health(client)
+        assert stream.read() == SERVING
         stop(node)
+        expect_error(stream.read(), UNAVAILABLE)
+
+
+def test_a_secured_node_allows_probes_and_restricts_defragment(new_cluster):
+    cluster = new_cluster(1, secured=True)
+    node = cluster.nodes[0]
+    check_health(node)
+    check_unknown_calls(node)
+    with Grpcio(node, is_plain=True) as client:
+        assert "code" in client.call("members")
+    for token, code in (
+        (None, UNAUTHENTICATED),
+        (add_token(node, "writer", write=[""]), DENIED),
+        (cluster.keys.root, None),
+    ):
+        with Grpcio(node, token) as client:
+            assert client.call("defragment").get("code") == code
+    defrag = node.request("GET", "/v1/status").json()["defrag"]
+    assert (defrag["number"], defrag["running"]) == (1, False), defrag
+    wait_logged(node, "name=root method=POST path=/etcdserverpb.Maintenance/Defragment status=200")
+    stop(node)
 
 
 # ---- the npm package etcd3 ----
@@ -396,18 +389,12 @@ def check_etcd3(node, modules):
             script.kill()
 
 
-def etcd3():
-    if not has("npm"):
-        return
+@pytest.mark.needs("npm")
+@pytest.mark.parametrize("server", ["control", "trilith"])
+def test_the_client_etcd3_works_across_a_restart(new_cluster, server):
     modules = npm.install(f"etcd3@{ETCD3_VERSION}")
-    with Cluster(1) as cluster, running_etcd(cluster) as etcd:
-        for node in (etcd, cluster.nodes[0]):
-            check_etcd3(node, modules)
-
-
-def main():
-    run("etcd_streams", __doc__, (control, one_node, follower, secured, etcd3))
-
-
-if __name__ == "__main__":
-    main()
+    if server == "control":
+        with running_etcd(new_cluster(0)) as etcd:
+            check_etcd3(etcd, modules)
+    else:
+        check_etcd3(new_cluster(1).nodes[0], modules)

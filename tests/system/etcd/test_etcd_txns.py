@@ -1,12 +1,14 @@
-"""Tests transactions of etcd's API: those that only read, the options that limit them, and the limits of comparisons.
+"""Tests transactions of etcd's API: those that only read, the options that limit them, and the
+limits of comparisons.
 
-The functions check_*() run against etcd first, which confirms what they expect. etcd_differential.py compares the results of
-comparisons and nested transactions with etcd's.
+The functions check_*() run against etcd first, which confirms what they expect.
+test_etcd_differential.py compares the results of comparisons and nested transactions with etcd's.
 """
-# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import concurrent.futures
 import threading
+
+import pytest
 
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (
@@ -23,10 +25,24 @@ from lib.etcd_api import (
     put_all,
 )
 from lib.etcd_server import running_etcd
-from lib.secured import MIB, run, stop
+from lib.secured import MIB, stop
+
+pytestmark = pytest.mark.needs("etcd", "py:hpack")
 
 ROWS = [b"row/%04d" % i for i in range(1025)]
 ALL_EXIST = {**prefix(b"row/"), "target": "VERSION", "result": "GREATER"}
+
+
+@pytest.fixture
+def node(request, new_cluster):
+    """A single node, or the installed etcd if the parameter is `control`."""
+    if getattr(request, "param", None) == "control":
+        with running_etcd(new_cluster(0)) as etcd:
+            yield etcd
+    else:
+        [node] = new_cluster(1).nodes
+        yield node
+        stop(node)
 
 
 def put(key, value=b""):
@@ -42,8 +58,8 @@ def value_is(key, value):
 
 
 def check_no_entries(client, success):
-    """Checks that read-only transactions add no log entries, allowing for a few entries that the server writes by
-    itself."""
+    """Checks that read-only transactions add no log entries, allowing for a few entries that the
+    server writes by itself."""
     before = client.must("status")["raftIndex"]
     for _ in range(50):
         assert client.must(
@@ -53,8 +69,8 @@ def check_no_entries(client, success):
 
 
 def check_one_revision(node):
-    """Checks that the comparisons and the get of a read-only transaction see the same revision, despite concurrent
-    writes."""
+    """Checks that the comparisons and the get of a read-only transaction see the same revision,
+    despite concurrent writes."""
     is_done = threading.Event()
 
     def flip():
@@ -76,39 +92,38 @@ def check_one_revision(node):
                 )
                 outcomes.append("succeeded" in response)
                 (row,) = response["responses"][0]["response_range"]["kvs"]
-                assert (row["value"] == b"1") == outcomes[-1] and row["mod_revision"] == response[
-                    "header"
-                ]["revision"], response
+                assert (row["value"] == b"1") == outcomes[-1], response
+                assert row["mod_revision"] == response["header"]["revision"], response
         finally:
             is_done.set()
         flipping.result()
 
 
-def reads():
-    with Cluster(1) as cluster, running_etcd(cluster) as etcd:
-        for node in (etcd, cluster.nodes[0]):
-            with Grpc(node) as client:
-                put_all(client, ROWS)
-                check_no_entries(client, [get(b"row/0001")])
-            check_one_revision(node)
-        with Grpc(node) as client:
-            check_no_entries(
-                client,
-                [get(b"a"), {"request_txn": {"compare": [ALL_EXIST], "success": [get(b"b")]}}],
-            )
-            expect_error(
-                client.call("txn", compare=[ALL_EXIST], success=[put(b"a")]), INVALID, "1024 keys"
-            )
-            assert "kvs" not in client.must("range", key=b"a")
-            assert "succeeded" not in client.must(
-                "txn", compare=[prefix(b"row/")], success=[put(b"a")]
-            )
-            client.must("delete", key=ROWS[0])
-            assert client.must("txn", compare=[ALL_EXIST], success=[put(b"a")])["succeeded"]
-        stop(node)
+@pytest.mark.parametrize("node", ["control", "trilith"], indirect=True)
+def test_reads_write_no_entry_and_see_one_revision(node):
+    with Grpc(node) as client:
+        put_all(client, ROWS)
+        check_no_entries(client, [get(b"row/0001")])
+    check_one_revision(node)
 
 
-def reads_without_quorum():
+def test_only_a_writing_transaction_limits_the_keys_of_a_comparison(node):
+    with Grpc(node) as client:
+        put_all(client, ROWS)
+        check_no_entries(
+            client,
+            [get(b"a"), {"request_txn": {"compare": [ALL_EXIST], "success": [get(b"b")]}}],
+        )
+        expect_error(
+            client.call("txn", compare=[ALL_EXIST], success=[put(b"a")]), INVALID, "1024 keys"
+        )
+        assert "kvs" not in client.must("range", key=b"a")
+        assert "succeeded" not in client.must("txn", compare=[prefix(b"row/")], success=[put(b"a")])
+        client.must("delete", key=ROWS[0])
+        assert client.must("txn", compare=[ALL_EXIST], success=[put(b"a")])["succeeded"]
+
+
+def test_only_serializable_reads_work_without_a_quorum():
     with Cluster(3, ["--request-timeout", "1s"]) as cluster, Gateway(cluster.nodes[0]) as client:
         wait_for(lambda: "code" not in client.call("put", key=b"a", value=b"1"), 30, "a put")
         wait_for(lambda: "kvs" in client.call("range", key=b"a"), 30, "a read")
@@ -119,22 +134,19 @@ def reads_without_quorum():
         expect_error(client.call_once("txn", {**request, "failure": [get(b"a")]}), UNAVAILABLE)
 
 
-def nesting():
-    with Cluster(1) as cluster, running_etcd(cluster) as etcd:
-        for transport, node in (
-            (Grpc, etcd),
-            (Grpc, cluster.nodes[0]),
-            (Gateway, cluster.nodes[0]),
-        ):
-            value = transport.__name__.encode()
-            with transport(node) as client:
-                for ops in ([put(b"deep", value), get(b"deep")], [get(b"deep")]):
-                    response = client.must("txn", **nested_txn(16, *ops))
-                    for _ in range(15):
-                        response = response["responses"][0]["response_txn"]
-                    assert (
-                        response["responses"][-1]["response_range"]["kvs"][0]["value"] == value
-                    ), response
+@pytest.mark.parametrize(
+    "node, transport",
+    [("control", Grpc), ("trilith", Grpc), ("trilith", Gateway)],
+    indirect=["node"],
+)
+def test_transactions_nest_16_levels_deep(node, transport):
+    value = transport.__name__.encode()
+    with transport(node) as client:
+        for ops in ([put(b"deep", value), get(b"deep")], [get(b"deep")]):
+            response = client.must("txn", **nested_txn(16, *ops))
+            for _ in range(15):
+                response = response["responses"][0]["response_txn"]
+            assert response["responses"][-1]["response_range"]["kvs"][0]["value"] == value, response
 
 
 def check_raised_limits(client):
@@ -166,12 +178,9 @@ def check_raised_limits(client):
     )
 
 
-def options():
-    """Checks that nodes with low request limits still apply the transactions that a node with higher limits has
-    accepted."""
-    with Cluster(3, start=False) as cluster, running_etcd(
-        cluster, "--max-txn-ops=1024", f"--max-request-bytes={2 * MIB}"
-    ) as etcd:
+def test_nodes_with_low_limits_apply_what_another_node_accepted(new_cluster):
+    cluster = new_cluster(3, start=False)
+    with running_etcd(cluster, "--max-txn-ops=1024", f"--max-request-bytes={2 * MIB}") as etcd:
         high, low, usual = cluster.nodes
         cluster.wait_ready(
             [
@@ -183,9 +192,8 @@ def options():
         for transport, node in ((EtcdGateway, etcd), (Grpc, high), (Gateway, high)):
             with transport(node) as client:
                 check_raised_limits(client)
-        with Grpc(
-            high
-        ) as client:  # A higher --max-txn-ops must not let deep nesting overflow the decoder's stack.
+        # A higher --max-txn-ops must not let deep nesting overflow the decoder's stack.
+        with Grpc(high) as client:
             expect_error(
                 client.start("txn", framed(nested_protobuf(100000))).result(),
                 INVALID,
@@ -201,11 +209,3 @@ def options():
             )
         cluster.wait_equal()
         stop(*cluster.nodes)
-
-
-def main():
-    run("etcd_txns", __doc__, (reads, reads_without_quorum, nesting, options))
-
-
-if __name__ == "__main__":
-    main()

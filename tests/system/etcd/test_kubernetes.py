@@ -1,39 +1,33 @@
-"""Runs the control plane of Kubernetes on three nodes: API server, controller manager and scheduler.
+"""Runs the control plane of Kubernetes on three nodes: API server, controller manager and
+scheduler.
 
-kubernetes.py [--bin DIRECTORY] [plain] [tls] [move]
-kubernetes.py [--bin DIRECTORY] --compare
-
-With `tls` the cluster is secured, and the API server has a client certificate. No kubelet is needed, because the pods are only
-assigned to a node. With `move` the control plane begins on etcd.
---compare tests nothing, and prints figures of an API server on Trilith and on etcd.
+No kubelet is needed, because the pods are only assigned to a node.
 """
 
-import argparse
 import concurrent.futures
-import itertools
 import json
 import os
-import re
-import statistics
-import subprocess
-import sys
 import time
-
 from urllib.parse import quote
 
-from lib.cluster import ROOT, Cluster, cpu_us, run_trilith, wait_for
+import pytest
+
+from lib.cluster import run_trilith
 from lib.etcd_server import running_etcd
-from lib.kubernetes import CONTROLLERS, CORE, TOKEN, ControlPlane, paced
+from lib.kubernetes import CONTROLLERS, CORE, TOKEN, ControlPlane, Writers, paced, versions
 from lib.programs import restart_in_turn
 from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, wait_live
 
-sys.path.insert(0, os.path.join(ROOT, "bench"))
-import compare  # noqa: E402
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("etcd", "openssl"),
+]
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 EVENT_TTL_S = 10
-# These options make the Kubernetes API server use more features of the database. Lists and watches of secrets bypass
-# its cache.
+# These options make the Kubernetes API server use more features of the database. Lists and watches
+# of secrets bypass its cache.
 DEMANDING = (
     "--watch-cache-sizes=secrets#0",
     "--etcd-compaction-interval=30s",
@@ -42,70 +36,20 @@ DEMANDING = (
 KINDS = ("configmaps", "secrets")
 
 
-def versions(items):
-    return {item["metadata"]["name"]: item["metadata"]["resourceVersion"] for item in items}
+class Settings:
+    bin = ""  # the directory of Kubernetes' programs, if they are not in the PATH
 
 
-class Writers:
-    """A context manager that runs one thread for each entry of `kinds`, which keeps creating Kubernetes objects of that
-    kind."""
-
-    def __init__(self, plane, prefix, kinds):
-        self.plane, self.prefix, self.kinds, self.numbers = plane, prefix, kinds, itertools.count()
-        self.created, self.times, self.failures, self.is_over = (
-            {kind: {} for kind in kinds},
-            [],
-            [],
-            False,
-        )
-
-    def __enter__(self):
-        self.pool = concurrent.futures.ThreadPoolExecutor(len(self.kinds))
-        self.results = [self.pool.submit(self.write, kind) for kind in self.kinds]
-        return self
-
-    def __exit__(self, kind, *_):
-        self.is_over = True
-        self.pool.shutdown(wait=kind is None)
-        for result in self.results if kind is None else ():
-            result.result()
-
-    def write(self, kind):
-        while not self.is_over:
-            document = {
-                "metadata": {"name": f"{self.prefix}-{next(self.numbers)}"},
-                "data": {"value": "AAAA" * 256},
-            }
-            response = self.plane.request("POST", f"{CORE}/{kind}", document)
-            if response.status == 201:
-                self.created[kind].update(versions([response.json()]))
-                self.times.append(time.monotonic())
-            else:
-                # Kubernetes must not return 409, which would mean that Trilith executed a write that it reported as not
-                # executed.
-                assert response.status == 429 or response.status >= 500, response
-                self.failures.append(response)
-
-    def wait_progress(self, count=50):
-        wanted = {kind: len(created) + count for kind, created in self.created.items()}
-
-        def has_progressed():
-            for result in self.results:
-                if result.done():
-                    result.result()
-            return all(len(self.created[kind]) >= wanted[kind] for kind in wanted)
-
-        self.plane.wait_for(has_progressed, TIMEOUT, "new objects")
-
-
-# ---- tests of the Kubernetes control plane ----
+@pytest.fixture(autouse=True)
+def programs_in_path(settings, monkeypatch):
+    if settings.bin:
+        monkeypatch.setenv("PATH", os.path.abspath(settings.bin), prepend=os.pathsep)
 
 
 def wait_pods(plane, count):
     def are_assigned():
-        return [pod["spec"].get("nodeName") for pod in plane.get(f"{CORE}/pods")["items"]] == [
-            "worker"
-        ] * count
+        pods = plane.get(f"{CORE}/pods")["items"]
+        return [pod["spec"].get("nodeName") for pod in pods] == ["worker"] * count
 
     plane.wait_for(paced(are_assigned), TIMEOUT, f"{count} pods on the node")
 
@@ -115,7 +59,7 @@ def scale(plane, count):
     wait_pods(plane, count)
 
 
-def check_deployment(plane, _):
+def check_deployment(plane):
     plane.create(
         "/api/v1/nodes", "worker", status={"capacity": {"cpu": "1", "memory": "1Gi", "pods": "100"}}
     )
@@ -136,8 +80,9 @@ def check_deployment(plane, _):
     wait_pods(plane, 20)
 
 
-def check_pages(plane, _):
-    """Checks that all pages of a Kubernetes list show the same revision, although objects change between the pages."""
+def check_pages(plane):
+    """Checks that all pages of a Kubernetes list show the same revision, although objects change
+    between the pages."""
     for kind in KINDS:
         path = f"{CORE}/{kind}"
         for number in range(200):
@@ -148,9 +93,7 @@ def check_pages(plane, _):
             page = plane.get(f"{path}?limit=30&continue={quote(token)}")
             listed += page["items"]
             revisions.add(page["metadata"]["resourceVersion"])
-            assert page["metadata"].get("remainingItemCount", 0) == len(wanted) - len(listed), page[
-                "metadata"
-            ]
+            assert page["metadata"].get("remainingItemCount", 0) == len(wanted) - len(listed)
             if not (token := page["metadata"].get("continue")):
                 break
             expect(plane.request("DELETE", f"{path}/page-{number:03}"), 200)
@@ -159,10 +102,9 @@ def check_pages(plane, _):
                 200,
             )
             plane.create(path, f"page-{number:03}-new")
-        assert len(listed) == len(wanted) and versions(listed) == wanted and len(revisions) == 1, (
-            kind,
-            revisions,
-        )
+        assert len(listed) == len(wanted), (kind, revisions)
+        assert versions(listed) == wanted, (kind, revisions)
+        assert len(revisions) == 1, kind
         if kind == "secrets":
             lists = (
                 plane.metric("etcd_requests_total", 'operation="list"', f'resource="{kind}"')
@@ -171,9 +113,9 @@ def check_pages(plane, _):
             assert lists >= len(wanted) / 30, "the pages did not come from the store"
 
 
-def check_expiry(plane, _):
-    """Checks that a Kubernetes event expires with its lease, and that a list's continue token expires when the history
-    is compacted."""
+def check_expiry(plane):
+    """Checks that a Kubernetes event expires with its lease, and that a list's continue token
+    expires when the history is compacted."""
     token = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["continue"]
     began = time.monotonic()
     plane.create(f"{CORE}/events", "brief", involvedObject={"namespace": "default"})
@@ -183,8 +125,8 @@ def check_expiry(plane, _):
 
 
 def wait_caches(plane):
-    """Waits until every watch cache of the API server has reached the present revision, which shows that its watch
-    works."""
+    """Waits until every watch cache of the API server has reached the present revision, which shows
+    that its watch works."""
     revision = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["resourceVersion"]
     groups = [
         "/api/v1",
@@ -215,7 +157,8 @@ def check_failures(plane, cluster):
     )
     pool = concurrent.futures.ThreadPoolExecutor(1)
     watched = pool.submit(read_until_last, watch.getresponse())
-    # Do not wait for the watch's reader thread: after a failure it ends only when the API server stops.
+    # Do not wait for the watch's reader thread: after a failure it ends only when the API server
+    # stops.
     pool.shutdown(wait=False)
     with Writers(plane, "failure", KINDS * 2) as writers:
         writers.wait_progress()
@@ -238,23 +181,23 @@ def check_failures(plane, cluster):
         for kind in KINDS
     }
     for kind in KINDS:
-        assert not (lost := writers.created[kind].items() - stored[kind].items()), lost
-    assert events == sorted(
-        stored["secrets"].items(), key=lambda item: int(item[1])
-    ), "the watch differs from the list"
+        assert not writers.created[kind].items() - stored[kind].items()
+    assert events == sorted(stored["secrets"].items(), key=lambda item: int(item[1]))
     wait_caches(plane)
     again = plane.metric("apiserver_watch_cache_initializations_total") - initializations
     assert again == 0, f"{again:.0f} watch caches were initialized again"
     scale(plane, 25)
     cluster.wait_equal()
-    return (
-        f"{len(writers.times)} objects were created and {initializations:.0f} caches were kept; {failed} requests failed at the "
-        f"leader's death, and {len(writers.failures) - failed} in the rolling restart"
+    print(
+        f"kubernetes: {len(writers.times)} objects were created and {initializations:.0f} caches "
+        f"were kept; {failed} requests failed at the leader's death, and "
+        f"{len(writers.failures) - failed} in the rolling restart"
     )
 
 
 def read_until_last(stream):
-    """Returns the name and the version of each object that a watch reports before the object `last`."""
+    """Returns the name and the version of each object that a watch reports before the object
+    `last`."""
     events = []
     for event in map(json.loads, stream):
         assert event["type"] == "ADDED", event
@@ -265,8 +208,8 @@ def read_until_last(stream):
 
 
 def check_restore(plane, cluster):
-    """Restores a backup while the Kubernetes API server keeps running, and checks that its caches return to the
-    restored state."""
+    """Restores a backup while the Kubernetes API server keeps running, and checks that its caches
+    return to the restored state."""
 
     def objects(query=""):
         return [
@@ -279,7 +222,8 @@ def check_restore(plane, cluster):
         done = run_trilith(cluster.nodes, *secret, *words)
         assert done.returncode == 0, done
 
-    # The controllers are stopped, because they would exit anyway after 10 s without a lease renewal.
+    # The controllers are stopped, because they would exit anyway after 10 s without a lease
+    # renewal.
     for name in CONTROLLERS:
         plane.kill(name)
     wanted, path = objects(), os.path.join(cluster.dir, "backup")
@@ -302,10 +246,12 @@ def check_restore(plane, cluster):
     scale(plane, 30)
 
 
-def test(name):
-    with Cluster(3, start=False, secured=name == "tls") as cluster, ControlPlane(
-        cluster.dir
-    ) as plane:
+@pytest.mark.parametrize("is_secured", [False, True], ids=["plain", "tls"])
+def test_the_control_plane_survives_failures_and_a_restore(new_cluster, is_secured):
+    """With TLS, the API server has a client certificate. Each step uses the objects of earlier
+    steps."""
+    cluster = new_cluster(3, start=False, secured=is_secured)
+    with ControlPlane(cluster.dir) as plane:
         if cluster.keys:
             cluster.options += ["--tls-client-ca", plane.ca.file]
         for node in cluster.nodes:
@@ -326,18 +272,18 @@ def test(name):
             *DEMANDING,
         )
         plane.start_controllers()
-        for check in (check_deployment, check_pages, check_expiry, check_failures, check_restore):
-            began = time.monotonic()
-            remark = check(plane, cluster)
-            plane.check_running()
-            print(
-                f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}{f': {remark}' if remark else ''}",
-                flush=True,
-            )
+
+        check_deployment(plane)
+        check_pages(plane)
+        check_expiry(plane)
+        check_failures(plane, cluster)
+        plane.check_running()
+        check_restore(plane, cluster)
+        plane.check_running()
 
 
-def test_move():
-    """Moves a running control plane from etcd by the steps of docs/etcd.md, and restarts only the API server."""
+def test_a_running_control_plane_moves_from_etcd(new_cluster):
+    """Follows the steps of docs/etcd.md, and restarts only the API server."""
 
     def objects():
         return {kind: versions(plane.get(f"{CORE}/{kind}")["items"]) for kind in KINDS}
@@ -348,22 +294,21 @@ def test_move():
         "--etcd-compaction-interval=0",
         f"--event-ttl={3 * EVENT_TTL_S}s",
     )
-    with Cluster(3, ["--await-restore"], start=False) as cluster, running_etcd(
-        cluster
-    ) as etcd, ControlPlane(cluster.dir) as plane:
+    cluster = new_cluster(3, ["--await-restore"], start=False)
+    with running_etcd(cluster) as etcd, ControlPlane(cluster.dir) as plane:
         for node in cluster.nodes:
             wait_live(node.start())
         plane.start_api_server([f"http://{etcd.address}"], *options)
-        # Without leader election the controllers outlast the pause with their caches, as kubelets do.
+        # Without leader election the controllers outlast the pause with their caches, as kubelets
+        # do.
         plane.start_controllers("--leader-elect=false")
-        check_deployment(plane, cluster)
+        check_deployment(plane)
         for kind in KINDS:
             plane.create(f"{CORE}/{kind}", "before")
         plane.wait_status(f"{CORE}/configmaps/kube-root-ca.crt", 200)
         wanted, began = objects(), time.monotonic()
-        revision = plane.create(f"{CORE}/events", "moved", involvedObject={"namespace": "default"})[
-            "metadata"
-        ]["resourceVersion"]
+        moved = plane.create(f"{CORE}/events", "moved", involvedObject={"namespace": "default"})
+        revision = moved["metadata"]["resourceVersion"]
 
         plane.kill("kube-apiserver")
         path = os.path.join(cluster.dir, "etcd.backup")
@@ -385,132 +330,4 @@ def test_move():
         later = plane.create("/api/v1/namespaces", "later")["metadata"]["resourceVersion"]
         plane.wait_status("/api/v1/namespaces/later/serviceaccounts/default", 200)
         scale(plane, 30)
-        print(f"passed: move, in which the revision rose from {revision} to {later}", flush=True)
-
-
-# ---- comparing the performance of Trilith and etcd ----
-
-
-class Trilith(compare.Trilith):
-    def __init__(self):
-        super().__init__("", ())
-        self.dir = self.cluster.dir
-
-    def kill(self, index):
-        self.cluster.nodes[index].kill()
-
-    def start_again(self, index):
-        self.cluster.nodes[index].start()
-        self.cluster.wait_ready()
-
-
-class Etcd(compare.Etcd):
-    def __init__(self):
-        super().__init__("", ())
-
-    def kill(self, index):
-        self.processes[index].kill()
-        self.processes[index].wait()
-
-    def start_again(self, index):
-        self.run(self.processes[index].args)
-        self.processes[index] = self.processes.pop()
-        health = ["etcdctl", "--endpoints", ",".join(self.addresses), "endpoint", "health"]
-        wait_for(
-            lambda: subprocess.run(health, capture_output=True, timeout=TIMEOUT).returncode == 0,
-            30,
-            "etcd to be healthy",
-        )
-
-
-def memory_mb(pids, field):
-    total = 0
-    for pid in pids:
-        with open(f"/proc/{pid}/status") as file:
-            total += int(re.search(rf"^{field}:\s*(\d+)", file.read(), re.MULTILINE)[1])
-    return total * 1024 / 1e6
-
-
-def measure(store, objects, kills):
-    """Measures a Kubernetes API server on this database, and returns one row of the table of results."""
-    with ControlPlane(store.dir) as plane:
-        plane.start_api_server([f"http://{address}" for address in store.addresses])
-        cpu_before, began = cpu_us(store.pids()), time.monotonic()
-        with Writers(plane, "rate", ["configmaps"] * 32) as writers:
-            writers.wait_progress(objects)
-        assert not writers.failures, writers.failures[0]
-        rate = len(writers.times) / (time.monotonic() - began)
-        store.settle()
-        cpu = (cpu_us(store.pids()) - cpu_before) / len(writers.times)
-        memory = [memory_mb(store.pids(), field) for field in ("VmRSS", "RssAnon")]
-        pauses = []
-        for number in range(kills):
-            with Writers(plane, f"pause-{number}", ["configmaps"]) as writers:
-                writers.wait_progress(200)
-                leader = store.addresses.index(store.leader())
-                store.kill(leader)
-                writers.wait_progress(200)
-            pauses.append(
-                max(after - before for before, after in itertools.pairwise(writers.times))
-            )
-            store.start_again(leader)
-    return [
-        f"{rate:.0f}",
-        f"{cpu:.0f}",
-        f"{statistics.median(pauses):.2f}",
-        f"{max(pauses):.2f}",
-        *(f"{mb:.0f}" for mb in memory),
-    ]
-
-
-def print_comparison(objects, kills):
-    print(
-        "| store | objects/s | store's CPU us per object | pause s, median | longest | resident MB | of it anonymous |"
-    )
-    print("|---|---|---|---|---|---|---|", flush=True)
-    for name, kind in (("Trilith", Trilith), ("etcd", Etcd)):
-        store = kind()
-        try:
-            store.start()
-            print("|", " | ".join((name, *measure(store, objects, kills))), "|", flush=True)
-        finally:
-            store.stop()
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls", "move"])
-    parser.add_argument(
-        "--bin", help="the directory of Kubernetes' programs, if they are not in the PATH"
-    )
-    parser.add_argument("--compare", action="store_true")
-    parser.add_argument(
-        "--objects",
-        type=int,
-        default=10000,
-        help="how many config maps of 1 KiB --compare creates, on 32 connections",
-    )
-    parser.add_argument(
-        "--kills",
-        type=int,
-        default=5,
-        help="how often --compare kills the leader while one client creates objects",
-    )
-    args = parser.parse_args()
-    if args.bin:
-        os.environ["PATH"] = os.path.abspath(args.bin) + os.pathsep + os.environ["PATH"]
-    if args.compare:
-        print_comparison(args.objects, args.kills)
-        return
-    for name in args.cases or ("plain", "tls", "move"):
-        if name == "move":
-            test_move()
-        else:
-            test(name)
-    print("kubernetes: ok")
-
-
-if __name__ == "__main__":
-    main()
+        print(f"kubernetes: the move raised the revision from {revision} to {later}")

@@ -1,10 +1,11 @@
-"""Runs three members of Patroni, with their PostgreSQL servers, on three nodes. Patroni uses etcd's JSON gateway.
+"""Runs three members of Patroni, with their PostgreSQL servers, on three nodes. Patroni uses etcd's
+JSON gateway.
 
-With `tls` the cluster is secured, and Patroni logs in with a token. PostgreSQL refuses to run as root, so for root the members run as
-the user nobody. Their files are in the temporary directory, which that user can reach.
+With `tls` the cluster is secured, and Patroni logs in with a token. PostgreSQL refuses to run as
+root, so for root the members run as the user nobody. Their files are in the temporary directory,
+which that user can reach.
 """
 
-import argparse
 import base64
 import contextlib
 import glob
@@ -18,15 +19,24 @@ import tempfile
 import time
 import urllib.request
 
-from lib.cluster import Cluster, free_ports, run_trilith, wait_for
+import pytest
+
+from lib.cluster import free_ports, run_trilith, wait_for
 from lib.programs import Programs, restart_in_turn
 from lib.secured import TIMEOUT, add_token, expect, read, replace
 
-POSTGRESQL = max(
-    glob.glob("/usr/lib/postgresql/[1-9][0-9]/bin"), default="/usr/lib/postgresql/VERSION/bin"
-)
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("/usr/bin/patroni"),
+]
+
 SCOPE = "test"
 LEADER_KEY = f"/service/{SCOPE}/leader"
+
+
+def postgresql_directory():
+    return max(glob.glob("/usr/lib/postgresql/[1-9][0-9]/bin"))
 
 
 class Member:
@@ -37,47 +47,37 @@ class Member:
 
     def start(self):
         api, address = f"127.0.0.1:{self.api_port}", f"127.0.0.1:{self.port}"
-        replace(
-            self.file,
-            json.dumps(
-                {
-                    "scope": SCOPE,
-                    "name": self.name,
-                    "etcd3": self.group.store,
-                    "watchdog": {"mode": "off"},
-                    "restapi": {"listen": api, "connect_address": api},
-                    "bootstrap": {
-                        "dcs": {
-                            "ttl": 20,
-                            "loop_wait": 2,
-                            "retry_timeout": 5,
-                            "postgresql": {"use_pg_rewind": True},
-                        }
-                    },
-                    "postgresql": {
-                        "listen": address,
-                        "connect_address": address,
-                        "bin_dir": POSTGRESQL,
-                        "data_dir": self.data,
-                        "pgpass": f"{self.data}.pgpass",
-                        "basebackup": {"checkpoint": "fast"},
-                        "authentication": {
-                            "superuser": {"username": "postgres"},
-                            "replication": {"username": "replicator"},
-                        },
-                        "parameters": {
-                            "unix_socket_directories": "",
-                            "shared_buffers": "16MB",
-                            "wal_keep_size": "128MB",
-                        },
-                        "pg_hba": [
-                            "host all all 127.0.0.1/32 trust",
-                            "host replication all 127.0.0.1/32 trust",
-                        ],
-                    },
-                }
-            ),
-        )
+        dcs = {"ttl": 20, "loop_wait": 2, "retry_timeout": 5, "postgresql": {"use_pg_rewind": True}}
+        configuration = {
+            "scope": SCOPE,
+            "name": self.name,
+            "etcd3": self.group.store,
+            "watchdog": {"mode": "off"},
+            "restapi": {"listen": api, "connect_address": api},
+            "bootstrap": {"dcs": dcs},
+            "postgresql": {
+                "listen": address,
+                "connect_address": address,
+                "bin_dir": postgresql_directory(),
+                "data_dir": self.data,
+                "pgpass": f"{self.data}.pgpass",
+                "basebackup": {"checkpoint": "fast"},
+                "authentication": {
+                    "superuser": {"username": "postgres"},
+                    "replication": {"username": "replicator"},
+                },
+                "parameters": {
+                    "unix_socket_directories": "",
+                    "shared_buffers": "16MB",
+                    "wal_keep_size": "128MB",
+                },
+                "pg_hba": [
+                    "host all all 127.0.0.1/32 trust",
+                    "host replication all 127.0.0.1/32 trust",
+                ],
+            },
+        }
+        replace(self.file, json.dumps(configuration))
         self.group.give(self.file)
         environment = {"PATH": "/usr/bin:/bin", "HOME": self.group.dir, "LANG": "C.UTF-8"}
         self.group.start(
@@ -85,8 +85,8 @@ class Member:
         )
 
     def kill(self):
-        """Kills Patroni and its PostgreSQL server. PostgreSQL gets SIGQUIT, which acts like a crash but releases shared
-        memory."""
+        """Kills Patroni and its PostgreSQL server. PostgreSQL gets SIGQUIT, which acts like a crash
+        but releases shared memory."""
         if self.name in self.group.processes:
             self.group.processes[self.name].kill()
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -102,33 +102,18 @@ class Member:
             document and json.dumps(document).encode(),
             method=method,
         )
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                request, timeout=TIMEOUT
-            ) as response:
+            with opener.open(request, timeout=TIMEOUT) as response:
                 return json.load(response)
         except OSError:
             return {}
 
     def sql(self, statement):
         """Runs an SQL statement with psql and returns its output, or None on failure."""
-        done = subprocess.run(
-            [
-                f"{POSTGRESQL}/psql",
-                "-XAt",
-                "-h",
-                "127.0.0.1",
-                "-p",
-                str(self.port),
-                "-U",
-                "postgres",
-                "-c",
-                statement,
-            ],
-            capture_output=True,
-            text=True,
-            timeout=TIMEOUT,
-        )
+        command = [f"{postgresql_directory()}/psql", "-XAt", "-U", "postgres"]
+        command += ["-h", "127.0.0.1", "-p", str(self.port), "-c", statement]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
         return done.stdout.strip() if done.returncode == 0 else None
 
 
@@ -169,7 +154,8 @@ class Group(Programs):
         return [member for member in self.members if member.name in self.processes]
 
     def wait_for(self, condition, timeout, what):
-        """Waits for the condition, polling at most five times a second, because most conditions run psql."""
+        """Waits for the condition, polling at most five times a second, because most conditions run
+        psql."""
         super().wait_for(lambda: condition() or time.sleep(0.2), timeout, what)
 
     def ask_store(self, call, **request):
@@ -178,22 +164,18 @@ class Group(Programs):
         return {} if response.status == 503 else expect(response, 200).json()
 
     def leader_row(self):
-        rows = []
-        self.wait_for(
-            lambda: rows.extend(
-                self.ask_store("kv/range", key=base64.b64encode(LEADER_KEY.encode()).decode()).get(
-                    "kvs", []
-                )
-            )
-            or rows,
-            TIMEOUT,
-            "the leader's key",
-        )
+        key, rows = base64.b64encode(LEADER_KEY.encode()).decode(), []
+
+        def exists():
+            rows.extend(self.ask_store("kv/range", key=key).get("kvs", []))
+            return rows
+
+        self.wait_for(exists, TIMEOUT, "the leader's key")
         return rows[0]
 
     def wait_primary(self, timeline):
-        """Waits until there is exactly one PostgreSQL primary, on this timeline, and a new row has reached all members.
-        Returns the primary."""
+        """Waits until there is exactly one PostgreSQL primary, on this timeline, and a new row has
+        reached all members. Returns the primary."""
         found = []
 
         def has_primary():
@@ -219,8 +201,8 @@ class Group(Programs):
         return primary
 
     def wait_progress(self):
-        """Waits until Patroni's leader has renewed its lease, and the watches of all members have reported a new
-        write."""
+        """Waits until Patroni's leader has renewed its lease, and the watches of all members have
+        reported a new write."""
         lease, left = self.leader_row()["lease"], []
 
         def is_renewed():
@@ -245,19 +227,13 @@ class Group(Programs):
 
 
 def check_bootstrap(group):
-    """Starts all Patroni members at once, and checks that only one of them initializes the database."""
+    """Starts all Patroni members at once, and checks that only one of them initializes the
+    database."""
     for member in group.members:
         member.start()
     group.wait_primary(1)
-    assert (
-        len(
-            {
-                member.sql("select system_identifier from pg_control_system()")
-                for member in group.members
-            }
-        )
-        == 1
-    )
+    query = "select system_identifier from pg_control_system()"
+    assert len({member.sql(query) for member in group.members}) == 1
 
 
 def check_switchover(group):
@@ -273,30 +249,17 @@ def check_switchover(group):
         TIMEOUT,
         "all members to be registered",
     )
-    done = subprocess.run(
-        [
-            "/usr/bin/patronictl",
-            "-c",
-            old.file,
-            "switchover",
-            "--leader",
-            old.name,
-            "--candidate",
-            new.name,
-            "--force",
-        ],
-        capture_output=True,
-        text=True,
-        timeout=2 * TIMEOUT,
-    )
+    command = ["/usr/bin/patronictl", "-c", old.file, "switchover"]
+    command += ["--leader", old.name, "--candidate", new.name, "--force"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=2 * TIMEOUT)
     assert done.returncode == 0 and "Switchover failed" not in done.stdout, done
     assert group.wait_primary(2) is new
 
 
 def check_rolling_restart(group):
     def state():
-        """Returns the primary's name, start time and lease, which would change if Patroni demoted it or lost the
-        lease."""
+        """Returns the primary's name, start time and lease, which would change if Patroni demoted
+        it or lost the lease."""
         primary = group.wait_primary(2)
         return (
             primary.name,
@@ -310,8 +273,8 @@ def check_rolling_restart(group):
 
 
 def check_new_terms(group):
-    """Checks that Patroni keeps its primary across Raft elections. Patroni 4 reopens its watch whenever it sees a
-    higher term."""
+    """Checks that Patroni keeps its primary across Raft elections. Patroni 4 reopens its watch
+    whenever it sees a higher term."""
     before = group.wait_primary(2)
     for _ in range(5):
         done = run_trilith(
@@ -339,29 +302,12 @@ def check_failover(group):
     group.cluster.wait_equal()
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls"])
-    names = parser.parse_args().cases or ("plain", "tls")
-    for name in names:
-        with Cluster(3, secured=name == "tls") as cluster, Group(cluster) as group:
-            for check in (
-                check_bootstrap,
-                check_switchover,
-                check_rolling_restart,
-                check_new_terms,
-                check_failover,
-            ):
-                began = time.monotonic()
-                check(group)
-                print(
-                    f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}",
-                    flush=True,
-                )
-    print("patroni: ok")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("is_secured", [False, True], ids=["plain", "tls"])
+def test_there_is_one_primary_through_switchovers_and_failures(new_cluster, is_secured):
+    """Each step continues on the PostgreSQL timeline of the previous step."""
+    with Group(new_cluster(3, secured=is_secured)) as group:
+        check_bootstrap(group)
+        check_switchover(group)
+        check_rolling_restart(group)
+        check_new_terms(group)
+        check_failover(group)

@@ -1,7 +1,9 @@
-"""What the tests of etcd's API share: a client of gRPC and a client of the JSON gateway, with the same interface.
+"""What the tests of etcd's API share: a client of gRPC and a client of the JSON gateway, with the
+same interface.
 
-A message is a dict with the names of etcd.proto. Its values are int, bool, bytes, str (also for enums), dict and list.
-The encodings are written here, so that a test can break them and needs no generated code.
+A message is a dict with the names of etcd.proto. Its values are int, bool, bytes, str (also for
+enums), dict and list. The encodings are written here, so that a test can break them and needs no
+generated code.
 """
 
 import base64
@@ -15,17 +17,9 @@ from lib.cluster import ROOT
 from lib.http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
 from lib.secured import MIB, PATIENCE, TIMEOUT
 
-(
-    INVALID,
-    NOT_FOUND,
-    DENIED,
-    EXHAUSTED,
-    PRECONDITION,
-    OUT_OF_RANGE,
-    UNIMPLEMENTED,
-    UNAVAILABLE,
-    UNAUTHENTICATED,
-) = (3, 5, 7, 8, 9, 11, 12, 14, 16)
+# The status codes of gRPC.
+INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION = 3, 5, 7, 8, 9
+OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = 11, 12, 14, 16
 NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
 
 # For each etcd call: its gRPC path, its gateway path, and its request and response types.
@@ -101,8 +95,8 @@ STREAMS = ("watch", "keepalive")
 
 
 def read_schema():
-    """Parses etcd.proto. Returns the names of each enum's values, and the type, number and repetition of each message's
-    fields."""
+    """Parses etcd.proto. Returns the names of each enum's values, and the type, number and
+    repetition of each message's fields."""
     with open(os.path.join(ROOT, "src/http/etcd/etcd.proto")) as file:
         text = file.read()
     enums = {
@@ -160,7 +154,7 @@ def encode(kind, message):
     return b"".join(parts)
 
 
-def take_varint(data, at):
+def read_varint(data, at):
     number = shift = 0
     while True:
         number, shift, at = number | (data[at] & 0x7F) << shift, shift + 7, at + 1
@@ -169,16 +163,16 @@ def take_varint(data, at):
 
 
 def decode(kind, data):
-    """Decodes a protobuf message into a dict, ordered by field number. Raises KeyError for a field that etcd.proto
-    lacks."""
+    """Decodes a protobuf message into a dict, ordered by field number. Raises KeyError for a field
+    that etcd.proto lacks."""
     fields = {
         number: (name, field_kind, is_repeated)
         for name, (field_kind, number, is_repeated) in MESSAGES[kind].items()
     }
     message, at = {}, 0
     while at < len(data):
-        tag, at = take_varint(data, at)
-        value, at = take_varint(data, at)
+        tag, at = read_varint(data, at)
+        value, at = read_varint(data, at)
         name, field_kind, is_repeated = fields[tag >> 3]
         if tag & 7 == 2:
             value, at = data[at : at + value], at + value
@@ -215,7 +209,8 @@ def to_json(request):
 
 
 def from_json(kind, value):
-    """Converts a gateway's JSON value to a message, keeping the order of the fields and those with default values."""
+    """Converts a gateway's JSON value to a message, keeping the order of the fields and those with
+    default values."""
     if isinstance(value, list):
         return [from_json(kind, element) for element in value]
     if kind in MESSAGES:
@@ -234,8 +229,8 @@ def error_of(code, text):
 
 
 class Calls:
-    """The base class of the etcd clients. Calls and reads from streams return a response, or a dict with `code` and
-    `error`."""
+    """The base class of the etcd clients. Calls and reads from streams return a response, or a dict
+    with `code` and `error`."""
 
     def __enter__(self):
         return self
@@ -244,18 +239,18 @@ class Calls:
         self.close()
 
     def call(self, name, /, **request):
-        """Makes an etcd call and returns the response, retrying while an election keeps the call from being
-        executed."""
+        """Makes an etcd call and returns the response, retrying while an election keeps the call
+        from being executed."""
         end = time.monotonic() + PATIENCE
-        while (response := self.call_once(name, request)).get(
-            "error"
-        ) in NOT_EXECUTED and time.monotonic() < end:
+        while True:
+            response = self.call_once(name, request)
+            if response.get("error") not in NOT_EXECUTED or time.monotonic() >= end:
+                return response
             time.sleep(0.05)
-        return response
 
     def must(self, name, /, **request):
         response = self.call(name, **request)
-        assert "code" not in response, (name, response)
+        assert "code" not in response, name
         return response
 
     def watch(self, **request):
@@ -268,12 +263,8 @@ class Calls:
 
 class GrpcStream:
     def __init__(self, client, name, number):
-        self.client, self.name, self.number, self.response = (
-            client,
-            name,
-            number,
-            client.responses[number],
-        )
+        self.client, self.name, self.number = client, name, number
+        self.response = client.responses[number]
 
     def send(self, request):
         self.client.send_data(self.number, message_of(self.name, request))
@@ -330,8 +321,8 @@ class Grpc(Calls, Client):
         )
 
     def start(self, name, data, is_complete=True):
-        """Starts a gRPC call with arbitrary bytes as its body, and returns the stream. A large body is sent in steps to
-        respect flow control."""
+        """Starts a gRPC call with arbitrary bytes as its body, and returns the stream. A large body
+        is sent in steps to respect flow control."""
         step = 16 * FRAME_BYTES
         stream = GrpcStream(
             self,
@@ -386,14 +377,13 @@ class Gateway(Calls):
             connection.close()
 
     def error_in(self, document):
-        assert (
-            list(document) == ["error", "message", "code"]
-            and document["error"] == document["message"]
-        ), document
+        assert list(document) == ["error", "message", "code"], document
+        assert document["error"] == document["message"], document
         return error_of(document["code"], document["error"])
 
     def post(self, name, body):
-        """Posts arbitrary bytes to the gateway and returns the response. Stores the HTTP status in `status`."""
+        """Posts arbitrary bytes to the gateway and returns the response. Stores the HTTP status in
+        `status`."""
         connection = self.connections[0]
         connection.request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
         return self.receive(name, connection)
@@ -414,7 +404,8 @@ class Gateway(Calls):
         return GatewayStream(self.send(name, body), name)
 
     def send(self, name, body):
-        """Sends a request on a new connection, and returns the connection without reading the response."""
+        """Sends a request on a new connection, and returns the connection without reading the
+        response."""
         self.connections.append(self.node.connection(TIMEOUT))
         self.connections[-1].request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
         return self.connections[-1]
@@ -424,16 +415,12 @@ class Gateway(Calls):
 
 
 def expect_error(response, code, text=""):
-    assert response.get("code") == code and text in response["error"], (
-        str(response)[:500],
-        code,
-        text,
-    )
+    assert response.get("code") == code and text in response["error"], str(response)[:500]
 
 
 class EtcdGateway(Gateway):
-    """A client for the gateway of a real etcd. It converts the errors of Debian 13's etcd to the format of Debian 12's,
-    which Trilith follows."""
+    """A client for the gateway of a real etcd. It converts the errors of Debian 13's etcd to the
+    format of Debian 12's, which Trilith follows."""
 
     def error_in(self, document):
         if "error" in document:

@@ -1,11 +1,11 @@
-"""A client of etcd's API on Python's gRPC library, with the interface of the clients in etcd_api.py.
+"""A client of etcd's API on Python's gRPC library, with the interface of the clients in
+etcd_api.py.
 
 The library has its own HTTP/2 and its default limits, such as 4 MiB for a message.
 """
 
+import os
 import queue
-
-import grpc
 
 from lib.etcd_api import CALLS, Calls, decode, encode, error_of
 from lib.secured import TIMEOUT
@@ -19,13 +19,19 @@ METHODS = {
 }
 
 
+def load_grpc():
+    """Imports the library on first use, because it is slow to load and starts threads."""
+    # Its handlers for fork() would otherwise run in the children of all later tests.
+    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+    import grpc
+
+    return grpc
+
+
 class GrpcioStream:
     def __init__(self, client, path, request_kind, response_kind):
-        self.requests, self.request_kind, self.response_kind = (
-            queue.SimpleQueue(),
-            request_kind,
-            response_kind,
-        )
+        self.requests = queue.SimpleQueue()
+        self.request_kind, self.response_kind = request_kind, response_kind
         self.responses = client.channel.stream_stream(path)(
             iter(self.requests.get, None), TIMEOUT, client.metadata
         )
@@ -42,12 +48,13 @@ class GrpcioStream:
             return decode(self.response_kind, next(self.responses))
         except StopIteration:
             return error_of(0, "")
-        except grpc.RpcError as error:
+        except load_grpc().RpcError as error:
             return error_of(error.code().value[0], error.details())
 
 
 class Grpcio(Calls):
     def __init__(self, node, token=None, is_plain=False):
+        grpc = load_grpc()
         options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
         self.metadata, self.streams = [("token", token)] if token else [], []
         if node.cluster.tls and not is_plain:
@@ -75,12 +82,8 @@ class Grpcio(Calls):
 
     def call_once(self, name, request):
         path, request_kind, response_kind = METHODS[name]
+        call, data = self.channel.unary_unary(path), encode(request_kind, request)
         try:
-            return decode(
-                response_kind,
-                self.channel.unary_unary(path)(
-                    encode(request_kind, request), TIMEOUT, self.metadata
-                ),
-            )
-        except grpc.RpcError as error:
+            return decode(response_kind, call(data, TIMEOUT, self.metadata))
+        except load_grpc().RpcError as error:
             return error_of(error.code().value[0], error.details())

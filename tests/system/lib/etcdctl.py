@@ -9,17 +9,19 @@ import threading
 
 from lib.secured import TIMEOUT
 
-ENVIRONMENT = {
-    name: value
-    for name, value in os.environ.items()
-    if not name.upper().endswith("_PROXY") and not name.startswith("ETCDCTL_")
-}
+
+def client_environment():
+    """Returns the environment without proxies and without the user's settings for etcdctl."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if not name.upper().endswith("_PROXY") and not name.startswith("ETCDCTL_")
+    }
 
 
 def without_retries(text):
-    return "\n".join(line for line in text.splitlines() if "retrying of unary invoker" not in line)[
-        -1000:
-    ]
+    lines = [line for line in text.splitlines() if "retrying of unary invoker" not in line]
+    return "\n".join(lines)[-1000:]
 
 
 class Etcdctl:
@@ -44,7 +46,7 @@ class Etcdctl:
             input=text,
             capture_output=True,
             text=True,
-            env=ENVIRONMENT,
+            env=client_environment(),
             timeout=3 * TIMEOUT,
         )
 
@@ -59,11 +61,8 @@ class Etcdctl:
 
     def fails(self, error, *words, text=""):
         done = self.run(*words, text=text)
-        assert done.returncode != 0 and error in done.stderr, (
-            words,
-            done.stdout,
-            without_retries(done.stderr),
-        )
+        assert done.returncode != 0, (words, done.stdout)
+        assert error in done.stderr, (words, without_retries(done.stderr))
 
     def revision(self):
         return self.json("get", "any")["header"]["revision"]
@@ -83,23 +82,24 @@ class Running:
             stdout=subprocess.PIPE,
             stderr=self.errors,
             text=True,
-            env=ENVIRONMENT,
+            env=client_environment(),
         )
-        threading.Thread(target=self.read, daemon=True).start()
+        threading.Thread(target=self.collect, daemon=True).start()
 
-    def read(self):
+    def collect(self):
         for line in self.process.stdout:
             self.lines.put(line.strip())
         self.lines.put(None)
 
-    def take(self, count=1):
+    def read_lines(self, count=1):
         lines = []
         while len(lines) < count:
             lines.append(self.lines.get(timeout=TIMEOUT))
             if lines[-1] is None:
                 self.errors.seek(0)
                 raise AssertionError(
-                    f"{self.process.args} has ended after {lines}: {without_retries(self.errors.read())}"
+                    f"{self.process.args} has ended after {lines}: "
+                    f"{without_retries(self.errors.read())}"
                 )
         return lines
 

@@ -1,6 +1,8 @@
 """A Kubernetes control plane that stores its data in Trilith, and the environment of a pod."""
 
+import concurrent.futures
 import http.client
+import itertools
 import json
 import os
 import re
@@ -21,8 +23,8 @@ IDLE_S = 30  # the longest pause on one connection; the API server closes it aft
 
 
 def environment_of(container, pod, namespace, labels):
-    """Returns a container's environment variables as the kubelet sets them: $(NAME) stands for an earlier variable, and
-    a missing label is empty."""
+    """Returns a container's environment variables as the kubelet sets them: $(NAME) stands for an
+    earlier variable, and a missing label is empty."""
     fields = {
         "metadata.name": pod,
         "metadata.namespace": namespace,
@@ -50,8 +52,8 @@ class ControlPlane(Programs):
         if not os.path.exists(os.path.join(self.dir, "accounts.key")):
             openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
         replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
-        # kube-apiserver refuses to advertise a loopback address. Nothing connects to the address that it advertises
-        # instead.
+        # kube-apiserver refuses to advertise a loopback address. Nothing connects to the address
+        # that it advertises instead.
         self.start(
             "kube-apiserver",
             [
@@ -105,8 +107,8 @@ class ControlPlane(Programs):
         )
 
     def request(self, method, path, document=None):
-        """Sends a request to the Kubernetes API server on the calling thread's own connection, and returns the
-        response."""
+        """Sends a request to the Kubernetes API server on the calling thread's own connection, and
+        returns the response."""
         if not hasattr(self.local, "connection"):
             self.local.connection = self.connect()
         elif time.monotonic() - self.local.used_at > IDLE_S:
@@ -144,7 +146,8 @@ class ControlPlane(Programs):
         self.wait_for(paced(has_status), TIMEOUT, f"{status} from {path}")
 
     def metric(self, name, *labels):
-        """Returns the sum of the API server's metric `name` over the series that have all of the labels."""
+        """Returns the sum of the API server's metric `name` over the series that have all of the
+        labels."""
         series = re.findall(
             rf"^{name}{{(.*)}} (\S+)$",
             expect(self.request("GET", "/metrics"), 200).body.decode(),
@@ -156,6 +159,58 @@ class ControlPlane(Programs):
 
 
 def paced(condition):
-    """Wraps a polled condition so that it sleeps 0.2 s whenever it is false, because requests cost the API server much
-    CPU time."""
+    """Wraps a polled condition so that it sleeps 0.2 s whenever it is false, because requests cost
+    the API server much CPU time."""
     return lambda: condition() or time.sleep(0.2)
+
+
+def versions(items):
+    return {item["metadata"]["name"]: item["metadata"]["resourceVersion"] for item in items}
+
+
+class Writers:
+    """A context manager that runs one thread for each entry of `kinds`, which keeps creating
+    Kubernetes objects of that kind."""
+
+    def __init__(self, plane, prefix, kinds):
+        self.plane, self.prefix, self.kinds, self.numbers = plane, prefix, kinds, itertools.count()
+        self.created = {kind: {} for kind in kinds}
+        self.times, self.failures, self.is_over = [], [], False
+
+    def __enter__(self):
+        self.pool = concurrent.futures.ThreadPoolExecutor(len(self.kinds))
+        self.results = [self.pool.submit(self.write, kind) for kind in self.kinds]
+        return self
+
+    def __exit__(self, kind, *_):
+        self.is_over = True
+        self.pool.shutdown(wait=kind is None)
+        for result in self.results if kind is None else ():
+            result.result()
+
+    def write(self, kind):
+        while not self.is_over:
+            document = {
+                "metadata": {"name": f"{self.prefix}-{next(self.numbers)}"},
+                "data": {"value": "AAAA" * 256},
+            }
+            response = self.plane.request("POST", f"{CORE}/{kind}", document)
+            if response.status == 201:
+                self.created[kind].update(versions([response.json()]))
+                self.times.append(time.monotonic())
+            else:
+                # Kubernetes must not return 409, which would mean that Trilith executed a write
+                # that it reported as not executed.
+                assert response.status == 429 or response.status >= 500, response
+                self.failures.append(response)
+
+    def wait_progress(self, count=50):
+        wanted = {kind: len(created) + count for kind, created in self.created.items()}
+
+        def has_progressed():
+            for result in self.results:
+                if result.done():
+                    result.result()
+            return all(len(self.created[kind]) >= wanted[kind] for kind in wanted)
+
+        self.plane.wait_for(has_progressed, TIMEOUT, "new objects")

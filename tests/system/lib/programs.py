@@ -4,7 +4,6 @@ survive."""
 import os
 import signal
 import subprocess
-import sys
 
 from lib.cluster import wait_for
 
@@ -14,7 +13,6 @@ class Programs:
 
     def __init__(self, directory):
         self.dir, self.processes = directory, {}
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
 
     def __enter__(self):
         return self

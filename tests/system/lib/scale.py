@@ -12,35 +12,8 @@ from lib.transactions import Teller, Workers, check_receipts, read_rows
 ZONES = ("east", "north", "west")
 VOTERS_MAX = 7  # the maximum number of voters in Raft group 0, which stores the membership
 # One key for each tablet (partition of the key space), ordered by tablet number.
-PROBES = [
-    f"probe/{n}"
-    for n in (
-        0,
-        25,
-        7,
-        35,
-        8,
-        21,
-        77,
-        24,
-        11,
-        19,
-        20,
-        2,
-        15,
-        31,
-        23,
-        26,
-        5,
-        10,
-        30,
-        29,
-        1,
-        4,
-        6,
-        12,
-    )
-]
+PROBES = [f"probe/{n}" for n in (0, 25, 7, 35, 8, 21, 77, 24, 11, 19, 20, 2)]
+PROBES += [f"probe/{n}" for n in (15, 31, 23, 26, 5, 10, 30, 29, 1, 4, 6, 12)]
 
 
 def say(text):
@@ -64,9 +37,8 @@ def wait_view(node, condition, what, timeout=60):
     views = [None]
 
     def holds():
-        time.sleep(
-            0.1
-        )  # Polling is slowed down, because /v1/cluster is expensive on a large cluster.
+        # Polling is slowed down, because /v1/cluster is expensive on a large cluster.
+        time.sleep(0.1)
         views[0] = view_of(node)
         return condition(views[0])
 
@@ -85,7 +57,8 @@ def leader_of_members(cluster):
 
 
 def add_nodes(cluster, zones):
-    """Starts a node in each of these zones at once, and waits until all are members. None stands for no zone."""
+    """Starts a node in each of these zones at once, and waits until all are members. None stands
+    for no zone."""
     added = [cluster.add(cluster.nodes[0]) for _ in zones]
     for node, zone in zip(added, zones):
         if zone:
@@ -101,7 +74,8 @@ def add_nodes(cluster, zones):
 
 
 def write_probes(nodes, value):
-    """Writes a key of every tablet, and reads it through another node. Returns the seconds until the last write."""
+    """Writes a key of every tablet, and reads it through another node. Returns the seconds until
+    the last write."""
     began = time.monotonic()
     for i, key in enumerate(PROBES):
         # Retry the write, because it may have been forwarded to a leader that has just been killed.
@@ -114,9 +88,8 @@ def write_probes(nodes, value):
     for tablet, key in enumerate(PROBES, 1):
         reader = nodes[tablet % len(nodes)]
         assert reader.get(key).body == value.encode(), key
-        assert reader.request("GET", f"/v1/kv?group={tablet}&prefix={key}").json()[
-            "items"
-        ], f"{key} is not in tablet {tablet}"
+        page = reader.request("GET", f"/v1/kv?group={tablet}&prefix={key}").json()
+        assert page["items"], f"{key} is not in tablet {tablet}"
     return seconds
 
 
@@ -129,8 +102,8 @@ def is_settled(view):
 
 
 def has_preferred_leaders(view):
-    """Returns whether each shard is led by its preferred member. With zones, the preferred members rotate among the
-    zones; otherwise each is its shard's first member."""
+    """Returns whether each shard is led by its preferred member. With zones, the preferred members
+    rotate among the zones; otherwise each is its shard's first member."""
     zones = {member["address"]: member["zone"] for member in view["members"]}
 
     def preferred(shard):
@@ -155,18 +128,15 @@ def wait_leaders(cluster):
 
 
 def check_spread(cluster, view):
-    """Checks that each shard has a node in each zone, and that no zone has a majority of the membership Raft group's
-    voters."""
+    """Checks that each shard has a node in each zone, and that no zone has a majority of the
+    membership Raft group's voters."""
     zones = {node.address: zone_of(node) for node in cluster.nodes}
-    assert {member["address"]: member["zone"] for member in view["members"]} == zones, view[
-        "members"
-    ]
+    assert {member["address"]: member["zone"] for member in view["members"]} == zones
     for shard in view["shards"]:
         assert sorted(zones[address] for address in shard["members"]) == list(ZONES), (shard, zones)
     voters = [zones[address] for address in voters_of(view, 0)]
-    assert len(voters) == min(len(zones), VOTERS_MAX) and all(
-        2 * voters.count(zone) < len(voters) for zone in ZONES
-    ), voters
+    assert len(voters) == min(len(zones), VOTERS_MAX)
+    assert all(2 * voters.count(zone) < len(voters) for zone in ZONES), voters
     assert view["survives_zone_loss"] is True
 
 
@@ -176,7 +146,8 @@ def count_elections(nodes, before):
 
 @contextmanager
 def light_load(cluster, name):
-    """Runs clients during the block, and checks their writes afterwards. Yields a function that waits for progress of every client."""
+    """Runs clients during the block, and checks their writes afterwards. Yields a function that
+    waits for progress of every client."""
     tellers = [Teller(cluster, number, 1) for number in range(2)]
     with Load(cluster, clients=3, pause=0.02) as load, Workers(tellers) as workers:
 
@@ -193,6 +164,7 @@ def light_load(cluster, name):
     check_receipts(read_rows(node), tellers, True)
     wait_equal(cluster)
     say(
-        f"{name}: {load.acked} writes and {sum(teller.operations for teller in tellers)} transactions, none lost or repeated; "
-        f"a client waited at most {max(client.longest_gap for client in load.clients):.1f} s"
+        f"{name}: {load.acked} writes and {sum(teller.operations for teller in tellers)} "
+        "transactions, none lost or repeated; a client waited at most "
+        f"{max(client.longest_gap for client in load.clients):.1f} s"
     )

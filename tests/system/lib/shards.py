@@ -11,14 +11,16 @@ from lib.older_apis import STRICT, FormMember, Store
 
 KVS_KEYS = 60
 TABLETS = 24
-# Each tablet (Raft group) has three replicas. If its shard has only two nodes, a node of another shard holds the third.
+# Each tablet (Raft group) has three replicas. If its shard has only two nodes, a node of another
+# shard holds the third.
 TABLET_REPLICAS = 3
 PROBES = [f"probe/{i}" for i in range(120)]  # enough keys that every tablet stores at least one
 CLIENTS, SHARERS = 24, 8
 
 
 class Partitions(Store):
-    """A /kvs cluster with K replicas per partition, which records the partition of each key that it writes."""
+    """A /kvs cluster with K replicas per partition, which records the partition of each key that it
+    writes."""
 
     def __init__(self, network, count, replicas):
         super().__init__(network, "ip_port", {"K": str(replicas), **STRICT}, count)
@@ -31,14 +33,10 @@ class Partitions(Store):
         super().__enter__()
         self.payload, self.values, self.keys = "", {}, defaultdict(list)
         for i in range(KVS_KEYS):
-            self.keys[self.put(self.nodes[i % len(self.nodes)], f"key_{i}", f"first {i}")].append(
-                f"key_{i}"
-            )
+            partition = self.put(self.nodes[i % len(self.nodes)], f"key_{i}", f"first {i}")
+            self.keys[partition].append(f"key_{i}")
         ids = self.nodes[0].ask("GET", "/kvs/get_all_partition_ids")[1]["partition_id_list"]
-        assert ids == sorted(self.keys) == list(range(len(self.nodes) // self.replicas)), (
-            ids,
-            self.keys,
-        )
+        assert ids == sorted(self.keys) == list(range(len(self.nodes) // self.replicas))
         self.partitions = [self.find_members(i) for i in ids]
         return self
 
@@ -50,10 +48,9 @@ class Partitions(Store):
         members = [n for n in self.nodes if n.address in response["partition_members"]]
         assert len(members) == len(response["partition_members"]) == self.replicas, response
         for node in members:
-            assert node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"] == partition, (
-                node.address,
-                partition,
-            )
+            assert (
+                node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"] == partition
+            ), node.address
         return members
 
     def put(self, node, key, value):
@@ -61,9 +58,8 @@ class Partitions(Store):
         status, response = node.ask(
             "PUT", "/kvs", key=key, value=value, causal_payload=self.payload
         )
-        assert (status, response.get("replaced")) == (
-            (200, 1) if key in self.values else (201, 0)
-        ), (key, status, response)
+        expected = (200, 1) if key in self.values else (201, 0)
+        assert (status, response.get("replaced")) == expected, (key, response)
         self.payload, self.values[key] = response["causal_payload"], value
         return response["partition_id"]
 
@@ -72,14 +68,13 @@ class Partitions(Store):
         assert (status, response.get("value")) == (200, self.values[key]), (
             node.address,
             key,
-            status,
             response,
         )
 
 
 class Load(linear.Load):
-    """A load for a sharded cluster. Linearizability is checked per key, because revisions of different tablets are not
-    comparable."""
+    """A load for a sharded cluster. Linearizability is checked per key, because revisions of
+    different tablets are not comparable."""
 
     def judge(self):
         histories = defaultdict(list)
@@ -89,8 +84,8 @@ class Load(linear.Load):
 
 
 class Scanner(Caller):
-    """A client that repeatedly scans all keys, alternately forwards and backwards, and fetches the pages from different
-    nodes."""
+    """A client that repeatedly scans all keys, alternately forwards and backwards, and fetches the
+    pages from different nodes."""
 
     def __init__(self, cluster, seed, keys):
         super().__init__(cluster, 0, seed)
@@ -120,25 +115,19 @@ class Scanner(Caller):
 
 
 def replicas(cluster):
-    """Returns, for each Raft group, a list with each replica's applied index, commit index, row count and digests."""
+    """Returns, for each Raft group, a list with each replica's applied index, commit index, row
+    count and digests."""
+    fields = ("applied", "commit", "rows", "rows_digest", "records_digest")
     found = defaultdict(list)
     for node in cluster.nodes:
         for group in node.request("GET", "/v1/status").json()["groups"]:
-            found[group["group"]].append(
-                (
-                    group["applied"],
-                    group["commit"],
-                    group["rows"],
-                    group["rows_digest"],
-                    group["records_digest"],
-                )
-            )
+            found[group["group"]].append(tuple(group[field] for field in fields))
     return found
 
 
 def wait_equal(cluster, replicas_count=TABLET_REPLICAS):
-    """Waits until the replicas of each tablet have equal applied indexes and digests, and checks each node's count of
-    rows."""
+    """Waits until the replicas of each tablet have equal applied indexes and digests, and checks
+    each node's count of rows."""
     found = {}
 
     def is_equal():
@@ -158,7 +147,7 @@ def wait_equal(cluster, replicas_count=TABLET_REPLICAS):
     }, found
     rows = sum(group[0][2] for number, group in found.items() if number > 0)
     counts = [node.request("GET", "/v1/kv?count_only").json()["count"] for node in cluster.nodes]
-    assert set(counts) == {rows}, (counts, rows)
+    assert set(counts) == {rows}, rows
 
 
 def write_all(cluster, keys, value):
@@ -175,7 +164,8 @@ def write_all(cluster, keys, value):
 
 
 def kill_each_second(cluster, chooser, all_victims):
-    """Kills and restarts nodes once per second. `all_victims` has a list of nodes for each second."""
+    """Kills and restarts nodes once per second. `all_victims` has a list of nodes for each
+    second."""
     for victims in all_victims:
         next_at = time.monotonic() + 1
         for node in victims:

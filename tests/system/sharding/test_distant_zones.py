@@ -1,29 +1,43 @@
 """Tests nine nodes in three zones, with a long round trip between the zones.
 
-distant_zones.py [--round-trip MS] [--seconds N] [--election-timeout DURATION]
+Each zone is a network namespace (lib/distance.py). Clients reach every node without a delay, like a
+client in that node's zone.
 
-Each zone is a network namespace (lib/distance.py). Clients reach every node without a delay, like a client in that node's zone.
-
-The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips (limits.py).
-Beside eight clients that transfer, a transaction that reads all 100 accounts must always succeed.
+The test counts the elections under load, and measures the latency of puts, gets and transactions in
+round trips (limits.py). Beside eight clients that transfer, a transaction that reads all 100
+accounts must always succeed.
 """
 
-import argparse
+import contextlib
 import json
 import statistics
 import time
+
+import pytest
 
 from lib.bench import bench_puts
 from lib.cluster import Cluster, Node
 from lib.distance import DistantNetwork
 from lib.limits import at_most
-from lib.namespaces import enter
 from lib.old_version import terms_of
 from lib.scale import ZONES, check_spread, count_elections, light_load, wait_leaders, zone_of
 from lib.transactions import Transferrer, Workers, increments, keys_on_two_nodes
 
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.private_network,
+    pytest.mark.needs("tun"),
+]
+
 SAMPLES = 15
 CONNECTIONS = 64
+
+
+class Settings:
+    round_trip = 40  # the round trip between two zones, in milliseconds
+    seconds = 30  # the duration of the load
+    election_timeout = "400ms"  # docs/operations/configure.md recommends ten round trips.
 
 
 class Zones(Cluster):
@@ -41,6 +55,14 @@ class Zones(Cluster):
         return nodes
 
 
+@pytest.fixture(scope="module")
+def cluster(settings):
+    with contextlib.closing(DistantNetwork(len(ZONES), settings.round_trip)) as network:
+        with Zones(network, ["--election-timeout", settings.election_timeout]) as cluster:
+            check_spread(cluster, wait_leaders(cluster))
+            yield cluster
+
+
 def median_ms(node, method, path, body=None):
     times = []
     for _ in range(SAMPLES):
@@ -48,13 +70,13 @@ def median_ms(node, method, path, body=None):
         response = node.request(method, path, body)
         times.append(1000 * (time.monotonic() - began))
         assert response.status in (200, 201), response
-        time.sleep(
-            0.15
-        )  # The pause lets a transaction release its locks, which it holds briefly after its response.
+        # A transaction holds its locks briefly after its response.
+        time.sleep(0.15)
     return statistics.median(times)
 
 
-def measure_latency(cluster, round_trip):
+def test_requests_take_few_round_trips(cluster, settings):
+    round_trip = settings.round_trip
     (key, leader), (other_key, _) = keys_on_two_nodes(cluster)
     near = next(
         node for node in cluster.nodes if node is not leader and zone_of(node) == zone_of(leader)
@@ -75,28 +97,30 @@ def measure_latency(cluster, round_trip):
         ),
     ):
         ms = median_ms(node, *request)
-        print(f"distant_zones: {name}: {ms:.0f} ms, {ms / round_trip:.2f} round trips", flush=True)
+        print(f"distant_zones: {name}: {ms:.0f} ms, {ms / round_trip:.2f} round trips")
         assert ms >= round_trip, "the request has not waited for another zone"
         at_most(f"distant zones: {name}", ms / round_trip, trips + 0.5, " round trips")
 
 
-def measure_load(cluster, args):
+def test_load_causes_no_elections(cluster, settings):
     terms = terms_of(cluster.nodes)
     with light_load(cluster, "distant zones"):
-        result = bench_puts(cluster, CONNECTIONS, args.seconds)
+        result = bench_puts(cluster, CONNECTIONS, settings.seconds)
     elections = count_elections(cluster.nodes, terms)
     ms = 1000 * CONNECTIONS / result["ops_per_s"]
     print(
-        f"distant_zones: {CONNECTIONS} clients: {result['ops_per_s']:.0f} puts a second, {ms:.0f} ms for a put, "
-        f"{result['failed']} failed, {elections} elections in {args.seconds} s",
-        flush=True,
+        f"distant_zones: {CONNECTIONS} clients: {result['ops_per_s']:.0f} puts a second, {ms:.0f} "
+        f"ms for a put, {result['failed']} failed, {elections} elections in {settings.seconds} s"
     )
     at_most("distant zones: elections under load", elections, 0)
     at_most("distant zones: puts that failed under load", result["failed"], 0)
-    at_most("distant zones: a put under load", ms / args.round_trip, 1.5, " round trips")
+    at_most("distant zones: a put under load", ms / settings.round_trip, 1.5, " round trips")
 
 
-def read_beside_transfers(cluster):
+def test_a_read_of_all_accounts_succeeds_beside_transfers(cluster, settings):
+    if settings.round_trip > 40:
+        pytest.skip("the read takes two round trips for each tablet, and would time out")
+
     body = json.dumps({"then": [{"op": "get", "key": key} for key in Transferrer.KEYS]})
     times = []
     with Workers([Transferrer(cluster, number, 1) for number in range(8)]) as workers:
@@ -112,33 +136,6 @@ def read_beside_transfers(cluster):
             assert node.request_once("GET", "/v1/kv?prefix=pair/", None, None, 30).status == 200
         assert node.request("POST", "/v1/checkpoints").status == 201
     print(
-        f"distant_zones: 12 reads of 100 accounts beside 8 writers: {min(times):.1f} to {max(times):.1f} s",
-        flush=True,
+        f"distant_zones: 12 reads of 100 accounts beside 8 writers: {min(times):.1f} to "
+        f"{max(times):.1f} s"
     )
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--round-trip", type=int, default=40)
-    parser.add_argument("--seconds", type=int, default=30)
-    parser.add_argument(
-        "--election-timeout",
-        default="400ms",
-        help="docs/operations/configure.md recommends ten round trips",
-    )
-    args = parser.parse_args()
-    enter()
-    network = DistantNetwork(len(ZONES), args.round_trip)
-    with Zones(network, ["--election-timeout", args.election_timeout]) as cluster:
-        check_spread(cluster, wait_leaders(cluster))
-        measure_latency(cluster, args.round_trip)
-        measure_load(cluster, args)
-        if args.round_trip <= 40:  # The read takes two round trips for each tablet.
-            read_beside_transfers(cluster)
-    network.close()
-
-
-if __name__ == "__main__":
-    main()

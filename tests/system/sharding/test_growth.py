@@ -1,6 +1,8 @@
-"""Checks that a cluster that is formed with --shards or --replicas can grow, however small it starts.
+"""Checks that a cluster that is formed with --shards or --replicas can grow, however small it
+starts.
 
-Most nodes are started as scripts for /key-value-store and /kvs start them: by environment variables alone.
+Most nodes are started as scripts for /key-value-store and /kvs start them: by environment variables
+alone.
 """
 
 import json
@@ -43,7 +45,8 @@ class Scripted(Cluster):
 
 
 def ask(node, method, path, body=None):
-    """Returns the status and the JSON of the response. A body that is not a form is sent as JSON."""
+    """Returns the status and the JSON of the response. A body that is not a form is sent as
+    JSON."""
     response = node.request(
         method,
         path,
@@ -75,7 +78,7 @@ def shard_sizes(node):
     return [len(shard["members"]) for shard in ask(node, "GET", "/v1/cluster")[1]["shards"]]
 
 
-def a_third_node_makes_a_second_partition():
+def test_a_third_node_makes_a_second_partition():
     with Scripted(2, "ip_port", K="2") as cluster:
         write_keys(cluster.nodes[0])
         [third] = cluster.make_nodes(1)
@@ -84,53 +87,48 @@ def a_third_node_makes_a_second_partition():
         response = ask(
             cluster.nodes[0], "PUT", "/kvs/view_update", f"ip_port={third.address}&type=add"
         )
-        assert response == (
-            200,
-            {"msg": "success", "partition_id": 1, "number_of_partitions": 2},
-        ), response
+        assert response == (200, {"msg": "success", "partition_id": 1, "number_of_partitions": 2})
         expect_keys(third)
-        assert (
-            "event=client_defaults" in third.log_text()
-            and "tentative_writes=yes" in third.log_text()
-        )
+        assert "event=client_defaults" in third.log_text()
+        assert "tentative_writes=yes" in third.log_text()
 
 
-def one_shard_of_four_nodes_becomes_two():
+def test_one_shard_of_four_nodes_becomes_two():
     with Scripted(4, "SOCKET_ADDRESS", SHARD_COUNT="1") as cluster:
         write_keys(cluster.nodes[0])
         response = ask(cluster.nodes[0], "PUT", f"{SHARD}/reshard", {"shard-count": 2})
-        assert response == (200, {"message": "Resharding done successfully"}), response
+        assert response == (200, {"message": "Resharding done successfully"})
         assert shard_sizes(cluster.nodes[3]) == [2, 2]
         expect_keys(cluster.nodes[3])
 
 
-def three_nodes_with_one_shard_grow_to_six_with_two():
-    with Cluster(3, ["--shards", "1"]) as cluster:
-        first = cluster.nodes[0]
-        write_keys(first)
-        for _ in range(3):
-            cluster.add(first).start()
-        cluster.wait_ready()
-        done = run_trilith([first], "reshard", "2", text=True)
-        assert done.returncode == 0 and "The cluster has 2 shards." in done.stdout, done
-        assert shard_sizes(first) == [3, 3]
-        expect_keys(cluster.nodes[5])
+def test_three_nodes_with_one_shard_grow_to_six_with_two(new_cluster):
+    cluster = new_cluster(3, ["--shards", "1"])
+    first = cluster.nodes[0]
+    write_keys(first)
+    for _ in range(3):
+        cluster.add(first).start()
+    cluster.wait_ready()
+    done = run_trilith([first], "reshard", "2", text=True)
+    assert done.returncode == 0 and "The cluster has 2 shards." in done.stdout, done
+    assert shard_sizes(first) == [3, 3]
+    expect_keys(cluster.nodes[5])
 
 
-def a_directory_keeps_its_kind():
-    """Checks that an unsharded node stays unsharded when restarted with --shards, even with a map size that is too
-    large for a sharded node."""
-    with Cluster(1, ["--map-size", "16TiB"]) as cluster:
-        [node] = cluster.nodes
-        write_keys(node)
-        node.kill()
-        node.start(["--shards", "1"])
-        cluster.wait_ready()
-        assert ask(node, "GET", "/v1/cluster")[1]["mode"] == "unsharded"
-        expect_keys(node)
+def test_a_directory_keeps_its_kind(new_cluster):
+    """Checks that an unsharded node stays unsharded when restarted with --shards, even with a map
+    size that is too large for a sharded node."""
+    cluster = new_cluster(1, ["--map-size", "16TiB"])
+    [node] = cluster.nodes
+    write_keys(node)
+    node.kill()
+    node.start(["--shards", "1"])
+    cluster.wait_ready()
+    assert ask(node, "GET", "/v1/cluster")[1]["mode"] == "unsharded"
+    expect_keys(node)
 
 
-def requests_wait_for_the_cluster_to_form():
+def test_requests_wait_for_the_cluster_to_form():
     with Scripted(
         4, "SOCKET_ADDRESS", start=False, SHARD_COUNT="2", TRILITH_REQUEST_TIMEOUT="1s"
     ) as cluster:
@@ -164,7 +162,7 @@ def requests_wait_for_the_cluster_to_form():
         assert (status, document["causal-metadata"]) == (200, metadata), "metadata may be a number"
 
 
-def a_shard_keeps_a_member():
+def test_a_shard_keeps_a_member():
     with Scripted(6, "SOCKET_ADDRESS", SHARD_COUNT="3") as cluster:
         one, two, other = cluster.nodes[:3]
         write_keys(other)
@@ -180,24 +178,6 @@ def a_shard_keeps_a_member():
         spare = cluster.add(other).start()
         cluster.wait_ready([spare])
         assert delete(two)[0] == 200
-        assert ask(other, "GET", f"{SHARD}/shard-id-members/1")[1]["shard-id-members"] == [
-            spare.address
-        ]
+        _, document = ask(other, "GET", f"{SHARD}/shard-id-members/1")
+        assert document["shard-id-members"] == [spare.address]
         expect_keys(spare)
-
-
-def main():
-    for test in (
-        a_third_node_makes_a_second_partition,
-        one_shard_of_four_nodes_becomes_two,
-        three_nodes_with_one_shard_grow_to_six_with_two,
-        a_directory_keeps_its_kind,
-        requests_wait_for_the_cluster_to_form,
-        a_shard_keeps_a_member,
-    ):
-        test()
-        print(f"growth: {test.__name__.replace('_', ' ')}", flush=True)
-
-
-if __name__ == "__main__":
-    main()

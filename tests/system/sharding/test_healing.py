@@ -1,20 +1,21 @@
-"""Tests that a cluster with shards heals after sequences of failures, and that healing does no harm.
+"""Tests that a cluster with shards heals after sequences of failures, and that healing does no
+harm.
 
-A scenario judges a replacement as a user would: it kills another node or zone, writes to every tablet, and takes a backup.
-Clients write during all failures, and no acknowledged write may be lost. By default all scenarios run.
+A scenario judges a replacement as a user would: it kills another node or zone, writes to every
+tablet, and takes a backup. Clients write during all failures, and no acknowledged write may be
+lost.
 """
 
-import argparse
 import contextlib
 import json
 import os
 import threading
 import time
-
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import disk
-from lib.cluster import Cluster, wait_for, wait_output
+import pytest
+
+from lib.cluster import wait_for, wait_output
 from lib.disk import MIB, Image
 from lib.load import Load
 from lib.old_version import expect, groups_of, wait_equal
@@ -32,8 +33,9 @@ from lib.scale import (
 from lib.shim import Shim
 
 REPLACE_AFTER_S = 5
-# The longest time for which a cluster with only one dead replica holder may report an outage, meaning that too many
-# members are down to replace them at once. It is half of the time by which an outage delays replacements.
+# The longest time for which a cluster with only one dead replica holder may report an outage,
+# meaning that too many members are down to replace them at once. It is half of the time by which an
+# outage delays replacements.
 OUTAGE_MAX_S = 6 * REPLACE_AFTER_S
 STALL_S, STALL_PERIOD_S, STALLS = 6, 22, 4
 
@@ -41,17 +43,20 @@ STALL_S, STALL_PERIOD_S, STALLS = 6, 22, 4
 # ---- starting clusters and killing nodes ----
 
 
-def new_cluster(shards, *options):
-    """Returns a cluster with three nodes for each shard, without starting the nodes."""
-    return Cluster(
-        3 * shards,
-        ["--shards", str(shards), "--replace-after", f"{REPLACE_AFTER_S}s", *options],
-        start=False,
-    )
+@pytest.fixture
+def new_sharded(new_cluster):
+    """A function that returns a cluster with three nodes for each shard, without starting them."""
+
+    def create(shards, *options):
+        options = ["--shards", str(shards), "--replace-after", f"{REPLACE_AFTER_S}s", *options]
+        return new_cluster(3 * shards, options, start=False)
+
+    return create
 
 
 def start(cluster, spare_zones=()):
-    """Starts the nodes, and adds a spare for each of `spare_zones`. Returns all nodes, with the spares last."""
+    """Starts the nodes, and adds a spare for each of `spare_zones`. Returns all nodes, with the
+    spares last."""
     for node in cluster.nodes:
         node.start()
     cluster.wait_ready()
@@ -92,7 +97,8 @@ def own_disks(cluster, nodes, size):
 
 @contextlib.contextmanager
 def checked_load(cluster):
-    """Runs a light load during the block. Then checks that no acknowledged write is lost, and that the replicas are equal."""
+    """Runs a light load during the block. Then checks that no acknowledged write is lost, and that
+    the replicas are equal."""
     with Load(cluster, clients=3, pause=0.1) as load:
         load.wait_progress()
         yield
@@ -102,16 +108,16 @@ def checked_load(cluster):
 
 
 def wait_voters(cluster, condition, what):
-    """Waits until condition(group, voters) holds for the Raft configuration of every replica on the cluster's nodes."""
+    """Waits until condition(group, voters) holds for the Raft configuration of every replica on the
+    cluster's nodes."""
     unmet, obstacles, no_outage_at = {}, set(), time.monotonic()
 
     def holds():
         nonlocal unmet, obstacles, no_outage_at
         time.sleep(0.5)
         views = [view_of(node) for node in cluster.nodes]
-        obstacles = {view["replacement"]["obstacle"] for view in views if view["replacement"]} - {
-            None
-        }
+        obstacles = {view["replacement"]["obstacle"] for view in views if view["replacement"]}
+        obstacles.discard(None)
         if "many_down" not in obstacles:
             no_outage_at = time.monotonic()
         assert (
@@ -140,8 +146,9 @@ def wait_replaced(cluster, node):
 
 
 def check_survives(cluster, *victims, via=None):
-    """Waits until every Raft group has a majority without the nodes `victims`, and kills those nodes. Then writes to
-    every tablet and takes a backup, through the node `via` or through all remaining nodes."""
+    """Waits until every Raft group has a majority without the nodes `victims`, and kills those
+    nodes. Then writes to every tablet and takes a backup, through the node `via` or through all
+    remaining nodes."""
     rest = {node.address for node in cluster.nodes if node not in victims}
     wait_voters(
         cluster,
@@ -158,82 +165,84 @@ def check_survives(cluster, *victims, via=None):
 # ---- tests of the automatic replacement of dead nodes ----
 
 
-def second_death():
-    """Checks that a replaced member loses its vote in the metadata Raft group. Otherwise a second node failure would
-    leave only two of four voters."""
-    with new_cluster(1) as cluster:
-        first, second, survivor, _ = start(cluster, [None])
-        with checked_load(cluster):
-            kill(cluster, first)
-            wait_replaced(cluster, first)
-            check_survives(cluster, second)
-            add_nodes(cluster, [None])
-            for dead in (first, second):
-                expect(0, "", [survivor], "members", "remove", dead.address)
+def test_a_second_death_is_survived_after_a_replacement(new_sharded):
+    """Checks that a replaced member loses its vote in the metadata Raft group. Otherwise a second
+    node failure would leave only two of four voters."""
+    cluster = new_sharded(1)
+    first, second, survivor, _ = start(cluster, [None])
+    with checked_load(cluster):
+        kill(cluster, first)
+        wait_replaced(cluster, first)
+        check_survives(cluster, second)
+        add_nodes(cluster, [None])
+        for dead in (first, second):
+            expect(0, "", [survivor], "members", "remove", dead.address)
 
 
-def late_spare():
-    """Checks that the status advises adding a node when a member dies and there is no spare, and that the added node
-    replaces the dead member."""
-    with new_cluster(1) as cluster:
-        _, second, dead = start(cluster)
-        with checked_load(cluster):
-            kill(cluster, dead)
-            wait_output(cluster.nodes, ["status"], 0, "no other member can take its replicas")
-            add_nodes(cluster, [None])
-            check_survives(cluster, second)
+@pytest.mark.tier(3)
+def test_a_late_spare_takes_over(new_sharded):
+    """Checks that the status advises adding a node when a member dies and there is no spare, and
+    that the added node replaces the dead member."""
+    cluster = new_sharded(1)
+    _, second, dead = start(cluster)
+    with checked_load(cluster):
+        kill(cluster, dead)
+        wait_output(cluster.nodes, ["status"], 0, "no other member can take its replicas")
+        add_nodes(cluster, [None])
+        check_survives(cluster, second)
 
 
-def zone_returns():
-    """Checks that replicas spread over three zones again when a dead node returns, after its replacement had put two
-    replicas into one zone."""
-    with new_cluster(1).spread_over(*ZONES) as cluster:
-        east, _, west, east_spare = start(cluster, ["east"])
-        with checked_load(cluster):
-            kill(cluster, west)
-            wait_replaced(cluster, west)
-            cluster.wait_ready([west.start()])
-            cluster.removed.remove(west)
-            cluster.nodes.append(west)
-            check_survives(cluster, east, east_spare)
+def test_replicas_spread_again_when_a_zone_returns(new_sharded):
+    """The replacement of the dead node has put two replicas into one zone."""
+    cluster = new_sharded(1).spread_over(*ZONES)
+    east, _, west, east_spare = start(cluster, ["east"])
+    with checked_load(cluster):
+        kill(cluster, west)
+        wait_replaced(cluster, west)
+        cluster.wait_ready([west.start()])
+        cluster.removed.remove(west)
+        cluster.nodes.append(west)
+        check_survives(cluster, east, east_spare)
 
 
-def restart_of_all():
-    """Checks that after a full restart an already replaced node does not count toward a mass failure, which would delay
-    the replacement of a second dead node."""
-    with new_cluster(2) as cluster:
-        start(cluster, [None, None])
-        first, second, third = members_of(cluster, 2)
-        with checked_load(cluster):
-            kill(cluster, first)
-            wait_replaced(cluster, first)
-            kill(cluster, second)
-            for node in cluster.nodes:
-                node.kill()
-            for node in cluster.nodes:
-                node.start()
-            cluster.wait_ready()
-            check_survives(cluster, third)
+@pytest.mark.tier(3)
+def test_a_restart_of_all_nodes_does_not_delay_a_replacement(new_sharded):
+    """Checks that after a full restart an already replaced node does not count toward a mass
+    failure, which would delay the replacement of a second dead node."""
+    cluster = new_sharded(2)
+    start(cluster, [None, None])
+    first, second, third = members_of(cluster, 2)
+    with checked_load(cluster):
+        kill(cluster, first)
+        wait_replaced(cluster, first)
+        kill(cluster, second)
+        for node in cluster.nodes:
+            node.kill()
+        for node in cluster.nodes:
+            node.start()
+        cluster.wait_ready()
+        check_survives(cluster, third)
 
 
-def dead_spare():
-    """Checks that a dead spare node does not count toward a mass failure, which would delay the replacement of a dead
-    member by another spare."""
-    with new_cluster(1) as cluster:
-        survivor, second, member, spare, _ = start(cluster, [None, None])
-        with checked_load(cluster):
-            # Suspend automatic replacement until both the member and the spare node are dead.
-            expect(0, "", [survivor], "members", "pause-replacement", "--for", "2h")
-            for node in (member, spare):
-                kill(cluster, node)
-                wait_view(
-                    survivor,
-                    lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes),
-                    "the death",
-                )
-            cluster.wait_ready()
-            expect(0, "", [survivor], "members", "pause-replacement", "--for", "0")
-            check_survives(cluster, second)
+@pytest.mark.tier(3)
+def test_a_dead_spare_does_not_delay_a_replacement(new_sharded):
+    """Checks that a dead spare node does not count toward a mass failure, which would delay the
+    replacement of a dead member by another spare."""
+    cluster = new_sharded(1)
+    survivor, second, member, spare, _ = start(cluster, [None, None])
+    with checked_load(cluster):
+        # Suspend automatic replacement until both the member and the spare node are dead.
+        expect(0, "", [survivor], "members", "pause-replacement", "--for", "2h")
+        for node in (member, spare):
+            kill(cluster, node)
+            wait_view(
+                survivor,
+                lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes),
+                "the death",
+            )
+        cluster.wait_ready()
+        expect(0, "", [survivor], "members", "pause-replacement", "--for", "0")
+        check_survives(cluster, second)
 
 
 # ---- faulty disks and links ----
@@ -241,9 +250,11 @@ def dead_spare():
 
 @contextlib.contextmanager
 def restarting_on_full_disk(node, image):
-    """Fills the node's disk, and restarts the node whenever it exits. Yields the growing list of its exit codes."""
+    """Fills the node's disk, and restarts the node whenever it exits. Yields the growing list of
+    its exit codes."""
     codes, is_over = [], threading.Event()
-    # Limit the startup backoff after repeated failures, so that the node keeps restarting instead of staying down.
+    # Limit the startup backoff after repeated failures, so that the node keeps restarting instead
+    # of staying down.
     node.env["TRILITH_START_TIMEOUT"] = "1s"
     image.leave(MIB)
     image.fill_up()
@@ -264,9 +275,13 @@ def restarting_on_full_disk(node, image):
             node.kill()
 
 
-def crash_loop():
-    """A node with a full disk starts, connects and exits repeatedly. It must be replaced, although it is never down for long."""
-    with new_cluster(1) as cluster, own_disks(cluster, cluster.nodes[2:], 512 * MIB) as [image]:
+@pytest.mark.tier(3)
+@pytest.mark.needs("loop")
+def test_a_node_in_a_crash_loop_is_replaced(new_sharded):
+    """A node with a full disk starts, connects and exits repeatedly. It must be replaced, although
+    it is never down for long."""
+    cluster = new_sharded(1)
+    with own_disks(cluster, cluster.nodes[2:], 512 * MIB) as [image]:
         survivor, second, full, _ = start(cluster, [None])
         cluster.drop(full)
         with checked_load(cluster):
@@ -282,26 +297,27 @@ def crash_loop():
             check_survives(cluster, second)
 
 
-def unreachable_spare():
-    """Checks that a spare node from another zone replaces a dead member if the spare in the member's own zone cannot
-    reach the shard's leader."""
-    with new_cluster(1, "--enable-fault-injection").spread_over(*ZONES) as cluster:
-        leader, second, dead, unreachable, other = start(cluster, ["west", "yonder"])
-        wait_leaders(cluster)
-        # The metadata group's leader chooses replacements. It must reach both spare nodes, so that it first picks the
-        # spare that is cut off from the shard's leader.
-        body = json.dumps({"group": 0, "address": second.address})
-        wait_for(
-            lambda: second.request("POST", "/v1/cluster/leader", body).status == 200,
-            20,
-            "the leader of group 0",
-        )
-        with checked_load(cluster):
-            expect(0, "Broke", [unreachable], "fault", "failLink", leader.address)
-            kill(cluster, dead)
-            wait_replaced(cluster, dead)
-            check_survives(cluster, second, via=other)
-            expect(0, "Fixed", [unreachable], "fault", "fixLink", leader.address)
+@pytest.mark.tier(3)
+def test_an_unreachable_spare_is_skipped(new_sharded):
+    """Checks that a spare node from another zone replaces a dead member if the spare in the
+    member's own zone cannot reach the shard's leader."""
+    cluster = new_sharded(1, "--enable-fault-injection").spread_over(*ZONES)
+    leader, second, dead, unreachable, other = start(cluster, ["west", "yonder"])
+    wait_leaders(cluster)
+    # The metadata group's leader chooses replacements. It must reach both spare nodes, so that it
+    # first picks the spare that is cut off from the shard's leader.
+    body = json.dumps({"group": 0, "address": second.address})
+    wait_for(
+        lambda: second.request("POST", "/v1/cluster/leader", body).status == 200,
+        20,
+        "the leader of group 0",
+    )
+    with checked_load(cluster):
+        expect(0, "Broke", [unreachable], "fault", "failLink", leader.address)
+        kill(cluster, dead)
+        wait_replaced(cluster, dead)
+        check_survives(cluster, second, via=other)
+        expect(0, "Fixed", [unreachable], "fault", "fixLink", leader.address)
 
 
 def write_values(node, prefix, count, size):
@@ -312,14 +328,18 @@ def write_values(node, prefix, count, size):
     assert set(statuses) == {201}, {status: statuses.count(status) for status in set(statuses)}
 
 
-def little_space():
-    """Replicas taken over from another shard's dead member must not use the space that a healthy shard needs for writes.
+@pytest.mark.tier(3)
+@pytest.mark.needs("loop")
+def test_a_replacement_waits_if_there_is_little_space(new_sharded):
+    """Replicas taken over from another shard's dead member must not use the space that a healthy
+    shard needs for writes.
 
-    Each node of that shard has 50 MiB more than the minimum free space. That is enough for its share of the dead member's
-    replicas (23 MiB) or for the following writes (35 MiB), but not for both."""
-    with new_cluster(2, "--log-retain", "1MiB") as cluster, own_disks(
-        cluster, cluster.nodes, 1024 * MIB
-    ) as images:
+    Each node of that shard has 50 MiB more than the minimum free space. That is enough for its
+    share of the dead member's replicas (23 MiB) or for the following writes (35 MiB), but not for
+    both.
+    """
+    cluster = new_sharded(2, "--log-retain", "1MiB")
+    with own_disks(cluster, cluster.nodes, 1024 * MIB) as images:
         image_of = dict(zip(start(cluster), images))
         healthy, (_, second, dead) = members_of(cluster, 1), members_of(cluster, 2)
         write_values(healthy[0], "before", 480, 300_000)
@@ -342,68 +362,32 @@ def little_space():
             check_survives(cluster, second)
 
 
-def stalling_leader():
-    """Checks that leadership is not moved back to a node whose disk stalls regularly until the stalls have ended."""
-    with Cluster(3, ["--shards", "1"], start=False).spread_over(*ZONES) as cluster:
-        shim = Shim(os.path.join(cluster.dir, "shim"))
-        cluster.nodes[0].env.update(shim.env)
-        slow, other, _ = start(cluster)
-        wait_leaders(cluster)
+@pytest.mark.tier(3)
+def test_a_stalling_leader_leads_again_only_after_its_stalls(new_cluster):
+    cluster = new_cluster(3, ["--shards", "1"], start=False).spread_over(*ZONES)
+    shim = Shim(os.path.join(cluster.dir, "shim"))
+    cluster.nodes[0].env.update(shim.env)
+    slow, other, _ = start(cluster)
+    wait_leaders(cluster)
 
-        def stall():
-            """Stalls the disk, and returns the responses to the writes that fail meanwhile."""
-            timer = threading.Timer(STALL_S, shim.set, ("hold", 0))
-            shim.set("hold", 1)
-            timer.start()
-            responses = [other.put(key, "stalled") for key in PROBES if timer.is_alive()]
-            timer.join()
-            return [response for response in responses if response.status not in (200, 201)]
+    def stall():
+        """Stalls the disk, and returns the responses to the writes that fail meanwhile."""
+        timer = threading.Timer(STALL_S, shim.set, ("hold", 0))
+        shim.set("hold", 1)
+        timer.start()
+        responses = [other.put(key, "stalled") for key in PROBES if timer.is_alive()]
+        timer.join()
+        return [response for response in responses if response.status not in (200, 201)]
 
-        with checked_load(cluster):
-            stall()
-            for number in range(2, STALLS + 1):
-                time.sleep(STALL_PERIOD_S - STALL_S)
-                led = [
-                    group["group"]
-                    for group in groups_of(slow)
-                    if group["group"] > 0 and group["role"] == "leader"
-                ]
-                failed = stall()
-                assert (
-                    not led and not failed
-                ), f"stall {number}: the node led the tablets {led}; failed writes: {failed}"
-        wait_leaders(cluster)
-
-
-def main():
-    scenarios = {
-        each.__name__: each
-        for each in (
-            second_death,
-            late_spare,
-            zone_returns,
-            restart_of_all,
-            dead_spare,
-            crash_loop,
-            unreachable_spare,
-            little_space,
-            stalling_leader,
-        )
-    }
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("names", nargs="*", metavar="SCENARIO", help=", ".join(scenarios))
-    names = parser.parse_args().names or list(scenarios)
-    if not set(names) <= set(scenarios):
-        parser.error(f"the scenarios are {', '.join(scenarios)}")
-    if {"crash_loop", "little_space"} & set(names):
-        disk.enter()
-    for name in names:
-        began = time.monotonic()
-        scenarios[name]()
-        print(f"healing: {name}: ok in {time.monotonic() - began:.0f} s", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+    with checked_load(cluster):
+        stall()
+        for number in range(2, STALLS + 1):
+            time.sleep(STALL_PERIOD_S - STALL_S)
+            led = [
+                group["group"]
+                for group in groups_of(slow)
+                if group["group"] > 0 and group["role"] == "leader"
+            ]
+            failed = stall()
+            assert (led, failed) == ([], []), f"stall {number}"
+    wait_leaders(cluster)

@@ -1,22 +1,18 @@
-"""Checks that moves of tablets respect the free space of real file systems, and say what they wait for.
+"""Checks that moves of tablets respect the free space of real file systems, and say what they wait
+for."""
 
-moves.py [--only PART]
-
-refused   six nodes with 137 MiB free: a reshard that does not fit is refused, and writes go on; a removal avoids a full node
-rescued   four nodes without a free block admit two new nodes, and give them tablets
-waiting   a target becomes full or dies: reshard, status and shards name it; the removal is canceled, and the reshard undone
-"""
-
-import argparse
 import contextlib
 import json
 import os
 import re
 
-from lib import disk
+import pytest
+
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.disk import MIB, Image
 from lib.shards import replicas
+
+pytestmark = pytest.mark.needs("loop")
 
 KEYS = 240
 VALUE = os.urandom(100_000)  # With values of this size, each tablet holds about 1 MB.
@@ -47,7 +43,8 @@ def wait_flushed(cluster):
 
 @contextlib.contextmanager
 def filled_cluster(count):
-    """Yields a cluster whose keys have all been flushed to the tables, and the file system of each node."""
+    """Yields a cluster whose keys have all been flushed to the tables, and the file system of each
+    node."""
     with Cluster(count, OPTIONS, start=False) as cluster:
         images = {}
         try:
@@ -57,12 +54,8 @@ def filled_cluster(count):
                 node.start()
             cluster.wait_ready()
             for number in range(KEYS):
-                assert (
-                    cluster.nodes[0]
-                    .put(f"key{number}", VALUE, {"Idempotency-Key": str(number)})
-                    .status
-                    == 201
-                )
+                headers = {"Idempotency-Key": str(number)}
+                assert cluster.nodes[0].put(f"key{number}", VALUE, headers).status == 201
             wait_flushed(cluster)
             yield cluster, images
             wait_for(
@@ -79,7 +72,8 @@ def filled_cluster(count):
 
 
 def leave(cluster, images, nodes, free):
-    """Fills the nodes' file systems until `free` bytes remain, and waits until every node knows the new free space."""
+    """Fills the nodes' file systems until `free` bytes remain, and waits until every node knows the
+    new free space."""
     for node in nodes:
         images[node].leave(free)
 
@@ -108,7 +102,7 @@ def wait_settled(cluster):
     wait_for(is_settled, 60, "the tablets to move")
 
 
-def refused():
+def test_a_plan_that_does_not_fit_is_refused_and_a_removal_avoids_a_full_node():
     with filled_cluster(6) as (cluster, images):
         leave(cluster, images, cluster.nodes, 137 * MIB)
         epoch = view(cluster.nodes[0])["placement_epoch"]
@@ -116,9 +110,8 @@ def refused():
             done = trilith(cluster, "reshard", "1", *options)
             found = re.search(r"(\S+) lacks (\d+) bytes of free space", done.stdout + done.stderr)
             assert done.returncode == 1 and found and "disk_full" in done.stdout + done.stderr, done
-            assert (
-                any(n.address == found[1] for n in cluster.nodes) and MIB < int(found[2]) < 16 * MIB
-            ), done
+            assert any(n.address == found[1] for n in cluster.nodes), done
+            assert MIB < int(found[2]) < 16 * MIB, done
         assert view(cluster.nodes[0])["placement_epoch"] == epoch
         assert all(node.put("small", "x").status in (200, 201) for node in cluster.nodes)
 
@@ -135,10 +128,9 @@ def refused():
         cluster.drop(gone)
         wait_settled(cluster)
         assert len(groups_of(full)) == 13
-    print("moves: a plan that does not fit is refused, and a removal avoids a full node")
 
 
-def rescued():
+def test_nodes_without_a_free_block_admit_new_nodes_and_give_them_tablets():
     with filled_cluster(4) as (cluster, images):
         old = list(cluster.nodes)
         leave(cluster, images, old, MIB)
@@ -158,11 +150,11 @@ def rescued():
         )
         wait_for(lambda: sum(images[n].free() for n in old) > 8 * MIB, 30, "their space to be free")
         wait_flushed(cluster)
-    print("moves: nodes without a free block admit new nodes, and give them tablets")
 
 
 def expect_named(cluster, node, reason):
-    """Checks that `trilith status` and `trilith shards` name the node that blocks a tablet move, and the reason."""
+    """Checks that `trilith status` and `trilith shards` name the node that blocks a tablet move,
+    and the reason."""
     wait_for(
         lambda: [w["address"] for w in view(cluster.nodes[1])["waiting_for"]] == [node.address],
         30,
@@ -181,8 +173,8 @@ def expect_named(cluster, node, reason):
 
 @contextlib.contextmanager
 def slow_disk(node, leader):
-    """Slows the node's disk, so that creating a replica takes seconds. First makes `leader` lead the metadata Raft
-    group, whose writes would time out on the slow disk."""
+    """Slows the node's disk, so that creating a replica takes seconds. First makes `leader` lead
+    the metadata Raft group, whose writes would time out on the slow disk."""
 
     def set_delay(ms):
         assert (
@@ -201,7 +193,8 @@ def slow_disk(node, leader):
         set_delay(0)
 
 
-def waiting():
+def test_a_blocked_move_names_its_target_and_can_be_undone():
+    """The target becomes full during a removal and during a reshard, and then dies."""
     with filled_cluster(6) as (cluster, images):
         asked, target, gone = cluster.nodes[1], cluster.nodes[2], cluster.nodes[5]
 
@@ -235,9 +228,8 @@ def waiting():
             images[target].leave(100 * MIB)
         expect_named(cluster, target, r"lacks \d+ MiB of free space")
         done = trilith(cluster, "reshard", "1", "--timeout", "2")
-        assert (
-            done.returncode == 5 and done.stderr.count(f"cannot move to {target.address}") == 1
-        ), done
+        assert done.returncode == 5, done
+        assert done.stderr.count(f"cannot move to {target.address}") == 1, done
         done = trilith(cluster, "reshard", "2", "--timeout", "180")
         assert done.returncode == 0, done
         expect_as_before()
@@ -249,21 +241,3 @@ def waiting():
         target.start()
         cluster.drop(gone)
         wait_settled(cluster)
-    print(
-        "moves: reshard, status and shards say what a move waits for; a removal is canceled, and a reshard undone"
-    )
-
-
-def main():
-    parts = {part.__name__: part for part in (refused, rescued, waiting)}
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", choices=parts)
-    only = parser.parse_args().only
-    disk.enter()
-    for name, part in parts.items():
-        if only in (None, name):
-            part()
-
-
-if __name__ == "__main__":
-    main()

@@ -1,24 +1,15 @@
 """Tests large clusters, zones, the replacement of dead members, and members that do not vote.
 
-scale.py [--only PART[,PART...]] [--shards N] [--spares N] [--idle SECONDS] [--replace-after SECONDS] [--nodes N] [--old DIR]
-
-  zones        Shards of three nodes in three zones, with default timeouts. The cluster forms, and stays --idle. Under load, one zone is
-               killed and restarted. Then one node is killed, is replaced, and returns. With a spare, the replacement is paused first.
-  non_voting   A cluster without shards gets a member that does not vote.
-  growth       A cluster grows from six nodes to --nodes, and shrinks again, under load.
-  upgrade      Fifteen nodes of the previous version are upgraded, get zones, and become 21, under load. See upgrade.py for --old.
-
-The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may be lost or repeated.
-By default the first two parts run at once, with ten nodes. `make check-scale` runs all parts, and the first one with 72 nodes.
+The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may
+be lost or repeated. `make check-scale` runs the test of zones with 72 nodes.
 """
 
-import argparse
 import json
 import os
 import signal
 import time
 
-from concurrent.futures import ThreadPoolExecutor
+import pytest
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_most
@@ -41,19 +32,31 @@ from lib.scale import (
 )
 
 
+class Settings:
+    shards = 3  # the number of shards in the test of zones, each with three nodes
+    spares = 1  # the number of additional nodes in that test
+    idle = 0  # the seconds for which that test counts the elections of the idle cluster
+    # The seconds of --replace-after. They must exceed 2, because nodes that fail together are
+    # detected up to 2 s apart. Otherwise a lost zone would look like one dead node.
+    replace_after = 5
+    nodes = 36  # the size to which a cluster grows
+    old = ""  # the directory of the previous version's trilithd, which is otherwise built
+
+
 def member_of(view, node):
     return next(member for member in view["members"] if member["address"] == node.address)
 
 
 def sort_into_zones(nodes):
-    """Gives consecutive nodes the same zone, so that a placement that ignored zones would put a shard's replicas into
-    one zone."""
+    """Gives consecutive nodes the same zone, so that a placement that ignored zones would put a
+    shard's replicas into one zone."""
     for i, node in enumerate(nodes):
         node.env["TRILITH_ZONE"] = ZONES[i * len(ZONES) // len(nodes)]
 
 
 def reshard(cluster, count):
-    """Changes the number of shards, waits until all data has moved, and returns the response of /v1/cluster."""
+    """Changes the number of shards, waits until all data has moved, and returns the response of
+    /v1/cluster."""
     expect(
         0, f"The cluster has {count} shards.", cluster.nodes[:1], "reshard", str(count), timeout=600
     )
@@ -77,19 +80,19 @@ def replacements(cluster):
 
 
 def wait_obstacle(cluster, obstacle):
-    """Waits until the leader of the membership Raft group reports `obstacle` as its reason for not replacing a dead
-    member."""
+    """Waits until the leader of the membership Raft group reports `obstacle` as its reason for not
+    replacing a dead member."""
 
     def is_reported():
         time.sleep(0.1)
-        assert not replacements(cluster), replacements(cluster)
+        assert not replacements(cluster)
         leader = leader_of_members(cluster)
         return leader is not None and view_of(leader)["replacement"]["obstacle"] == obstacle
 
     wait_for(is_reported, 60, f"the obstacle {obstacle}")
 
 
-def form(cluster, args):
+def form(cluster, settings):
     began = time.monotonic()
     for node in cluster.nodes:
         node.start()
@@ -99,7 +102,7 @@ def form(cluster, args):
     at_most(
         f"{len(cluster.nodes)} nodes: from the first start until all are ready", seconds, 60, " s"
     )
-    add_nodes(cluster, ZONES[-1:] * args.spares)
+    add_nodes(cluster, ZONES[-1:] * settings.spares)
     check_spread(cluster, wait_view(cluster.nodes[0], is_settled, "settled shards"))
 
 
@@ -113,8 +116,8 @@ def stay_idle(cluster, seconds):
 
 
 def lose_zone(cluster, wait_progress):
-    """Kills all nodes in the zone of the membership Raft group's leader. Checks that they are not replaced, because so
-    many dead members suggest a network failure."""
+    """Kills all nodes in the zone of the membership Raft group's leader. Checks that they are not
+    replaced, because so many dead members suggest a network failure."""
     zone = zone_of(leader_of_members(cluster) or cluster.nodes[0])
     lost = [node for node in cluster.nodes if zone_of(node) == zone]
     others = [node for node in cluster.nodes if node not in lost]
@@ -124,7 +127,8 @@ def lose_zone(cluster, wait_progress):
         "can-stop",
     )
     for node in lost:
-        # The signal is sent directly, because Node.kill() waits for each exit and the nodes must fail together.
+        # The signal is sent directly, because Node.kill() waits for each exit and the nodes must
+        # fail together.
         node.process.kill()
     for node in lost:
         node.wait()
@@ -146,11 +150,12 @@ def lose_zone(cluster, wait_progress):
         " s",
     )
     wait_view(others[0], is_settled, "the return of the zone")
-    assert not replacements(cluster), replacements(cluster)
+    assert not replacements(cluster)
 
 
 def lose_node(cluster, wait_progress):
-    """Kills a member in the zone that has the spare nodes, and checks that the member is replaced."""
+    """Kills a member in the zone that has the spare nodes, and checks that the member is
+    replaced."""
     first = cluster.nodes[0]
     before = view_of(first)
     spares = [node.address for node in cluster.nodes if member_of(before, node)["shard"] is None]
@@ -170,20 +175,19 @@ def lose_node(cluster, wait_progress):
         lambda view: member_of(view, dead)["shard"] is None and is_settled(view),
         "the replacement",
     )
-    say(
-        f"a dead node was replaced by {'a spare' if spares else 'guests'} after {time.monotonic() - began:.1f} s"
-    )
+    successor = "a spare" if spares else "guests"
+    say(f"a dead node was replaced by {successor} after {time.monotonic() - began:.1f} s")
     shard, [line] = view["shards"][index], replacements(cluster)
     assert dead.address in line and view["survives_zone_loss"] is True, (line, view)
     new = set(shard["members"]) - set(before["shards"][index]["members"])
-    assert (
-        (len(new) == 1 and new <= set(spares) and not shard["guests"])
-        if spares
-        else (shard["guests"] and not new)
-    ), shard
+    if spares:
+        assert len(new) == 1 and new <= set(spares) and not shard["guests"], shard
+    else:
+        assert shard["guests"] and not new, shard
     wait_progress()
 
-    # Once its dead member has been replaced, a shard must survive the loss of another of its original members.
+    # Once its dead member has been replaced, a shard must survive the loss of another of its
+    # original members.
     second = next(
         node
         for node in cluster.nodes
@@ -212,19 +216,16 @@ def lose_node(cluster, wait_progress):
     check_spread(cluster, view)
 
 
-def zones(args):
-    with Cluster(
-        3 * args.shards,
-        ["--shards", str(args.shards), "--replace-after", f"{args.replace_after}s"],
-        start=False,
-    ) as cluster:
-        sort_into_zones(cluster.nodes)
-        form(cluster, args)
-        if args.idle:
-            stay_idle(cluster, args.idle)
-        with light_load(cluster, "zones") as wait_progress:
-            lose_zone(cluster, wait_progress)
-            lose_node(cluster, wait_progress)
+def test_a_lost_zone_is_awaited_and_a_lost_node_is_replaced(new_cluster, settings):
+    options = ["--shards", str(settings.shards), "--replace-after", f"{settings.replace_after}s"]
+    cluster = new_cluster(3 * settings.shards, options, start=False)
+    sort_into_zones(cluster.nodes)
+    form(cluster, settings)
+    if settings.idle:
+        stay_idle(cluster, settings.idle)
+    with light_load(cluster, "zones") as wait_progress:
+        lose_zone(cluster, wait_progress)
+        lose_node(cluster, wait_progress)
 
 
 # ---- a member that does not vote ----
@@ -249,93 +250,92 @@ def check_watch(watched, writer):
     connection.close()
 
 
-def non_voting(_):
-    """Checks that a non-voting member counts neither toward the quorum nor toward the tolerated node failures. The
-    cluster has two voters, so a third vote would change both."""
-    with Cluster(2) as cluster:
-        voters = list(cluster.nodes)
-        first, second = voters
-        reader = cluster.add(first)
-        reader.env["TRILITH_NON_VOTING"] = "yes"
+def test_a_non_voting_member_serves_clients_and_counts_for_no_quorum(new_cluster):
+    """Checks that a non-voting member counts neither toward the quorum nor toward the tolerated
+    node failures. The cluster has two voters, so a third vote would change both."""
+    cluster = new_cluster(2)
+    voters = list(cluster.nodes)
+    first, second = voters
+    reader = cluster.add(first)
+    reader.env["TRILITH_NON_VOTING"] = "yes"
 
-        def check_roles():
-            cluster.wait_ready()
-            cluster.wait_members(cluster.nodes)
-            for node in cluster.nodes:
-                view = wait_view(
-                    node,
-                    lambda view: view["can_lose"] >= 0 and all(m["live"] for m in view["members"]),
-                    "all members",
-                )
-                assert (
-                    member_of(view, reader)["role"] == "non_voter" and view["can_lose"] == 0
-                ), view
-                assert all(
-                    sorted(voters_of(view, group)) == sorted(n.address for n in voters)
-                    for group in (0, 1)
-                ), view
-
-        assert first.put("stone", "granite").status == 201
-        reader.start()
-        check_roles()
-        wait_local(reader, "stone", b"granite")
-        check_watch(reader, first)
-        assert reader.put("stone", "basalt").status == 200 and reader.get("stone").body == b"basalt"
-
-        second.kill()
-        assert first.request_once("PUT", "/v1/kv/minority", "1", None, 30).status in (503, 504)
-        wait_local(reader, "stone", b"basalt")
-        reader.kill()
-        second.start()
-        wait_for(
-            lambda: first.put("stone", "marble").status == 200,
-            20,
-            "a write without the non-voting member",
-        )
-        reader.start()
-        check_roles()
-        wait_local(reader, "stone", b"marble")
-
+    def check_roles():
+        cluster.wait_ready()
+        cluster.wait_members(cluster.nodes)
         for node in cluster.nodes:
-            assert node.kill(signal.SIGTERM) == 0
-        for node in cluster.nodes:
-            node.start()
-        check_roles()
-        cluster.wait_equal()
-    say("a non-voting member serves reads and watches, and counts for no quorum")
+            view = wait_view(
+                node,
+                lambda view: view["can_lose"] >= 0 and all(m["live"] for m in view["members"]),
+                "all members",
+            )
+            assert member_of(view, reader)["role"] == "non_voter" and view["can_lose"] == 0, view
+            assert all(
+                sorted(voters_of(view, group)) == sorted(n.address for n in voters)
+                for group in (0, 1)
+            ), view
+
+    assert first.put("stone", "granite").status == 201
+    reader.start()
+    check_roles()
+    wait_local(reader, "stone", b"granite")
+    check_watch(reader, first)
+    assert reader.put("stone", "basalt").status == 200 and reader.get("stone").body == b"basalt"
+
+    second.kill()
+    assert first.request_once("PUT", "/v1/kv/minority", "1", None, 30).status in (503, 504)
+    wait_local(reader, "stone", b"basalt")
+    reader.kill()
+    second.start()
+    wait_for(
+        lambda: first.put("stone", "marble").status == 200,
+        20,
+        "a write without the non-voting member",
+    )
+    reader.start()
+    check_roles()
+    wait_local(reader, "stone", b"marble")
+
+    for node in cluster.nodes:
+        assert node.kill(signal.SIGTERM) == 0
+    for node in cluster.nodes:
+        node.start()
+    check_roles()
+    cluster.wait_equal()
 
 
 # ---- growing and shrinking a cluster ----
 
 
-def growth(args):
-    with Cluster(6, ["--shards", "2"], start=False) as cluster:
-        first = cluster.nodes[0]
-        sort_into_zones(cluster.nodes)
-        for node in cluster.nodes:
-            node.start()
-        cluster.wait_ready()
-        with light_load(cluster, "growth") as wait_progress:
-            began = time.monotonic()
-            added = add_nodes(cluster, ZONES * (args.nodes // 3 - 2))
-            check_spread(cluster, reshard(cluster, args.nodes // 3))
-            say(f"growth: from 6 to {len(cluster.nodes)} nodes in {time.monotonic() - began:.0f} s")
-            wait_progress()
-            began = time.monotonic()
-            reshard(cluster, 2)
-            for node in added:
-                expect(0, "", [first], "members", "remove", node.address, timeout=600)
-                cluster.drop(node)
-                assert node.wait(180) == 3, node.log_text()[-2000:]
-            check_spread(cluster, reshard(cluster, 2))
-            say(f"growth: back to 6 nodes in {time.monotonic() - began:.0f} s")
+@pytest.mark.tier(3)
+def test_a_cluster_grows_and_shrinks_under_load(new_cluster, settings):
+    cluster = new_cluster(6, ["--shards", "2"], start=False)
+    first = cluster.nodes[0]
+    sort_into_zones(cluster.nodes)
+    for node in cluster.nodes:
+        node.start()
+    cluster.wait_ready()
+    with light_load(cluster, "growth") as wait_progress:
+        began = time.monotonic()
+        added = add_nodes(cluster, ZONES * (settings.nodes // 3 - 2))
+        check_spread(cluster, reshard(cluster, settings.nodes // 3))
+        say(f"growth: from 6 to {len(cluster.nodes)} nodes in {time.monotonic() - began:.0f} s")
+        wait_progress()
+        began = time.monotonic()
+        reshard(cluster, 2)
+        for node in added:
+            expect(0, "", [first], "members", "remove", node.address, timeout=600)
+            cluster.drop(node)
+            assert node.wait(180) == 3, node.log_text()[-2000:]
+        check_spread(cluster, reshard(cluster, 2))
+        say(f"growth: back to 6 nodes in {time.monotonic() - began:.0f} s")
 
 
 # ---- upgrading a large cluster ----
 
 
-def upgrade(args):
-    old = os.path.join(args.old or build_old(REVISION), "trilithd")
+@pytest.mark.tier(3)
+def test_a_large_cluster_is_upgraded_gets_zones_and_grows(settings):
+    old = os.path.join(settings.old or build_old(REVISION), "trilithd")
     with Cluster(15, ["--shards", "5"], start=False) as cluster:
         first = cluster.nodes[0]
         for node in cluster.nodes:
@@ -366,31 +366,3 @@ def upgrade(args):
             wait_progress()
             add_nodes(cluster, ZONES * 2)
             check_spread(cluster, reshard(cluster, 7))
-
-
-def main():
-    parts = {part.__name__: part for part in (zones, non_voting, growth, upgrade)}
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--only", type=lambda text: text.split(","), default=[])
-    parser.add_argument("--shards", type=int, default=3)
-    parser.add_argument("--spares", type=int, default=1)
-    parser.add_argument("--idle", type=int, default=0)
-    # --replace-after must exceed 2 s, because nodes that fail together are detected up to 2 s apart. Otherwise a lost
-    # zone would look like one dead node.
-    parser.add_argument("--replace-after", type=int, default=5)
-    parser.add_argument("--nodes", type=int, default=36)
-    parser.add_argument("--old", help="directory of the old trilithd")
-    args = parser.parse_args()
-    if not set(args.only) <= set(parts):
-        parser.error(f"the parts are {', '.join(parts)}")
-    for name in args.only:
-        parts[name](args)
-    if not args.only:
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda part: part(args), (zones, non_voting)))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,13 +1,19 @@
-"""Checks trilith shards, status and members, /v1/cluster and /metrics on a sharded cluster: while it is healthy, with a
-node down, with a shard without quorum, after recovery, and during resharding. Also checks a cluster without shards."""
+"""Checks trilith shards, status and members, /v1/cluster and /metrics on a sharded cluster: while
+it is healthy, with a node down, with a shard without quorum, after recovery, and during resharding.
+Also checks a cluster without shards."""
 
 import json
 import re
 import time
 
+import pytest
+
 from lib.cluster import Cluster, program, run_on_terminal, run_trilith, wait_for, wait_output
 
+pytestmark = [pytest.mark.tier(1), pytest.mark.slow]
+
 KEYS = 60
+PATIENCE_S = 90  # the time for which a busy machine may delay an expected result
 
 
 def trilith(node, *words, code=0):
@@ -17,7 +23,8 @@ def trilith(node, *words, code=0):
 
 
 def rows(text):
-    """Parses a table that trilith has printed, and returns the words of each node's row by address."""
+    """Parses a table that trilith has printed, and returns the words of each node's row by
+    address."""
     return {
         words[1]: words
         for words in map(str.split, text.splitlines())
@@ -34,25 +41,98 @@ def hears_all_leaders(node):
     return all(s["keys"] is not None and not s["without_leader"] for s in shards(node))
 
 
-def repeated(look, *arguments):
-    """Calls the function until its assertions hold, and returns its result. An election can make a single attempt
-    fail."""
-    for _ in range(60):
+def repeated(check, *arguments):
+    """Calls the function until its assertions hold, and returns its result. An election can make a
+    single attempt fail."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
         try:
-            return look(*arguments)
+            return check(*arguments)
         except AssertionError:
             time.sleep(0.5)
-    return look(*arguments)
+    return check(*arguments)
 
 
-def write_all(nodes):
-    for i in range(KEYS):
-        assert nodes[i % len(nodes)].put(f"key{i}", "granite").status == 201
-    wait_for(
-        lambda: sum(s["keys"] or 0 for s in shards(nodes[0])) == KEYS,
-        30,
-        "the leaders to report all keys",
+def create(node, key):
+    """Creates a key. The request can be repeated if its outcome is unknown."""
+    assert node.put(key, "granite", {"Idempotency-Key": key}, timeout=PATIENCE_S).status == 201
+
+
+def wait_status(node, *texts, code=0, absent=()):
+    wait_output([node], ["status"], code, *texts, absent=absent)
+
+
+def wait_keys(node, count):
+    wait_for(lambda: sum(s["keys"] or 0 for s in shards(node)) == count, 30, f"{count} keys")
+
+
+# ---- clusters with one shard ----
+
+
+def test_an_unsharded_cluster_appears_as_one_shard(new_cluster):
+    [node] = new_cluster(1).nodes
+    repeated(create, node, "stone")
+
+    def check_output():
+        (shard,) = shards(node)
+        assert (shard["id"], shard["members"], shard["keys"]) == (1, [node.address], 1), shard
+        row = rows(trilith(node, "-o", "table", "shards"))[node.address]
+        assert row[:7] == ["1", node.address, "member", "yes", "1", "1", "1"]
+        assert len(trilith(node, "status").splitlines()) == 1 + 2 + 3, "one row for each group"
+
+    repeated(check_output)
+    assert trilith(node, "reshard", "1") == "The cluster has 1 shard.\nCannot lose another node.\n"
+    error = trilith(node, "reshard", "2", code=1)
+    assert "export it and import it into a new one (not_sharded, HTTP 409)" in error
+
+
+def test_status_shows_a_failure_its_replacement_and_a_slow_disk(new_cluster):
+    options = ["--shards", "1", "--replace-after", "5s", "--enable-fault-injection"]
+    cluster = new_cluster(3, options, start=False).spread_over("a", "b", "c")
+    cluster.wait_ready([node.start() for node in cluster.nodes])
+    asked, _, victim = cluster.nodes
+    warnings = ["limited", "Next step", "Action needed", "no zone"]
+    wait_status(asked, "Can lose 1 more node.", absent=warnings)
+
+    victim.kill()
+    wait_status(
+        asked,
+        "Action needed: Repair the failed node, or add a node.",
+        "The tolerance is limited by the membership group (group 0) and by shard 1.",
+        absent=["cannot return"],
     )
+
+    wait_output([asked], ["members", "pause-replacement", "--for", "1h"], 0)
+    spare = cluster.add(asked).start()
+    # The pause has 59 minutes left, or a few less on a busy machine.
+    texts = (f"{spare.address} has no zone.", "Next step, in 5", " min: ")
+    wait_status(asked, *texts, absent=["Action needed"])
+    wait_output([asked], ["members", "pause-replacement", "--for", "0"], 0)
+    replaced = f"{victim.address} has been replaced. If it will not return"
+    wait_status(asked, replaced, "Can lose 1 more node.")
+
+    def shows_slow_disk():
+        asked.put("stone", "granite", timeout=PATIENCE_S)
+        output = run_trilith([asked], "status", text=True).stdout
+        return f"{spare.address} has a slow disk." in output
+
+    trilith(spare, "fault", "slowDisk", "4s")
+    wait_for(shows_slow_disk, 30, "the status to show the slow disk")
+    trilith(spare, "fault", "slowDisk", "0ms")
+
+
+# ---- a cluster with two shards ----
+
+
+@pytest.fixture(scope="module")
+def nodes():
+    """Four nodes with two shards and KEYS keys. Each test leaves them healthy."""
+    with Cluster(4, options=["--shards", "2"]) as cluster:
+        wait_for(lambda: hears_all_leaders(cluster.nodes[0]), 30, "every tablet to have a leader")
+        for i in range(KEYS):
+            repeated(create, cluster.nodes[i % 4], f"key{i}")
+        wait_keys(cluster.nodes[0], KEYS)
+        yield cluster.nodes
 
 
 def check_healthy(nodes):
@@ -63,11 +143,9 @@ def check_healthy(nodes):
     assert sorted(first["tablets"] + second["tablets"]) == list(range(1, 25))
     assert sorted(first["members"] + second["members"]) == sorted(n.address for n in nodes)
     for shard, other in ((first, second), (second, first)):
-        assert (
-            len(shard["members"]) == 2
-            and shard["guests"]
-            and set(shard["guests"]) <= set(other["members"])
-        ), shard
+        assert len(shard["members"]) == 2, shard
+        assert shard["guests"], shard
+        assert set(shard["guests"]) <= set(other["members"]), shard
         assert (
             sum(leader["tablets"] for leader in shard["leaders"]) == len(shard["tablets"]) == 12
         ), shard
@@ -83,33 +161,29 @@ def check_healthy(nodes):
     ), table
     assert len(table.splitlines()) == 1 + sum(len(s["members"]) + 1 for s in (first, second)), table
     assert len(re.findall(r"\n[12] +2 others +guest +yes ", table)) == 2, table
-    assert "has no" not in table, table
+    assert "has no" not in table
     # `trilith status` must print one row per node, and not one per Raft group.
     lines = trilith(a, "status").splitlines()
-    assert len(lines) == 1 + len(nodes) + 3 and lines[-2:] == [
-        "No backup has been recorded.",
-        "Can lose 1 more node.",
-    ], lines
+    assert len(lines) == 1 + len(nodes) + 3
+    assert lines[-2:] == ["No backup has been recorded.", "Can lose 1 more node."], lines
     assert all(line.split()[2] == "ready" for line in lines[1:-3]), lines
     *lines, last = trilith(a, "-o", "table", "members").splitlines()[1:]
-    assert last == "Can lose 1 more node.", last
+    assert last == "Can lose 1 more node."
     members = {line.split()[0]: line.split()[-1] for line in lines}
-    assert members == {
-        address: str(s["id"]) for s in (first, second) for address in s["members"]
-    }, members
+    assert members == {address: str(s["id"]) for s in (first, second) for address in s["members"]}
     lines = trilith(a, "status", "--group", "7").splitlines()
     assert len(lines) == 1 + 3 + 3 and all(line.split()[1] == "7" for line in lines[1:-3]), lines
     assert "no node has a replica of group 25" in trilith(a, "status", "--group", "25", code=3)
     metrics = a.metrics()
-    assert [metrics[f'trilith_shard_keys{{shard="{s["id"]}"}}'] for s in (first, second)] == [
-        first["keys"],
-        second["keys"],
-    ], metrics
-    return first, second
+    for shard in (first, second):
+        assert metrics[f'trilith_shard_keys{{shard="{shard["id"]}"}}'] == shard["keys"]
+
+
+def test_commands_and_metrics_describe_healthy_shards(nodes):
+    repeated(check_healthy, nodes)
 
 
 def check_groups(nodes, shard):
-    """Checks that commands with --group work through a node that has no replica of that group."""
     group, to = shard["tablets"][0], shard["members"][1]
     other = next(
         n
@@ -120,9 +194,8 @@ def check_groups(nodes, shard):
         trilith(other, "-o", "json", "log", "verify", "--cluster", "--group", str(group))
     )
     assert len(verified["nodes"]) == 3 and verified["agree"], verified
-    assert "no node has a replica" in trilith(
-        other, "log", "verify", "--cluster", "--group", "25", code=3
-    )
+    error = trilith(other, "log", "verify", "--cluster", "--group", "25", code=3)
+    assert "no node has a replica" in error
     wait_for(
         lambda: run_trilith([other], "leader", "transfer", to, "--group", str(group)).returncode
         == 0,
@@ -137,6 +210,10 @@ def check_groups(nodes, shard):
     assert re.search(rf"{to} +{group} +leader", trilith(other, "status", "--group", str(group)))
 
 
+def test_commands_for_a_group_work_through_a_node_without_its_replica(nodes):
+    repeated(check_groups, nodes, shards(nodes[0])[1])
+
+
 def check_one_lost(asked):
     assert hears_all_leaders(asked)
     assert "has no" not in trilith(asked, "-o", "table", "shards")
@@ -145,45 +222,39 @@ def check_one_lost(asked):
 
 def check_both_lost(asked, lost):
     table = trilith(asked, "-o", "table", "shards")
-    assert "Shard 2 has no quorum: requests for its keys fail" in table, table
+    assert "Shard 2 has no quorum: requests for its keys fail" in table
     assert [rows(table)[n.address][3] for n in lost] == ["no", "no"], table
     shard = shards(asked)[1]
-    assert (
-        shard["can_lose"] < 0
-        and shard["without_quorum"] == shard["tablets"]
-        and not shard["leaders"]
-    ), shard
+    assert shard["can_lose"] < 0, shard
+    assert shard["without_quorum"] == shard["tablets"], shard
+    assert not shard["leaders"], shard
     assert asked.metrics()['trilith_shard_tablets_without_quorum{shard="2"}'] == 12
 
 
-def check_losses(nodes, first, second):
-    """Kills both members of the second shard, one after the other, and checks what a member of the first shard
-    reports."""
+def test_commands_show_a_dead_node_and_a_shard_without_quorum(nodes):
+    """Kills both members of the second shard, one after the other, and checks what a member of the
+    first shard reports."""
+    first, second = shards(nodes[0])
     by_address = {n.address: n for n in nodes}
     asked = by_address[first["members"][0]]
     lost = [by_address[address] for address in second["members"]]
     lost[0].kill()
-    wait_output([asked], ["status"], 0, f"{lost[0].address}", "down", "Cannot lose another node.")
+    wait_status(asked, lost[0].address, "down", "Cannot lose another node.")
     repeated(check_one_lost, asked)
     lost[1].kill()
     repeated(check_both_lost, asked, lost)
-    wait_output(
-        [asked],
-        ["status"],
-        5,
-        "Shard 2 has no quorum",
-        "After a lost shard",
-        "Cannot lose another node.",
-    )
+    texts = ("Shard 2 has no quorum", "After a lost shard", "Cannot lose another node.")
+    wait_status(asked, *texts, code=5)
+
     for node in lost:
         node.start()
-    wait_output([asked], ["status"], 0, "Can lose 1 more node.")
-    wait_for(lambda: sum(s["keys"] or 0 for s in shards(asked)) == KEYS, 30, "all keys to be back")
+    wait_status(asked, "Can lose 1 more node.")
+    wait_keys(asked, KEYS)
 
 
 def wait_settled(node):
-    """Waits until the node reports that no replica is being moved and counts all keys, which takes a moment after an
-    election."""
+    """Waits until the node reports that no replica is being moved and counts all keys, which takes
+    a moment after an election."""
     wait_for(
         lambda: all(s["settled"] and s["replicas_to_fill"] == 0 for s in shards(node))
         and sum(s["keys"] or 0 for s in shards(node)) == KEYS,
@@ -193,18 +264,19 @@ def wait_settled(node):
 
 
 def check_end(node, output, sentence):
-    """Checks the first and last line of the output of `trilith reshard`. On a busy machine, the last line may count a
-    slow node as down."""
+    """Checks the first and last line of the output of `trilith reshard`. On a busy machine, the
+    last line may count a slow node as down."""
     lines = output.splitlines()
-    assert lines[0] == sentence and lines[-1] in (
-        "Can lose 1 more node.",
-        "Cannot lose another node.",
-    ), lines
-    wait_output([node], ["status"], 0, "Can lose 1 more node.")
+    assert lines[0] == sentence, lines
+    assert lines[-1] in ("Can lose 1 more node.", "Cannot lose another node."), lines
+    wait_status(node, "Can lose 1 more node.")
 
 
-def check_reshard(nodes):
-    """Checks the output of `trilith reshard` on a terminal and in a pipe."""
+def sees_all_members(node):
+    return all(member["live"] for member in node.request("GET", "/v1/cluster").json()["members"])
+
+
+def test_reshard_reports_on_a_terminal_and_in_a_pipe(nodes):
     a = nodes[0]
     wait_for(
         lambda: re.match(
@@ -214,10 +286,13 @@ def check_reshard(nodes):
         30,
         "all shards to have a quorum",
     )
-    assert "too_few_members" in trilith(a, "reshard", "3", code=1)
-    assert 'the number of shards must be from 1 to 24, not "x"' in trilith(
-        a, "reshard", "x", code=2
-    )
+    wait_output([a], ["reshard", "3"], 1, "too_few_members")
+    error = trilith(a, "reshard", "x", code=2)
+    assert 'the number of shards must be from 1 to 24, not "x"' in error
+
+    # A reshard omits the members that its node considers down.
+    for node in nodes:
+        wait_for(lambda: sees_all_members(node), 30, "all members to be live", node)
     done, shown = run_on_terminal([program("trilith"), "-e", a.address, "reshard", "1"])
     assert done.returncode == 0, done
     check_end(a, done.stdout.decode(), "The cluster has 1 shard.")
@@ -227,98 +302,3 @@ def check_reshard(nodes):
     assert len(shard["members"]) == 4 and not shard["guests"], shard
     check_end(a, trilith(a, "reshard", "2"), "The cluster has 2 shards.")
     wait_settled(a)
-
-
-def check_unsharded():
-    with Cluster(1) as cluster:
-        node = cluster.nodes[0]
-        assert node.put("stone", "granite").status == 201
-        (shard,) = shards(node)
-        assert (shard["id"], shard["members"], shard["keys"]) == (1, [node.address], 1), shard
-        assert rows(trilith(node, "-o", "table", "shards"))[node.address][:7] == [
-            "1",
-            node.address,
-            "member",
-            "yes",
-            "1",
-            "1",
-            "1",
-        ]
-        assert len(trilith(node, "status").splitlines()) == 1 + 2 + 3, "a row a group"
-        assert (
-            trilith(node, "reshard", "1") == "The cluster has 1 shard.\nCannot lose another node.\n"
-        )
-        assert "export it and import it into a new one (not_sharded, HTTP 409)" in trilith(
-            node, "reshard", "2", code=1
-        )
-
-
-def check_healing():
-    """Checks the output of `trilith status` while a node fails, a node without a zone replaces it, and a disk
-    stalls."""
-    with Cluster(
-        3, ["--shards", "1", "--replace-after", "5s", "--enable-fault-injection"]
-    ).spread_over("a", "b", "c") as cluster:
-        asked, _, victim = cluster.nodes
-        wait_output(
-            [asked],
-            ["status"],
-            0,
-            "Can lose 1 more node.",
-            absent=["limited", "Next step", "Action needed", "no zone"],
-        )
-        victim.kill()
-        wait_output(
-            [asked],
-            ["status"],
-            0,
-            "Action needed: Repair the failed node, or add a node.",
-            "The tolerance is limited by the membership group (group 0) and by shard 1.",
-            absent=["cannot return"],
-        )
-        wait_output([asked], ["members", "pause-replacement", "--for", "1h"], 0)
-        spare = cluster.add(asked).start()
-        wait_output(
-            [asked],
-            ["status"],
-            0,
-            f"{spare.address} has no zone.",
-            "Next step, in 59 min: ",
-            absent=["Action needed"],
-        )
-        wait_output([asked], ["members", "pause-replacement", "--for", "0"], 0)
-        wait_output(
-            [asked],
-            ["status"],
-            0,
-            f"{victim.address} has been replaced. If it will not return",
-            "Can lose 1 more node.",
-        )
-        trilith(spare, "fault", "slowDisk", "4s")
-
-        def shows_slow_disk():
-            asked.put("stone", "granite")
-            return (
-                f"{spare.address} has a slow disk."
-                in run_trilith([asked], "status", text=True).stdout
-            )
-
-        wait_for(shows_slow_disk, 30, "the status to show the slow disk")
-        trilith(spare, "fault", "slowDisk", "0ms")
-
-
-def main():
-    check_unsharded()
-    check_healing()
-    with Cluster(4, options=["--shards", "2"]) as cluster:
-        wait_for(lambda: hears_all_leaders(cluster.nodes[0]), 30, "every tablet to have a leader")
-        write_all(cluster.nodes)
-        first, second = repeated(check_healthy, cluster.nodes)
-        repeated(check_groups, cluster.nodes, second)
-        check_losses(cluster.nodes, first, second)
-        check_reshard(cluster.nodes)
-    print("shards_status: ok")
-
-
-if __name__ == "__main__":
-    main()
