@@ -79,31 +79,31 @@ check-cost:
 
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
-LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify long_keys loop_latency members \
+LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart links log_verify long_keys loop_latency members \
     folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
 long-backup: OPTIONS = --rows 1000000 --only shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
 long-client_python: OPTIONS = --only long faults --rounds 20
 long-clocks: OPTIONS = --seeds 50
-long-crash: OPTIONS = --rounds 100
-long-disk_damage: OPTIONS = --only rounds --rounds 200
-long-failover: OPTIONS = --tries 20
-long-handover: OPTIONS = --tries 20 --rounds 5 --long
+long-crash: OPTIONS = --set rounds=100
+long-disk_damage: OPTIONS = -k random_damage --set rounds=200
+long-failover: OPTIONS = --set tries=20
+long-handover: OPTIONS = --tier all --set tries=20 --set rounds=5
 long-folders: OPTIONS = --keys 10000
 long-hostile: OPTIONS = --seconds 10
-long-large_restart: OPTIONS = --rows 1000000
+long-large_restart: OPTIONS = --set rows=1000000
 long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
 long-log_archive: OPTIONS = --rounds 10 --restores 20 --seconds 20
-long-log_verify: OPTIONS = --entries 1000000 --log-retain 1GiB
+long-log_verify: OPTIONS = --set entries=1000000 --set log_retain=1GiB
 long-long_keys: OPTIONS = --only memory --watches 100000
 long-loop_latency: OPTIONS = --seconds 20
-long-members: OPTIONS = --rounds 5
-long-power_cut: OPTIONS = --cuts 300
-long-repair: OPTIONS = --flips 200
+long-members: OPTIONS = --set rounds=5
+long-power_cut: OPTIONS = -k random_cuts --set cuts=300
+long-repair: OPTIONS = --set flips=200
 long-resharding: OPTIONS = --tier 3
-long-slow_flush: OPTIONS = --seconds 300 --roles follower,leader
-long-snapshot: OPTIONS = --rows 1000000 --kills 10
-long-soak: OPTIONS = --minutes 10
+long-slow_flush: OPTIONS = --tier all --set seconds=300
+long-snapshot: OPTIONS = --set rows=1000000 --set kills=10
+long-soak: OPTIONS = --tier 3 --set minutes=10
 long-tentative: OPTIONS = --rounds 30
 long-transactions: OPTIONS = --only bank --faults 40 --backups 50
 long-undelete: OPTIONS = --keys 50000 --only large_deletion
@@ -140,7 +140,7 @@ check-scale: $(system_test_needs)
 
 # ---- tests that need a special build or a quiet machine ----
 check-crash-points: $(system_test_needs)
-	$(run_system) crash_points
+	$(run_system)crash_points.py --tier 3
 check-timing: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/bench/timing.py $(OPTIONS)
 .PHONY: check-crash-points check-timing

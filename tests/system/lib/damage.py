@@ -63,14 +63,15 @@ def table_dirs(node, group):
 
 
 def flip(node, group, part, chance, keys, place=None):
-    """Flips a bit in the named part of a stored row that has one of the keys. The bit is random unless `place` gives
-    the byte and bit. Returns the key and a description."""
+    """Flips a bit in the named part of a stored row that has one of the keys. The bit is random
+    unless `place` gives the byte and bit. Returns the key and a description."""
     wait_for(
         lambda: len(table_dirs(node, group)) == 1, 10, "the deletion of a replaced table", node
     )
     wanted = {b"r" + key.encode() for key in keys}
     with open(os.path.join(table_dirs(node, group)[0], "data.mdb"), "r+b", buffering=0) as file:
-        node.pause()  # The node is paused, so that no flush reuses pages while the test reads the file.
+        # The node is paused, so that no flush reuses pages while the test reads the file.
+        node.pause()
         try:
             os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
             data = file.read()
@@ -98,20 +99,20 @@ def data_groups(node):
 
 def trilith(code, nodes, *words):
     done = run_trilith(nodes, *words, text=True)
-    assert done.returncode == code, (words, done.returncode, done.stdout, done.stderr)
+    assert done.returncode == code, (words, done.stdout, done.stderr)
     return done.stdout
 
 
 def put_all(cluster, rows):
     def put(key):
         response = cluster.nodes[0].put(key, rows[key], TEXT)
-        assert response.status in (200, 201), response
+        assert response.status in (200, 201)
 
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         list(pool.map(put, rows))
 
 
-def await_equal(cluster):
+def wait_equal(cluster):
     def are_equal():
         states = {
             tuple(

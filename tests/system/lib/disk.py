@@ -1,11 +1,12 @@
 """Disks whose power can be cut: ext4 on a loop device, one for each node.
 
-EXT4_IOC_SHUTDOWN with NOLOGFLUSH stops all input and output of the file system at once; what was not
-flushed is not there after the next mount. The device itself keeps what it was given: a volatile cache
-that loses completed writes is not modelled.
+EXT4_IOC_SHUTDOWN with NOLOGFLUSH stops all input and output of the file system at once; what was
+not flushed is not there after the next mount. The device itself keeps what it was given: a volatile
+cache that loses completed writes is not modelled.
 
-An unmounted file system stays active while another mount namespace has it, so enter() first creates a private
-namespace. When the last process in it ends, the kernel releases the mounts and the loop devices.
+An unmounted file system stays active while another mount namespace has it, so a test needs a
+private namespace, which the need `loop` provides. When the last process in it ends, the kernel
+releases the mounts and the loop devices.
 """
 
 import contextlib
@@ -27,10 +28,11 @@ MAP_LOCKED = 0x2000
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
 MIB = 1024 * 1024
-# The size of a sparse disk image. It must be large, because a node refuses writes below 128 MiB of free space.
+# The size of a sparse disk image. It must be large, because a node refuses writes below 128 MiB of
+# free space.
 IMAGE_BYTES = 512 << 20
-# With these mount options, ext4 flushes only on request. "discard" is omitted, because it would erase blocks freed by
-# an uncommitted journal transaction, which a power cut does not do.
+# With these mount options, ext4 flushes only on request. "discard" is omitted, because it would
+# erase blocks freed by an uncommitted journal transaction, which a power cut does not do.
 OPTIONS = "loop,lazytime,commit=300"
 
 
@@ -41,7 +43,8 @@ def run(*command):
 
 
 def enter():
-    """Moves this process into a private mount namespace, and arranges for SIGTERM when its parent exits."""
+    """Moves this process into a private mount namespace, and arranges for SIGTERM when its parent
+    exits."""
     libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
     if libc.unshare(CLONE_NEWNS) != 0:
@@ -52,9 +55,8 @@ def enter():
 class Disk:
     def __init__(self, image, mount):
         self.image, self.mount_point, self.is_mounted = image, mount, False
-        self.pinned = (
-            {}
-        )  # locked mappings that keep the intact copy of each damaged file in the page cache
+        # Locked mappings that keep the intact copy of each damaged file in the page cache.
+        self.pinned = {}
         os.makedirs(mount, exist_ok=True)
         self.format()
 
@@ -62,16 +64,8 @@ class Disk:
         """Creates and mounts an empty file system."""
         with open(self.image, "wb") as f:
             f.truncate(IMAGE_BYTES)
-        run(
-            "mkfs.ext4",
-            "-q",
-            "-F",
-            "-J",
-            "size=8",
-            "-E",
-            "nodiscard,lazy_itable_init=1",
-            self.image,
-        )
+        options = ["-J", "size=8", "-E", "nodiscard,lazy_itable_init=1"]
+        run("mkfs.ext4", "-q", "-F", *options, self.image)
         self.mount()
 
     def mount(self):
@@ -79,8 +73,8 @@ class Disk:
         self.is_mounted = True
 
     def cut(self):
-        """Simulates a power cut by shutting down the file system. The caller must then kill the processes that use the
-        disk."""
+        """Simulates a power cut by shutting down the file system. The caller must then kill the
+        processes that use the disk."""
         fd = os.open(self.mount_point, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.ioctl(fd, SHUTDOWN, struct.pack("=I", NO_LOG_FLUSH))
@@ -106,10 +100,10 @@ class Disk:
         self.mount()
 
     def overwrite(self, path, offset, change):
-        """Changes a block of a file on the device, without the knowledge of the page cache. `change` gets the block's bytes
-        and the position of `offset` in them, and returns new bytes. Returns False if the file has no block there.
-        The intact copy stays in the cache until the disk is unmounted, also on a machine that evicts idle pages.
-        """
+        """Changes a block of a file on the device, without the knowledge of the page cache.
+        `change` gets the block's bytes and the position of `offset` in them, and returns new bytes.
+        Returns False if the file has no block there. The intact copy stays in the cache until the
+        disk is unmounted, also on a machine that evicts idle pages."""
         block_bytes = os.statvfs(self.mount_point).f_bsize
         with open(path, "rb") as file:
             (block,) = struct.unpack(
@@ -134,9 +128,8 @@ class Image:
     """A separate ext4 file system on a loop device, whose free space a test can control."""
 
     def __init__(self, base, number, size):
-        self.file, self.dir = os.path.join(base, f"image{number}"), os.path.join(
-            base, f"disk{number}"
-        )
+        self.file = os.path.join(base, f"image{number}")
+        self.dir = os.path.join(base, f"disk{number}")
         self.ballast = os.path.join(self.dir, "ballast")
         with open(self.file, "wb") as f:
             f.truncate(size)
@@ -155,7 +148,8 @@ class Image:
             os.posix_fallocate(f.fileno(), 0, size)
 
     def fill_up(self):
-        # The file is unbuffered, because close() would otherwise fail to write the buffer to the full disk.
+        # The file is unbuffered, because close() would otherwise fail to write the buffer to the
+        # full disk.
         with open(self.ballast, "ab", buffering=0) as f:
             try:
                 while True:
@@ -168,10 +162,7 @@ class Image:
 
     def close(self):
         for _ in range(50):
-            if (
-                subprocess.run(["umount", self.dir], capture_output=True, check=False).returncode
-                == 0
-            ):
+            if subprocess.run(["umount", self.dir], capture_output=True).returncode == 0:
                 return
             time.sleep(0.1)
         raise AssertionError(f"{self.dir} is busy")

@@ -1,17 +1,21 @@
 """Clients that share keys, and a check whether their operations are linearizable.
 
-The check needs no search, because every response contains its position. A write returns its revision (ETag), which is
-one more than that of the previous write in the whole data group. An operation that reads, or changes nothing, returns
-the revision of the group at which it was executed (Trilith-Revision), and the revision of the key that it found. So the
-order of the operations is known, and judge() checks it:
+The check needs no search, because every response contains its position. A write returns its
+revision (ETag), which is one more than that of the previous write in the whole data group. An
+operation that reads, or changes nothing, returns the revision of the group at which it was executed
+(Trilith-Revision), and the revision of the key that it found. So the order of the operations is
+known, and judge() checks it:
 
-  - each revision belongs to one write; a value is found at only one revision, and a client wrote it without being refused;
-  - real time: an operation that began after another one had ended comes after it (a write), or not before it (a read);
-  - a read finds the newest write of its key at or before its position; a write with If-Match follows directly after that
-    revision;
-  - a write with an unknown outcome has the position at which it is first seen, after the operations that had ended when it
-    began. If it is never seen, it may have been executed or not. A delete cannot be seen: if a key is absent without a known
-    delete, there must be a delete with an unknown outcome, and each of these explains only one absence.
+  - each revision belongs to one write; a value is found at only one revision, and a client wrote it
+    without being refused;
+  - real time: an operation that began after another one had ended comes after it (a write), or not
+    before it (a read);
+  - a read finds the newest write of its key at or before its position; a write with If-Match
+    follows directly after that revision;
+  - a write with an unknown outcome has the position at which it is first seen, after the operations
+    that had ended when it began. If it is never seen, it may have been executed or not. A delete
+    cannot be seen: if a key is absent without a known delete, there must be a delete with an
+    unknown outcome, and each of these explains only one absence.
 """
 
 import threading
@@ -22,7 +26,7 @@ from dataclasses import dataclass, replace
 
 from lib import load
 from lib.cluster import wait_for
-from lib.load import NOT_SENT, Caller
+from lib.load import NOT_SENT, Caller, read_key
 
 # Keys with the same {tag} are stored in the same Raft group, so their revisions are comparable.
 KEYS = ("{shared}/a", "{shared}/b", "{shared}/c")
@@ -38,18 +42,18 @@ class Operation:
     key: str
     begun: float  # the time at which the request was sent, from time.monotonic()
     ended: float = NEVER  # the time of the response, or NEVER if the outcome is unknown
-    # The outcome is "done", "unmet" (412, or nothing to delete), "refused" (not executed) or "unknown".
+    # The outcome is "done", "unmet" (412, or nothing to delete), "refused" (not executed) or
+    # "unknown".
     outcome: str = "unknown"
     value: str = None  # the value that a put wrote or a get found, or None
     match: int = None  # the revision in the If-Match header of a conditional put
-    revision: int = (
-        0  # the key's revision that the operation wrote or found, or 0 if the key was absent
-    )
+    revision: int = 0  # the key's revision that was written or found, or 0 if the key was absent
     state: int = 0  # the Raft group's revision at which the operation was executed
 
     def __str__(self):
         what = f"{self.kind} {self.key} {self.value or ''} {self.outcome}"
-        return f"[{what} revision {self.revision} at {self.state}, {self.begun:.6f} to {self.ended:.6f}]"
+        times = f"{self.begun:.6f} to {self.ended:.6f}"
+        return f"[{what} revision {self.revision} at {self.state}, {times}]"
 
     @property
     def is_write(self):
@@ -64,13 +68,13 @@ class Operation:
 class Judge:
     def __init__(self, operations):
         self.wrong = []
-        # The operations are copied, because the check assigns revisions to writes with an unknown outcome.
+        # The operations are copied, because the check assigns revisions to writes with an unknown
+        # outcome.
         self.operations = [replace(o) for o in operations if o.outcome != "refused"]
         self.refused = {o.value for o in operations if o.kind == "put" and o.outcome == "refused"}
         self.by_revision = {}
-        self.by_key = defaultdict(
-            list
-        )  # each key's writes whose revision is known, in order of revision
+        # Each key's writes whose revision is known, in order of revision.
+        self.by_key = defaultdict(list)
 
     def judge(self):
         self.place_known()
@@ -114,8 +118,8 @@ class Judge:
                 self.wrong.append(f"found at another revision than it was written: {o} {write}")
 
     def find_floors(self):
-        """Computes, for each operation, the highest revision that any response had reported before the operation
-        began."""
+        """Computes, for each operation, the highest revision that any response had reported before
+        the operation began."""
         self.floors = {}
         ends = iter(sorted((o for o in self.operations if o.ended != NEVER), key=lambda o: o.ended))
         end, floor = next(ends, None), 0
@@ -159,12 +163,11 @@ class Judge:
             self.wrong.append(f"does not follow on If-Match {o.match}: {o} {last}")
 
     def check_absences(self):
-        """Checks that each value that vanished without a known delete is explained by a separate delete with an unknown
-        outcome. Such a delete may take effect at any later time, so it suffices that n of them began before the n-th
-        disappearance."""
-        gone_at = (
-            {}
-        )  # for each put's revision, the earliest revision at which its key was found absent
+        """Checks that each value that vanished without a known delete is explained by a separate
+        delete with an unknown outcome. Such a delete may take effect at any later time, so it
+        suffices that n of them began before the n-th disappearance."""
+        # For each put's revision, the earliest revision at which its key was found absent.
+        gone_at = {}
         for o in self.operations:
             last = self.newest(o.key, o.state) if o.looked and o.revision == 0 else None
             if last and last.kind == "put":
@@ -178,9 +181,8 @@ class Judge:
             gone = sorted((at, r) for r, at in gone_at.items() if self.by_revision[r].key == key)
             for count, (at, revision) in enumerate(gone, 1):
                 if at <= revision or sum(floor < at for floor in deletes) < count:
-                    self.wrong.append(
-                        f"gone at {at}, although no client deleted it: {self.by_revision[revision]}"
-                    )
+                    put = self.by_revision[revision]
+                    self.wrong.append(f"gone at {at}, although no client deleted it: {put}")
                     break
 
 
@@ -252,7 +254,8 @@ class Sharer(Caller):
         while not self.stop_now.wait(self.pause):
             self.operations += 1
             if self.random.random() < 0.3:
-                self.hang_up()  # Reconnect to a random node, to test that switching nodes never returns older data.
+                # Reconnect to a random node, to test that switching nodes never returns older data.
+                self.hang_up()
             key = self.random.choice(KEYS)
             kind = self.random.choices(("get", "put", "swap", "delete"), (40, 25, 25, 10))[0]
             if kind != "swap":
@@ -264,7 +267,8 @@ class Sharer(Caller):
 
 
 class Load(load.Load):
-    """The load of lib/load.py, plus clients that share keys and whose operations are checked for linearizability."""
+    """The load of lib/load.py, plus clients that share keys and whose operations are checked for
+    linearizability."""
 
     def __init__(self, cluster, clients=8, sharers=4, seed=1, pause=0):
         super().__init__(cluster, clients, seed, pause)
@@ -284,7 +288,8 @@ class Load(load.Load):
             sharer.join(30)
 
     def check(self, node=None):
-        """Reads all shared keys through every node, and checks that the recorded operations are linearizable."""
+        """Reads all shared keys through every node, and checks that the recorded operations are
+        linearizable."""
         super().check(node)
         for node in self.cluster.nodes:
             for key in KEYS:
@@ -297,7 +302,7 @@ class Load(load.Load):
 
     def is_read(self, node, key):
         operation = Operation("get", key, time.monotonic())
-        self.history.finish(operation, node.get(key))
+        self.history.finish(operation, read_key(node, key))
         if operation.ended != NEVER:
             self.history.add(operation)
         return operation.ended != NEVER

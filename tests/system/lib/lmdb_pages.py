@@ -8,8 +8,9 @@ LEAF = 2
 
 
 def pages_with(data, pattern):
-    """Returns the offsets of the pages in which an item matches the pattern, including old copies of these pages. LMDB does
-    not clear the free space within a page, so matches there do not count."""
+    """Returns the offsets of the pages in which an item matches the pattern, including old copies
+    of these pages. LMDB does not clear the free space within a page, so matches there do not
+    count."""
 
     def is_in_item(at):
         flags, _, upper = struct.unpack_from("<HHH", data, at - at % PAGE_BYTES + 10)

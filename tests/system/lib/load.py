@@ -1,8 +1,9 @@
 """Clients that write while nodes die, and record enough to detect lost writes afterwards.
 
 Each client owns a set of keys, so that its own record of what was acknowledged is the truth:
-  register/<client>/<i>   puts of rising numbers, without Idempotency-Key
-  list/<client>           keyed appends of unique tokens, repeated under the same key until the outcome is known
+- register/CLIENT/I gets puts of rising numbers, without Idempotency-Key.
+- list/CLIENT gets appends of unique tokens, each repeated with the same Idempotency-Key until its
+  outcome is known.
 """
 
 import http.client
@@ -10,15 +11,34 @@ import random
 import threading
 import time
 
-from lib.cluster import Response, wait_for
+from lib.cluster import Response, is_strict, wait_for
 
 REGISTERS = 5
 NO_RESPONSE = Response(None, {}, b"")
 NOT_SENT = Response(None, {}, b"")
 
 
+def read_key(node, key):
+    """Reads a key. Unless the test is strict, repeats the request while the node is unavailable, so
+    that an election is not mistaken for a lost write."""
+    if is_strict():
+        return node.get(key)
+    responses = []
+
+    def is_read():
+        try:
+            responses.append(node.get(key))
+        except TimeoutError:
+            return False
+        return responses[-1].status not in (429, 503, 504)
+
+    wait_for(is_read, 20, f"{node.address} to read {key}")
+    return responses[-1]
+
+
 class Caller(threading.Thread):
-    """A client thread that uses one node of the cluster, and picks a random node again after each failure."""
+    """A client thread that uses one node of the cluster, and picks a random node again after each
+    failure."""
 
     def __init__(self, cluster, number, seed):
         super().__init__(daemon=True)
@@ -29,8 +49,8 @@ class Caller(threading.Thread):
         self.connection = None
 
     def request(self, method, path, body, headers):
-        """Sends a request. Returns the response, NO_RESPONSE if none arrived, or NOT_SENT if the connection could not
-        be opened."""
+        """Sends a request. Returns the response, NO_RESPONSE if none arrived, or NOT_SENT if the
+        connection could not be opened."""
         try:
             if self.connection is None:
                 node = self.random.choice(list(self.cluster.nodes))
@@ -73,7 +93,8 @@ class Client(Caller):
         self.tried = [0] * REGISTERS  # the highest number that was sent for each key
         self.tokens_acked, self.tokens_tried = [], []
         self.wrong = []  # descriptions of the consistency violations that this client has seen
-        # The time of the client's last acknowledged write, and the longest interval between two such writes.
+        # The time of the client's last acknowledged write, and the longest interval between two
+        # such writes.
         self.acked_at, self.longest_gap = None, 0
 
     def acknowledged(self):
@@ -106,7 +127,8 @@ class Client(Caller):
                 return
 
     def get(self):
-        """Reads a key that only this client writes: a linearizable read returns at least the last acknowledged value."""
+        """Reads a key that only this client writes: a linearizable read returns at least the last
+        acknowledged value."""
         i = self.random.randrange(REGISTERS)
         least = self.acked[i]
         response = self.request("GET", f"/v1/kv/register/{self.number}/{i}", None, {})
@@ -131,20 +153,22 @@ class Client(Caller):
                 time.sleep(self.pause)
 
     def operate(self):
-        # Only one operation in ten is an append, so that the growing values stay below the size limit.
+        # Only one operation in ten is an append, so that the growing values stay below the size
+        # limit.
         self.random.choices((self.put, self.append, self.get), (5, 1, 4))[0]()
 
     def check(self, node):
-        """Reads this client's keys linearizably, and compares their values with its acknowledged writes."""
+        """Reads this client's keys linearizably, and compares their values with its acknowledged
+        writes."""
         for i in range(REGISTERS):
-            response = node.get(f"register/{self.number}/{i}")
+            response = read_key(node, f"register/{self.number}/{i}")
             value = int(response.body) if response.status == 200 else 0
             if not self.acked[i] <= value <= self.tried[i]:
                 self.wrong.append(
                     f"register/{self.number}/{i} at the end: {value}, acked "
                     f"{self.acked[i]}, tried {self.tried[i]}"
                 )
-        response = node.get(f"list/{self.number}")
+        response = read_key(node, f"list/{self.number}")
         text = response.body.decode() if response.status == 200 else ""
         for token in self.tokens_tried:
             count = text.count(token)
@@ -200,7 +224,8 @@ class Load:
             client.join(30)
 
     def check(self, node=None):
-        """Checks that no acknowledged write is lost, by reading through `node` or, by default, the leader."""
+        """Checks that no acknowledged write is lost, by reading through `node` or, by default, the
+        leader."""
         wrong = [w for c in self.clients for w in c.check(node or self.cluster.leader())]
         assert not wrong, "\n".join(wrong[:20])
 

@@ -1,11 +1,8 @@
-"""A cluster whose nodes have disks that can lose power, and the child processes in which such tests run."""
+"""A cluster whose nodes have disks that can lose power. Its tests have the need `loop`."""
 
 import os
-import signal
 import subprocess
-import sys
 import time
-import traceback
 
 from lib import disk
 from lib.cluster import Cluster, program
@@ -14,14 +11,14 @@ OPTIONS = ("--log-retain", "4MiB")
 
 
 class Loss(AssertionError):
-    """The error raised when a power cut has lost acknowledged data or left a node unable to start."""
+    """The error raised when a power cut has lost acknowledged data or left a node unable to
+    start."""
 
 
 class PowerCluster(Cluster):
     """A cluster in which each node has its own disk, whose power can be cut."""
 
-    def __init__(self, count, directory, options=OPTIONS, env=None):
-        os.environ["TRILITH_TEST_DIR"] = directory
+    def __init__(self, count, options=OPTIONS, env=None):
         self.disks, self.cuts = {}, 0
         super().__init__(count, options, env, start=False)
         for node in self.nodes:
@@ -39,7 +36,8 @@ class PowerCluster(Cluster):
         return node
 
     def cut(self, nodes):
-        """Cuts the power of the nodes as simultaneously as possible, and remounts their disks. The nodes stay down."""
+        """Cuts the power of the nodes as simultaneously as possible, and remounts their disks. The
+        nodes stay down."""
         self.cuts += 1
         for node in nodes:
             self.disks[node].cut()
@@ -54,7 +52,8 @@ class PowerCluster(Cluster):
             node.start()
 
     def wait_started(self, timeout=60):
-        """Waits until all nodes are ready. Raises Loss if a node exits instead of recovering from the power cut."""
+        """Waits until all nodes are ready. Raises Loss if a node exits instead of recovering from
+        the power cut."""
         deadline = time.monotonic() + timeout
         while True:
             for node in self.nodes:
@@ -87,45 +86,3 @@ class PowerCluster(Cluster):
             else:
                 d.destroy()
         super().__exit__(kind, value, trace)
-
-
-def end(*_):
-    """Handles a signal by raising SystemExit, so that cleanup code runs, and ignores any further SIGTERM."""
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    sys.exit(143)
-
-
-def fork(function, *args):
-    """Runs the function in a child process that has private mounts and ends with its parent. Returns the child's
-    pid."""
-    sys.stdout.flush()
-    pid = os.fork()
-    if pid > 0:
-        return pid
-    code = 1
-    try:
-        signal.signal(signal.SIGTERM, end)
-        signal.signal(signal.SIGINT, signal.SIG_IGN)
-        disk.enter()
-        function(*args)
-        code = 0
-    except SystemExit as error:
-        code = error.code
-    except BaseException:
-        traceback.print_exc()
-    sys.stdout.flush()
-    sys.stderr.flush()
-    os._exit(code)
-
-
-def end_all(pids):
-    for pid in pids:
-        os.kill(pid, signal.SIGTERM)
-
-
-def alone(function, *args):
-    """Runs the function in a child process, and returns whether it succeeded."""
-    pid = fork(function, *args)
-    signal.signal(signal.SIGTERM, lambda *_: end_all([pid]))
-    signal.signal(signal.SIGINT, lambda *_: end_all([pid]))
-    return os.waitpid(pid, 0)[1] == 0

@@ -1,5 +1,5 @@
-"""Damages a node's Raft log, and checks that the node moves its data into the folder set-aside and rejoins the
-cluster."""
+"""Damages a node's Raft log, and checks that the node moves its data into the folder set-aside and
+rejoins the cluster."""
 
 import glob
 import os
@@ -38,7 +38,8 @@ def read(path):
 
 
 def erase_records(node):
-    """Zeroes the pages of the node's log that hold certain entries, including older copies of those pages."""
+    """Zeroes the pages of the node's log that hold certain entries, including older copies of those
+    pages."""
     with open(path_of(node, "log", "data.mdb"), "r+b") as file:
         places = pages_with(file.read(), MARKER + rb"1\d;")
         assert places, "the values are not in the log"
@@ -54,8 +55,8 @@ def overwrite_head(path):
 
 
 def fail_by_check(node):
-    """Damages the log of a running node, and checks that verifying the log makes the node write the file `damaged` and
-    exit."""
+    """Damages the log of a running node, and checks that verifying the log makes the node write the
+    file `damaged` and exit."""
     # The node is paused, so that it does not reuse a page that the test is about to erase.
     node.process.send_signal(signal.SIGSTOP)
     erase_records(node)
@@ -77,7 +78,6 @@ def heals(cluster, node):
     assert (
         read(path_of(node, "set-aside", "identity")) == identity != read(path_of(node, "identity"))
     )
-    assert not os.path.exists(path_of(node, "damaged")) and not os.path.exists(
-        path_of(node, "set-aside", "lock")
-    )
+    assert not os.path.exists(path_of(node, "damaged"))
+    assert not os.path.exists(path_of(node, "set-aside", "lock"))
     check_keys(node)

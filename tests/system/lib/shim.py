@@ -1,4 +1,5 @@
-"""Accesses the shared memory through which a test controls a node's flushes (sync_shim.so) and clocks (clock_shim.so)."""
+"""Accesses the shared memory through which a test controls a node's flushes (sync_shim.so) and
+clocks (clock_shim.so)."""
 
 import mmap
 import os
@@ -42,6 +43,15 @@ class Shim:
         struct.pack_into("=Q", self.map, 8 * FIELDS.index(name), value)
 
 
+def start_with_shims(cluster):
+    """Starts each node with its own shim in the attribute `shim`, and waits until all are ready."""
+    for node in cluster.nodes:
+        node.shim = Shim(os.path.join(cluster.dir, f"{node.port}.shim"))
+        node.env.update(node.shim.env)
+        node.start()
+    cluster.wait_ready()
+
+
 def failing_splits():
     """Returns the environment of a node whose flushes all have to build a new table."""
     return {
@@ -57,7 +67,8 @@ def read_clocks():
 
 
 class Clock:
-    """Controls the clocks of one node's process through a file that is shared with clock_shim.so."""
+    """Controls the clocks of one node's process through a file that is shared with
+    clock_shim.so."""
 
     def __init__(self, path, shim=None, factor=1, base=None):
         self.factor, self.base = factor, base or read_clocks()

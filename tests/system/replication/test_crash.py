@@ -12,15 +12,15 @@ pytestmark = [pytest.mark.tier(1), pytest.mark.timing("default")]
 
 
 class Settings:
-    rounds = 10
-    nodes = 3
+    rounds = 10  # the number of kills
+    nodes = 3  # the size of the cluster
 
 
 def victims(cluster, chooser):
     kind = chooser.choice(("leader", "leader", "follower", "all"))
     if kind == "all":
         return kind, list(cluster.nodes)
-    leader = cluster.leader()
+    leader = cluster.leader(60)
     if kind == "leader":
         return kind, [leader]
     return kind, [chooser.choice([n for n in cluster.nodes if n is not leader])]
@@ -32,7 +32,7 @@ def test_no_acknowledged_write_is_lost(settings, seed):
     with Cluster(settings.nodes) as cluster, Load(cluster, seed=seed) as load:
         for number in range(settings.rounds):
             before = load.acked
-            wait_for(lambda: load.acked > before + 20, 20, "writes to be acknowledged")
+            wait_for(lambda: load.acked > before + 20, 60, "writes to be acknowledged")
             time.sleep(chooser.uniform(0.05, 0.8))
             kind, nodes = victims(cluster, chooser)
             kinds[kind] += 1
@@ -48,11 +48,11 @@ def test_no_acknowledged_write_is_lost(settings, seed):
             assert not wrong, f"round {number}:\n" + "\n".join(wrong[:20])
         load.stop()
         cluster.wait_ready()
-        load.check()
+        load.check(cluster.leader(60))
         index = cluster.wait_equal()
         operations = sum(c.operations for c in load.clients)
         print(
-            f"crash: {settings.rounds} rounds {kinds}, {operations} operations, {load.acked} writes "
-            f"acknowledged, none lost; all nodes at index {index[0]} with equal digests; "
+            f"crash: {settings.rounds} rounds {kinds}, {operations} operations, {load.acked} "
+            f"writes acknowledged, none lost; all nodes at index {index[0]} with equal digests; "
             f"{load.judged()}"
         )

@@ -1,16 +1,8 @@
-"""Tests a cluster whose nodes address each other by DNS names, while the first name server is down.
+"""Tests nodes that address each other by names.
 
-Runs in namespaces of its own (user, mount, network), with its own resolv.conf, hosts and name servers on
-loopback: the first responds until the test stops it, the second always. A resolver then asks the second one
-after two seconds; the default is five, which would only slow the test down.
-
-- A rolling restart with the first server dead: each node is ready again, and writes go on meanwhile.
-- The command line finds a node by its name, and reports no node as down.
-- `localhost` has an IPv4 and an IPv6 address: HTTP and peers are served on both.
-- Debian's /etc/hosts maps the host's own name to loopback: a node that knows others by its view, or joins one, listens
-  at every address.
-- A start waits for its own name, and for its own address, and says so once.
-- A port that the process may not use: exit code 2, and the message names the options that set a port.
+The tests have their own resolv.conf, hosts and name servers on loopback: the first responds until
+the test stops it, the second always. A resolver then asks the second one after two seconds; the
+default is five, which would only slow the test down.
 """
 
 import http.client
@@ -24,9 +16,13 @@ import threading
 import time
 import types
 
-from lib.cluster import Cluster, run_trilith, wait_for
+import pytest
+
+from lib.cluster import base_directory, run_trilith, wait_for
 from lib.limits import at_most
-from lib.namespaces import enter, run
+from lib.namespaces import run
+
+pytestmark = pytest.mark.private_network
 
 DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")
@@ -35,7 +31,8 @@ READY_S = 30  # A starting node may have to wait for several slow DNS lookups.
 
 
 def set_up(directory):
-    """Enables loopback and mounts private resolver files. The changes disappear with the test's namespaces."""
+    """Enables loopback and mounts private resolver files. The changes disappear with the test's
+    namespaces."""
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     files = {
         "/etc/resolv.conf": "".join(f"nameserver {s}\n" for s in SERVERS)
@@ -51,8 +48,8 @@ def set_up(directory):
 
 
 class NameServer:
-    """A DNS server that resolves every name below DOMAIN to 127.0.0.1. With `is_dead` set, it silently drops queries,
-    like a machine that is down."""
+    """A DNS server that resolves every name below DOMAIN to 127.0.0.1. With `is_dead` set, it
+    silently drops queries, like a machine that is down."""
 
     def __init__(self, address):
         self.is_dead, self.questions = False, 0
@@ -79,6 +76,13 @@ class NameServer:
         return head + question[12:end] + (record if has_address else b"")
 
 
+@pytest.fixture(scope="module", autouse=True)
+def name_servers():
+    """The name servers. Their threads end with the process that runs this file."""
+    set_up(tempfile.mkdtemp(dir=base_directory()))
+    return [NameServer(address) for address in SERVERS]
+
+
 def name_nodes(cluster):
     for i, node in enumerate(cluster.nodes):
         node.address = f"n{i}.{DOMAIN}:{node.port}"
@@ -86,7 +90,8 @@ def name_nodes(cluster):
 
 
 class Writer:
-    """A thread that writes through the running nodes, and records the longest time without a successful write."""
+    """A thread that writes through the running nodes, and records the longest time without a
+    successful write."""
 
     def __init__(self, cluster):
         self.cluster, self.is_stopping, self.written = cluster, False, 0
@@ -114,7 +119,93 @@ class Writer:
         self.longest_s = max(self.longest_s, time.monotonic() - self.last)
 
 
-def command_line(cluster):
+def connects(host, port):
+    try:
+        socket.create_connection((host, port), 1).close()
+        return True
+    except OSError:
+        return False
+
+
+def is_served(host, port):
+    """Returns whether a node responds to HTTP at this address. A successful connect() would only
+    show that the port is bound."""
+    connection = http.client.HTTPConnection(host, port, timeout=30)
+    connection.request("GET", "/livez")
+    return connection.getresponse().status == 200
+
+
+def test_localhost_is_served_on_ipv4_and_ipv6(new_cluster):
+    cluster = new_cluster(2, start=False)
+    for node in cluster.nodes:
+        node.address = f"localhost:{node.port}"
+    cluster.view = ",".join(n.address for n in cluster.nodes)
+    for node in cluster.nodes:
+        node.start()
+    for node in cluster.nodes:
+        wait_for(lambda: connects("127.0.0.1", node.port), 10, "HTTP", node)
+    cluster.wait_ready()
+    for node in cluster.nodes:
+        for host in ("127.0.0.1", "::1"):
+            assert connects(host, node.port + 10000), f"no listener for peers on {host}"
+            assert is_served(host, node.port), f"no HTTP on {host}"
+
+
+@pytest.mark.parametrize("others", ["none", "in_view", "joined"])
+def test_a_name_on_loopback_is_reachable_for_other_nodes(new_cluster, others):
+    """Debian's /etc/hosts maps the host's own name to loopback. A node that knows others by its
+    view, or joins one, listens at every address."""
+    cluster = new_cluster(1, start=False)
+    (node,) = cluster.nodes
+    node.address = f"stone:{node.port}"
+    other = f"192.0.2.1:{node.port}"
+    view = f"{node.address},{other}" if others == "in_view" else node.address
+    addresses = "127.0.1.1:{0}" if others == "none" else "0.0.0.0:{0},[::]:{0}"
+    if others == "joined":
+        node.join = types.SimpleNamespace(address=other)
+    node.start(view=view)
+    line = f"http={addresses.format(node.port)} peers={addresses.format(node.port + 10000)}"
+    wait_for(lambda: line in node.log_text(), 10, line, node)
+    assert connects("::1", node.port) == ("::" in line)
+    assert node.kill(15) == 0
+
+
+def add_name():
+    with open("/etc/hosts", "a") as hosts:
+        hosts.write("127.0.0.1 late\n")
+
+
+def add_address():
+    run("ip", "address", "add", "192.0.2.9/32", "dev", "lo")
+
+
+@pytest.mark.parametrize(
+    "host, add", [("late", add_name), ("192.0.2.9", add_address)], ids=["name", "address"]
+)
+def test_a_start_waits_for_its_host_and_says_so_once(new_cluster, host, add):
+    cluster = new_cluster(1, start=False)
+    (node,) = cluster.nodes
+    node.address = f"{host}:{node.port}"
+    node.start(view=node.address)
+    wait_for(lambda: " event=start_delayed " in node.log_text(), 20, "the start to wait", node)
+    add()
+    wait_for(lambda: " event=ready " in node.log_text(), 20, "the node to be ready", node)
+    reasons = re.findall(" event=start_delayed .*", node.log_text())
+    assert len(reasons) == 1 and host in reasons[0]
+    assert node.kill(15) == 0
+
+
+def test_the_error_for_a_forbidden_port_names_the_option(new_cluster):
+    cluster = new_cluster(1, start=False)
+    (node,) = cluster.nodes
+    node.address, node.wrapper = "127.0.0.1:1", ["setpriv", "--bounding-set=-net_bind_service"]
+    assert node.start(view=node.address).wait() == 2
+    assert "Permission denied" in node.log_text()
+    assert "see --address" in node.log_text()
+    assert not os.path.exists(node.dir)
+
+
+def check_command_line(cluster):
     def run(*args):
         result = run_trilith(cluster.nodes[1:2], *args)
         assert result.returncode == 0, result
@@ -125,134 +216,34 @@ def command_line(cluster):
     assert "down" not in table, table
 
 
-def rolling_restart(first):
-    with Cluster(3, start=False) as cluster:
-        name_nodes(cluster)
-        for node in cluster.nodes:
-            node.start()
-        cluster.wait_ready()
-        first.is_dead = True
-        writer = Writer(cluster)
-        try:
-            for node in cluster.nodes:
-                assert node.kill(15) == 0
-                node.start()
-                cluster.wait_ready([node], READY_S)
-        finally:
-            writer.stop()
-        assert first.questions > 0, "the first name server was asked"
-        assert writer.written > 0
-        # Two nodes stay connected while the third restarts, so no write should have to wait for a DNS lookup.
-        at_most("first name server dead: longest time without a write", writer.longest_s, 5, " s")
-        cluster.wait_equal()
-        command_line(cluster)
-        print(
-            f"dns_names: rolling restart with the first name server dead: {writer.written} writes, at most {writer.longest_s:.2f} s apart"
-        )
-        first.is_dead = False
-
-
-def connects(host, port):
+def test_a_rolling_restart_works_while_the_first_name_server_is_down(
+    new_cluster, name_servers, monkeypatch
+):
+    """Writes continue meanwhile. The command line finds a node by its name, and reports no node as
+    down."""
+    cluster = new_cluster(3, start=False)
+    name_nodes(cluster)
+    for node in cluster.nodes:
+        node.start()
+    cluster.wait_ready()
+    first = name_servers[0]
+    monkeypatch.setattr(first, "is_dead", True)
+    writer = Writer(cluster)
     try:
-        socket.create_connection((host, port), 1).close()
-        return True
-    except OSError:
-        return False
-
-
-def is_served(host, port):
-    """Returns whether a node responds to HTTP at this address. A successful connect() would only show that the port is
-    bound."""
-    connection = http.client.HTTPConnection(host, port, timeout=30)
-    connection.request("GET", "/livez")
-    return connection.getresponse().status == 200
-
-
-def two_families():
-    with Cluster(2, start=False) as cluster:
         for node in cluster.nodes:
-            node.address = f"localhost:{node.port}"
-        cluster.view = ",".join(n.address for n in cluster.nodes)
-        for node in cluster.nodes:
+            assert node.kill(15) == 0
             node.start()
-        for node in cluster.nodes:
-            wait_for(lambda: connects("127.0.0.1", node.port), 10, "HTTP", node)
-        cluster.wait_ready()
-        for node in cluster.nodes:
-            for host in ("127.0.0.1", "::1"):
-                assert connects(host, node.port + 10000), f"no listener for peers on {host}"
-                assert is_served(host, node.port), f"no HTTP on {host}"
-        print("dns_names: localhost: both listeners on both families")
-
-
-def own_name_on_loopback():
-    with Cluster(1, start=False) as cluster:
-        (node,) = cluster.nodes
-        node.address = f"stone:{node.port}"
-        other = f"192.0.2.1:{node.port}"
-        for view, join, addresses in (
-            (node.address, None, "127.0.1.1:{0}"),
-            (f"{node.address},{other}", None, "0.0.0.0:{0},[::]:{0}"),
-            (None, types.SimpleNamespace(address=other), "0.0.0.0:{0},[::]:{0}"),
-        ):
-            node.join = join
-            node.start(view=view)
-            line = f"http={addresses.format(node.port)} peers={addresses.format(node.port + 10000)}"
-            wait_for(lambda line=line: line in node.log_text(), 10, line, node)
-            assert connects("::1", node.port) == ("::" in line)
-            assert node.kill(15) == 0
-            node.empty()
-            os.remove(node.log)
-        print("dns_names: an own name on loopback: all addresses where there are others")
-
-
-def what_comes_later():
-    def add_name():
-        with open("/etc/hosts", "a") as hosts:
-            hosts.write("127.0.0.1 late\n")
-
-    def add_address():
-        run("ip", "address", "add", "192.0.2.9/32", "dev", "lo")
-
-    with Cluster(1, start=False) as cluster:
-        (node,) = cluster.nodes
-        for host, add in (("late", add_name), ("192.0.2.9", add_address)):
-            node.address = f"{host}:{node.port}"
-            node.start(view=node.address)
-            wait_for(
-                lambda: " event=start_delayed " in node.log_text(), 20, "the start to wait", node
-            )
-            add()
-            wait_for(lambda: " event=ready " in node.log_text(), 20, "the node to be ready", node)
-            reasons = re.findall(" event=start_delayed .*", node.log_text())
-            assert len(reasons) == 1 and host in reasons[0], reasons
-            assert node.kill(15) == 0
-            node.empty()
-            os.remove(node.log)
-        print("dns_names: a start waits for its name and its address")
-
-
-def port_that_is_not_permitted():
-    with Cluster(1, start=False) as cluster:
-        (node,) = cluster.nodes
-        node.address, node.wrapper = "127.0.0.1:1", ["setpriv", "--bounding-set=-net_bind_service"]
-        assert node.start(view=node.address).wait() == 2
-        assert (
-            "Permission denied" in node.log_text() and "see --address" in node.log_text()
-        ), node.log_text()
-        assert not os.path.exists(node.dir)
-
-
-def main():
-    enter()
-    with tempfile.TemporaryDirectory(prefix="trilith-names-") as directory:
-        set_up(directory)
-        servers = [NameServer(address) for address in SERVERS]
-        two_families()
-        own_name_on_loopback()
-        what_comes_later()
-        port_that_is_not_permitted()
-        rolling_restart(servers[0])
-
-
-main()
+            cluster.wait_ready([node], READY_S)
+    finally:
+        writer.stop()
+    assert first.questions > 0, "the first name server was asked"
+    assert writer.written > 0
+    # Two nodes stay connected while the third restarts, so no write should have to wait for a DNS
+    # lookup.
+    at_most("first name server dead: longest time without a write", writer.longest_s, 5, " s")
+    cluster.wait_equal()
+    check_command_line(cluster)
+    print(
+        f"dns_names: rolling restart with the first name server dead: {writer.written} writes, at "
+        f"most {writer.longest_s:.2f} s apart"
+    )

@@ -1,19 +1,25 @@
-"""Tests fault injection: broken links, disk faults, pauses and crashes, requested by `trilith fault`, by HTTP and on
-the server's own terminal.
+"""Tests fault injection: broken links, disk faults, pauses and crashes, requested by `trilith
+fault`, by HTTP and on the server's own terminal."""
 
-faults.py [PART...]
-"""
-
-import argparse
 import json
 import os
 import re
 import signal
 import time
 
+import pytest
+
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.limits import at_most
 from lib.terminal import ENABLED, NodeTerminal
+
+pytestmark = pytest.mark.timing("default")
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, options=ENABLED) as cluster:
+        yield cluster
 
 
 def fault(node, *words, code=0):
@@ -34,9 +40,10 @@ def leads(cluster, node):
     return cluster.data_group(node)["role"] == "leader"
 
 
-def partition(cluster):
-    """Breaks the leader's links to both followers. Checks that another node takes over, that the old leader neither
-    acknowledges writes nor raises its term, and that the replicas converge afterwards."""
+def test_a_leader_without_links_is_replaced(cluster):
+    """Breaks the leader's links to both followers. Checks that another node takes over, that the
+    old leader neither acknowledges writes nor raises its term, and that the replicas converge
+    afterwards."""
     old = cluster.leader()
     rest = [n for n in cluster.nodes if n is not old]
     wait_for(lambda: old.put("split", "before").status in (200, 201), 30, "a write")
@@ -53,7 +60,7 @@ def partition(cluster):
     assert old.metrics()["trilith_broken_links"] == 2
     # The isolated leader cannot commit a write.
     response = old.put("split", "minority")
-    assert response.status in (503, 504), response
+    assert response.status in (503, 504)
     wait_for(lambda: any(leads(cluster, n) for n in rest), 30, "another leader")
     wait_for(lambda: not leads(cluster, old), 30, "the old leader to step down")
     cluster.wait_ready(rest)  # Wait until every Raft group has a leader in the majority.
@@ -65,7 +72,7 @@ def partition(cluster):
             "a write of the majority",
         )
         response = old.put("split", f"minority {i}")
-        assert response.status in (503, 504), response
+        assert response.status in (503, 504)
         assert b"majority" not in old.request("GET", "/v1/debug/kv").body
     assert terms(cluster, [old]) == minority, "the term of a minority does not climb"
     majority = terms(cluster, rest)
@@ -77,8 +84,8 @@ def partition(cluster):
     assert old.get("split").body == b"majority 2"
     after = terms(cluster, cluster.nodes)
     print(
-        f"faults: the leader without its links: terms {minority} -> {majority}, after the fix {after}; no write of the "
-        "minority was acknowledged"
+        f"faults: the leader without its links: terms {minority} -> {majority}, after the fix "
+        f"{after}; no write of the minority was acknowledged"
     )
     at_most(
         "a leader's links are fixed: elections",
@@ -87,15 +94,17 @@ def partition(cluster):
     )
 
 
-def refused(cluster):
-    """Checks the errors for unknown commands, unknown nodes and values out of range, and that faults require
-    --enable-fault-injection."""
+def test_invalid_commands_are_refused(cluster):
     node = cluster.nodes[0]
     assert "no other node" in fault(node, "failLink", "1", code=3)
     assert "no other node" in fault(node, "failLink", node.address, code=3)
     assert "Does not exist" in fault(node, "print", "nothing", code=3)
     assert "0 to 5000" in fault(node, "slowDisk", "5001", code=1)
     assert "failLink|fixLink" in fault(node, "breakLink", "1", code=2)
+
+
+def test_faults_need_the_option(cluster):
+    node = cluster.nodes[0]
     node.kill(signal.SIGTERM)
     enabled, cluster.options = cluster.options, []
     node.start()
@@ -109,8 +118,9 @@ def refused(cluster):
     assert "event=fault_injection_enabled" in node.log_text()
 
 
-def disks(cluster):
-    """Checks that an injected slow disk delays writes, and that full disks on all nodes block both puts and deletes."""
+def test_slow_disks_delay_writes_and_full_disks_refuse_them(cluster):
+    """Checks that an injected slow disk delays writes, and that full disks on all nodes block both
+    puts and deletes."""
     for node in cluster.nodes:
         assert "100 ms longer" in fault(node, "slowDisk", "100")
     begin = time.monotonic()
@@ -141,12 +151,11 @@ def disks(cluster):
         20,
         "a write with free space",
     )
-    print("faults: slow and full disks")
 
 
-def process(cluster):
-    """Checks that a paused leader is replaced and returns as a follower, and that an injected crash ends the process
-    with SIGKILL."""
+def test_a_paused_or_crashed_leader_is_replaced(cluster):
+    """Checks that a paused leader is replaced and returns as a follower, and that an injected crash
+    ends the process with SIGKILL."""
     cluster.wait_ready()
     old = cluster.leader()
     rest = [n for n in cluster.nodes if n is not old]
@@ -162,11 +171,11 @@ def process(cluster):
     old.start()
     cluster.wait_ready()
     cluster.wait_equal()
-    print("faults: a leader that paused and one that died were replaced")
 
 
-def terminal(cluster):
-    """Tests the fault commands on the server's own terminal, and that the server keeps running when the input ends."""
+def test_the_terminal_of_a_node_accepts_commands(cluster):
+    """Tests the fault commands on the server's own terminal, and that the server keeps running when
+    the input ends."""
     node, other = cluster.nodes[:2]
     node.kill(signal.SIGTERM)
     typed = NodeTerminal(node)
@@ -194,23 +203,3 @@ def terminal(cluster):
     os.close(typed.fd)
     node.start()
     cluster.wait_ready()
-    print("faults: commands on the terminal")
-
-
-PARTS = (partition, refused, disks, process, terminal)
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("parts", nargs="*", choices=[[], *[p.__name__ for p in PARTS]])
-    args = parser.parse_args()
-    with Cluster(3, options=ENABLED) as cluster:
-        for part in PARTS:
-            if not args.parts or part.__name__ in args.parts:
-                part(cluster)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,9 +1,5 @@
-"""Tests leadership transfers: on request, on SIGTERM, and when the leader's disk hangs.
+"""Tests leadership transfers: on request, on SIGTERM, and when the leader's disk hangs."""
 
-handover.py [--tries N] [--rounds N] [--long] [PART...]
-"""
-
-import argparse
 import http.client
 import json
 import os
@@ -12,17 +8,33 @@ import subprocess
 import threading
 import time
 
+import pytest
+
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_least, at_most
-from lib.shim import Shim
+from lib.shim import start_with_shims
+
+pytestmark = [pytest.mark.timing("default"), pytest.mark.alone]
 
 INTERVAL = 0.005  # seconds between two writes of the open-loop load
 WORKERS = 24
 
 
+class Settings:
+    tries = 5  # the number of planned transfers
+    rounds = 1  # the number of rolling restarts
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, start=False) as cluster:
+        start_with_shims(cluster)
+        yield cluster
+
+
 class OpenLoop:
-    """A load that starts writes at fixed times without waiting for earlier writes, and retries those that were not
-    executed. Latencies count from the scheduled time."""
+    """A load that starts writes at fixed times without waiting for earlier writes, and retries
+    those that were not executed. Latencies count from the scheduled time."""
 
     def __init__(self, cluster, nodes=None):
         self.nodes = nodes or list(cluster.nodes)
@@ -64,8 +76,8 @@ class OpenLoop:
                     self.errors.append(f"write {number}: {error}")
 
     def write(self, connections, number):
-        """Sends one write, retrying only if it was certainly not executed. Returns None, or an error that a client must
-        never receive."""
+        """Sends one write, retrying only if it was certainly not executed. Returns None, or an
+        error that a client must never receive."""
         deadline = time.monotonic() + 8
         at = number
         while time.monotonic() < deadline:
@@ -106,7 +118,8 @@ class OpenLoop:
             print("\n".join(self.late[:5]))
 
     def slowest(self, since, until):
-        """Returns the highest latency in seconds among the writes scheduled between `since` and `until`."""
+        """Returns the highest latency in seconds among the writes scheduled between `since` and
+        `until`."""
         with self.lock:
             return max((took for due, took in self.writes if since <= due <= until), default=0)
 
@@ -128,8 +141,8 @@ def transfer(node, group=1, address=None, dry_run=False):
 
 
 def transferred(node, **what):
-    """Transfers leadership and returns the response. Retries, because a target with a busy disk may not catch up in
-    time."""
+    """Transfers leadership and returns the response. Retries, because a target with a busy disk may
+    not catch up in time."""
     responses = []
 
     def is_done():
@@ -142,12 +155,12 @@ def transferred(node, **what):
     return responses[-1]
 
 
-def requests(cluster, _):
+def test_the_api_and_the_command_line_transfer_leadership(cluster):
     """Checks the responses to leadership transfers through the API and the command line."""
     leader = cluster.leader()
     one, other = cluster.followers()
     r = transfer(one, address=other.address, dry_run=True)
-    assert r.status == 200 and r.json()["changed"] and r.json()["leader"] == other.address, r
+    assert r.status == 200 and r.json()["changed"] and r.json()["leader"] == other.address
     assert cluster.leader() is leader
     r = transferred(one, address=other.address)
     assert r.json()["leader"] == other.address, r.body
@@ -155,14 +168,14 @@ def requests(cluster, _):
         assert r.json()["from"] == leader.address, r.body
     assert cluster.leader() is other
     r = transfer(one, address=other.address)
-    assert r.status == 200 and not r.json()["changed"] and r.json()["leader"] == other.address, r
+    assert r.status == 200 and not r.json()["changed"] and r.json()["leader"] == other.address
     assert transfer(one, group=9).status == 404
     assert transfer(one, address="127.0.0.1:1").status == 409
     assert one.request("GET", "/v1/cluster/leader").status == 405
     leader.pause()
     time.sleep(1)
     r = transfer(one, address=leader.address)
-    assert r.status == 409 and r.json()["error"]["code"] == "target_unreachable", r
+    assert r.status == 409 and r.json()["error"]["code"] == "target_unreachable"
     leader.resume()
     cluster.wait_ready()
 
@@ -178,25 +191,22 @@ def requests(cluster, _):
     r = cli("transfer", other.address, "--dry-run")
     assert r.returncode == 0 and r.stdout.count(f"{other.address} would lead") == 2, r
     r = cli("transfer", other.address)
-    assert (
-        r.returncode == 0
-        and r.stdout.count(f"{other.address} leads, previously " f"{leader.address}.") == 2
-    ), r
+    assert r.returncode == 0, r
+    assert r.stdout.count(f"{other.address} leads, previously {leader.address}.") == 2, r
     r = cli("transfer", "--group", "1", other.address)
     assert r.returncode == 0 and r.stdout == f"Group 1: {other.address} leads already.\n", r
     assert cli("transfer", "127.0.0.1:1").returncode == 1
     assert cli("move").returncode == 2
     r = cli("transfer")
     assert r.returncode == 0 and r.stdout.count("previously " + other.address) == 2, r
-    print("handover: API and command line: done, refused, asked only")
 
 
-def planned(cluster, args):
+def test_transfers_under_load_fail_no_write(cluster, settings):
     """Measures how long leadership transfers delay the writes of an open-loop load."""
     gaps = []
     with OpenLoop(cluster) as load:
         time.sleep(1)
-        for _ in range(args.tries):
+        for _ in range(settings.tries):
             asked = cluster.nodes[len(gaps) % 3]
             since = time.monotonic()
             transferred(asked)
@@ -205,9 +215,10 @@ def planned(cluster, args):
         quiet = load.slowest(load.begin + 0.5, load.begin + 0.9)
     gaps.sort()
     print(
-        f"handover: {args.tries} planned transfers under {1 / INTERVAL:.0f} writes/s: slowest write "
-        f"around each: median {ms(gaps[len(gaps) // 2])}, worst {ms(gaps[-1])} (before any: "
-        f"{ms(quiet)}); {len(load.writes)} writes, {load.refusals} refused and repeated, {len(load.late)} without a result"
+        f"handover: {settings.tries} planned transfers under {1 / INTERVAL:.0f} writes/s: slowest "
+        f"write around each: median {ms(gaps[len(gaps) // 2])}, worst {ms(gaps[-1])} (before any: "
+        f"{ms(quiet)}); {len(load.writes)} writes, {load.refusals} refused and repeated, "
+        f"{len(load.late)} without a result"
     )
     load.check("planned transfers")
     at_most(
@@ -216,8 +227,47 @@ def planned(cluster, args):
     at_most("planned transfers: slowest write", 1000 * gaps[-1], 500, " ms")
 
 
+def test_a_stopping_node_closes_a_connection_cleanly(cluster):
+    """Checks that a stopping node closes a keep-alive connection cleanly: the last request either
+    completes or is refused as not executed."""
+    node = cluster.leader()
+    connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=5)
+
+    def put(i):
+        connection.request("PUT", "/v1/kv/drained", body=str(i))
+        response = connection.getresponse()
+        return response, response.read()
+
+    assert put(0)[0].status in (200, 201)
+    node.process.send_signal(signal.SIGTERM)
+    for i in range(1, 10000):
+        response, body = put(i)
+        is_done = response.status in (200, 201)
+        if not is_done or response.headers["Connection"] == "close":
+            break
+    assert response.headers["Connection"] == "close", (response.status, body)
+    if not is_done:
+        assert response.status == 503 and response.headers["Retry-After"], body
+        assert json.loads(body)["error"] == {
+            "code": "stopping",
+            "message": "this node is stopping",
+            "outcome": "not_executed",
+        }, body
+    connection.close()
+    rest = next(n for n in cluster.nodes if n is not node)
+    value = int(rest.get("drained").body)
+    done = i if is_done else i - 1
+    assert value == done, i
+    assert node.wait() == 0
+    node.start()
+    cluster.wait_ready()
+    last = "the last response" if is_done else "503 not_executed for the next one"
+    print(f"handover: SIGTERM on an open connection: {done} writes done, and {last} closed it")
+
+
 class Clients:
-    """A background load of libtrilith clients and repeated trilith commands, none of which may fail."""
+    """A background load of libtrilith clients and repeated trilith commands, none of which may
+    fail."""
 
     def __init__(self, cluster, count=4):
         self.cluster = cluster
@@ -251,6 +301,12 @@ class Clients:
             self.slowest = max(self.slowest, time.monotonic() - start)
             self.commands += 2
 
+    def kill(self):
+        self.stop_now.set()
+        for client in self.clients:
+            client.kill()
+            client.wait()
+
     def stop(self):
         self.stop_now.set()
         self.thread.join(30)
@@ -265,16 +321,18 @@ class Clients:
         return rounds
 
 
-def rolling(cluster, args):
-    """Restarts each node in turn with SIGTERM, while clients of libtrilith and the command line are running."""
+def test_a_rolling_restart_fails_no_client(cluster, settings, request):
+    """Restarts each node in turn with SIGTERM, while clients of libtrilith and the command line are
+    running."""
     clients = Clients(cluster)
+    request.addfinalizer(clients.kill)
     stops, terms = [], []
-    for _ in range(args.rounds):
+    for _ in range(settings.rounds):
         for node in cluster.nodes:
             time.sleep(0.5)
             led = node.status()["state"] == 2
             start = time.monotonic()
-            assert node.kill(signal.SIGTERM) == 0, node.process.returncode
+            assert node.kill(signal.SIGTERM) == 0
             stops.append(time.monotonic() - start)
             if led:
                 assert "event=leadership_handover " in node.log_text()
@@ -293,50 +351,13 @@ def rolling(cluster, args):
     )
 
 
-def drained(cluster, _):
-    """Checks that a stopping node closes a keep-alive connection cleanly: the last request either completes or is
-    refused as not executed."""
-    node = cluster.leader()
-    connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=5)
-
-    def put(i):
-        connection.request("PUT", "/v1/kv/drained", body=str(i))
-        response = connection.getresponse()
-        return response, response.read()
-
-    assert put(0)[0].status in (200, 201)
-    node.process.send_signal(signal.SIGTERM)
-    for i in range(1, 10000):
-        response, body = put(i)
-        is_done = response.status in (200, 201)
-        if not is_done or response.headers["Connection"] == "close":
-            break
-    assert response.headers["Connection"] == "close", (response.status, body)
-    if not is_done:
-        assert response.status == 503 and response.headers["Retry-After"], (response.status, body)
-        assert json.loads(body)["error"] == {
-            "code": "stopping",
-            "message": "this node is stopping",
-            "outcome": "not_executed",
-        }, body
-    connection.close()
-    rest = next(n for n in cluster.nodes if n is not node)
-    value = int(rest.get("drained").body)
-    done = i if is_done else i - 1
-    assert value == done, (value, i)
-    assert node.wait() == 0
-    node.start()
-    cluster.wait_ready()
-    last = "the last response" if is_done else "503 not_executed for the next one"
-    print(f"handover: SIGTERM on an open connection: {done} writes done, and {last} said to go")
-
-
-def one_stalls(cluster, args):
-    """Checks that another node takes over within 2 s when the leader's flushes hang, and that the stall is reported."""
+def test_a_leader_whose_flushes_hang_is_replaced(cluster):
+    """Checks that another node takes over within 2 s when the leader's flushes hang, and that the
+    stall is reported."""
     leader = cluster.leader()
     rest = [n for n in cluster.nodes if n is not leader]
     term = cluster.data_group(leader)["term"]
-    shim = args.shims[cluster.nodes.index(leader)]
+    shim = leader.shim
     with OpenLoop(cluster, rest) as load:
         time.sleep(0.5)
         shim.set("hold", 1)
@@ -377,13 +398,14 @@ def one_stalls(cluster, args):
     cluster.wait_equal()
     print(
         f"handover: the leader's flushes hang: another leads after {ms(moved)}, slowest write "
-        f"{ms(slowest)}, {len(load.late)} without a result, terms {term} -> {after}; {len(reported)} nodes report the stall"
+        f"{ms(slowest)}, {len(load.late)} without a result, terms {term} -> {after}; "
+        f"{len(reported)} nodes report the stall"
     )
     load.check("the leader's flushes hang")
     at_most("the leader's flushes hang: until another leads", moved, 2, " s")
 
 
-def all_stall(cluster, args):
+def test_a_short_stall_of_all_disks_fails_no_write(cluster):
     """Checks that the leader does not change when the flushes of all nodes hang for 700 ms."""
     cluster.wait_ready()
     leader = cluster.leader()
@@ -391,67 +413,40 @@ def all_stall(cluster, args):
     with OpenLoop(cluster) as load:
         time.sleep(0.5)
         start = time.monotonic()
-        for shim in args.shims:
-            shim.set("hold", 1)
+        for node in cluster.nodes:
+            node.shim.set("hold", 1)
         time.sleep(0.7)
-        for shim in args.shims:
-            shim.set("hold", 0)
+        for node in cluster.nodes:
+            node.shim.set("hold", 0)
         time.sleep(1.5)
     after = [g["term"] for g in leader.request("GET", "/v1/status").json()["groups"]]
     print(
-        f"handover: all flushes hang for 700 ms: terms {terms} -> {after}, {len(load.writes)} writes, "
-        f"{load.refusals} refused, slowest {ms(load.slowest(start - 0.2, start + 1))}"
+        f"handover: all flushes hang for 700 ms: terms {terms} -> {after}, {len(load.writes)} "
+        f"writes, {load.refusals} refused, slowest {ms(load.slowest(start - 0.2, start + 1))}"
     )
     load.check("all flushes hang for 700 ms")
     at_most("all flushes hang for 700 ms: refused writes", load.refusals, 0)
     at_most("all flushes hang for 700 ms: elections", sum(after) - sum(terms), 0)
 
 
-def hangs_for_good(cluster, args):
-    """Checks that a node exits if a log commit never finishes, and that the other nodes keep serving."""
+@pytest.mark.tier(3)
+def test_a_node_exits_if_a_flush_never_ends(cluster):
+    """Checks that a node exits if a log commit never finishes, and that the other nodes keep
+    serving."""
     node = cluster.followers()[0]
-    shim = args.shims[cluster.nodes.index(node)]
+    shim = node.shim
     with OpenLoop(cluster, [n for n in cluster.nodes if n is not node]) as load:
         start = time.monotonic()
         shim.set("hold", 1)
         code = node.wait(60)
         elapsed = time.monotonic() - start
     shim.set("hold", 0)
-    assert code == 4 and elapsed > 20 and "a log commit has not ended" in node.log_text(), (
-        code,
-        elapsed,
-    )
+    assert code == 4 and elapsed > 20 and "a log commit has not ended" in node.log_text(), elapsed
     load.check("a follower's flushes hang for good")
     node.start()
     cluster.wait_ready()
     cluster.wait_equal()
     print(
-        f"handover: a follower's flushes hang for good: exit 4 after {elapsed:.1f} s; {len(load.writes)} "
-        f"writes at the others, slowest {ms(load.slowest(start, start + 40))}"
+        f"handover: a follower's flushes hang for good: exit 4 after {elapsed:.1f} s; "
+        f"{len(load.writes)} writes at the others, slowest {ms(load.slowest(start, start + 40))}"
     )
-
-
-PARTS = (requests, planned, drained, rolling, one_stalls, all_stall)
-LONG_PARTS = (hangs_for_good,)
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tries", type=int, default=5)
-    parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("parts", nargs="*", choices=[[], *[p.__name__ for p in PARTS + LONG_PARTS]])
-    parser.add_argument("--long", action="store_true", help="all parts")
-    args = parser.parse_args()
-    with Cluster(3, start=False) as cluster:
-        args.shims = [Shim(os.path.join(cluster.dir, f"shim{i}")) for i in range(3)]
-        for node, shim in zip(cluster.nodes, args.shims):
-            node.env = shim.env
-            node.start()
-        cluster.wait_ready()
-        for part in PARTS + LONG_PARTS:
-            if part.__name__ in args.parts or not args.parts and (args.long or part in PARTS):
-                part(cluster, args)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,21 +1,23 @@
-"""Tests partitions of five nodes with scripts/lab, on loopback and in network namespaces, which need root.
+"""Tests partitions of five nodes with scripts/lab, on loopback and in network namespaces, which
+need root.
 
-lab.py [--loopback | --namespaces]
-
-The partitions are two nodes against three with the leader on either side, the leader alone, and two pairs that are
-connected only through the fifth node. On a side without a majority no write is acknowledged and the term does not
-change; the majority continues. When the network is healed, the majority keeps its leader, and all nodes become equal.
+The partitions are two nodes against three with the leader on either side, the leader alone, and two
+pairs that are connected only through the fifth node. On a side without a majority no write is
+acknowledged and the term does not change; the majority continues. When the network is healed, the
+majority keeps its leader, and all nodes become equal.
 """
 
-import argparse
 import os
 import subprocess
 import time
 import types
 
-from lib import cluster
-from lib.cluster import ROOT, Cluster, Node, wait_for
+import pytest
+
+from lib.cluster import BUILD, ROOT, Cluster, Node, wait_for
 from lib.limits import at_most
+
+pytestmark = pytest.mark.timing("default")
 
 NAMES = [f"node{i}" for i in range(1, 6)]
 
@@ -24,12 +26,8 @@ class Lab(Cluster):
     """The cluster that scripts/lab runs, accessed through its loopback ports."""
 
     def __init__(self, mode):
-        self.directory = os.path.join(os.path.abspath(cluster.BUILD), "lab-test")
-        self.env = {
-            **os.environ,
-            "TRILITH_BUILD": os.path.abspath(cluster.BUILD),
-            "TRILITH_LAB": self.directory,
-        }
+        self.directory = os.path.join(BUILD, "lab-test")
+        self.env = {**os.environ, "TRILITH_BUILD": BUILD, "TRILITH_LAB": self.directory}
         self.nodes, self.removed, self.mode = [], [], mode
         for i, name in enumerate(NAMES):
             node = Node(types.SimpleNamespace(dir=self.directory, tls=None, headers={}), 8080 + i)
@@ -58,10 +56,7 @@ class Lab(Cluster):
             raise
         return self
 
-    def __exit__(self, kind, value, trace):
-        if kind is not None:
-            for name in NAMES:
-                print(f"--- {name}", *self.run("log", name)[-15:], sep="\n")
+    def __exit__(self, *_):
         self.run("down")
 
     def lead(self, node):
@@ -79,11 +74,38 @@ class Lab(Cluster):
         return node.status()["raft_term"]
 
 
-def partition(lab, leader, *groups):
-    """Partitions the cluster into groups of node numbers, and checks that only the first group, a majority, accepts
-    writes. A node in no group stays connected to all nodes."""
-    leader = lab.nodes[leader - 1]
-    lab.lead(leader)
+MODES = [
+    pytest.param(["--loopback"], id="loopback"),
+    pytest.param([], id="namespaces", marks=pytest.mark.needs("root", "namespaces", "nft")),
+]
+
+
+@pytest.fixture(scope="module", params=MODES)
+def running_lab(request, lab_ports):
+    with Lab(request.param) as lab:
+        yield lab
+
+
+@pytest.fixture
+def lab(running_lab, request):
+    """The shared cluster. After a failure, prints the nodes' logs and ends the partition."""
+    failures = request.session.testsfailed
+    yield running_lab
+    if request.session.testsfailed > failures:
+        for name in NAMES:
+            print(f"--- {name}", *running_lab.run("log", name)[-15:], sep="\n")
+        running_lab.run("reconnect")
+
+
+@pytest.mark.parametrize(
+    "groups",
+    [((3, 4, 5), (1, 2)), ((1, 2, 3), (4, 5)), ((2, 3, 4, 5), (1,))],
+    ids=["leader_in_minority", "leader_in_majority", "leader_alone"],
+)
+def test_only_the_majority_accepts_writes(lab, groups):
+    """Partitions the cluster into groups of node numbers, and checks that only the first group, a
+    majority, accepts writes. Node 1 leads before the partition."""
+    lab.lead(lab.nodes[0])
     sides = [[lab.nodes[i - 1] for i in group] for group in groups]
     majority, rest = sides[0], [n for side in sides[1:] for n in side]
     lab.run("partition", *(" ".join(n.name for n in side) for side in sides))
@@ -97,9 +119,7 @@ def partition(lab, leader, *groups):
     began = time.monotonic()
     for node in rest:
         response = node.put("stone", "slate")
-        assert (
-            response.status == 503 and response.json()["error"]["outcome"] == "not_executed"
-        ), response
+        assert response.status == 503 and response.json()["error"]["outcome"] == "not_executed"
     at_most(
         "no quorum: until a write is refused", (time.monotonic() - began) / len(rest), 1.5, " s"
     )
@@ -114,9 +134,9 @@ def partition(lab, leader, *groups):
         assert node.get("stone").body == b"basalt", node.name
 
 
-def bridge(lab):
-    """Checks that no write is lost when two pairs of nodes are connected only through node 3, which forms a majority
-    with either pair."""
+def test_a_bridge_loses_no_write(lab):
+    """Checks that no write is lost when two pairs of nodes are connected only through node 3, which
+    forms a majority with either pair."""
     lab.lead(lab.nodes[0])
     lab.run("partition", "node1 node2", "node4 node5")
     written = {}
@@ -128,35 +148,4 @@ def bridge(lab):
     lab.wait_equal(60)
     for key, value in written.items():
         assert lab.nodes[4].get(key).body == value, key
-    return len(written)
-
-
-def check(name, mode):
-    with Lab(mode) as lab:
-        partition(lab, 1, (3, 4, 5), (1, 2))
-        partition(lab, 1, (1, 2, 3), (4, 5))
-        partition(lab, 1, (2, 3, 4, 5), (1,))
-        taken = bridge(lab)
-    print(
-        f"lab: {name}: 2|3 with the leader on either side, 1|4, and a bridge over which {taken} of 20 writes went: "
-        "none acknowledged by a minority, none lost, no term climbed",
-        flush=True,
-    )
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    only = parser.add_mutually_exclusive_group()
-    only.add_argument("--loopback", action="store_true", help="on loopback alone")
-    only.add_argument("--namespaces", action="store_true", help="in namespaces alone")
-    args = parser.parse_args()
-    if not args.namespaces:
-        check("on loopback", ["--loopback"])
-    if not args.loopback:
-        check("in namespaces", [])
-
-
-if __name__ == "__main__":
-    main()
+    print(f"lab: {len(written)} of 20 writes were acknowledged over a bridge, none lost")

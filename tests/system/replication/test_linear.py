@@ -2,7 +2,11 @@
 
 from dataclasses import replace
 
+import pytest
+
 from lib.linear import NEVER, Operation, judge
+
+pytestmark = [pytest.mark.tier(1), pytest.mark.timing("default")]
 
 
 def put(value, times, revision=0, **more):
@@ -72,6 +76,7 @@ GOOD = {
     "refused and not seen": [put("a", (0, 1), outcome="refused"), get(None, (2, 3), 0, 1)],
 }
 
+# Each key is a part of the message that its history must cause.
 BAD = {
     "two writes": [put("a", (0, 1), 2), put("b", (0, 1), 2)],
     "what was refused": [put("a", (0, 1), outcome="refused"), get("a", (2, 3), 2, 2)],
@@ -131,17 +136,16 @@ BAD = {
 }
 
 
-def main():
-    for name, history in GOOD.items():
-        wrong = judge(history)
-        assert not wrong, (name, wrong)
-    for part, history in BAD.items():
-        wrong = judge(history)
-        assert len(wrong) == 1 and part in wrong[0], (part, wrong)
-    print(
-        f"linear: {len(GOOD)} good histories pass, each of {len(BAD)} bad ones fails as it should"
-    )
+def as_id(text):
+    return text.replace(",", "").replace(" ", "_")
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("name", GOOD, ids=as_id)
+def test_a_correct_history_is_accepted(name):
+    assert judge(GOOD[name]) == []
+
+
+@pytest.mark.parametrize("reason", BAD, ids=as_id)
+def test_a_wrong_history_is_rejected_for_its_reason(reason):
+    wrong = judge(BAD[reason])
+    assert len(wrong) == 1 and reason in wrong[0]

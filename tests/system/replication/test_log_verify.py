@@ -1,10 +1,7 @@
-"""Tests the log's hash chain: showing entries, and verifying them on all nodes, also after retention has deleted some.
-`trilith inspect` and a starting node must both report the index of an entry with a flipped byte.
+"""Tests the log's hash chain: showing entries, and verifying them on all nodes, also after
+retention has deleted some. `trilith inspect` and a starting node must both report the index of an
+entry with a flipped byte."""
 
-log_verify.py [--entries N] [--log-retain SIZE]
-"""
-
-import argparse
 import json
 import os
 import re
@@ -12,9 +9,26 @@ import subprocess
 import threading
 import time
 import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
+from lib.bench import fill
 from lib.cluster import Cluster, Fake, program, wait_for
 from lib.limits import at_most
+
+
+class Settings:
+    entries = 3000  # the number of writes before the tests
+    log_retain = "1MiB"  # the value of --log-retain
+
+
+@pytest.fixture(scope="module")
+def cluster(settings):
+    with Cluster(3, options=["--log-retain", settings.log_retain]) as cluster:
+        fill(cluster.leader(), settings.entries)
+        cluster.wait_equal()
+        yield cluster
 
 
 def trilith(*args):
@@ -28,24 +42,9 @@ def on(cluster):
     return "-e", ",".join(n.address for n in cluster.nodes if n.running)
 
 
-def fill(node, entries):
-    out = subprocess.check_output(
-        [
-            program("trilith-bench"),
-            "--targets",
-            node.address,
-            "--fill",
-            "--keys",
-            str(entries),
-            "--value-bytes",
-            "256",
-        ]
-    )
-    assert json.loads(out)["ok"] == entries, out
-
-
-def blocks_are_a_chain(cluster):
-    """Checks that each log entry contains the hash of its predecessor, and that two nodes report the same hashes."""
+def test_the_entries_form_a_chain(cluster):
+    """Checks that each log entry contains the hash of its predecessor, and that two nodes report
+    the same hashes."""
     a, b, _ = cluster.nodes
     start = a.request("GET", "/v1/log?limit=1").json()["first"]
     previous, index, hashes = None, start, {}
@@ -62,21 +61,21 @@ def blocks_are_a_chain(cluster):
     a.put("chain/key", "block")
     cluster.wait_equal()
 
-    def is_decided():  # A follower learns slightly later than the leader that an entry is committed.
+    # A follower learns slightly later than the leader that an entry is committed.
+    def is_decided():
         newest = a.request("GET", "/v1/log?limit=1").json()["blocks"][0]
-        assert (
-            newest["operation"]["key"] == "chain/key" and newest["operation"]["value"] == "block"
-        ), newest
+        assert newest["operation"]["key"] == "chain/key", newest
+        assert newest["operation"]["value"] == "block", newest
         return newest["status"] == "decided"
 
     wait_for(is_decided, 5, "the newest block to be decided")
     if start > 1:
         r = a.request("GET", "/v1/log?from=1")
-        assert r.status == 410 and r.json()["error"]["code"] == "compacted", r
+        assert r.status == 410 and r.json()["error"]["code"] == "compacted"
         assert r.json()["error"]["first"] >= start, r
 
 
-def verified_everywhere(cluster):
+def test_all_nodes_agree_during_writes(cluster):
     """Checks that the hash chains of all nodes are intact and equal, while writes continue."""
     stop, latencies = threading.Event(), []
 
@@ -87,28 +86,28 @@ def verified_everywhere(cluster):
             latencies.append(time.monotonic() - began)
             assert r.status in (200, 201), r
 
-    writer = threading.Thread(target=write)
-    writer.start()
-    began = time.monotonic()
-    code, out, err = trilith(*on(cluster), "-o", "json", "log", "verify", "--cluster")
-    spent = time.monotonic() - began
-    stop.set()
-    writer.join()
+    with ThreadPoolExecutor() as pool:
+        writer, began = pool.submit(write), time.monotonic()
+        try:
+            code, out, err = trilith(*on(cluster), "-o", "json", "log", "verify", "--cluster")
+            spent = time.monotonic() - began
+        finally:
+            stop.set()
+        writer.result()
     result = json.loads(out)
-    assert code == 0 and result["agree"], (code, out, err)
+    assert code == 0 and result["agree"], (out, err)
     counts = [node["result"]["count"] for node in result["nodes"]]
     at_most("verification of the chain on three nodes", spent, 30, " s")
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
     assert code == 0 and "are intact and agree up to index" in out, out
     latencies.sort()
     print(
-        f"log_verify: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} writes beside it, "
-        f"p99 {latencies[int(len(latencies) * 0.99)] * 1000:.1f} ms",
-        flush=True,
+        f"log_verify: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} "
+        f"writes beside it, p99 {latencies[int(len(latencies) * 0.99)] * 1000:.1f} ms"
     )
 
 
-def shown_on_the_command_line(cluster):
+def test_the_command_line_shows_entries(cluster):
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "show", "--limit", "5")
     assert code == 0 and len(out.splitlines()) == 6 and "decided" in out, out
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--group", "0", "--from", "1")
@@ -116,7 +115,8 @@ def shown_on_the_command_line(cluster):
     # Ask for more log entries than one response holds, so that `log show` must fetch two pages.
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1500")
     page = json.loads(out)
-    assert code == 0 and [b["index"] for b in page["blocks"]] == list(
+    assert code == 0
+    assert [b["index"] for b in page["blocks"]] == list(
         range(page["last"] - 1499, page["last"] + 1)
     )
     code, out, _ = trilith(
@@ -129,50 +129,46 @@ def shown_on_the_command_line(cluster):
     code, out, _ = trilith(
         *on(cluster), "-o", "table", "log", "verify", "--cluster", "--group", "9"
     )
-    assert code == 3 and out.count("has no group 9.") == 3 and "does not respond" not in out, (
-        code,
-        out,
-    )
+    assert code == 3 and out.count("has no group 9.") == 3 and "does not respond" not in out, out
 
 
-def shown_whatever_bytes_a_key_has(cluster):
-    """Checks that `log show` and `log verify` work when the newest entry has NUL and control characters in its key."""
+def test_keys_with_control_characters_are_shown(cluster):
+    """Checks that `log show` and `log verify` work when the newest entry has NUL and control
+    characters in its key."""
     assert cluster.nodes[0].put("nul/%00/%1B%5B2J", b"a\0b").status == 201
     cluster.wait_equal()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "show", "--limit", "1")
-    assert code == 0 and "nul/./.[2J" in out, (code, out)
+    assert code == 0 and "nul/./.[2J" in out, out
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1")
-    assert code == 0 and json.loads(out)["blocks"][0]["operation"]["value"] == "a\0b", (code, out)
+    assert code == 0 and json.loads(out)["blocks"][0]["operation"]["value"] == "a\0b", out
     cluster.wait_equal()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
-    assert code == 0 and "are intact and agree up to index" in out, (code, out)
+    assert code == 0 and "are intact and agree up to index" in out, out
 
 
-def shown_over_pages_that_are_cut(cluster):
-    """Checks that `trilith log show` prints all requested entries, although a node limits each response to four
-    megabytes."""
+def test_large_entries_are_shown_over_several_pages(cluster):
+    """Checks that `trilith log show` prints all requested entries, although a node limits each
+    response to four megabytes."""
     first = cluster.nodes[0].request("GET", "/v1/log?limit=1").json()["last"] + 1
     for number in range(6):
         assert cluster.nodes[0].put(f"large/{number}", b"x" * (1 << 20)).status == 201
-    cluster.wait_equal()  # Each node shows its own log, so all nodes must first receive the newest entries.
+    # Each node shows its own log, so all nodes must first receive the newest entries.
+    cluster.wait_equal()
     wanted = [str(first + i) for i in range(6)]
     code, out, _ = trilith(
         "-e", cluster.nodes[0].address, "-o", "table", "log", "show", "--limit", "6"
     )
     lines = [line.split()[0] for line in out.splitlines()]
-    assert code == 0 and [i for i in lines if i != "INDEX"] == wanted and len(lines) > 7, (
-        code,
-        out,
-    )
+    assert code == 0 and [i for i in lines if i != "INDEX"] == wanted and len(lines) > 7, out
     code, out, _ = trilith(
         "-e", cluster.nodes[0].address, "-o", "json", "log", "show", "--limit", "6"
     )
-    assert code == 0 and [str(b["index"]) for b in json.loads(out)["blocks"]] == wanted, (code, out)
+    assert code == 0 and [str(b["index"]) for b in json.loads(out)["blocks"]] == wanted, out
 
 
-def a_flipped_byte_is_named(cluster):
-    """Flips a byte in the middle of a stopped node's log, and checks that the index of the damaged entry is
-    reported."""
+def test_the_index_of_a_flipped_byte_is_reported(cluster):
+    """Flips a byte in the middle of a stopped node's log, and checks that the index of the damaged
+    entry is reported. The node stays down, so this is the last test that uses the cluster."""
     victim = cluster.nodes[2]
     marker = b"flipped-by-the-test"
     index = None
@@ -182,7 +178,7 @@ def a_flipped_byte_is_named(cluster):
             index = cluster.leader().request("GET", "/v1/log?limit=1").json()["last"]
     wait_for(lambda: victim.status()["last_applied"] >= index + 149, 10, "the follower to have it")
     code, _, err = trilith("inspect", victim.dir)
-    assert code == 3 and "in use" in err, (code, err)
+    assert code == 3 and "in use" in err, err
     victim.kill()
     code, out, err = trilith("-o", "json", "inspect", victim.dir)
     report = json.loads(out)
@@ -195,35 +191,34 @@ def a_flipped_byte_is_named(cluster):
         data = file.read()
         places = [m.start() for m in re.finditer(marker + b"150;", data)]
         assert places, "the value is not in the log"
-        for (
-            at
-        ) in (
-            places
-        ):  # Every match is damaged, because LMDB may have left an older copy of the page.
+        # Every match is damaged, because LMDB may have left an older copy of the page.
+        for at in places:
             file.seek(at + 3)
             file.write(bytes([data[at + 3] ^ 1]))
     code, out, err = trilith("inspect", victim.dir)
-    assert code == 1, (code, out, err)
+    assert code == 1, (out, err)
     assert f"group 1 index {index}: " in out and "DAMAGED" in err, (out, err)
     damage = json.loads(trilith("-o", "json", "inspect", victim.dir)[1])["damage"]
     assert [(d["group"], d["index"]) for d in damage] == [(1, index)], damage
 
-    # An existing set-aside directory stops the node from moving its damaged data there and rejoining empty.
+    # An existing set-aside directory stops the node from moving its damaged data there and
+    # rejoining empty.
     os.mkdir(os.path.join(victim.dir, "set-aside"))
     logged = len(victim.log_text())
     victim.start()
-    named = rf"event=(start_failed|storage_failed|store_damaged|log_entry_damaged) .*group=1 index={index}\b"
+    events = "start_failed|storage_failed|store_damaged|log_entry_damaged"
+    named = rf"event=({events}) .*group=1 index={index}\b"
     wait_for(lambda: re.search(named, victim.log_text()[logged:]), 10, "the node to name the entry")
     if group["table"]["index"] < index:
         assert victim.wait() == 4
     victim.kill()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
-    assert code == 5 and f"{victim.address} does not respond" in out, (code, out)
+    assert code == 5 and f"{victim.address} does not respond" in out, out
 
 
-def a_differing_node_is_named():
-    """Checks that `log verify --cluster` names a node whose log diverges, and the index. The nodes are fakes, because
-    real logs do not diverge."""
+def test_a_diverging_node_is_reported(request):
+    """Checks that `log verify --cluster` names a node whose log diverges, and the index. The nodes
+    are fakes, because real logs do not diverge."""
     first, last, differs_from = 1000, 9000, 4321
 
     def respond(node, _, path, __):
@@ -253,48 +248,20 @@ def a_differing_node_is_named():
     nodes = [Fake(respond) for _ in range(3)]
     addresses = [n.address for n in nodes]
     for number, node in enumerate(nodes):
+        request.addfinalizer(node.close)
         node.is_wrong, node.extra, node.delay = number == 1, number, 0
     code, out, _ = trilith("-e", addresses[0], "-o", "table", "log", "verify", "--cluster")
-    assert code == 1, (code, out)
+    assert code == 1, out
     assert f"{addresses[1]} differs from the others from index {differs_from} on." in out, out
     result = json.loads(trilith("-e", addresses[0], "-o", "json", "log", "verify", "--cluster")[1])
     assert [n["differs_from"] for n in result["nodes"]] == [None, differs_from, None], result
-    assert not result["agree"] and (result["common_first"], result["common_last"]) == (
-        first,
-        last,
-    ), result
+    assert not result["agree"], result
+    assert (result["common_first"], result["common_last"]) == (first, last), result
     assert sum(len(n.asked) for n in nodes) < 100, "found by bisection"
-    for (
-        node
-    ) in nodes:  # Slow responses imitate a long log, whose verification takes most of the timeout.
+    # Slow responses imitate a long log, whose verification takes most of the timeout.
+    for node in nodes:
         node.delay = 2
     code, out, err = trilith(
         "-e", ",".join(addresses), "--timeout", "3", "-o", "json", "log", "verify"
     )
-    assert code == 0 and json.loads(out)["last"] == last, (code, out, err)
-    for node in nodes:
-        node.close()
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--entries", type=int, default=3000)
-    parser.add_argument("--log-retain", default="1MiB")
-    args = parser.parse_args()
-    a_differing_node_is_named()
-    with Cluster(3, options=["--log-retain", args.log_retain]) as cluster:
-        fill(cluster.leader(), args.entries)
-        for part in (
-            blocks_are_a_chain,
-            verified_everywhere,
-            shown_on_the_command_line,
-            shown_whatever_bytes_a_key_has,
-            shown_over_pages_that_are_cut,
-            a_flipped_byte_is_named,
-        ):
-            part(cluster)
-    print("log_verify: ok")
-
-
-if __name__ == "__main__":
-    main()
+    assert code == 0 and json.loads(out)["last"] == last, (out, err)

@@ -1,19 +1,29 @@
-"""Checks that a follower that was down for longer than the log is retained catches up by a snapshot.
+"""Checks that a follower that was down for longer than the log is retained catches up by a
+snapshot."""
 
-The first part compares the write rate during the transfer with the rate before it. The second sends SIGKILL ten times
-during the transfer, at the receiver and at the sender in turn. Digests are equal at the end.
-
-snapshot.py [--rows N] [--kills N]
-"""
-
-import argparse
 import random
 import re
 import time
 
+import pytest
+
 from lib.bench import Load, fill
 from lib.cluster import Cluster, wait_for
 from lib.limits import at_least
+
+
+class Settings:
+    rows = 100_000  # the number of rows in the snapshot
+    kills = 4  # the number of kills during a transfer
+
+
+@pytest.fixture(scope="module")
+def cluster(settings):
+    # Retain less log than the follower misses, so that it needs a snapshot. During the transfer the
+    # leader keeps up to four times as much, which must hold the concurrent writes.
+    retain = max(settings.rows * 60, 4 << 20)
+    with Cluster(3, options=["--log-retain", str(retain)]) as cluster:
+        yield cluster
 
 
 def status_of(node):
@@ -25,7 +35,8 @@ def commit_of(node):
 
 
 def transfer_of(node):
-    """Returns the status of the data group's snapshot that the node is sending or receiving, or None."""
+    """Returns the status of the data group's snapshot that the node is sending or receiving, or
+    None."""
     try:
         found = [t for t in status_of(node)["transfers"] if t["group"] == 1]
     except OSError:
@@ -52,7 +63,8 @@ def installs_of(node):
 
 
 def compact_past(cluster, away, rows):
-    """Kills the node `away`, and writes until the leader has deleted log entries that the node still needs."""
+    """Kills the node `away`, and writes until the leader has deleted log entries that the node
+    still needs."""
     away.kill()
     leader = cluster.leader()
     needed = commit_of(leader)
@@ -68,7 +80,10 @@ def compact_past(cluster, away, rows):
     wait_for(is_compacted, 30, "the log to be deleted")
 
 
-def show_speed(cluster, away, rows):
+def test_a_follower_catches_up_under_load(cluster, settings):
+    """Also compares the write rate during the transfer with the rates before and after it."""
+    away, rows = cluster.followers()[0], settings.rows
+    compact_past(cluster, away, rows)
     leader = cluster.leader()
     with Load([leader], rows):
         time.sleep(2)
@@ -97,8 +112,7 @@ def show_speed(cluster, away, rows):
         f"snapshot: {rows} rows, {bytes_count >> 20} MiB in {elapsed:.1f} s, ready after "
         f"{caught_up:.1f} s; writes/s before {before:.0f} (two nodes), during {during:.0f}, after "
         f"{after:.0f} (three); log commit p99 us (idle, flushing) before {p99_before}, "
-        f"all in all {p99}; {digest[2]} rows, equal digests",
-        flush=True,
+        f"all in all {p99}; {digest[2]} rows, equal digests"
     )
     at_least(
         "writes/s during a snapshot, of those before and after",
@@ -108,17 +122,20 @@ def show_speed(cluster, away, rows):
     )
 
 
-def kill_during_transfer(cluster, away, rows, kills):
+def test_a_transfer_survives_kills_of_receiver_and_sender(cluster, settings, seed):
+    away, rows = cluster.followers()[0], settings.rows
+    chance = random.Random(seed)
     compact_past(cluster, away, rows)
     away.start()
     killed = {"receiver": 0, "sender": 0}
     with Load([n for n in cluster.nodes if n is not away], rows):
-        for i in range(kills):
+        for i in range(settings.kills):
             leader = cluster.leader(30)
-            least = random.random() * 0.6
+            least = chance.random() * 0.6
 
             def is_under_way():
-                # If the snapshot transfer finished before a poll could observe it, force another transfer.
+                # If the snapshot transfer finished before a poll could observe it, force another
+                # transfer.
                 if installs_of(away) > 0:
                     compact_past(cluster, away, rows)
                     away.start()
@@ -129,7 +146,7 @@ def kill_during_transfer(cluster, away, rows, kills):
             victim = away if i % 2 == 0 else leader
             killed["receiver" if victim is away else "sender"] += 1
             victim.kill()
-            time.sleep(random.random() * 0.5)
+            time.sleep(chance.random() * 0.5)
             victim.start()
         wait_for(lambda: installs_of(away) > 0, 600, "the snapshot to be installed", away)
     cluster.wait_ready(timeout=120)
@@ -139,26 +156,8 @@ def kill_during_transfer(cluster, away, rows, kills):
     )
     begun = sum(len(re.findall("event=snapshot_send_begin", n.log_text())) for n in cluster.nodes)
     print(
-        f"snapshot: arrived after {killed['receiver']} kills of the receiver and {killed['sender']} "
-        f"of the sender; {begun} cut, {resumes} resumed; {digest[2]} rows, equal digests"
+        f"snapshot: arrived after {killed['receiver']} kills of the receiver and "
+        f"{killed['sender']} of the sender; {begun} cut, {resumes} resumed; {digest[2]} rows, "
+        "equal digests"
     )
     assert digest[2] >= rows
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rows", type=int, default=100000)
-    parser.add_argument("--kills", type=int, default=4)
-    args = parser.parse_args()
-    # Retain less log than the follower misses, so that it needs a snapshot. During the transfer the leader keeps up to
-    # four times as much, which must hold the concurrent writes.
-    retain = max(args.rows * 60, 4 << 20)
-    with Cluster(3, options=["--log-retain", str(retain)]) as cluster:
-        away = cluster.followers()[0]
-        compact_past(cluster, away, args.rows)
-        show_speed(cluster, away, args.rows)
-        kill_during_transfer(cluster, away, args.rows, args.kills)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,19 +1,6 @@
-"""Damages the disks of running nodes below the page cache: each node has ext4 on an image, and the test writes to the image.
+"""Damages the disks of running nodes below the page cache: each node has ext4 on an image, and the
+tests write to the image."""
 
-disk_damage.py [--rounds N] [--seed N] [--only PART]
-
-hidden  damages a different row, a log entry and a meta page on each of three disks; a scrub repairs them before a reboot
-alone   does the same on a single node
-stale   replaces a leaf of the leader's table by its previous version, as after a lost write
-age     checks that the age of the last scrub survives a restart
-rounds  damages random blocks of the tables and logs of all nodes, between kills, reboots and disk replacements
-
-`rounds` scrubs after each round. It assumes that, between two scrubs, at most one node loses the cached copy of a damaged
-block, by a reboot or with its disk, and that the file systems' own metadata stays intact. It acts as the supervisor that
-restarts a node, and as the operator who deletes the folder set-aside.
-"""
-
-import argparse
 import collections
 import contextlib
 import glob
@@ -25,11 +12,12 @@ import signal
 import subprocess
 import time
 
+import pytest
+
 from lib import disk
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.damage import (
     NO_RESPONSE,
-    await_equal,
     check_rows,
     put_all,
     read_tree,
@@ -37,11 +25,23 @@ from lib.damage import (
     status_of,
     table_dirs,
     trilith,
+    wait_equal,
 )
 from lib.lmdb_pages import PAGE_BYTES
 from lib.load import Client, Load
 
+pytestmark = pytest.mark.needs("loop")
+
 META_MAGIC_AT = 16
+
+
+class Settings:
+    rounds = 4  # the number of rounds of random damage
+
+
+@pytest.fixture
+def chance(seed):
+    return random.Random(seed)
 
 
 # ---- nodes on disks of their own ----
@@ -49,8 +49,8 @@ META_MAGIC_AT = 16
 
 @contextlib.contextmanager
 def cluster_on_disks(count, chance, *options):
-    """Yields a running cluster whose nodes each have a disk image in `disk`, and the test rows flushed to those
-    disks."""
+    """Yields a running cluster whose nodes each have a disk image in `disk`, and the test rows
+    flushed to those disks."""
     rows = {f"cold/{n:05}": chance.randbytes(3000 if n % 20 == 0 else 60).hex() for n in range(600)}
     with Cluster(count, options, start=False) as cluster, contextlib.ExitStack() as stack:
         for node in cluster.nodes:
@@ -60,7 +60,7 @@ def cluster_on_disks(count, chance, *options):
             node.start()
         cluster.wait_ready()
         put_all(cluster, rows)
-        await_equal(cluster)
+        wait_equal(cluster)
         trilith(0, cluster.nodes, "defrag")  # Defragmenting flushes all rows to the table files.
         for node in cluster.nodes:
             wait_for(
@@ -99,7 +99,10 @@ def find_row(data, key):
 # ---- test cases ----
 
 
-def hidden(count, chance):
+@pytest.mark.parametrize("count", [3, 1], ids=["three_nodes", "one_node"])
+def test_a_scrub_rewrites_damaged_pages_from_the_cache(chance, count):
+    """Damages a different row, a log entry and a meta page on each disk. A scrub repairs them
+    before a reboot."""
     with cluster_on_disks(count, chance) as (cluster, rows):
         for node, key in zip(cluster.nodes, chance.sample(sorted(rows), count)):
             table, log = table_file(node), os.path.join(node.dir, "log", "data.mdb")
@@ -112,9 +115,8 @@ def hidden(count, chance):
             while (at := data.find(rows["cold/00301"].encode(), at + 1)) > 0:
                 assert node.disk.overwrite(log, at, flip_bit(0))
         results = json.loads(trilith(1, cluster.nodes, "-o", "json", "scrub"))
-        assert [(r["pages_rewritten"] >= 3, r["found"]) for r in results] == [
-            (True, 0)
-        ] * count, results
+        outcomes = [(r["pages_rewritten"] >= 3, r["found"]) for r in results]
+        assert outcomes == [(True, 0)] * count, results
         assert trilith(0, cluster.nodes, "scrub").count("no damage") == count
         reboot(cluster.nodes)
         cluster.wait_ready()
@@ -124,31 +126,29 @@ def hidden(count, chance):
         for node in cluster.nodes:
             status = status_of(node)
             assert (status["tables_damaged"], status["logs_damaged"]) == (0, 0), status
-    print(
-        f"disk_damage: a scrub rewrites damaged pages of tables and logs on {count} of {count} disks"
-    )
 
 
-def stale(args, chance):
+def test_an_outdated_leaf_is_never_served(chance):
+    """Replaces a leaf of the leader's table by its previous version, as after a lost write."""
     with cluster_on_disks(3, chance) as (cluster, rows):
         leader, key = cluster.leader(), "cold/00301"
         old_tag, old_value = leader.get(key).headers["ETag"], rows[key]
         rows[key] = old_value[::-1]
         before = read(table_file(leader))
         assert leader.put(key, rows[key], {"Content-Type": "text/plain"}).status == 200
-        await_equal(cluster)
+        wait_equal(cluster)
         for node in cluster.nodes:
             assert node.kill(signal.SIGTERM) == 0  # A clean stop makes the node flush its table.
         old_at, new_at = (
             find_row(data, key).at // PAGE_BYTES * PAGE_BYTES
             for data in (before, read(table_file(leader)))
         )
-        old_leaf = (new_at // PAGE_BYTES).to_bytes(8, "little") + before[
-            old_at + 8 : old_at + PAGE_BYTES
-        ]
+        page_number = (new_at // PAGE_BYTES).to_bytes(8, "little")
+        old_leaf = page_number + before[old_at + 8 : old_at + PAGE_BYTES]
         with open(table_file(leader), "r+b") as file:
             os.pwrite(file.fileno(), old_leaf, new_at)
-        # The healthy nodes get a longer election timeout, which favors the election of the damaged node.
+        # The healthy nodes get a longer election timeout, which favors the election of the damaged
+        # node.
         for node in cluster.nodes:
             node.start(() if node is leader else ("--election-timeout", "2s"))
 
@@ -162,37 +162,37 @@ def stale(args, chance):
 
         wait_for(responds, 30, "a read", leader)
         assert leader.put(key, "lost update", {"If-Match": old_tag}).status == 412
-        await_equal(cluster)
+        wait_equal(cluster)
         assert status_of(leader)["tables_repaired"] == 1
         check_rows(leader, rows)
-    print("disk_damage: a node finds an outdated leaf when it starts, and serves nothing from it")
 
 
-def age(args, chance):
-    with Cluster(1, ["--scrub-interval", "16s"]) as cluster:
-        node, day_s = cluster.nodes[0], 86400
-        trilith(0, [node], "scrub")
-        for options in (["--scrub-interval", "0s"], []):
-            assert node.kill(signal.SIGTERM) == 0
-            os.utime(os.path.join(node.dir, "scrubbed"), (time.time() - day_s,) * 2)
-            node.start(options)
-            cluster.wait_ready()
-            if options:
-                assert day_s <= status_of(node)["scrub"]["age_s"] < 2 * day_s
-        wait_for(lambda: status_of(node)["scrub"]["completed"] > 0, 10, "an overdue scrub", node)
-        assert status_of(node)["scrub"]["age_s"] < day_s
-    print("disk_damage: the age of the last scrub survives a restart")
+def test_the_age_of_the_last_scrub_survives_a_restart(new_cluster):
+    cluster = new_cluster(1, ["--scrub-interval", "16s"])
+    node, day_s = cluster.nodes[0], 86400
+    trilith(0, [node], "scrub")
+    for options in (["--scrub-interval", "0s"], []):
+        assert node.kill(signal.SIGTERM) == 0
+        os.utime(os.path.join(node.dir, "scrubbed"), (time.time() - day_s,) * 2)
+        node.start(options)
+        cluster.wait_ready()
+        if options:
+            assert day_s <= status_of(node)["scrub"]["age_s"] < 2 * day_s
+    wait_for(lambda: status_of(node)["scrub"]["completed"] > 0, 10, "an overdue scrub", node)
+    assert status_of(node)["scrub"]["age_s"] < day_s
 
 
 def damage_block(node, chance):
-    """Damages a random block in the node's log or tables, and returns a description of the damage."""
+    """Damages a random block in the node's log or tables, and returns a description of the
+    damage."""
     changes = {
         "zeros": lambda block, at: bytes(len(block)),
         "garbage": lambda block, at: chance.randbytes(len(block)),
         "a bit": flip_bit(chance.randrange(8)),
     }
     kind = chance.choice(sorted(changes))
-    node.pause()  # Pause the node, so that it cannot delete a file while the test is damaging that file.
+    # Pause the node, so that it cannot delete a file while the test is damaging that file.
+    node.pause()
     try:
         os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         pattern = chance.choice(("log", "log", "kv.[1-9]*", "kv.[1-9]*", "kv.0.*"))
@@ -209,7 +209,8 @@ def damage_block(node, chance):
 
 
 def recover(cluster, counts):
-    """Restarts the nodes that exit with a storage error, until a scrub finds no damage on any node."""
+    """Restarts the nodes that exit with a storage error, until a scrub finds no damage on any
+    node."""
 
     def is_clean():
         for node in cluster.nodes:
@@ -256,22 +257,33 @@ def play_round(cluster, chance, counts):
     recover(cluster, counts)
 
 
-def rounds(args, chance):
+def test_random_damage_loses_no_write(settings, seed, chance):
+    """Damages random blocks of the tables and logs of all nodes, between kills, reboots and disk
+    replacements, and scrubs after each round.
+
+    The test assumes that, between two scrubs, at most one node loses the cached copy of a damaged
+    block, by a reboot or with its disk, and that the file systems' own metadata stays intact. It
+    acts as the supervisor that restarts a node, and as the operator who deletes the folder
+    set-aside.
+    """
     counts = collections.Counter()
     options = ("--log-retain", "4MiB", "--start-timeout", "2s")
     with cluster_on_disks(3, chance, *options) as (cluster, rows):
         loads = []
-        for number in range(args.rounds):
+        for number in range(settings.rounds):
             load, steps = Load(cluster, 0), []
-            # Keys are named after their client, so fresh client numbers keep the test's rounds independent.
-            load.clients = [Client(cluster, 2 * number + i, args.seed) for i in range(2)]
+            # Keys are named after their client, so fresh client numbers keep the test's rounds
+            # independent.
+            load.clients = [Client(cluster, 2 * number + i, seed) for i in range(2)]
             loads.append(load)
             try:
                 with load:
                     for step in play_round(cluster, chance, counts):
                         steps.append(step)
-                await_equal(cluster)
-                for checked in loads if number + 1 == args.rounds else (load, chance.choice(loads)):
+                wait_equal(cluster)
+                for checked in (
+                    loads if number + 1 == settings.rounds else (load, chance.choice(loads))
+                ):
                     checked.check()
                 for node in cluster.nodes:
                     check_rows(node, rows)
@@ -288,34 +300,7 @@ def rounds(args, chance):
             ):
                 counts[f"event={event}"] += node.log_text().count(f"event={event} ")
     print(
-        f"disk_damage: {args.rounds} rounds lose none of {sum(load.acked for load in loads)} acknowledged writes: "
+        f"disk_damage: {settings.rounds} rounds lose none of "
+        f"{sum(load.acked for load in loads)} acknowledged writes: "
         + ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
     )
-
-
-PARTS = {
-    "hidden": lambda args, chance: hidden(3, chance),
-    "alone": lambda args, chance: hidden(1, chance),
-    "stale": stale,
-    "age": age,
-    "rounds": rounds,
-}
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--rounds", type=int, default=4)
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    parser.add_argument("--only", choices=PARTS)
-    args = parser.parse_args()
-    disk.enter()
-    print(f"disk_damage: --seed {args.seed}", flush=True)
-    for name, part in PARTS.items():
-        if args.only in (None, name):
-            part(args, random.Random(args.seed))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,13 +1,10 @@
 """Checks that clients cannot fill the disks of three nodes so far that deletions are refused.
 
-full_disk.py [--mib SIZE] [--shards | --no-shards] [--old TRILITHD] [CASE...]
-
-Each case fills the volumes until 507, deletes some keys, and lets 32 clients write until nothing more is accepted. Then all
-nodes are killed and restarted. Every acknowledged write must be there, and deletions and a defrag must return the space.
-With --old, that program runs until the restart, and may use up the reserve; the case fails if it uses the last block.
+Each case fills the volumes until 507, deletes some keys, and lets 32 clients write until nothing
+more is accepted. Then all nodes are killed and restarted. Every acknowledged write must be there,
+and deletions and a defrag must return the space.
 """
 
-import argparse
 import collections
 import contextlib
 import itertools
@@ -17,9 +14,12 @@ import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import disk
+import pytest
+
 from lib.cluster import program, run_trilith, wait_for
 from lib.disk import MIB, cluster_on_images
+
+pytestmark = pytest.mark.needs("loop")
 
 CLIENTS = 32
 FILLER = os.urandom(MIB).hex()
@@ -28,9 +28,8 @@ Case = collections.namedtuple(
     "Case", "first_bytes deletes later_bytes overwrites options", defaults=[False, ()]
 )
 CASES = {
-    "scattered": Case(
-        3000, True, 500_000
-    ),  # The free pages are not adjacent, so the large values cannot use them.
+    # The free pages are not adjacent, so the large values cannot use them.
+    "scattered": Case(3000, True, 500_000),
     "few_keys": Case(30_000, True, 500_000),
     "two_pages": Case(3000, True, 4200),
     "largest": Case(100_000, True, 2_000_000, options=("--max-value-size", "2MiB")),
@@ -41,12 +40,19 @@ CASES = {
 }
 
 
+class Settings:
+    mib = 700  # the size of each disk
+    # A trilithd that runs until the restart. It may use up the reserve, but not the last block.
+    old = ""
+
+
 def value_of(key, size):
     return key + FILLER[: size - len(key)]
 
 
 def in_parallel(cluster, work, items):
-    """Calls work(send, item) in all clients. A client ends when `work` returns False, or no item is left."""
+    """Calls work(send, item) in all clients. A client ends when `work` returns False, or no item is
+    left."""
     items = iter(items)
 
     def client(number):
@@ -71,7 +77,8 @@ def in_parallel(cluster, work, items):
 
 
 def fill(cluster, sizes, keys, size):
-    """Writes until each client has got 507. Records the acknowledged writes in `sizes`, and returns their number."""
+    """Writes until each client has got 507. Records the acknowledged writes in `sizes`, and returns
+    their number."""
     written = []
 
     def put(send, key):
@@ -119,24 +126,30 @@ def restart(cluster, path):
     cluster.wait_ready()
 
 
-def run(name, shards, args):
+def variants():
+    """Yields each case without and with shards. The second tier has time for only one of them."""
+    for name, kind in itertools.product(CASES, ("plain", "shards")):
+        tier = pytest.mark.tier(2 if (name, kind) == ("few_keys", "plain") else 3)
+        yield pytest.param(name, kind == "shards", id=f"{name}-{kind}", marks=tier)
+
+
+@pytest.mark.parametrize("name, shards", list(variants()))
+def test_deletions_return_the_space(settings, name, shards):
     case = CASES[name]
-    with cluster_on_images(args.mib * MIB, *case.options, *["--shards", "1"] * shards) as (
-        cluster,
-        images,
-    ):
+    options = [*case.options, *["--shards", "1"] * shards]
+    with cluster_on_images(settings.mib * MIB, *options) as (cluster, images):
         sizes = {}
 
         def report(step):
             free = [image.free() // MIB for image in images]
             print(
-                f"full_disk: {name}{', shards' * shards}: {step}: {len(sizes)} keys, {free} MiB free",
-                flush=True,
+                f"full_disk: {name}{', shards' * shards}: {step}: {len(sizes)} keys, {free} MiB "
+                "free"
             )
             return min(free)
 
-        if args.old:
-            restart(cluster, args.old)
+        if settings.old:
+            restart(cluster, settings.old)
         keys = map("k{:07}".format, itertools.count())
         fill(cluster, sizes, keys, case.first_bytes)
         report("filled")
@@ -144,11 +157,12 @@ def run(name, shards, args):
             delete_every_third(cluster, sizes)
             cluster.wait_flushed()
 
-        # Writes are refused while earlier ones may still need the space, so the first 507 is not the end.
+        # Writes are refused while earlier ones may still need the space, so the first 507 is not
+        # the end.
         later = iter(sorted(sizes)) if case.overwrites else keys
         while fill(cluster, sizes, later, case.later_bytes) > 0:
             cluster.wait_flushed()
-        assert report("filled again") >= 32 or args.old, "new data has used the last reserve"
+        assert report("filled again") >= 32 or settings.old, "new data has used the last reserve"
 
         restart(cluster, program("trilithd"))
         check_values(cluster, sizes)
@@ -174,20 +188,3 @@ def run(name, shards, args):
             "writes",
         )
         report("defragmented")
-
-
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--mib", type=int, default=700)
-    parser.add_argument("--shards", action=argparse.BooleanOptionalAction)
-    parser.add_argument("--old")
-    parser.add_argument("cases", nargs="*", default=list(CASES))
-    args = parser.parse_args()
-    disk.enter()
-    for name in args.cases:
-        for shards in (False, True) if args.shards is None else (args.shards,):
-            run(name, shards, args)
-
-
-if __name__ == "__main__":
-    main()

@@ -6,18 +6,33 @@ import struct
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from lib.cluster import ROOT, Cluster, program
 
-# The beginning of a file of LMDB 1.0: page number, transaction id, padding, flags, bounds, magic number, format version.
+pytestmark = pytest.mark.needs("cc")
+
+# The beginning of a file of LMDB 1.0: page number, transaction id, padding, flags, bounds, magic
+# number, format version.
 NEWER_META = struct.pack("=QQHHIII", 0, 0, 0, 8, 0, 0xBEEFC0DE, 3)
 
 
-def pretend(cluster, *version):
+@pytest.fixture(scope="module")
+def cluster():
+    """A cluster whose only node has one key, and is stopped."""
+    with Cluster(1) as cluster:
+        [node] = cluster.nodes
+        assert node.put("stone", "granite").status == 201
+        assert node.kill(signal.SIGTERM) == 0
+        yield cluster
+
+
+def with_version(cluster, version):
     """Returns an environment in which the loaded LMDB reports this version."""
     library = os.path.join(cluster.dir, "version.so")
     source = (
         'char *mdb_version(int *a, int *b, int *c) { *a = %d; *b = %d; *c = %d; return ""; }'
-        % version
+        % tuple(map(int, version.split(".")))
     )
     subprocess.run(
         ["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=source, text=True, check=True
@@ -46,9 +61,10 @@ def expect_refused(cluster, commands, code, text, env):
         assert files() == before, words
 
 
-def check_configure(cluster):
-    """Runs configure on links to the sources, because it refuses a source directory that is configured already."""
-    source = Path(cluster.dir, "source")
+def test_configure_refuses_a_newer_header(tmp_path):
+    """Runs configure on links to the sources, because it refuses a source directory that is
+    configured already."""
+    source = tmp_path / "source"
     source.mkdir()
     for path in Path(ROOT).iterdir():
         if not path.name.startswith(("config.", "conftest", "confdefs")):
@@ -59,61 +75,56 @@ def check_configure(cluster):
     )
     done = subprocess.run(
         [source / "configure", f"LMDB_CFLAGS=-I{source}"],
-        cwd=cluster.dir,
+        cwd=tmp_path,
         capture_output=True,
         text=True,
     )
     assert done.returncode == 1 and "LMDB 1.0" in done.stderr, done
 
 
-def main():
-    with Cluster(1) as cluster:
-        [node] = cluster.nodes
-        assert node.put("stone", "granite").status == 201
-        assert node.kill(signal.SIGTERM) == 0
-        new = os.path.join(cluster.dir, "new")
-        server = ["trilithd", "--address", node.address, "--data-dir"]
-        readers = [
-            [*server, node.dir],
-            ["trilith", "inspect", node.dir],
-            ["trilith", "backup", "--dir", node.dir, new],
-            ["trilith", "backup", "--dir", node.dir, "--salvage", new],
-        ]
-        others = [
-            [*server, new],
-            [*server, new, "--check-config"],
-            ["trilith", "archive", "replay", cluster.dir, "latest", new],
-        ]
-        for version in (1, 0, 1), (0, 9, 90):
-            expect_refused(
-                cluster,
-                readers + others,
-                2,
-                "is LMDB %d.%d.%d" % version,
-                pretend(cluster, *version),
-            )
-
-        # The marker would make a node rebuild its log, or set its store aside.
-        Path(node.dir, "damaged").touch()
-        for name in "log", "kv.0.0", "kv.1.0":
-            with open(os.path.join(node.dir, name, "data.mdb"), "r+b") as file:
-                intact = os.pread(file.fileno(), len(NEWER_META), 0)
-                os.pwrite(file.fileno(), NEWER_META, 0)
-                expect_refused(cluster, readers, 3, "written by LMDB 1.0", {})
-                os.pwrite(file.fileno(), intact, 0)
-        Path(node.dir, "damaged").unlink()
-
-        # A later release of 0.9 is accepted, and the verbs of a client work with any library.
-        node.start(env=pretend(cluster, 0, 9, 36))
-        cluster.wait_ready()
-        value = subprocess.check_output(
-            [program("trilith"), "-e", node.address, "get", "stone"],
-            env={**os.environ, **pretend(cluster, 1, 0, 1)},
-        )
-        assert value.strip() == b"granite", value
-        check_configure(cluster)
-    print("lmdb_version: LMDB 1.0 and its files are refused, and no file is changed")
+def readers(node):
+    """Returns the commands that open the node's data directory."""
+    new = os.path.join(node.cluster.dir, "new")
+    return [
+        ["trilithd", "--address", node.address, "--data-dir", node.dir],
+        ["trilith", "inspect", node.dir],
+        ["trilith", "backup", "--dir", node.dir, new],
+        ["trilith", "backup", "--dir", node.dir, "--salvage", new],
+    ]
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("version", ["1.0.1", "0.9.90"])
+def test_the_programs_refuse_a_newer_library(cluster, version):
+    [node] = cluster.nodes
+    new = os.path.join(cluster.dir, "new")
+    server = ["trilithd", "--address", node.address, "--data-dir", new]
+    replay = ["trilith", "archive", "replay", cluster.dir, "latest", new]
+    commands = [*readers(node), server, [*server, "--check-config"], replay]
+    expect_refused(cluster, commands, 2, f"is LMDB {version}", with_version(cluster, version))
+
+
+@pytest.mark.parametrize("name", ["log", "kv.0.0", "kv.1.0"])
+def test_the_programs_refuse_a_newer_file(cluster, name):
+    [node] = cluster.nodes
+    # The marker would make a node rebuild its log, or set its store aside.
+    Path(node.dir, "damaged").touch()
+    with open(os.path.join(node.dir, name, "data.mdb"), "r+b") as file:
+        intact = os.pread(file.fileno(), len(NEWER_META), 0)
+        os.pwrite(file.fileno(), NEWER_META, 0)
+        try:
+            expect_refused(cluster, readers(node), 3, "written by LMDB 1.0", {})
+        finally:
+            os.pwrite(file.fileno(), intact, 0)
+            Path(node.dir, "damaged").unlink()
+
+
+def test_a_node_accepts_a_later_0_9_and_a_client_any_version(cluster):
+    [node] = cluster.nodes
+    node.start(env=with_version(cluster, "0.9.36"))
+    cluster.wait_ready()
+    value = subprocess.check_output(
+        [program("trilith"), "-e", node.address, "get", "stone"],
+        env={**os.environ, **with_version(cluster, "1.0.1")},
+    )
+    node.kill()
+    assert value.strip() == b"granite"

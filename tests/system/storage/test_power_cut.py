@@ -1,42 +1,48 @@
 """Tests power cuts under load: the disks of one node, several or all lose what was not flushed. No
 acknowledged write may be lost, and a node must be able to start from whatever a cut leaves.
 
-The test runs a series of clusters, several at a time. Each loses power during its bootstrap and then under load,
-while followers catch up by snapshots and members are added and removed. Clients outside know what was
-acknowledged (lib/load.py, lib/linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
-values of 1 MiB, which also make the tables be flushed and the log be deleted all the time.
+The main test runs three series of clusters. Each cluster loses power during its bootstrap and then
+under load, while followers catch up by snapshots and members are added and removed. Clients outside
+know what was acknowledged (lib/load.py, lib/linear.py): puts, appends with Idempotency-Key,
+conditional puts, deletes, and values of 1 MiB, which also make the tables be flushed and the log be
+deleted all the time.
 
-The clusters of every third worker have tablets, so that the cuts meet the shared tail of the log and its draining.
+The clusters of the third series have tablets, so that the cuts meet the shared tail of the log and
+its draining.
 
-A failure names its cluster as W.L (worker and sequence number). --seed S --life W.L repeats that cluster's plan.
-
-power_cut.py [--cuts N] [--seed S] [--workers N] [--life W.L]
-power_cut.py --expect-loss 40|41      omits the flush of the table (40) or log (41), and expects a loss (sync_shim.c)
-power_cut.py --cache                  checks that a page that is only in the cache is not treated as durable
+The output of a failure has the number of its cluster. `--seed S --set cluster=N` repeats the plan
+of that cluster.
 """
 
-import argparse
 import http.client
-import json
 import os
 import random
 import signal
-import sys
 import threading
 import time
 
+import pytest
+
 from lib import linear
-from lib.cluster import base_directory, program, wait_for
-from lib.load import Client
-from lib.power_cut import OPTIONS, Loss, PowerCluster, alone, end_all, fork
+from lib.cluster import program, wait_for
+from lib.load import Client, read_key
+from lib.power_cut import OPTIONS, Loss, PowerCluster
 from lib.shards import replicas
 from lib.shim import Shim
 
-LIFE_CUTS = 30  # the approximate number of power cuts for each cluster
+pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("loop")]
+
+CLUSTER_CUTS = 30  # the approximate number of power cuts for each cluster
+SERIES = ("first", "second", "tablets")
 LARGE_KEYS = 16
 LARGE_BYTES = 1 << 20
 # For each power-cut scenario: its relative frequency, and the number of power cuts that it makes.
 KINDS = {"one": (10, 1), "all": (4, 1), "two": (2, 1), "snapshot": (3, 2), "member": (2, 2)}
+
+
+class Settings:
+    cuts = 20  # the number of power cuts in all series together
+    cluster = -1  # if not negative, the number of the only cluster of each series that runs
 
 
 # ---- clients that write during the power cuts ----
@@ -47,7 +53,8 @@ def large_body(number):
 
 
 class LargeClient(Client):
-    """A client that writes large, increasingly numbered values to its own keys, and sometimes deletes a key."""
+    """A client that writes large, increasingly numbered values to its own keys, and sometimes
+    deletes a key."""
 
     def __init__(self, cluster, number, seed):
         super().__init__(cluster, number, seed)
@@ -82,7 +89,7 @@ class LargeClient(Client):
 
     def check(self, node):
         for i in range(LARGE_KEYS):
-            response = node.get(self.key(i))
+            response = read_key(node, self.key(i))
             if response.status == 404:
                 is_valid = self.acked[i] == 0 or max(self.deletes[i], default=0) >= self.acked[i]
                 found = "absent"
@@ -103,7 +110,8 @@ class LargeClient(Client):
 
 
 class HeldSharer(linear.Sharer):
-    """A client that records its operations for the linearizability check, and can be paused between them."""
+    """A client that records its operations for the linearizability check, and can be paused between
+    them."""
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -144,7 +152,8 @@ class Load(linear.Load):
                 raise AssertionError(f"client {client.number} has had no response for 30 s")
 
     def check_held(self):
-        """Pauses the clients, checks that all acknowledged writes are present, and resumes. Requires a quorum."""
+        """Pauses the clients, checks that all acknowledged writes are present, and resumes.
+        Requires a quorum."""
         self.hold()
         self.wait_held()
         self.check_clients()
@@ -153,7 +162,10 @@ class Load(linear.Load):
     def check_clients(self):
         for client in self.clients:
             leader = self.cluster.leader(30)
-            client.check(leader)
+            try:
+                client.check(leader)
+            except AssertionError as error:  # A key that stays unreadable is lost too.
+                raise Loss(str(error)) from None
         self.raise_wrong()
 
     def raise_wrong(self):
@@ -190,10 +202,10 @@ def range_of(node):
 # ---- the sequence of power cuts for one cluster ----
 
 
-def plan_of(life, cuts, kinds):
-    """Returns one cluster's sequence of power-cut scenarios, derived from the seed `life`. Each is a name, and random
-    numbers in [0, 1) that select nodes and delays."""
-    chooser = random.Random(life)
+def plan_of(seed, cuts, kinds):
+    """Returns one cluster's sequence of power-cut scenarios, derived from the seed. Each is a name,
+    and random numbers in [0, 1) that select nodes and delays."""
+    chooser = random.Random(seed)
 
     def step(kind):
         return kind, [chooser.random() for _ in range(8)]
@@ -207,7 +219,9 @@ def plan_of(life, cuts, kinds):
     return steps
 
 
-class Life:
+class Scenarios:
+    """Executes power-cut scenarios on one cluster, and counts them."""
+
     def __init__(self, cluster, load):
         self.cluster, self.load = cluster, load
         self.counts = dict.fromkeys((*KINDS, "bootstrap"), 0)
@@ -220,8 +234,8 @@ class Life:
         self.cluster.cut(nodes)
 
     def victims(self, kind, pick):
-        """Returns the nodes that lose power in the given scenario. Unless all nodes do, the leader is included half of
-        the time."""
+        """Returns the nodes that lose power in the given scenario. Unless all nodes do, the leader
+        is included half of the time."""
         nodes = list(self.cluster.nodes)
         if kind == "all":
             return nodes
@@ -268,7 +282,8 @@ class Life:
             self.check_last()
 
     def write_last(self):
-        """Pauses the load and makes one final write, so that no later flush can hide a missing flush of that write."""
+        """Pauses the load and makes one final write, so that no later flush can hide a missing
+        flush of that write."""
         leader = self.cluster.leader(30)
         self.load.hold()
         self.load.wait_held()
@@ -277,20 +292,21 @@ class Life:
         self.is_last_acked = response.status in (200, 201)
 
     def check_last(self):
-        response = self.cluster.leader(30).get("last")
+        response = read_key(self.cluster.leader(30), "last")
         if self.is_last_acked and response.body != str(self.last).encode():
             raise Loss(
                 f"the last write before the cut, acknowledged: {self.last}, found {response}"
             )
 
     def snapshot(self, at):
-        """Stops a follower until the log lacks entries that it needs; then cuts the power of a node while the
-        follower gets a snapshot."""
+        """Stops a follower until the log lacks entries that it needs; then cuts the power of a node
+        while the follower gets a snapshot."""
         away = self.cluster.followers()[int(at[0] * 2)]
         last = range_of(away)[1]
         self.cut("snapshot", [away])
         rest = [n for n in self.cluster.nodes if n is not away]
-        # The nodes are restarted to flush their tables, because only flushed entries are deleted from the log.
+        # The nodes are restarted to flush their tables, because only flushed entries are deleted
+        # from the log.
         for node in rest:
             wait_for(lambda: range_of(node)[1] > last + 8, 60, "writes")
             node.kill(signal.SIGTERM)
@@ -313,8 +329,8 @@ class Life:
         self.settle(True)
 
     def wait_members(self):
-        """Waits for a membership change to finish. Pauses the load if necessary, because its writes can make a new
-        member's snapshots obsolete."""
+        """Waits for a membership change to finish. Pauses the load if necessary, because its writes
+        can make a new member's snapshots obsolete."""
         try:
             self.cluster.wait_members(self.cluster.nodes, 20)
         except AssertionError:
@@ -326,19 +342,19 @@ class Life:
         """Adds a member and removes one, and cuts the power of a node during each change."""
         cluster = self.cluster
         cluster.add_on_disk(cluster.leader(30)).start()
-        self.cut_on_the_way(at[:3])
+        self.cut_during_change(at[:3])
         self.wait_members()
         gone = cluster.nodes[int(at[3] * len(cluster.nodes))]
         cluster.drop(gone)
         asked = Remover(cluster, gone)
-        self.cut_on_the_way(at[4:7])
+        self.cut_during_change(at[4:7])
         wait_for(asked.is_done, 60, f"{gone.address} to be removed")
         wait_for(lambda: not gone.running, 60, f"{gone.address} to end")
         self.wait_members()
         cluster.disks.pop(gone).destroy()
         self.settle(True)
 
-    def cut_on_the_way(self, at):
+    def cut_during_change(self, at):
         time.sleep(at[0] * 0.8)
         nodes = self.cluster.nodes
         chosen = nodes if at[1] > 0.8 else [nodes[int(at[2] * len(nodes))]]
@@ -381,7 +397,8 @@ class Life:
 
 
 class Remover:
-    """Repeats the request to remove a member until it succeeds, because the contacted node may lose power."""
+    """Repeats the request to remove a member until it succeeds, because the contacted node may lose
+    power."""
 
     def __init__(self, cluster, gone):
         self.cluster, self.gone = cluster, gone
@@ -400,128 +417,91 @@ class Remover:
         return False
 
 
-def live(seed, name, cuts, directory):
+def run_cluster(seed, cuts, has_tablets):
     """Runs one cluster through its planned power cuts, and returns statistics of the run."""
-    life_seed = f"{seed}.{name}"
-    has_tablets = int(name.split(".")[0]) % 3 == 2
-    plan = plan_of(life_seed, cuts, ["one", "all", "two"] if has_tablets else list(KINDS))
-    with PowerCluster(
-        3, directory, OPTIONS + (("--shards", "1") if has_tablets else ())
-    ) as cluster:
-        load = Load(cluster, random.Random(life_seed).randrange(1 << 30))
-        life = Life(cluster, load)
-        try:
-            life.run(plan)
-        finally:
-            load.stop()
+    plan = plan_of(seed, cuts, ["one", "all", "two"] if has_tablets else list(KINDS))
+    with PowerCluster(3, OPTIONS + (("--shards", "1") if has_tablets else ())) as cluster:
+        load = Load(cluster, random.Random(seed).randrange(1 << 30))
+        scenarios = Scenarios(cluster, load)
+        scenarios.run(plan)
         return {
             "cuts": cluster.cuts,
             "acked": load.acked_count,
-            "counts": life.counts,
-            "nodes": life.nodes_cut,
-            "transfers": life.transfers_cut,
+            "counts": scenarios.counts,
+            "nodes": scenarios.nodes_cut,
+            "transfers": scenarios.transfers_cut,
         }
 
 
-# ---- running several clusters in worker processes ----
+# ---- series of clusters ----
 
 
-def work(seed, worker, cuts, directory, out):
-    """Runs one cluster after another until `cuts` power cuts are done, and writes each result to the descriptor
-    `out`."""
-    done, number = 0, 0
-    while done < cuts:
-        name = f"{worker}.{number}"
-        result = live(seed, name, min(LIFE_CUTS, cuts - done), directory)
-        os.write(out, (json.dumps(result) + "\n").encode())
-        done += result["cuts"]
-        number += 1
-
-
-def run_workers(args, directory):
-    shares = [
-        args.cuts * (i + 1) // args.workers - args.cuts * i // args.workers
-        for i in range(args.workers)
-    ]
-    running, outputs = [], {}
-    signal.signal(signal.SIGTERM, lambda *_: end_all(running))
-    signal.signal(signal.SIGINT, lambda *_: end_all(running))
-    for worker, share in enumerate(shares):
-        read_end, write_end = os.pipe()
-        pid = fork(work, args.seed, worker, share, directory, write_end)
-        os.close(write_end)
-        running.append(pid)
-        outputs[pid] = os.fdopen(read_end)
-    lives, failed = [], 0
-    while running:
-        pid, status = os.wait()
-        running.remove(pid)
-        lives += [json.loads(line) for line in outputs[pid]]
-        if status != 0:
-            failed += 1
-            end_all(running)
-    return lives, failed
-
-
-def summary(lives):
-    counts = {}
-    for life in lives:
-        for kind, count in life["counts"].items():
-            counts[kind] = counts.get(kind, 0) + count
-    total = {
-        name: sum(life[name] for life in lives) for name in ("cuts", "acked", "nodes", "transfers")
-    }
-    return (
-        f"{total['cuts']} power cuts of {total['nodes']} nodes in {len(lives)} clusters ({counts}; "
-        f"{total['transfers']} while a snapshot was on its way), {total['acked']} writes acknowledged"
+def summary(results):
+    counts = {kind: sum(r["counts"][kind] for r in results) for kind in (*KINDS, "bootstrap")}
+    cuts, acked, nodes, transfers = (
+        sum(r[name] for r in results) for name in ("cuts", "acked", "nodes", "transfers")
     )
+    return (
+        f"{cuts} power cuts of {nodes} nodes in {len(results)} clusters ({counts}; "
+        f"{transfers} during the transfer of a snapshot), {acked} writes acknowledged"
+    )
+
+
+@pytest.mark.parametrize("series", range(len(SERIES)), ids=SERIES)
+def test_random_cuts_lose_no_write(settings, seed, series):
+    def run_number(number, cuts):
+        print(f"cluster {number}")
+        return run_cluster(f"{seed}.{series}.{number}", cuts, SERIES[series] == "tablets")
+
+    results = []
+    if settings.cluster >= 0:
+        results.append(run_number(settings.cluster, CLUSTER_CUTS))
+    else:
+        left = (settings.cuts + series) // len(SERIES)
+        while left > 0:
+            results.append(run_number(len(results), min(CLUSTER_CUTS, left)))
+            left -= results[-1]["cuts"]
+    print(f"power_cut: {summary(results)}, none lost")
 
 
 # ---- checking that the test detects missing flushes ----
 
 
-def expect_loss(number, seed, directory):
-    """Disables one kind of flush, and cuts the power of all nodes until the test detects the resulting data loss."""
+@pytest.mark.parametrize("number", [40, 41], ids=["table", "log"])
+def test_a_missing_flush_is_detected(seed, number):
+    """Disables one kind of flush, and cuts the power of all nodes until the test detects the
+    resulting data loss."""
     env = {
         "LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
         "TL_SHIM_PLANT": str(number),
     }
-    with PowerCluster(3, directory, env=env) as cluster:
+    with PowerCluster(3, env=env) as cluster:
         cluster.start_all(cluster.nodes)
         cluster.wait_started()
         load = Load(cluster, seed)
-        life = Life(cluster, load)
-        try:
-            with load:
-                for _ in range(5):
-                    life.progress()
-                    wait_for(
-                        lambda: all(
-                            n.metrics()["trilith_flushes_total"] > 0 for n in cluster.nodes
-                        ),
-                        60,
-                        "a flush of every table",
-                    )
-                    life.plain("all", [0.0] * 8)
-        except Loss as loss:
-            print(
-                f"power_cut: planted bug {number} seen at cut {cluster.cuts}: "
-                + str(loss).splitlines()[0][:160]
-            )
-            return
-        finally:
-            load.stop()
-    raise AssertionError(f"planted bug {number} was not seen in {cluster.cuts} power cuts")
+        scenarios = Scenarios(cluster, load)
+        with pytest.raises(Loss) as loss, load:
+            for _ in range(5):
+                scenarios.progress()
+                wait_for(
+                    lambda: all(n.metrics()["trilith_flushes_total"] > 0 for n in cluster.nodes),
+                    60,
+                    "a flush of every table",
+                )
+                scenarios.plain("all", [0.0] * 8)
+        reason = str(loss.value).splitlines()[0][:160]
+        print(f"power_cut: planted bug {number} seen at cut {cluster.cuts}: {reason}")
 
 
 # ---- data that is only in the page cache ----
 
 
-def in_cache_only(directory):
-    """Checks that a restarted follower does not trust a log page that a failed flush left only in the page cache. After
-    the follower acknowledges the entry, it loses power and the leader loses its disk."""
-    with PowerCluster(3, directory) as cluster:
-        leader, follower = None, None
+@pytest.mark.needs("disk")
+def test_a_page_in_the_cache_does_not_count_as_durable():
+    """Checks that a restarted follower does not trust a log page that a failed flush left only in
+    the page cache. After the follower acknowledges the entry, it loses power and the leader loses
+    its disk."""
+    with PowerCluster(3) as cluster:
         cluster.start_all(cluster.nodes)
         cluster.wait_started()
         leader = cluster.leader()
@@ -536,12 +516,12 @@ def in_cache_only(directory):
         responses = []
         writer = threading.Thread(target=lambda: responses.append(leader.put("key", "1")))
         writer.start()
-        assert follower.wait(10) == -signal.SIGKILL, follower.process.returncode
+        assert follower.wait(10) == -signal.SIGKILL
         shim.set("lose", 0)
         before = shim.get("commits")
         follower.start(env=shim.env)
-        # The pending write commits once the restarted follower acknowledges the log entry that it found only in its
-        # page cache.
+        # The pending write commits once the restarted follower acknowledges the log entry that it
+        # found only in its page cache.
         writer.join()
         commits = shim.get("commits") - before
         cluster.cut([leader, follower])
@@ -557,30 +537,3 @@ def in_cache_only(directory):
             f"power_cut: a meta page whose flush had failed was on the disk before a write was "
             f"acknowledged by it ({commits} commits later); not lost"
         )
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--cuts", type=int, default=20)
-    parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--workers", type=int, default=3)
-    parser.add_argument("--life")
-    parser.add_argument("--expect-loss", type=int, choices=(40, 41))
-    parser.add_argument("--cache", action="store_true")
-    args = parser.parse_args()
-    directory = base_directory()
-    print(f"power_cut: seed {args.seed}, images in {directory}", flush=True)
-    began = time.monotonic()
-    if args.cache:
-        sys.exit(0 if alone(in_cache_only, directory) else 1)
-    if args.expect_loss:
-        sys.exit(0 if alone(expect_loss, args.expect_loss, args.seed, directory) else 1)
-    if args.life:
-        sys.exit(0 if alone(lambda: print(live(args.seed, args.life, LIFE_CUTS, directory))) else 1)
-    lives, failed = run_workers(args, directory)
-    assert failed == 0, f"{failed} workers failed: seed {args.seed}"
-    print(f"power_cut: {summary(lives)}, none lost; {time.monotonic() - began:.0f} s")
-
-
-if __name__ == "__main__":
-    main()

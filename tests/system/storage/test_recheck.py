@@ -1,13 +1,6 @@
-"""Checks that a table returns to service after an error or a crash of LMDB, and never after evidence of damage.
+"""Checks that a table returns to service after an error or a crash of LMDB, and never after
+evidence of damage."""
 
-recheck.py [--old PROGRAM] [CASE...]
-
---old names a trilithd that treats a failed page split as damage. That program then stops the cluster of the case `upgrade`;
-otherwise its empty markers are imitated. Several cases run at the same time, because each of them mostly waits.
-"""
-
-import argparse
-import concurrent.futures
 import contextlib
 import glob
 import os
@@ -16,15 +9,20 @@ import signal
 
 from lib.backups import TABLE, change, flush, kill_all
 from lib.cluster import Cluster, program, wait_for
-from lib.damage import NO_RESPONSE, await_equal, data_groups, flip, put_all, read_tree, table_dirs
+from lib.damage import NO_RESPONSE, data_groups, flip, put_all, read_tree, table_dirs, wait_equal
 from lib.shim import Shim
 
 UNKNOWN, ITEM, CHECK, ERROR, CRASH = range(5)  # the lengths of a table's marker
 FLUSHED = {chr(ord("A") + n): "v" * 1500 for n in range(20)}
 LOGGED = {f"logged/{n}": "v" for n in range(20)}
-UNSPLITTABLE = {
-    f"{n:02}".ljust(242, "x"): "v" * 1500 for n in range(20)
-}  # LMDB cannot insert these after FLUSHED
+# LMDB cannot insert these after FLUSHED.
+UNSPLITTABLE = {f"{n:02}".ljust(242, "x"): "v" * 1500 for n in range(20)}
+
+
+class Settings:
+    # A trilithd that treats a failed page split as damage, and thus stops the cluster before the
+    # upgrade. Without it, the test imitates its empty markers.
+    old = ""
 
 
 def markers(node):
@@ -36,7 +34,7 @@ def mark(directory):
     open(f"{directory}/damaged", "w").close()
 
 
-def await_log(node, text, count=1):
+def wait_log(node, text, count=1):
     wait_for(lambda: node.log_text().count(text) >= count, 30, text, node)
 
 
@@ -69,14 +67,11 @@ def filled(count, *options, server=None):
 
 def check_serves(cluster, logged=LOGGED):
     cluster.wait_ready()
-    await_equal(cluster)
+    wait_equal(cluster)
     put_all(cluster, {"later": "v"})
     for node in cluster.nodes:
-        assert {row["key"]: row["value"] for row in node.rows("")} == {
-            **FLUSHED,
-            **logged,
-            "later": "v",
-        }
+        found = {row["key"]: row["value"] for row in node.rows("")}
+        assert found == {**FLUSHED, **logged, "later": "v"}
         flush(node, 1)
         wait_for(
             lambda: not glob.glob(f"{node.dir}/**/damaged", recursive=True),
@@ -96,16 +91,17 @@ def check_refuses(node):
     assert "event=table_returned" not in node.log_text()
 
 
-def upgrade(old):
+def test_an_upgrade_returns_tables_with_empty_markers(settings):
+    old = settings.old
     with filled(3, server=old) as (cluster, _):
         put_all(cluster, UNSPLITTABLE)
         if old:
             # A node that stops flushes its table, and requests no repair.
-            await_equal(cluster)
+            wait_equal(cluster)
             for node in cluster.nodes:
                 node.kill(signal.SIGTERM)
             for node in cluster.nodes:
-                await_log(node.start(), "event=listening", 2)
+                wait_log(node.start(), "event=listening", 2)
             wait_for(
                 lambda: all(data_groups(node)[1]["table"] == "damaged" for node in cluster.nodes),
                 60,
@@ -123,7 +119,7 @@ def upgrade(old):
         check_serves(cluster, UNSPLITTABLE)
 
 
-def everything_marked(_):
+def test_tables_return_although_everything_is_marked():
     """Marks all tablets, group 0 and the data directory of each node."""
     with filled(3, "--shards", "1") as (cluster, _):
         put_all(cluster, LOGGED)
@@ -131,13 +127,14 @@ def everything_marked(_):
         for node in cluster.nodes:
             for directory in [node.dir, *table_dirs(node, "*")]:
                 mark(directory)
-            # On a busy machine, the slowest node could otherwise be replaced with the help of the others.
+            # On a busy machine, the slowest node could otherwise be replaced with the help of the
+            # others.
             os.mkdir(f"{node.dir}/set-aside")
             node.start()
         check_serves(cluster)
 
 
-def recurring_error(_):
+def test_a_table_returns_after_recurring_errors():
     with filled(3) as (cluster, shim):
         put_all(cluster, LOGGED)
         shim.set("put_errors", 1 << 1)
@@ -145,12 +142,12 @@ def recurring_error(_):
         for node in cluster.nodes:
             begin_flush(node, 1)
         for node in cluster.nodes:
-            await_log(node, "cause=error", 2)
+            wait_log(node, "cause=error", 2)
         shim.set("put_errors", 0)
         check_serves(cluster)
 
 
-def recurring_crash(_):
+def test_a_table_returns_after_recurring_crashes():
     with filled(1) as (cluster, shim):
         (node,) = cluster.nodes
         put_all(cluster, LOGGED)
@@ -164,21 +161,21 @@ def recurring_crash(_):
             begin_flush(node, 1)
             assert node.wait(120) == 4 and markers(node) == [CRASH]
         shim.set("put_crashes", 0)
-        await_log(node.start(), "event=start_paused")
+        wait_log(node.start(), "event=start_paused")
         check_serves(cluster)
 
 
-def other_crashes(_):
-    with Cluster(1, start=False) as cluster:
-        (node,) = cluster.nodes
-        node.wrapper = ["prlimit", "--core=0"]
-        for number in (signal.SIGABRT, signal.SIGSEGV, signal.SIGFPE):
-            cluster.wait_ready([node.start()])
-            assert node.kill(number) == -number and not markers(node)
-        await_log(node.start(), "event=start_paused")
+def test_crashes_outside_lmdb_mark_nothing_but_delay_the_start(new_cluster):
+    cluster = new_cluster(1, start=False)
+    (node,) = cluster.nodes
+    node.wrapper = ["prlimit", "--core=0"]
+    for number in (signal.SIGABRT, signal.SIGSEGV, signal.SIGFPE):
+        cluster.wait_ready([node.start()])
+        assert node.kill(number) == -number and not markers(node)
+    wait_log(node.start(), "event=start_paused")
 
 
-def error_in_group_0(_):
+def test_group_0_returns_after_an_error():
     with filled(1) as (cluster, shim):
         (node,) = cluster.nodes
         put_all(cluster, LOGGED)
@@ -193,9 +190,10 @@ def error_in_group_0(_):
         check_serves(cluster)
 
 
-def crashing_check(_):
+def test_a_table_whose_check_crashes_does_not_return():
     def flag_duplicates(data):
-        """Sets F_DUPDATA on the state row, so that LMDB follows a null pointer when it opens the table."""
+        """Sets F_DUPDATA on the state row, so that LMDB follows a null pointer when it opens the
+        table."""
         at = next(item.at for item in read_tree(data)[0] if item.key == b"m") + 4
         return data[:at] + bytes([data[at] | 4]) + data[at + 1 :]
 
@@ -205,12 +203,13 @@ def crashing_check(_):
         change(node.dir, TABLE, flag_duplicates)
         for cause in (CRASH, CHECK):
             assert node.start().wait(120) == 4 and markers(node) == [cause]
-        await_log(node.start(), "cause=check")
+        wait_log(node.start(), "cause=check")
         check_refuses(node)
 
 
-def evidence(_):
-    """Gives three nodes an empty marker. One has a wrong checksum, one has diverged, and one is intact."""
+def test_damaged_and_diverged_tables_do_not_return():
+    """Gives three nodes an empty marker. One has a wrong checksum, one has diverged, and one is
+    intact."""
     with filled(3) as (cluster, _):
         flipped, diverged, intact = cluster.nodes
         flip(flipped, 1, "value", random.Random(1), FLUSHED)
@@ -221,46 +220,12 @@ def evidence(_):
             mark(*table_dirs(node, 1))
 
         # The diverged node starts first, so its check would be due before that of the other node.
-        await_log(diverged.start(), "event=listening")
-        await_log(flipped.start(), "cause=check")
+        wait_log(diverged.start(), "event=listening")
+        wait_log(flipped.start(), "cause=check")
         assert markers(flipped) == [CHECK] and "event=recheck_begin" not in diverged.log_text()
         assert all(data_groups(node)[1]["table"] != "ok" for node in (flipped, diverged))
 
         intact.start()
         cluster.wait_ready()
-        await_equal(cluster)
-        assert ["event=table_returned" in node.log_text() for node in cluster.nodes] == [
-            False,
-            False,
-            True,
-        ]
-
-
-CASES = (
-    recurring_crash,
-    recurring_error,
-    everything_marked,
-    upgrade,
-    other_crashes,
-    error_in_group_0,
-    crashing_check,
-    evidence,
-)
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--old")
-    parser.add_argument("cases", nargs="*")
-    args = parser.parse_args()
-    cases = [case for case in CASES if case.__name__ in args.cases or not args.cases]
-    with concurrent.futures.ThreadPoolExecutor(4) as pool:
-        for case, result in [(case, pool.submit(case, args.old)) for case in cases]:
-            result.result()
-            print(f"recheck: {case.__name__}: ok", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+        wait_equal(cluster)
+        assert [n for n in cluster.nodes if "event=table_returned" in n.log_text()] == [intact]

@@ -1,21 +1,6 @@
-"""Flips bits in the table files of running nodes, and checks that no response is wrong and that the tables are repaired.
+"""Flips bits in the table files of running nodes, and checks that no response is wrong and that the
+tables are repaired."""
 
-repair.py [--flips N] [--seed N] [--only PART]
-
-rows       flips bits in keys, values and row headers, one node at a time, under load
-structure  flips bits in LMDB's branch keys and node headers; a process that ends is restarted
-two        damages different tablets on different nodes at the same time
-stalled    checks status and can-stop while a repair waits for free space
-leader     kills the leader while only the damaged replica has the last entry
-alone      damages the table of a cluster with one node, which continues to serve its intact rows
-replay     damages a row that an unflushed write needs, and restarts the only node
-all        damages a different row on each of three nodes, which together serve all rows
-defrag     rewrites the tables under load
-automatic  waits until the nodes have rewritten their tables by themselves, under load
-monotonic  checks that the reads of one node never go backwards while it switches its table
-"""
-
-import argparse
 import concurrent.futures
 import contextlib
 import http.client
@@ -25,10 +10,11 @@ import random
 import signal
 import threading
 
+import pytest
+
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.damage import (
     NO_RESPONSE,
-    await_equal,
     check_rows,
     data_groups,
     flip,
@@ -37,6 +23,7 @@ from lib.damage import (
     status_of,
     table_dirs,
     trilith,
+    wait_equal,
 )
 from lib.load import Caller, Load
 
@@ -44,12 +31,22 @@ SCAN_ROWS = 20
 UNAVAILABLE = (None, 429, 503, 504)
 
 
+class Settings:
+    flips = 20  # the number of flips in rows; a third as many go into LMDB's structure
+
+
+@pytest.fixture
+def chance(seed):
+    return random.Random(seed)
+
+
 # ---- setting up clusters with data ----
 
 
 @contextlib.contextmanager
 def filled_cluster(count, chance, rows_count, *options):
-    """Yields a cluster and its rows, which are in the table files. Each twentieth row needs overflow pages."""
+    """Yields a cluster and its rows, which are in the table files. Each twentieth row needs
+    overflow pages."""
     rows = {
         f"cold/{n:05}/{chance.getrandbits(32):08x}": chance.randbytes(
             3000 if n % 20 == 0 else 60
@@ -58,7 +55,7 @@ def filled_cluster(count, chance, rows_count, *options):
     }
     with Cluster(count, options) as cluster:
         put_all(cluster, rows)
-        await_equal(cluster)
+        wait_equal(cluster)
         if "--shards" in options:
             wait_for(
                 lambda: all(
@@ -70,9 +67,8 @@ def filled_cluster(count, chance, rows_count, *options):
                 "the flushes",
             )
         else:
-            trilith(
-                0, cluster.nodes, "defrag"
-            )  # Defragmenting flushes all rows to the table files at once.
+            # Defragmenting flushes all rows to the table files at once.
+            trilith(0, cluster.nodes, "defrag")
         yield cluster, rows
 
 
@@ -110,11 +106,12 @@ class Prober(Caller):
         at, step = self.keys.index(key), self.random.choice((1, -1))
         keys = self.keys[max(0, at - self.random.randrange(SCAN_ROWS // 2)) :][:SCAN_ROWS]
         wanted = [(k, self.rows[k]) for k in keys[::step]]
-        path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}{'&reverse=true' * (step < 0)}"
+        path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}"
+        path += "&reverse=true" * (step < 0)
 
         def is_valid(response):
-            """Returns whether a scan has the expected rows. A scan that ran out of time may return fewer, with its last
-            key in `next`."""
+            """Returns whether a scan has the expected rows. A scan that ran out of time may return
+            fewer, with its last key in `next`."""
             page = response.json()
             found = [(i["key"], i["value"]) for i in page["items"]]
             if page["next"] is None:
@@ -129,8 +126,9 @@ class Prober(Caller):
         )
 
     def probe_node(self, node, key):
-        """Reads or otherwise accesses a damaged key on this node with a random subset of the request types. The subset
-        may be empty, which leaves the damage for a checksum scan (scrub) to find."""
+        """Reads or otherwise accesses a damaged key on this node with a random subset of the
+        request types. The subset may be empty, which leaves the damage for a checksum scan (scrub)
+        to find."""
         for probe in self.random.sample(self.probes, self.random.randrange(len(self.probes) + 1)):
             self.hang_up()
             self.connection = http.client.HTTPConnection(node.host, node.port, timeout=8)
@@ -146,8 +144,8 @@ class Prober(Caller):
 
 @contextlib.contextmanager
 def verified_load(cluster, rows, seed):
-    """Runs readers and writers during a `with` block, and yields a client for additional requests. Afterwards checks
-    all responses and rows."""
+    """Runs readers and writers during a `with` block, and yields a client for additional requests.
+    Afterwards checks all responses and rows."""
     reader, own = (Prober(cluster, rows, number, seed) for number in (100, 101))
     reader.wrong = own.wrong
     with Load(cluster, 2, seed) as load:
@@ -158,18 +156,19 @@ def verified_load(cluster, rows, seed):
             reader.stop_now.set()
             reader.join()
     assert not own.wrong, own.wrong[:10]
-    await_equal(cluster)
+    wait_equal(cluster)
     load.check()
     for node in cluster.nodes:
         check_rows(node, rows)
     trilith(0, cluster.nodes, "scrub")
     assert load.acked > 0
     print(
-        f"repair:   {load.acked} acknowledged writes, {reader.operations + own.operations} checked requests"
+        f"repair: {load.acked} acknowledged writes, {reader.operations + own.operations} checked "
+        "requests"
     )
 
 
-def await_repairs(cluster):
+def wait_repairs(cluster):
     wait_for(
         lambda: all(g["table"] == "ok" for n in cluster.nodes for g in data_groups(n).values()),
         30,
@@ -181,15 +180,17 @@ def await_repairs(cluster):
 # ---- test cases ----
 
 
-def flip_rows(args, chance):
-    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(
-        cluster, rows, args.seed
-    ) as prober:
-        # Damage only rows in the middle of the key range, because concurrent writes may rewrite the pages at either
-        # end.
+def test_flipped_bits_in_rows_are_repaired(settings, seed, chance):
+    """Flips bits in keys, values and row headers, one node at a time, under load."""
+    with (
+        filled_cluster(3, chance, 600) as (cluster, rows),
+        verified_load(cluster, rows, seed) as prober,
+    ):
+        # Damage only rows in the middle of the key range, because concurrent writes may rewrite the
+        # pages at either end.
         keys = sorted(rows)[40:-40]
         leaders_count = 0
-        for number in range(args.flips):
+        for number in range(settings.flips):
             leader = cluster.leader()
             node = leader if number % 4 == 0 else chance.choice(cluster.nodes)
             leaders_count += node is leader
@@ -203,17 +204,18 @@ def flip_rows(args, chance):
                 m["address"] == node.address and m["error"] is None for m in damaged_members
             ), (what, done)
             assert status_of(node)["tables_damaged"] == before["tables_damaged"] + 1, what
-            await_repairs(cluster)
+            wait_repairs(cluster)
             assert status_of(node)["tables_repaired"] == before["tables_repaired"] + 1, what
             assert not prober.wrong, (what, prober.wrong)
         print(
-            f"repair: {args.flips} flips in rows, {leaders_count} of them on the leader, were found and repaired"
+            f"repair: {settings.flips} flips in rows, {leaders_count} of them on the leader, were "
+            "found and repaired"
         )
 
 
 def restart_until_healthy(cluster, node, what):
-    """Repeats the checksum scan (scrub) until all tables are healthy, and returns whether the node had to be restarted.
-    One restart must suffice."""
+    """Repeats the checksum scan (scrub) until all tables are healthy, and returns whether the node
+    had to be restarted. One restart must suffice."""
     restarts = []
 
     def is_healthy():
@@ -228,18 +230,19 @@ def restart_until_healthy(cluster, node, what):
     return bool(restarts)
 
 
-def flip_structure(args, chance):
-    """Flips bits in the structure of LMDB's tree. A flip may be harmless: a changed branch key may still separate its
-    pages. A changed page number in a branch node can lead to an outdated copy of a page, which no checksum reveals.
-    Responses may then be wrong until the scrub."""
+def test_flipped_bits_in_the_tree_are_repaired(settings, seed, chance):
+    """Flips bits in the structure of LMDB's tree. A flip may be harmless: a changed branch key may
+    still separate its pages. A changed page number in a branch node can lead to an outdated copy of
+    a page, which no checksum reveals. Responses may then be wrong until the scrub."""
     parts = ("branch key", "leaf node header", "branch node header")
-    flips = [(parts[n % len(parts)], None) for n in range(max(args.flips // 3, len(parts)))]
+    flips = [(parts[n % len(parts)], None) for n in range(max(settings.flips // 3, len(parts)))]
     # This bit sets the flag F_DUPDATA, which makes LMDB follow a null pointer.
     flips.append(("leaf node header", (4, 2)))
     restarts_count, repairs_count, misled_count = 0, 0, 0
-    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(
-        cluster, rows, args.seed
-    ) as prober:
+    with (
+        filled_cluster(3, chance, 600) as (cluster, rows),
+        verified_load(cluster, rows, seed) as prober,
+    ):
         for part, place in flips:
             node = chance.choice(cluster.nodes)
             wait_for(
@@ -247,8 +250,8 @@ def flip_structure(args, chance):
             )
             before = table_dirs(node, 1)
             key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
-            # After the bit flip that crashes LMDB, do not request the damaged key, so that the crash happens in the
-            # background checksum scan.
+            # After the bit flip that crashes LMDB, do not request the damaged key, so that the
+            # crash happens in the background checksum scan.
             if place is None:
                 prober.probe_node(node, key)
             restarts_count += restart_until_healthy(cluster, node, what)
@@ -259,12 +262,13 @@ def flip_structure(args, chance):
                 prober.wrong.clear()
             assert not prober.wrong, (what, prober.wrong)
         print(
-            f"repair: {len(flips)} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
-            f"the others were harmless; {misled_count} page numbers caused wrong responses before the scrub"
+            f"repair: {len(flips)} flips in LMDB's structure: {repairs_count} repaired, "
+            f"{restarts_count} after a restart; the others were harmless; {misled_count} page "
+            "numbers caused wrong responses before the scrub"
         )
 
 
-def two_flips(args, chance):
+def test_two_tablets_on_two_nodes_are_repaired_at_once(chance):
     with filled_cluster(3, chance, 300, "--shards", "1") as (cluster, rows):
         groups = chance.sample(
             [g["group"] for g in data_groups(cluster.nodes[0]).values() if g["rows"] > 0], 2
@@ -272,21 +276,17 @@ def two_flips(args, chance):
         for node, group in zip(cluster.nodes, groups):
             flip(node, group, "value", chance, rows)
         lines = trilith(1, cluster.nodes, "scrub")
-        assert (
-            lines.count("1 damaged table found") == 2
-            and f"{cluster.nodes[2].address}: no damage" in lines
-        ), lines
-        await_equal(cluster)
-        cluster.nodes[
-            2
-        ].kill()  # Kill the undamaged node, to prove that the two repaired nodes have all rows.
+        assert lines.count("1 damaged table found") == 2, lines
+        assert f"{cluster.nodes[2].address}: no damage" in lines, lines
+        wait_equal(cluster)
+        # Kill the undamaged node, to prove that the two repaired nodes have all rows.
+        cluster.nodes[2].kill()
         for node in cluster.nodes[:2]:
             check_rows(node, rows)
         assert "not checked: the node does not respond" in trilith(1, cluster.nodes, "scrub")
-    print("repair: two flips in different tablets on different nodes lose nothing")
 
 
-def stalled_repair(args, chance):
+def test_status_and_can_stop_report_a_repair_that_lacks_space(chance):
     with filled_cluster(3, chance, 50, "--enable-fault-injection") as (cluster, rows):
         damaged, healthy = cluster.followers()
         trilith(0, [damaged], "fault", "fullDisk", "on")
@@ -301,12 +301,11 @@ def stalled_repair(args, chance):
         text = trilith(4, cluster.nodes, "members", "can-stop", healthy.address)
         assert f"{damaged.address} does not count: its table is damaged" in text, text
         trilith(0, [damaged], "fault", "fullDisk", "off")
-        await_equal(cluster)
+        wait_equal(cluster)
         assert "damaged" not in trilith(0, cluster.nodes, "status")
-    print("repair: status and can-stop report a replica whose repair lacks space")
 
 
-def leader_killed(args, chance):
+def test_the_only_replica_with_the_last_entry_is_repaired_without_a_leader(chance):
     with filled_cluster(3, chance, 50) as (cluster, rows):
         leader = cluster.leader()
         damaged, behind = cluster.followers()
@@ -327,12 +326,11 @@ def leader_killed(args, chance):
             check_rows(node, rows)
         leader.start()
         cluster.wait_ready()
-        await_equal(cluster)
-    print("repair: a follower repairs the only replica that has the last entry, without a leader")
+        wait_equal(cluster)
 
 
 def check_damaged(response):
-    assert response.status == 503 and response.json()["error"]["code"] == "damaged", response
+    assert response.status == 503 and response.json()["error"]["code"] == "damaged"
 
 
 def refuses_as_damaged(node, key):
@@ -340,7 +338,7 @@ def refuses_as_damaged(node, key):
         return b'"damaged"' in node.get(key).body
 
 
-def alone(args, chance):
+def test_a_single_node_serves_its_intact_rows(chance):
     with filled_cluster(1, chance, 50) as (cluster, rows):
         node = cluster.nodes[0]
         node.patience = 0
@@ -375,15 +373,12 @@ def alone(args, chance):
             health = node.request("GET", "/readyz?verbose").json()
             assert health["damaged"] == [1] and not health["ready"], health
             text = trilith(5, [node], "status")
-            assert (
-                "is damaged; the replica waits" in text
-                and "--salvage" in text
-                and "No quorum" not in text
-            ), text
+            assert "is damaged; the replica waits" in text, text
+            assert "--salvage" in text, text
+            assert "No quorum" not in text, text
             assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
-            assert table_dirs(node, 1) == [directory] and os.path.exists(
-                os.path.join(directory, "data.mdb")
-            )
+            assert table_dirs(node, 1) == [directory]
+            assert os.path.exists(os.path.join(directory, "data.mdb"))
         node.kill()
         # An empty marker has no cause, so the node checks the table, and finds the damage again.
         os.truncate(os.path.join(directory, "damaged"), 0)
@@ -395,42 +390,37 @@ def alone(args, chance):
             "the refusal of an unusable table",
             node,
         )
-    print(
-        "repair: a single node reports its damaged table and serves its intact rows, also after a restart"
-    )
 
 
-def unappliable(args, chance):
+def test_a_node_that_cannot_replay_a_write_serves_no_older_value(chance):
     with filled_cluster(1, chance, 50) as (cluster, rows):
         node, (first, *_, last) = cluster.nodes[0], sorted(rows)
         node.patience = 0
         assert node.put(first, "new").status == 200 and node.put(last, "new").status == 200
         flip(node, 1, "header", chance, [first])
-        for _ in range(
-            2
-        ):  # Restart twice, to cover a start with the table already marked as damaged.
+        # Restart twice, to cover a start with the table already marked as damaged.
+        for _ in range(2):
             node.kill()
             node.start()
             wait_for(
                 lambda: refuses_as_damaged(node, first), 10, "the refusal of the damaged key", node
             )
             response = node.get(last)
-            # A read must return the latest value or report the table's damage, but never return an older value.
+            # A read must return the latest value or report the table's damage, but never return an
+            # older value.
             if response.body != b"new":
                 check_damaged(response)
-    print("repair: a node that cannot apply an acknowledged write serves no older value")
 
 
-def all_damaged(args, chance):
+def test_three_damaged_replicas_serve_each_row_that_is_intact_on_one(chance):
     with filled_cluster(3, chance, 50) as (cluster, rows):
         keys = sorted(rows)
         assert cluster.nodes[0].put("unflushed", "value").status == 201
         for number, (node, part) in enumerate(zip(cluster.nodes, ("value", "header", "key"))):
             flip(node, 1, part, chance, [keys[10 * number + 10]], (-1, 0))
             flip(node, 1, "value", chance, [keys[-1]])
-        for _ in range(
-            2
-        ):  # Restart twice, to cover a start with the tables already marked as damaged.
+        # Restart twice, to cover a start with the tables already marked as damaged.
+        for _ in range(2):
             for node in cluster.nodes:
                 node.kill()
             for node in cluster.nodes:
@@ -452,25 +442,23 @@ def all_damaged(args, chance):
                 )
                 for key in keys[:-1]:
                     response = node.get(key)
-                    assert response.body == rows[key].encode(), (node.address, key, response)
+                    assert response.body == rows[key].encode(), (node.address, key)
                 node.patience = 0
                 check_damaged(node.get(keys[-1]))
                 check_damaged(node.put("new", "value"))
-    print("repair: three damaged replicas serve every row that is intact on one of them")
 
 
-def defrag(args, chance):
-    compact_bytes = (
-        10 << 20
-    )  # Even a defragmented table keeps 8 MiB of history, which includes deleted values.
+def test_a_defrag_under_load_shrinks_the_tables(seed, chance):
+    # Even a defragmented table keeps 8 MiB of history, which includes deleted values.
+    compact_bytes = 10 << 20
     with filled_cluster(3, chance, 200) as (cluster, rows):
         large = {f"large/{n}": bytes(512 << 10) for n in range(48)}
         put_all(cluster, large)
         trilith(0, cluster.nodes, "defrag")  # Defragment only to force a flush to the table files.
         for key in large:
             assert cluster.nodes[0].request("DELETE", f"/v1/kv/{key}").status == 200
-        await_equal(cluster)
-        with verified_load(cluster, rows, args.seed):
+        wait_equal(cluster)
+        with verified_load(cluster, rows, seed):
             results = json.loads(trilith(0, cluster.nodes, "-o", "json", "defrag", "--group", "1"))
             assert sorted(r["address"] for r in results) == sorted(
                 n.address for n in cluster.nodes
@@ -496,32 +484,31 @@ def defrag(args, chance):
         assert lines.count("MiB after") == 2 and "failed: the node does not respond" in lines, lines
 
 
-def automatic_defrag(args, _):
-    with Cluster(3, ["--defrag-after", "1s"]) as cluster:
-        rows = {f"cold/{n}": "x" for n in range(10)}
-        put_all(cluster, {**rows, **{f"large/{n}": bytes(512 << 10) for n in range(128)}})
-        trilith(0, cluster.nodes, "defrag")  # Defragment only to force a flush to the table files.
-        trilith(0, cluster.nodes, "delete", "--prefix", "large/")
-        with verified_load(cluster, rows, args.seed):
-            for node in cluster.nodes:
-                wait_for(
-                    lambda: cluster.data_group(node)["file_bytes"] < 48 << 20,
-                    60,
-                    "a smaller table",
-                    node,
-                )
-    print("repair: the nodes rewrite tables that are mostly free pages")
+def test_nodes_rewrite_tables_that_are_mostly_free_pages(new_cluster, seed):
+    cluster = new_cluster(3, ["--defrag-after", "1s"])
+    rows = {f"cold/{n}": "x" for n in range(10)}
+    put_all(cluster, {**rows, **{f"large/{n}": bytes(512 << 10) for n in range(128)}})
+    trilith(0, cluster.nodes, "defrag")  # Defragment only to force a flush to the table files.
+    trilith(0, cluster.nodes, "delete", "--prefix", "large/")
+    with verified_load(cluster, rows, seed):
+        for node in cluster.nodes:
+            wait_for(
+                lambda: cluster.data_group(node)["file_bytes"] < 48 << 20,
+                60,
+                "a smaller table",
+                node,
+            )
 
 
-def monotonic_reads(args, chance):
-    with filled_cluster(3, chance, 200) as (cluster, _), Load(cluster, 4, args.seed):
+def test_reads_never_go_backwards_while_a_table_is_switched(settings, seed, chance):
+    with filled_cluster(3, chance, 200) as (cluster, _), Load(cluster, 4, seed):
         node, is_over = cluster.followers()[0], threading.Event()
 
         def read(path):
             newest = count = 0
             while not is_over.is_set():
                 response = node.request("GET", path)
-                assert response.status in (200, 404), response
+                assert response.status in (200, 404)
                 revision = int(response.headers["Trilith-Revision"])
                 assert revision >= newest, f"{path}: revision {revision} after {newest}"
                 newest, count = revision, count + 1
@@ -531,7 +518,7 @@ def monotonic_reads(args, chance):
         with concurrent.futures.ThreadPoolExecutor(len(paths)) as pool:
             readers = [pool.submit(read, path) for path in paths]
             try:
-                for _ in range(3 * args.flips):
+                for _ in range(3 * settings.flips):
                     number = node.request("POST", "/v1/defrag", '{"group":1}').json()["number"]
                     wait_for(
                         lambda: (d := status_of(node)["defrag"])["number"] == number
@@ -542,40 +529,6 @@ def monotonic_reads(args, chance):
             finally:
                 is_over.set()
             print(
-                f"repair: {sum(r.result() for r in readers)} reads during {3 * args.flips} defrags never went backwards"
+                f"repair: {sum(r.result() for r in readers)} reads during {3 * settings.flips} "
+                "defrags never went backwards"
             )
-
-
-PARTS = {
-    "rows": flip_rows,
-    "structure": flip_structure,
-    "two": two_flips,
-    "stalled": stalled_repair,
-    "leader": leader_killed,
-    "alone": alone,
-    "replay": unappliable,
-    "all": all_damaged,
-    "defrag": defrag,
-    "automatic": automatic_defrag,
-    "monotonic": monotonic_reads,
-}
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "--flips", type=int, default=20, help="in rows; a third as many go into the structure"
-    )
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    parser.add_argument("--only", choices=PARTS)
-    args = parser.parse_args()
-    print(f"repair: --seed {args.seed}", flush=True)
-    for name, part in PARTS.items():
-        if args.only in (None, name):
-            part(args, random.Random(args.seed))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,11 +1,8 @@
 """Tests nodes with default options in a small address space, and in cgroups with little memory.
 
-small_machines.py [--seconds N]
-
 The cgroups need root. The data must be on a disk, because the files of a tmpfs count as memory.
 """
 
-import argparse
 import contextlib
 import os
 import re
@@ -14,11 +11,19 @@ import signal
 import socket
 import subprocess
 
+import pytest
+
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.memory import Cgroup
 
+pytestmark = [pytest.mark.needs("cgroups", "disk"), pytest.mark.alone]
+
 MIB, GIB = 1 << 20, 1 << 30
 SMALL_ADDRESS_SPACE = ["prlimit", f"--as={512 * GIB}"]
+
+
+class Settings:
+    seconds = 2  # the length of each phase of load
 
 
 def logged(node, event):
@@ -28,20 +33,11 @@ def logged(node, event):
 
 
 def bench(nodes, *options):
-    """Runs trilith-bench and checks that all nodes survive. Repeats a run in which a busy machine completed no
-    request."""
+    """Runs trilith-bench and checks that all nodes survive. Repeats a run in which a busy machine
+    completed no request."""
+    command = [program("trilith-bench"), "--targets", ",".join(node.address for node in nodes)]
     for _ in range(5):
-        done = subprocess.run(
-            [
-                program("trilith-bench"),
-                "--targets",
-                ",".join(node.address for node in nodes),
-                *options,
-            ],
-            capture_output=True,
-            text=True,
-            timeout=600,
-        )
+        done = subprocess.run([*command, *options], capture_output=True, text=True, timeout=600)
         assert all(
             node.running for node in nodes
         ), f"a node has ended during {options}: {[n.process.poll() for n in nodes]}"
@@ -54,42 +50,48 @@ def bench(nodes, *options):
 # ---- nodes with a limited address space ----
 
 
-def small_address_space(count, *options):
-    """Checks that nodes run in a small address space, including a joining node, which cannot know in advance whether
-    the cluster is sharded."""
-    with Cluster(count, start=False) as cluster:
-        for node in cluster.nodes:
-            node.wrapper = SMALL_ADDRESS_SPACE
-            node.start(options)
-        cluster.wait_ready()
-        first = cluster.nodes[0]
-        assert first.put("stone", "granite").status == 201
-        map_size = int(logged(first, "small_address_space")["map_size"].removesuffix("MiB")) * MIB
-        assert map_size == 64 * MIB if "--map-size" in options else map_size >= 8 * GIB, map_size
-        assert first.metrics()["trilith_map_limit_bytes"] == map_size
-        assert run_trilith(cluster.nodes, "defrag").returncode == 0
-        if "--replicas" in options:
-            joiner = cluster.add(first)
-            joiner.wrapper = SMALL_ADDRESS_SPACE
-            cluster.wait_ready([joiner.start()])
-            wait_for(
-                lambda: len(joiner.request("GET", "/v1/status").json()["groups"]) == 25,
-                60,
-                "all tablets",
-                joiner,
-            )
-        assert first.kill(signal.SIGTERM) == 0
-        for words in (
-            ["inspect", first.dir],
-            ["backup", "--dir", first.dir, os.path.join(cluster.dir, "saved")],
-        ):
-            done = subprocess.run(
-                [*SMALL_ADDRESS_SPACE, program("trilith"), *words], capture_output=True, timeout=120
-            )
-            assert done.returncode == 0, done
-        cluster.wait_ready([first.start(options)])
-        assert first.get("stone").body == b"granite"
-        return map_size
+@pytest.mark.parametrize(
+    "count, options",
+    [(1, []), (1, ["--map-size", "64MiB"]), (2, ["--replicas", "3"])],
+    ids=["defaults", "map_size", "joining"],
+)
+def test_nodes_run_in_a_small_address_space(new_cluster, count, options):
+    """Checks that nodes run in a small address space, including a joining node, which cannot know
+    in advance whether the cluster is sharded."""
+    cluster = new_cluster(count, start=False)
+    for node in cluster.nodes:
+        node.wrapper = SMALL_ADDRESS_SPACE
+        node.start(options)
+    cluster.wait_ready()
+    first = cluster.nodes[0]
+    assert first.put("stone", "granite").status == 201
+    map_size = int(logged(first, "small_address_space")["map_size"].removesuffix("MiB")) * MIB
+    assert map_size == 64 * MIB if "--map-size" in options else map_size >= 8 * GIB, map_size
+    assert first.metrics()["trilith_map_limit_bytes"] == map_size
+    assert run_trilith(cluster.nodes, "defrag").returncode == 0
+    if "--replicas" in options:
+        joiner = cluster.add(first)
+        joiner.wrapper = SMALL_ADDRESS_SPACE
+        cluster.wait_ready([joiner.start()])
+        wait_for(
+            lambda: len(joiner.request("GET", "/v1/status").json()["groups"]) == 25,
+            60,
+            "all tablets",
+            joiner,
+        )
+    assert first.kill(signal.SIGTERM) == 0
+    for words in (
+        ["inspect", first.dir],
+        ["backup", "--dir", first.dir, os.path.join(cluster.dir, "saved")],
+    ):
+        done = subprocess.run(
+            [*SMALL_ADDRESS_SPACE, program("trilith"), *words], capture_output=True, timeout=120
+        )
+        assert done.returncode == 0, done
+    cluster.wait_ready([first.start(options)])
+    assert first.get("stone").body == b"granite"
+    if not options:
+        print(f"small_machines: 512 GiB of address space allow tables of {map_size // GIB} GiB")
 
 
 # ---- nodes with limited memory ----
@@ -116,8 +118,8 @@ def unread_responses(node, count):
 
 
 def unfinished_requests(node, count):
-    """Sends requests that are too small to count against --client-memory, and leaves them unfinished."""
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    """Sends requests that are too small to count against --client-memory, and leaves them
+    unfinished."""
     with contextlib.ExitStack() as stack:
         for _ in range(min(count, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100)):
             sock = stack.enter_context(socket.create_connection((node.host, node.port)))
@@ -126,10 +128,20 @@ def unfinished_requests(node, count):
     wait_for(node.ready, 30, "the node to serve again", node)
 
 
-def small_memory(limit, seconds, *options):
-    """Runs several loads on nodes with a memory limit, and returns the highest anonymous memory of any node after a
-    load."""
-    peak = 0
+@pytest.fixture
+def many_descriptors():
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+@pytest.mark.usefixtures("many_descriptors")
+@pytest.mark.parametrize(
+    "limit, options", [(128 * MIB, []), (256 * MIB, ["--shards", "1"])], ids=["plain", "shards"]
+)
+def test_nodes_survive_loads_with_little_memory(settings, limit, options):
+    peak, seconds = 0, str(settings.seconds)
     with limited_cluster(3, limit, options) as cluster:
         nodes = cluster.nodes
         assert all(logged(n, "small_memory")["limit"] == f"{limit // MIB}MiB" for n in nodes)
@@ -144,63 +156,29 @@ def small_memory(limit, seconds, *options):
         nodes[2].kill()
         load(nodes[:2], "--fill", "--keys", "1500", "--value-bytes", "100000", "--connections", "8")
         assert int(run_trilith(nodes[:2], "scan", "--count", text=True).stdout) == 1501
-        # The restarted node needs a snapshot, because it has missed more entries than the log retains.
+        # The restarted node needs a snapshot, because it has missed more entries than the log
+        # retains.
         nodes[2].start()
         load(nodes[:2], "--seconds", seconds, "--keys", "1000000", "--value-bytes", "100")
         cluster.wait_ready()
         with contextlib.ExitStack() as stack:
             for sock in unread_responses(nodes[0], 200):
                 stack.enter_context(sock)
-            load(
-                nodes,
-                "--seconds",
-                seconds,
-                "--keys",
-                "100",
-                "--value-bytes",
-                str(MIB),
-                "--mode",
-                "mixed",
-            )
+            large_values = ["--keys", "100", "--value-bytes", str(MIB)]
+            load(nodes, "--seconds", seconds, *large_values, "--mode", "mixed")
         unfinished_requests(nodes[1], 8000)
         for words in (["backup", os.path.join(cluster.dir, "saved")], ["scrub"], ["defrag"]):
             done = run_trilith(nodes, *words, timeout=600)
             assert done.returncode == 0, done
         assert all(node.get("large").body == bytes(MIB) for node in nodes)
-    return peak
+    print(f"small_machines: besides the page cache, nodes used {peak // MIB} of {limit // MIB} MiB")
 
 
-def too_small_limit():
-    for limit, options in (
-        (64 * MIB, []),
-        (128 * MIB, ["--shards", "1"]),
-        (256 * MIB, ["--client-memory", "256MiB"]),
-    ):
-        with limited_cluster(1, limit, options) as cluster:
-            assert logged(cluster.nodes[0], "memory_too_small")["limit"] == f"{limit // MIB}MiB"
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--seconds", default="2", help="the length of each phase of load")
-    seconds = parser.parse_args().seconds
-    map_size = small_address_space(1)
-    small_address_space(1, "--map-size", "64MiB")
-    small_address_space(2, "--replicas", "3")
-    print(
-        f"small_machines: with 512 GiB of address space each table may hold {map_size // GIB} GiB",
-        flush=True,
-    )
-    too_small_limit()
-    plain, sharded = small_memory(128 * MIB, seconds), small_memory(
-        256 * MIB, seconds, "--shards", "1"
-    )
-    print(
-        f"small_machines: besides the page cache, nodes used {plain // MIB} of 128 MiB, and {sharded // MIB} of 256 MiB with shards"
-    )
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize(
+    "limit, options",
+    [(64 * MIB, []), (128 * MIB, ["--shards", "1"]), (256 * MIB, ["--client-memory", "256MiB"])],
+    ids=["plain", "shards", "client_memory"],
+)
+def test_a_node_warns_of_too_little_memory(limit, options):
+    with limited_cluster(1, limit, options) as cluster:
+        assert logged(cluster.nodes[0], "memory_too_small")["limit"] == f"{limit // MIB}MiB"
