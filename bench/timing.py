@@ -31,7 +31,7 @@ MEASURING = (
     ("snapshot", "--set", "rows=400000", "--set", "kills=0"),
     ("slow_flush", "--tier", "all", "--set", "seconds=30"),
     ("log_verify", "--set", "entries=200000", "--set", "log_retain=1GiB"),
-    ("log_archive", "--only", "speed", "--seconds", "20"),
+    ("log_archive", "--tier", "3", "-k", "speed"),
     ("compat_causal", "--rounds", "5", "--seconds", "2"),
     ("dns_names",),
     ("compat_kvs",),

@@ -81,7 +81,7 @@ check-cost:
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
 LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart links log_verify long_keys loop_latency members \
     folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
-long-backup: OPTIONS = --rows 1000000 --only shapes
+long-backup: OPTIONS = --set rows=1000000 -k shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
 long-client_python: OPTIONS = --only long faults --rounds 20
 long-clocks: OPTIONS = --seeds 50
@@ -93,7 +93,7 @@ long-folders: OPTIONS = --keys 10000
 long-hostile: OPTIONS = --seconds 10
 long-large_restart: OPTIONS = --set rows=1000000
 long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
-long-log_archive: OPTIONS = --rounds 10 --restores 20 --seconds 20
+long-log_archive: OPTIONS = --tier all --set rounds=10 --set restores=20
 long-log_verify: OPTIONS = --set entries=1000000 --set log_retain=1GiB
 long-long_keys: OPTIONS = --only memory --watches 100000
 long-loop_latency: OPTIONS = --seconds 20
@@ -172,7 +172,7 @@ check-etcd-e2e: trilithd
 # These targets need a Docker engine. RELEASE is 12 or 13, and by default the Debian release of this machine.
 check-archive: trilithd trilith
 	$(install_packages) patchelf
-	$(run_system) archive-image
+	$(run_system)archive.py --tier 3
 # SeaweedFS comes from conda-forge, unless WEED names its program. PACKAGES may name a directory with built packages.
 WEED = seaweedfs/bin/weed
 seaweedfs/bin/weed:
@@ -180,15 +180,15 @@ seaweedfs/bin/weed:
 	micromamba create -q -y -p '$(abs_builddir)/seaweedfs' --override-channels -c conda-forge seaweedfs
 check-backup-s3: $(WEED)
 	$(srcdir)/scripts/install-packages --all
-	RELEASE='$(RELEASE)' $(run_system) backup_s3 --weed '$(WEED)' --packages '$(PACKAGES)' $(OPTIONS)
+	RELEASE='$(RELEASE)' $(run_system)backup_s3.py --tier 3 --set weed='$(WEED)' --set packages='$(PACKAGES)' $(OPTIONS)
 check-containers: $(system_test_needs)
-	$(run_system) containers
+	$(run_system)containers.py --tier 3
 check-package:
 	$(install_packages) git
-	RELEASE='$(RELEASE)' $(run_system) package $(OPTIONS)
+	RELEASE='$(RELEASE)' $(run_system)package.py --tier 3 $(OPTIONS)
 check-statefulset: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
-	$(run_system) statefulset --bin '$(KUBERNETES_BIN)'
+	$(run_system)statefulset.py --tier 3 --set bin='$(KUBERNETES_BIN)'
 check-unprivileged:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-unprivileged
 .PHONY: check-archive check-backup-s3 check-containers check-package check-statefulset check-unprivileged

@@ -1,10 +1,10 @@
-"""Tests the package's scheduled backups and log archive under systemd, with SeaweedFS as an S3 server, by the commands of
-docs/operations/backup.md.
+"""Tests the package's scheduled backups and log archive under systemd, with SeaweedFS as an S3
+server, by the commands of docs/operations/backup.md.
 
-Each part has a secured cluster on three machines, which is being written to. RELEASE and the images are those of package.py.
+Each test has a secured cluster on three machines, which is being written to. RELEASE and the images
+are those of test_package.py.
 """
 
-import argparse
 import collections
 import contextlib
 import functools
@@ -14,23 +14,31 @@ import os
 import random
 import secrets
 import ssl
-import tempfile
 import time
 import types
+
+import pytest
 
 from lib import package
 from lib.alerts import expect_alert, is_overdue
 from lib.backups import rows_of_export
-from lib.cluster import wait_for
+from lib.cluster import BUILD, wait_for
 from lib.engine import Network, docker
 from lib.package_machine import Container, Machine
 from lib.transactions import Bank
 
-SETTINGS = "/etc/trilith/backup.conf"
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("docker", "promtool"),
+]
+
+CONFIG_FILE = "/etc/trilith/backup.conf"
 RCLONE = "sudo rclone --config /etc/trilith/rclone.conf"
 LIST_BACKUPS = f"{RCLONE} lsf --exclude '*.manifest' store:backups/trilith"
 LOSS_SECONDS_MAX = 30
-# The two kinds of clusters: the section of install.md, and the units, ports, data and options of each machine's nodes.
+# The two kinds of clusters: the section of install.md, and the units, ports, data and options of
+# each machine's nodes.
 Kind = collections.namedtuple("Kind", "section units ports data options")
 PLAIN = Kind(
     "Configure and start", "trilith", [8080], "/var/lib/trilith", "/etc/trilith/trilith.conf"
@@ -49,10 +57,15 @@ WRITER = (
 )
 
 
+class Settings:
+    weed = f"{BUILD}/seaweedfs/bin/weed"  # the statically linked program of SeaweedFS
+    packages = ""  # a directory with packages of the release, which are then not built
+
+
 def start_s3(network, image, weed, secret_key):
-    """Starts an S3 server and returns its container. The server stores its objects on the small file system
-    /objects, and does not reclaim the space of deleted objects, so that a full file system stays full.
-    """
+    """Starts an S3 server and returns its container. The server stores its objects on the small
+    file system /objects, and does not reclaim the space of deleted objects, so that a full file
+    system stays full."""
     identity = {
         "name": "trilith",
         "credentials": [{"accessKey": "trilith", "secretKey": secret_key}],
@@ -60,22 +73,13 @@ def start_s3(network, image, weed, secret_key):
     }
     server = Container(
         network.run(
-            "--network-alias",
-            "s3",
-            "--tmpfs",
-            "/objects:size=1g",
-            "--volume",
-            f"{os.path.realpath(weed)}:/usr/bin/weed:ro",
-            "--env",
-            f"CONFIG={json.dumps({'identities': [identity]})}",
-            "--env",
-            "WEED_LEVELDB2_ENABLED=true",
-            "--env",
-            "WEED_LEVELDB2_DIR=/srv",
-            image,
-            "sh",
-            "-ec",
-            'echo "$CONFIG" >/s3.json; exec weed server -ip=127.0.0.1 -ip.bind=0.0.0.0 -dir=/objects -master.dir=/srv -volume.max=30 '
+            *["--network-alias", "s3", "--tmpfs", "/objects:size=1g"],
+            *["--volume", f"{os.path.realpath(weed)}:/usr/bin/weed:ro"],
+            *["--env", f"CONFIG={json.dumps({'identities': [identity]})}"],
+            *["--env", "WEED_LEVELDB2_ENABLED=true", "--env", "WEED_LEVELDB2_DIR=/srv", image],
+            *["sh", "-ec"],
+            'echo "$CONFIG" >/s3.json; exec weed server -ip=127.0.0.1 -ip.bind=0.0.0.0 '
+            "-dir=/objects -master.dir=/srv -volume.max=30 "
             "-master.garbageThreshold=2 -s3 -s3.config=/s3.json",
         )
     )
@@ -97,7 +101,7 @@ def log_of(machine, unit="trilith-backup"):
 
 
 def configure(machine, *lines):
-    machine.run(f"printf '%s\\n' {' '.join(lines)} | sudo tee -a {SETTINGS}")
+    machine.run(f"printf '%s\\n' {' '.join(lines)} | sudo tee -a {CONFIG_FILE}")
 
 
 def wait_ready(manual, kind):
@@ -123,7 +127,8 @@ def use_s3(manual, secret_key):
         "backup.md",
         package.OBJECT_STORAGE,
         2,
-        settings=f"endpoint=http://s3:8333 access_key=trilith secret_key={secret_key} recipient={recipient}\n",
+        settings=f"endpoint=http://s3:8333 access_key=trilith secret_key={secret_key} "
+        f"recipient={recipient}\n",
     )
 
 
@@ -141,6 +146,50 @@ def start_empty(manual, kind):
     )
 
 
+@pytest.fixture(scope="module")
+def server_package(settings):
+    """The path of the package `trilith`."""
+    with package.packages_to_test(settings.packages) as directory:
+        yield package.find_package(directory, "trilith")
+
+
+@pytest.fixture(scope="module")
+def image(server_package):
+    return package.build_machine_image([server_package])
+
+
+@pytest.fixture
+def network():
+    with Network() as network:
+        yield network
+
+
+@pytest.fixture
+def secret_key():
+    return secrets.token_hex(16)
+
+
+@pytest.fixture
+def server(network, image, settings, secret_key):
+    """The container of the S3 server."""
+    return start_s3(network, image, settings.weed, secret_key)
+
+
+@pytest.fixture
+def manual(request, network, image, server):
+    """The manual, with three new machines beside the S3 server."""
+    manual, failures_count = package.Manual(), request.session.testsfailed
+    manual.machines = {name: Machine(network, image, name) for name in ("db1", "db2", "db3")}
+    manual.cluster = list(manual.machines.values())
+    yield manual
+
+    if request.session.testsfailed > failures_count:
+        for machine in manual.cluster:
+            for unit in ("trilith-backup", "trilith-archive"):
+                lines = log_of(machine, unit).splitlines()[-20:]
+                print(f"--- {machine.name}, {unit}", *lines, sep="\n")
+
+
 # ---- scheduled backups ----
 
 
@@ -153,9 +202,9 @@ def start_writing(first):
     first.wait("trilith get count/3")
 
 
-def test_timers(manual):
-    """Checks that only one machine uploads a backup although the timers of all machines start the service. The timers
-    are sped up."""
+def check_timers(manual):
+    """Checks that only one machine uploads a backup although the timers of all machines start the
+    service. The timers are sped up."""
     first = manual.cluster[0]
     for machine in manual.cluster:
         machine.run(
@@ -179,33 +228,29 @@ def test_timers(manual):
     )
     assert "store:backups/trilith" in manual.trilith("status")
     expect_alert(metrics_of(first), False)
-    print("ok the timers:", first.run("sudo trilith-backup list"), flush=True)
 
 
 @contextlib.contextmanager
 def failing_run(manual, what, *settings):
-    """Starts the backup service on db1 with additional settings. After the `with` block, checks that the backup has
-    failed cleanly."""
+    """Starts the backup service on db1 with additional settings. After the `with` block, checks
+    that the backup has failed cleanly."""
     first, second, _ = manual.cluster
     backups = second.run("sudo trilith-backup list")
     wait_for(lambda: is_overdue(metrics_of(first)), 20, "a backup to be due")
-    first.run(f"sudo cp -p {SETTINGS} saved.conf")
+    first.run(f"sudo cp -p {CONFIG_FILE} saved.conf")
     configure(first, *settings)
     first.run("sudo systemctl start --no-block trilith-backup")
     yield
     first.wait("systemctl is-failed trilith-backup", 120)
-    first.run(f"sudo mv saved.conf {SETTINGS}; sudo systemctl reset-failed trilith-backup")
+    first.run(f"sudo mv saved.conf {CONFIG_FILE}; sudo systemctl reset-failed trilith-backup")
     assert second.run("sudo trilith-backup list") == backups
     expect_alert(metrics_of(first), True)
-    print(
-        f"ok {what}:",
-        [line for line in log_of(first).splitlines() if line.startswith("trilith-backup:")][-1],
-        flush=True,
-    )
+    assert "\ntrilith-backup:" in log_of(first), f"no message reports {what}"
 
 
 def pause_upload(machine):
-    """Suspends rclone with SIGSTOP once it has read a megabyte of the backup, and returns its pid."""
+    """Suspends rclone with SIGSTOP once it has read a megabyte of the backup, and returns its
+    pid."""
     return machine.run(
         """sudo -u trilith sh -c '
         until pid=$(pgrep -f "^rclone rcat") && grep -Eq "^rchar: [0-9]{7}" /proc/$pid/io; do sleep 0.02; done
@@ -213,7 +258,7 @@ def pause_upload(machine):
     )
 
 
-def test_failures(manual):
+def check_failures(manual):
     first, second, _ = manual.cluster
     for machine in manual.cluster:
         configure(machine, "BACKUP_INTERVAL=1s", "BACKUP_KEEP_{HOURLY,DAILY,WEEKLY}=0")
@@ -238,9 +283,9 @@ def test_failures(manual):
     wait_ready(manual, SHARDED)
 
 
-def test_takeover(manual):
-    """Checks that a running backup renews the lock that excludes other backups, and that another machine takes over
-    when the lock's holder dies."""
+def check_takeover(manual):
+    """Checks that a running backup renews the lock that excludes other backups, and that another
+    machine takes over when the lock's holder dies."""
     first, second, third = manual.cluster
     backups = first.run("sudo trilith-backup list")
     third.run("sudo systemctl start --no-block trilith-backup")
@@ -257,10 +302,9 @@ def test_takeover(manual):
     third.wait_booted()
     third.run("sudo systemctl stop trilith-backup.timer; sudo systemctl start trilith-backup")
     wait_ready(manual, SHARDED)
-    print("ok the takeover", flush=True)
 
 
-def test_full_destination(manual, server):
+def check_full_destination(manual, server):
     """Checks that a backup fails cleanly when the S3 server's disk fills up during the upload."""
     server.run(
         "sudo fallocate -l $(($(df --output=avail /objects | tail -n 1) - 20000))K /objects/filler"
@@ -275,7 +319,7 @@ def test_full_destination(manual, server):
         )
 
 
-def test_restore(manual, acknowledged):
+def check_restore(manual, acknowledged):
     first = manual.cluster[0]
     first.run("sudo systemctl stop writer")
     digest = manual.trilith(DIGEST_OF_BLOBS)
@@ -283,12 +327,11 @@ def test_restore(manual, acknowledged):
     manual.follow("backup.md", "Restoring a scheduled backup")
     assert manual.trilith(DIGEST_OF_BLOBS) == digest
     numbers = written_numbers(manual)
-    assert numbers == list(range(1, len(numbers) + 1)) and len(numbers) >= acknowledged, (
-        numbers,
-        acknowledged,
-    )
+    assert numbers == list(range(1, len(numbers) + 1)), (numbers, acknowledged)
+    assert len(numbers) >= acknowledged, (numbers, acknowledged)
     print(
-        f"backup_s3: all disks were emptied, and the restore returned 40 MB and the writer's first {len(numbers)} keys"
+        f"backup_s3: all disks were emptied, and the restore returned 40 MB "
+        f"and the writer's first {len(numbers)} keys"
     )
 
 
@@ -296,15 +339,18 @@ def written_numbers(manual):
     return sorted(map(int, manual.trilith(r"""export - | grep -oP '"count/\K\d+'""").split()))
 
 
-def test_schedule(manual, server, secret_key):
+def test_scheduled_backups_survive_failures_and_restore_the_cluster(
+    manual, server_package, server, secret_key
+):
+    start_cluster(manual, SHARDED, server_package)
     start_writing(manual.cluster[0])
     use_s3(manual, secret_key)
-    test_timers(manual)
-    test_failures(manual)
+    check_timers(manual)
+    check_failures(manual)
     acknowledged = len(written_numbers(manual))
-    test_takeover(manual)
-    test_full_destination(manual, server)
-    test_restore(manual, acknowledged)
+    check_takeover(manual)
+    check_full_destination(manual, server)
+    check_restore(manual, acknowledged)
 
 
 # ---- the log archive ----
@@ -345,7 +391,12 @@ def kill_archiver(manual):
     wait_for(lambda: time.sleep(1) or len(claims()) > len(holders), 30, "another claim")
 
 
-def test_archive(manual, kind, secret_key):
+@pytest.mark.parametrize("kind", [PLAIN, SHARDED], ids=["plain", "sharded"])
+def test_the_log_archive_restores_a_destroyed_cluster(
+    manual, server_package, kind, secret_key, seed
+):
+    start_cluster(manual, kind, server_package)
+    chooser = random.Random(seed)
     first, second, _ = manual.cluster
     for machine in manual.cluster:
         machine.run("sudo systemctl stop trilith-backup.timer")
@@ -363,7 +414,8 @@ def test_archive(manual, kind, secret_key):
         bank.wait_progress(10)
         wait_ready(manual, kind)
         recovered = time.time()
-        # The restore must have the writes of all the failures, so the clients continue for as long as writes may be lost.
+        # The restore must have the writes of all the failures, so the clients continue for as long
+        # as writes may be lost.
         while time.time() < recovered + LOSS_SECONDS_MAX:
             bank.wait_progress(10)
     destroyed, units = time.time(), f"trilith-archive {kind.units}"
@@ -374,21 +426,24 @@ def test_archive(manual, kind, secret_key):
         manual.cluster,
     )
     start_empty(manual, kind)
-    assert "Gap" not in (listing := first.run("sudo trilith-backup list")), listing
+    listing = first.run("sudo trilith-backup list")
+    assert "Gap" not in listing, listing
     manifests = first.run(
         f"{RCLONE} cat --include '*.segment.*.manifest' store:backups/trilith | grep '^{{'"
     ).splitlines()
     points = sorted(json.loads(line)["time_ms"] / 1000 for line in manifests)
 
     def check(export, moment):
-        # The archiver obtains each restore point after it has read the time of the previous restore point.
+        # The archiver obtains each restore point after it has read the time of the previous restore
+        # point.
         *_, previous, _ = 0, 0, *(point for point in points if point <= moment)
         bank.check_state(rows_of_export(export), previous, moment)
 
-    for moment in (round(random.uniform(began, points[-1]), 3) for _ in range(20)):
+    for moment in (round(chooser.uniform(began, points[-1]), 3) for _ in range(20)):
         check(
             first.run(
-                f"sudo trilith-backup cat --identity backup.key --until @{moment} | trilith export --backup -"
+                f"sudo trilith-backup cat --identity backup.key --until @{moment} | "
+                "trilith export --backup -"
             ),
             moment,
         )
@@ -401,62 +456,5 @@ def test_archive(manual, kind, secret_key):
     bank.check_state(
         rows_of_export(manual.trilith("export -")), destroyed - LOSS_SECONDS_MAX, destroyed
     )
-    print(
-        f"backup_s3: the log archive of {sum(teller.operations for teller in bank.tellers)} transfers was restored:\n{listing}",
-        flush=True,
-    )
-
-
-def run_part(manual, part, image, path, weed):
-    kind, secret_key = PLAIN if part == "archive" else SHARDED, secrets.token_hex(16)
-    with Network() as network:
-        server = start_s3(network, image, weed, secret_key)
-        manual.machines = {name: Machine(network, image, name) for name in ("db1", "db2", "db3")}
-        manual.cluster = list(manual.machines.values())
-        try:
-            start_cluster(manual, kind, path)
-            if part == "schedule":
-                test_schedule(manual, server, secret_key)
-            else:
-                test_archive(manual, kind, secret_key)
-        except Exception:
-            for machine in manual.cluster:
-                for unit in ("trilith-backup", "trilith-archive"):
-                    print(
-                        f"--- {machine.name}, {unit}",
-                        *log_of(machine, unit).splitlines()[-20:],
-                        sep="\n",
-                        flush=True,
-                    )
-            raise
-
-
-def main():
-    parts = ("schedule", "archive", "archive_shards")
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--weed", required=True, help="the statically linked program of SeaweedFS")
-    parser.add_argument(
-        "--packages",
-        metavar="DIRECTORY",
-        help="test these packages of the release instead of building them",
-    )
-    parser.add_argument(
-        "--only", nargs="+", choices=parts, default=parts, help="run only these parts"
-    )
-    args = parser.parse_args()
-    suite = package.SUITES[package.choose_release(args.packages)]
-    manual = package.Manual()
-    with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory:
-        packages = args.packages or package.build_packages(
-            suite, manual.take("install.md", "Building the packages", 1), directory
-        )
-        path = package.find_package(packages, "trilith")
-        image = package.build_machine_image(suite, [path])
-        for part in args.only:
-            run_part(manual, part, image, path, args.weed)
-
-
-if __name__ == "__main__":
-    main()
+    count = sum(teller.operations for teller in bank.tellers)
+    print(f"backup_s3: the log archive of {count} transfers was restored:\n{listing}")

@@ -1,41 +1,45 @@
-"""Ends all nodes with one log entry (poison.c), and saves their data with the commands of docs/operations/backup.md.
+"""Ends all nodes with one log entry (poison.c), and saves their data with the commands of
+docs/operations/backup.md.
 
-Only the names of directories and files and the entry's position are replaced in these commands. Functions of the shell
-stand in for sudo, journalctl and systemctl.
+Only the names of directories and files and the entry's position are replaced in these commands.
+Functions of the shell stand in for sudo, journalctl and systemctl.
 """
 
-import concurrent.futures
 import contextlib
 import json
 import os
 import re
 import subprocess
 
+import pytest
+
 from lib import transcripts
-from lib.backups import expect, flush, new_cluster
-from lib.cluster import ROOT, Cluster, program, wait_for
+from lib.backups import expect, flush, restore_target
+from lib.cluster import BUILD, ROOT, Cluster, program, wait_for
 from lib.damage import NO_RESPONSE, put_all
 from lib.transactions import increments, tablet_of
 
-POISONED = os.path.abspath(os.path.dirname(program("tests/system/poisoned/trilith")))
+POISONED = f"{BUILD}/tests/system/poisoned"
 JSON = {"Content-Type": "application/json"}
 PREPARE, DECIDE, FINISH = 18, 19, 20  # enum command_type
 ROWS = {f"key/{n}": str(n) for n in range(100)}
 
-with open(f"{ROOT}/docs/operations/backup.md") as page:
-    SECTION = page.read().split("## After an entry that ends every node")[1].split("\n## ")[0]
-FIND, STOP, SAVE, RESTORE = (
-    part for part in transcripts.parse(SECTION) if not isinstance(part, str)
-)
+
+def documented_commands():
+    """Returns each command of the procedure with its documented output."""
+    with open(f"{ROOT}/docs/operations/backup.md") as page:
+        section = page.read().split("## After an entry that ends every node")[1].split("\n## ")[0]
+    return [part for part in transcripts.parse(section) if not isinstance(part, str)]
 
 
 def shell(node, command, code=0, cwd=None):
     """Runs a command as if on the node's machine, and returns its output."""
     stop = f"kill {node.process.pid} || true" if node.running else ":"
+    command = command.replace("/var/tmp", node.cluster.dir).replace("/var/lib/trilith", node.dir)
     script = f"""sudo() {{ if [ "$1" = -u ]; then shift 2; fi; "$@"; }}
                  journalctl() {{ cat {node.log}; }}
                  systemctl() {{ {stop}; }}
-                 {command.replace("/var/tmp", node.cluster.dir).replace("/var/lib/trilith", node.dir)}"""
+                 {command}"""
     env = {
         **os.environ,
         **node.cluster.env,
@@ -64,7 +68,7 @@ def poisoned(count, *options, env=None):
     """Yields a cluster with ROWS, of which some are only in the log."""
     with Cluster(count, ["--start-timeout", "0s", *options], env=env, start=False) as cluster:
         for node in cluster.nodes:
-            node.program = f"{POISONED}/trilithd"
+            node.program = program("tests/system/poisoned/trilithd")
             node.start()
         cluster.wait_ready()
         put_all(cluster, dict.fromkeys(ROWS, "old"))
@@ -74,7 +78,8 @@ def poisoned(count, *options, env=None):
 
 
 def end_all(cluster, *request):
-    """Sends the fatal request, and waits until a majority has ended. The other nodes cannot commit the entry alone."""
+    """Sends the fatal request, and waits until a majority has ended. The other nodes cannot commit
+    the entry alone."""
     with contextlib.suppress(*NO_RESPONSE):
         cluster.nodes[0].request(*request)
 
@@ -86,39 +91,42 @@ def end_all(cluster, *request):
 
 
 def follow_manual(cluster, rows, *options):
-    """Follows the procedure, checks that the new cluster has exactly `rows`, and returns the group and the index."""
-    outputs = "".join(shell(node, FIND[0]) for node in cluster.nodes)
+    """Follows the procedure, checks that the new cluster has exactly `rows`, and returns the group
+    and the index."""
+    find, stop, save, restore = documented_commands()
+    outputs = "".join(shell(node, find[0]) for node in cluster.nodes)
     ((group, index),) = set(
         re.findall(r"event=apply_failed node=\S+ group=(\d+) index=(\d+)\n", outputs)
     )
     for node in cluster.nodes:
-        shell(node, STOP[0])
+        shell(node, stop[0])
         node.wait(120)
 
     names = [f"db{n + 1}.backup" for n in range(len(cluster.nodes))]
     for node, name in zip(cluster.nodes, names):
         output = shell(
-            node, SAVE[0].replace("1:5012", f"{group}:{index}").replace("db1.backup", name)
+            node, save[0].replace("1:5012", f"{group}:{index}").replace("db1.backup", name)
         )
         if "apply_failed" in node.log_text():
-            assert transcripts.shape(output.splitlines()) == transcripts.shape(SAVE[1]), output
+            assert transcripts.shape(output.splitlines()) == transcripts.shape(save[1]), output
             assert f"group {group}: the log entries {index} to " in output, output
 
-    with new_cluster(1, *options) as restored:
+    with restore_target(1, *options) as restored:
         (node,) = restored.nodes
         output = shell(
             node,
-            RESTORE[0].replace("db1.backup db2.backup db3.backup", " ".join(names)),
+            restore[0].replace("db1.backup db2.backup db3.backup", " ".join(names)),
             cwd=cluster.dir,
         )
-        assert RESTORE[1][0].replace("2000", str(len(rows))) in output, output
+        assert restore[1][0].replace("2000", str(len(rows))) in output, output
         restored.wait_ready()
         assert {row["key"]: row["value"] for row in node.rows("")} == rows
         assert node.put("new", "v").status == 201
     return int(group), int(index)
 
 
-def fatal_put(how, count):
+@pytest.mark.parametrize("how, count", [("assertion", 3), ("signal", 1), ("error", 1)])
+def test_the_data_survives_a_fatal_put(how, count):
     with poisoned(count) as cluster:
         end_all(cluster, "PUT", "/v1/kv/key/0", f"poison:{how}")
         group, index = follow_manual(cluster, ROWS)
@@ -153,9 +161,7 @@ def check_options(node, index):
             code,
             text,
             [],
-            "backup",
-            "--dir",
-            node.dir,
+            *["backup", "--dir", node.dir],
             *(f"--stop-before={stop}" for stop in stops),
             path,
         )
@@ -170,7 +176,7 @@ def check_options(node, index):
     expect(2, "needs --dir", [], "backup", "--stop-before", "1:5", "-")
 
 
-def fatal_in_group_0():
+def test_the_data_survives_a_fatal_entry_in_group_0():
     with poisoned(1) as cluster:
         (node,) = cluster.nodes
         shell(node, "trilith --timeout 2s schedule claim poison:assertion", None)
@@ -178,8 +184,12 @@ def fatal_in_group_0():
         assert follow_manual(cluster, ROWS)[0] == 0
 
 
-def fatal_step(step, count):
-    """Makes one step of a transfer fatal. The transfer must be restored if, and only if, it was decided."""
+@pytest.mark.parametrize(
+    "step, count", [(PREPARE, 1), (DECIDE, 1), (FINISH, 3)], ids=["prepare", "decide", "finish"]
+)
+def test_a_transaction_with_a_fatal_step_stays_atomic(step, count):
+    """Makes one step of a transfer fatal. The transfer must be restored if, and only if, it was
+    decided."""
     with poisoned(count, "--shards", "1", env={"TL_POISON_TYPE": str(step)}) as cluster:
         tablets = {tablet_of(cluster.nodes[0], f"account/{n}"): f"account/{n}" for n in range(4)}
         (participant, source), (home, target) = sorted(tablets.items())[:2]
@@ -188,23 +198,3 @@ def fatal_step(step, count):
         accounts = {source: "7", target: "13"} if step == FINISH else {source: "10", target: "10"}
         group, _ = follow_manual(cluster, {**ROWS, **accounts}, "--shards", "1")
         assert group == (home if step == DECIDE else participant)
-
-
-def main():
-    cases = (
-        (fatal_step, FINISH, 3),
-        (fatal_put, "assertion", 3),
-        (fatal_put, "signal", 1),
-        (fatal_put, "error", 1),
-        (fatal_in_group_0,),
-        (fatal_step, PREPARE, 1),
-        (fatal_step, DECIDE, 1),
-    )
-    with concurrent.futures.ThreadPoolExecutor(3) as pool:
-        for result in [pool.submit(*case) for case in cases]:
-            result.result()
-    print("fatal_entry: ok")
-
-
-if __name__ == "__main__":
-    main()

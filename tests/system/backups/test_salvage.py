@@ -1,10 +1,11 @@
-"""Tests trilith backup --dir --salvage, inspect of damaged directories, and the restore of partial backups.
+"""Tests trilith backup --dir --salvage, inspect of damaged directories, and the restore of partial
+backups.
 
-Most parts damage copies of one data directory, whose log no longer begins with its first entry. Every salvage is compared
-with what the clients have seen: a key is saved in its last state, or the file says that it may not be.
+Most tests damage copies of one data directory, whose log no longer begins with its first entry.
+Every salvage is compared with what the clients have seen: a key is saved in its last state, or the
+file says that it may not be.
 """
 
-import argparse
 import base64
 import collections
 import glob
@@ -14,7 +15,8 @@ import random
 import shutil
 import signal
 import subprocess
-import time
+
+import pytest
 
 from lib.backups import (
     LOG,
@@ -29,21 +31,24 @@ from lib.backups import (
     flip_items,
     flip_value,
     items_of,
-    new_cluster,
     newest_meta,
     read,
+    restore_target,
     root_of,
     rows_of_file,
     rows_of_node,
     trim_log,
     verify,
 )
-from lib.cluster import Cluster, wait_for
-from lib.needs import NAMESPACES, USER_NAMESPACE, has, has_user_namespaces
+from lib.cluster import base_directory, wait_for
+from lib.needs import NAMESPACES, USER_NAMESPACE, has_user_namespaces
 
 RANDOM_KEYS = [f"random/{i:02}" for i in range(40)]
 SAMPLE_COUNT = 20
-UNSHARE = [*NAMESPACES, *USER_NAMESPACE * has_user_namespaces()]
+
+
+class Settings:
+    exhaustive = False  # whether to damage every page and every random key, and not a sample
 
 
 # ---- damaging tables and logs ----
@@ -84,8 +89,8 @@ def encoded(text):
 
 
 def compare_range(node, start, end, key, **comparison):
-    """Runs an etcd transaction that compares a range of keys, and stores the result in `key`. The comparison must
-    succeed."""
+    """Runs an etcd transaction that compares a range of keys, and stores the result in `key`. The
+    comparison must succeed."""
     then, otherwise = (
         [{"request_put": {"key": encoded(key), "value": encoded(value)}}]
         for value in ("right", "wrong")
@@ -97,8 +102,8 @@ def compare_range(node, start, end, key, **comparison):
 
 
 class Source:
-    """A stopped node's data directory, copies of which the tests damage. An earlier version of its table is kept, to
-    test log replay."""
+    """A stopped node's data directory, copies of which the tests damage. An earlier version of its
+    table is kept, to test log replay."""
 
     def __init__(self, cluster, generator):
         self.node, self.generator = cluster.nodes[0], generator
@@ -114,10 +119,8 @@ class Source:
         self.flush()
         self.node.kill(signal.SIGTERM)
         trim_log(self.node.dir)
-        groups = json.loads(expect(0, "", [], "-o", "json", "inspect", self.node.dir).stdout)[
-            "groups"
-        ]
-        assert groups[1]["first"] > 1, groups
+        report = json.loads(expect(0, "", [], "-o", "json", "inspect", self.node.dir).stdout)
+        assert report["groups"][1]["first"] > 1, report
 
     def observe(self, query=""):
         rows = by_key(rows_of_node(self.node, query))
@@ -161,7 +164,7 @@ class Source:
     def write_dependent_requests(self):
         node = self.node
         assert node.put("expiring?ttl=1", "1").status == 201
-        self.observe("&prefix=expiring")
+        self.values["expiring"].add(b"1")  # The key may expire before it can be read.
         post(node, "/v1/kv/append?op=append", "x")
         post(node, "/v1/kv/counter?op=incr")
         transact(
@@ -171,8 +174,8 @@ class Source:
             [put_op("follower", "wrong")],
         )
         assert node.put("condition", "wrong", {"If-None-Match": "*"}).status == 412
-        # Make a write conditional on a revision, which `backup --salvage` cannot compute once it has skipped an earlier
-        # log entry.
+        # Make a write conditional on a revision, which `backup --salvage` cannot compute once it
+        # has skipped an earlier log entry.
         etag = node.put("etag", "first").headers["ETag"]
         assert node.put("etag", "second", {"If-Match": etag}).status == 200
         self.values["etag"].add(b"first")
@@ -182,8 +185,8 @@ class Source:
             [put_op("then", "right")],
             [put_op("else", "wrong")],
         )
-        # Use a revision in an etcd comparison. `backup --salvage` cannot compute revisions once it has skipped a log
-        # entry.
+        # Use a revision in an etcd comparison. `backup --salvage` cannot compute revisions once it
+        # has skipped a log entry.
         revision = node.put("stamp", "1").revision
         compare_range(
             node, "compared/", "compared0", "all_compared", target="VALUE", value=encoded("10")
@@ -232,17 +235,14 @@ class Source:
                     "append": ("POST", "?op=append", "7"),
                     "incr": ("POST", "?op=incr", None),
                 }[kind]
-                assert node.request(method, f"/v1/kv/{key}{query}", body, session).status in (
-                    200,
-                    201,
-                    404,
-                )
+                response = node.request(method, f"/v1/kv/{key}{query}", body, session)
+                assert response.status in (200, 201, 404)
             rows = self.observe("&prefix=random/")
         wait_for(lambda: node.get("expiring").status == 404, 30, "the key to expire")
 
     def copy(self, pattern=None, how=None, is_early=False):
-        """Returns a copy of the data directory in which `how` has damaged the files that match `pattern`. With
-        `is_early` the copy has an outdated table, so the log must be replayed."""
+        """Returns a copy of the data directory in which `how` has damaged the files that match
+        `pattern`. With `is_early` the copy has an outdated table, so the log must be replayed."""
         copy = self.node.dir + ".copy"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(self.node.dir, copy)
@@ -257,8 +257,8 @@ class Source:
 
 
 class Salvage:
-    """Runs `trilith backup --salvage` on a damaged data directory, and checks that each key in the backup is either
-    correct or declared as uncertain."""
+    """Runs `trilith backup --salvage` on a damaged data directory, and checks that each key in the
+    backup is either correct or declared as uncertain."""
 
     def __init__(self, directory, wanted, values):
         self.directory, self.path = directory, directory + ".backup"
@@ -311,8 +311,8 @@ class Salvage:
 
 
 def inspect_damaged(directory):
-    """Runs `trilith inspect` on a damaged data directory, and returns its descriptions of the damage and of the lost
-    data."""
+    """Runs `trilith inspect` on a damaged data directory, and returns its descriptions of the
+    damage and of the lost data."""
     report = json.loads(expect(1, "", [], "-o", "json", "inspect", directory).stdout)
     return [damage["reason"] for damage in report["damage"]], [
         lost["text"] for lost in report["lost"]
@@ -322,7 +322,25 @@ def inspect_damaged(directory):
 # ---- tests of `trilith backup --salvage` ----
 
 
-def test_intact(source, _):
+@pytest.fixture(autouse=True)
+def temporary_files(monkeypatch):
+    """Keeps the temporary files of `trilith backup --dir` beside the nodes' data."""
+    monkeypatch.setenv("TMPDIR", base_directory())
+
+
+@pytest.fixture(scope="module")
+def source(seed):
+    with filled_cluster(1, 200, "--log-retain", "0") as cluster:
+        yield Source(cluster, random.Random(seed))
+
+
+def sample(generator, choices, settings):
+    if settings.exhaustive:
+        return choices
+    return generator.sample(choices, min(SAMPLE_COUNT, len(choices)))
+
+
+def test_an_intact_directory_is_saved_completely(source):
     assert source.salvage().is_complete() and source.salvage(is_early=True).is_complete()
     copy = source.copy()
     for directory in (copy, *glob.glob(copy + "/kv.1.*")):
@@ -331,11 +349,11 @@ def test_intact(source, _):
     assert Salvage(copy, source.wanted, source.values).is_complete() and files_of(copy) == files
 
 
-def test_read_only(source, _):
-    if not has("namespaces"):
-        return
+@pytest.mark.needs("namespaces")
+def test_a_read_only_directory_is_saved(source):
+    unshare = [*NAMESPACES, *USER_NAMESPACE * has_user_namespaces()]
     copy = source.copy(is_early=True)
-    mount = [*UNSHARE, "sh", "-ec", 'mount --bind -o ro "$0" "$0"; test ! -w "$0"; exec "$@"', copy]
+    mount = [*unshare, "sh", "-ec", 'mount --bind -o ro "$0" "$0"; test ! -w "$0"; exec "$@"', copy]
     for words in (
         ["inspect", copy],
         ["backup", "--dir", copy, copy + ".1"],
@@ -343,10 +361,9 @@ def test_read_only(source, _):
     ):
         subprocess.run([*mount, *command([], *words)], check=True, capture_output=True)
     assert by_key(rows_of_file(copy + ".1")) == by_key(rows_of_file(copy + ".2")) == source.wanted
-    return None
 
 
-def test_items(source, _):
+def test_a_damaged_value_loses_only_its_key(source):
     saved = source.salvage(TABLE, flip_value("quiet"))
     assert saved.skipped == {"quiet"} and "key 'quiet'" in saved.messages, saved.messages
     expect(1, "--salvage", [], "backup", "--dir", saved.directory, saved.path + ".plain")
@@ -356,85 +373,94 @@ def test_items(source, _):
     for bound in ["--end", "quiet"], ["--start", "quiet!"]:
         expect(0, "Exported", [], "export", "--backup", saved.path, *bound)
 
+
+def test_a_damaged_key_loses_the_range_between_its_neighbors(source):
     saved = source.salvage(TABLE, lambda data: flip(data, items_of(data)[b"rquiet"].key_at + 1))
-    assert (
-        saved.skipped & source.wanted.keys() == {"quiet"}
-        and "all keys after 'kept' and before" in saved.messages
-    ), saved.messages
+    assert saved.skipped & source.wanted.keys() == {"quiet"}, saved.messages
+    assert "all keys after 'kept' and before" in saved.messages, saved.messages
 
+
+def test_a_damaged_idempotency_record_loses_no_key(source):
     saved = source.salvage(TABLE, flip_items(b"s"))
-    assert (
-        saved.rows == source.wanted and not saved.skipped and "idempotency record" in saved.messages
-    ), saved.messages
+    assert saved.rows == source.wanted, saved.messages
+    assert not saved.skipped, saved.messages
+    assert "idempotency record" in saved.messages, saved.messages
 
+
+def test_a_damaged_state_row_loses_no_key(source):
     saved = source.salvage(TABLE, flip_items(b"m"))
-    assert (
-        saved.rows == source.wanted and saved.is_truncated and "state row" in saved.messages
-    ), saved.messages
+    assert saved.rows == source.wanted, saved.messages
+    assert saved.is_truncated, saved.messages
+    assert "state row" in saved.messages, saved.messages
 
-    # Damage the format version (offset 17) and the store id (offset 40) in the node's identity file.
+
+def test_a_damaged_identity_is_ignored(source):
+    # Damage the format version (offset 17) and the store id (offset 40) in the node's identity
+    # file.
     for at in (17, 40):
         saved = source.salvage(
             "identity", lambda data, at=at: data[:at] + bytes([data[at] ^ 2]) + data[at + 1 :]
         )
         assert saved.is_complete() and "identity is ignored" in saved.messages, saved.messages
     report = json.loads(expect(1, "", [], "-o", "json", "inspect", saved.directory).stdout)
-    assert len(report["groups"]) == 2 and [damage["file"] for damage in report["damage"]] == [
-        saved.directory + "/identity"
-    ]
+    assert len(report["groups"]) == 2
+    assert [damage["file"] for damage in report["damage"]] == [saved.directory + "/identity"]
 
 
-def test_page_numbers(source, _):
-    """Checks that `inspect` reports a wrong number in a page's header as damage without data loss. LMDB can read such a
-    page, but the next write would free another page in its place."""
-    for pattern, page_of in (
+@pytest.mark.parametrize(
+    "pattern, page_of",
+    [
         (TABLE, lambda data: PAGE * root_of(data)),
         (TABLE, lambda data: items_of(data)[b"rquiet"].page),
         (LOG, lambda data: PAGE * root_of(data)),
-    ):
-        (reason,), lost = inspect_damaged(
-            source.copy(pattern, lambda data, page_of=page_of: flip(data, page_of(data)))
+    ],
+    ids=["table_root", "table_leaf", "log_root"],
+)
+def test_a_wrong_page_number_is_damage_without_loss(source, pattern, page_of):
+    """Checks that `inspect` reports a wrong number in a page's header as damage without data loss.
+    LMDB can read such a page, but the next write would free another page in its place."""
+    (reason,), lost = inspect_damaged(source.copy(pattern, lambda data: flip(data, page_of(data))))
+    assert "the number of a page is wrong" in reason and not lost, (reason, lost)
+
+
+def test_inspect_reports_no_loss_while_the_log_is_complete(new_cluster):
+    """Checks that `trilith inspect` reports no loss for a missing or damaged table while the Raft
+    log is complete. Without the log, damage that affects only the table's history of past changes
+    must not count as lost keys."""
+    cluster = new_cluster(1)
+    node = cluster.nodes[0]
+    assert all(node.put(key, "value").status == 201 for key in "xyz")
+    node.kill(signal.SIGTERM)
+    expect(0, "as it was written", [], "inspect", node.dir)
+    for table in glob.glob(node.dir + "/kv.*"):
+        os.rename(table, cluster.dir + "/moved")
+        assert inspect_damaged(node.dir) == (
+            ["the table is missing, but the log reaches back to the beginning"],
+            [],
         )
-        assert "the number of a page is wrong" in reason and not lost, (reason, lost)
+        os.rename(cluster.dir + "/moved", table)
+    change(node.dir, TABLE, flip_value("x"))
+    assert inspect_damaged(node.dir)[1] == []
+
+    shutil.rmtree(node.dir + "/log")
+    data = read(*glob.glob(f"{node.dir}/{TABLE}"))
+    key, history = min(item for item in items_of(data).items() if item[0] > b"rz")
+    assert key.startswith(b"v"), key
+    for row_damage, at, lost in (
+        (data, history.key_at + 1, []),
+        (
+            flip(data, items_of(data)[b"ry"].key_at + 1),
+            history.value_at + 20,
+            ["group 1: all keys after 'x' and before 'z'"],
+        ),
+    ):
+        change(node.dir, TABLE, lambda _, damaged=flip(row_damage, at): damaged)
+        assert inspect_damaged(node.dir)[1] == ["group 1: key 'x'", *lost]
 
 
-def test_whole_log(*_):
-    """Checks that `trilith inspect` reports no loss for a missing or damaged table while the Raft log is complete.
-    Without the log, damage that affects only the table's history of past changes must not count as lost keys.
-    """
-    with Cluster(1) as cluster:
-        node = cluster.nodes[0]
-        assert all(node.put(key, "value").status == 201 for key in "xyz")
-        node.kill(signal.SIGTERM)
-        expect(0, "as it was written", [], "inspect", node.dir)
-        for table in glob.glob(node.dir + "/kv.*"):
-            os.rename(table, cluster.dir + "/moved")
-            assert inspect_damaged(node.dir) == (
-                ["the table is missing, but the log reaches back to the beginning"],
-                [],
-            )
-            os.rename(cluster.dir + "/moved", table)
-        change(node.dir, TABLE, flip_value("x"))
-        assert inspect_damaged(node.dir)[1] == []
-
-        shutil.rmtree(node.dir + "/log")
-        data = read(*glob.glob(f"{node.dir}/{TABLE}"))
-        key, history = min(item for item in items_of(data).items() if item[0] > b"rz")
-        assert key.startswith(b"v"), key
-        for row_damage, at, lost in (
-            (data, history.key_at + 1, []),
-            (
-                flip(data, items_of(data)[b"ry"].key_at + 1),
-                history.value_at + 20,
-                ["group 1: all keys after 'x' and before 'z'"],
-            ),
-        ):
-            change(node.dir, TABLE, lambda _, damaged=flip(row_damage, at): damaged)
-            assert (found := inspect_damaged(node.dir)[1]) == ["group 1: key 'x'", *lost], found
-
-
-def test_table_file(source, _):
-    # If LMDB's newest meta page is lost, `backup --salvage` uses the older meta page and replays the log from there.
+def test_lost_and_stale_table_pages_are_bypassed_or_reported(source):
+    # If LMDB's newest meta page is lost, `backup --salvage` uses the older meta page and replays
+    # the log from there.
     assert source.salvage(
         TABLE, lambda data: with_page(data, newest_meta(data), bytes(PAGE))
     ).is_complete()
@@ -454,9 +480,8 @@ def test_table_file(source, _):
         return with_page(data, at, data[at : at + 8] + early[early_at + 8 : early_at + PAGE])
 
     saved = source.salvage(TABLE, with_stale_leaf)
-    assert (
-        saved.skipped >= source.wanted.keys() == saved.rows.keys() and saved.rows != source.wanted
-    )
+    assert saved.skipped >= source.wanted.keys() == saved.rows.keys()
+    assert saved.rows != source.wanted
 
     copy = source.copy(TABLE, lambda data: bytes(2 * PAGE) + data[2 * PAGE :])
     expect(1, "group 1 is left out", [], "backup", "--dir", copy, "--salvage", "/dev/null")
@@ -464,40 +489,34 @@ def test_table_file(source, _):
     expect(1, "group 1 is left out", [], "backup", "--dir", copy, "--salvage", "/dev/null")
 
 
-def test_log(source, _):
+def test_a_damaged_log_loses_only_what_the_table_lacks(source):
     def damage_entry(data):
         return data.replace(b"y" * 256, b"x" + b"y" * 255)
 
     # A damaged log entry loses nothing if the table already contains its effect.
     assert source.salvage(LOG, damage_entry).is_complete()
     saved = source.salvage(LOG, damage_entry, is_early=True)
-    assert (
-        saved.is_truncated
-        and saved.rows["replaced"][0] == b"12"
-        and saved.rows["bench/0000000100"][0] != b"y" * 256
-    )
+    assert saved.is_truncated
+    assert saved.rows["replaced"][0] == b"12"
+    assert saved.rows["bench/0000000100"][0] != b"y" * 256
     expect(0, "later entries may be lost", [], "verify", saved.path)
     copy = source.copy(LOG, lambda data: bytes(len(data)))
     for _ in ("overwritten", "missing"):
         saved = Salvage(copy, source.wanted, source.values)
         assert saved.is_truncated and saved.rows == source.wanted
-        assert (
-            json.loads(expect(1, "", [], "-o", "json", "inspect", copy).stdout)["groups"][1][
-                "group"
-            ]
-            == 1
-        )
+        report = json.loads(expect(1, "", [], "-o", "json", "inspect", copy).stdout)
+        assert report["groups"][1]["group"] == 1
         shutil.rmtree(copy + "/log", ignore_errors=True)
 
 
-def test_replay(source, arguments):
-    """Checks that, when logged requests depend on a damaged row, `backup --salvage` loses only that row and the keys
-    that those requests may write."""
-    # Keys whose writes may be conditional on a revision. `backup --salvage` may lose them, because it cannot compute
-    # revisions after skipping a log entry.
+def test_replay_loses_only_the_keys_that_depend_on_a_damaged_row(source):
+    """Checks that, when logged requests depend on a damaged row, `backup --salvage` loses only that
+    row and the keys that those requests may write."""
+    # Keys whose writes may be conditional on a revision. `backup --salvage` may lose them, because
+    # it cannot compute revisions after skipping a log entry.
     uncertain = {"etag", "all_stamped", *RANDOM_KEYS}
-    # Keys that a lease revocation or a TTL deletes. `backup --salvage` does not replay such deletions if a row that may
-    # expire is damaged.
+    # Keys that a lease revocation or a TTL deletes. `backup --salvage` does not replay such
+    # deletions if a row that may expire is damaged.
     ending = ["revoked/a", "revoked/b", "expiring"]
     for key, dependents in (
         ("append", ()),
@@ -510,68 +529,63 @@ def test_replay(source, arguments):
         ("range/a", ["range/b", *ending]),
     ):
         saved = source.salvage(TABLE, flip_value(key), is_early=True)
-        assert saved.skipped - uncertain == {key, *dependents} and not saved.is_truncated, (
-            key,
-            saved.messages,
-        )
+        assert saved.skipped - uncertain == {key, *dependents}, (key, saved.messages)
+        assert not saved.is_truncated, (key, saved.messages)
         assert key != "replaced" or (saved.rows[key][0] == b"12" and saved.skipped == {key})
+
+
+def test_replay_skips_requests_whose_records_or_leases_are_lost(source):
     saved = source.salvage(TABLE, flip_items(b"s", None), is_early=True)
     assert "retried" in saved.skipped and "counter" not in saved.skipped, saved.messages
     saved = source.salvage(
         TABLE, flip_items(b"u" + int(source.revoked).to_bytes(8, "big")), is_early=True
     )
     assert "revoked/b" in saved.skipped and "counter" not in saved.skipped, saved.messages
-    for key in sample(source, RANDOM_KEYS, arguments):
+
+
+def test_replay_of_random_requests_loses_only_their_keys(source, settings, seed):
+    for key in sample(random.Random(seed), RANDOM_KEYS, settings):
         assert source.salvage(TABLE, flip_value(key), is_early=True).skipped <= set(RANDOM_KEYS)
 
 
-def sample(source, choices, arguments):
-    return (
-        choices
-        if arguments.all
-        else source.generator.sample(choices, min(SAMPLE_COUNT, len(choices)))
-    )
+@pytest.mark.parametrize("pattern", [TABLE, LOG], ids=["table", "log"])
+def test_no_damaged_page_causes_a_wrong_row(source, settings, seed, pattern):
+    """Tests `backup --salvage` after a page of the table or log is zeroed, overwritten with
+    garbage, or has a bit flipped."""
+    generator = random.Random(seed)
+    path = source.early_table if pattern == TABLE else f"{source.node.dir}/{LOG}"
+    data = read(path)
+    cases = [
+        (at, kind)
+        for at in range(0, len(data), PAGE)
+        if any(data[at : at + PAGE])
+        for kind in range(4)
+    ]
+    for at, kind in sample(generator, cases, settings):
+        page = (
+            bytes(PAGE),
+            generator.randbytes(PAGE),
+            flip(data[at : at + PAGE], generator.randrange(PAGE)),
+            flip(data[at : at + PAGE], generator.randrange(48)),
+        )[kind]
+        try:
+            saved = source.salvage(
+                pattern, lambda data, at=at, page=page: with_page(data, at, page), is_early=True
+            )
+            done = subprocess.run(
+                command([], "inspect", saved.directory), capture_output=True, timeout=120
+            )
+            assert done.returncode in (0, 1), done
+        except AssertionError as error:
+            raise AssertionError(f"{pattern}, page {at // PAGE}, damage of kind {kind}") from error
 
 
-def test_pages(source, arguments):
-    """Tests `backup --salvage` after a page of the table or log is zeroed, overwritten with garbage, or has a bit
-    flipped."""
-    generator = source.generator
-    for pattern, path in ((TABLE, source.early_table), (LOG, f"{source.node.dir}/{LOG}")):
-        data = read(path)
-        cases = [
-            (at, kind)
-            for at in range(0, len(data), PAGE)
-            if any(data[at : at + PAGE])
-            for kind in range(4)
-        ]
-        for at, kind in sample(source, cases, arguments):
-            page = (
-                bytes(PAGE),
-                generator.randbytes(PAGE),
-                flip(data[at : at + PAGE], generator.randrange(PAGE)),
-                flip(data[at : at + PAGE], generator.randrange(48)),
-            )[kind]
-            try:
-                saved = source.salvage(
-                    pattern, lambda data, at=at, page=page: with_page(data, at, page), is_early=True
-                )
-                done = subprocess.run(
-                    command([], "inspect", saved.directory), capture_output=True, timeout=120
-                )
-                assert done.returncode in (0, 1), done
-            except AssertionError as error:
-                raise AssertionError(
-                    f"{pattern}, page {at // PAGE}, damage of kind {kind}"
-                ) from error
-
-
-def test_older_backup(source, _):
+def test_an_older_backup_supplies_the_skipped_keys(source):
     copy = source.copy()
     for key in ("quiet", "recent", "unchanged"):
         change(copy, TABLE, flip_value(key))
     saved, older = Salvage(copy, source.wanted, source.values), by_key(rows_of_file(source.older))
-    with new_cluster(1) as new:
+    with restore_target(1) as new:
         expect(
             1, "skipped by every backup in group 1: key 'quiet'", new.nodes, "restore", saved.path
         )
@@ -590,10 +604,10 @@ def test_older_backup(source, _):
         assert by_key(rows_of_node(new.nodes[0])) == wanted
 
 
-def test_lost_lease(source, _):
+def test_a_lost_lease_comes_from_an_older_backup_or_expires(source):
     saved = source.salvage(TABLE, flip_items(b"u" + int(source.kept).to_bytes(8, "big")))
     assert saved.rows == source.wanted and "lease" in saved.messages, saved.messages
-    with new_cluster(1) as new:
+    with restore_target(1) as new:
         expect(
             0,
             "Recent writes may be missing in group 1",
@@ -605,14 +619,12 @@ def test_lost_lease(source, _):
         assert new.nodes[0].request("GET", f"/v1/leases/{source.kept}").json()["keys"] == [
             {"key": "kept"}
         ]
-    with new_cluster(1) as new:
+    with restore_target(1) as new:
         expect(
             0,
             f"lease {source.kept} is lost",
             new.nodes,
-            "restore",
-            "--allow-missing",
-            "-",
+            *["restore", "--allow-missing", "-"],
             input=read(saved.path),
         )
         wait_for(
@@ -623,8 +635,9 @@ def test_lost_lease(source, _):
         assert by_key(rows_of_node(new.nodes[0])).keys() == source.wanted.keys() - {"kept"}
 
 
-def test_three_disks(*_):
-    """Tests `backup --salvage` on a sharded cluster in which a different row is damaged on each of three nodes."""
+def test_three_damaged_disks_together_have_all_keys():
+    """Tests `backup --salvage` on a sharded cluster in which a different row is damaged on each of
+    three nodes."""
     with filled_cluster(3, 200, "--shards", "1") as old:
         for i in range(3):
             assert old.nodes[0].put(f"key{i}", f"precious{i}").status == 201
@@ -649,7 +662,7 @@ def test_three_disks(*_):
                 assert Salvage(node.dir, wanted, values).is_complete()
             shutil.rmtree(node.dir + "/log")
             assert Salvage(node.dir, wanted, values).rows.keys() == wanted.keys() - {f"key{i}"}
-        with new_cluster(1) as new:
+        with restore_target(1) as new:
             expect(
                 0,
                 "Restored 203 keys.",
@@ -658,38 +671,3 @@ def test_three_disks(*_):
                 *(node.dir + ".backup" for node in old.nodes),
             )
             assert by_key(rows_of_node(new.nodes[0])) == wanted
-
-
-def main():
-    tests = {
-        name.removeprefix("test_"): test
-        for name, test in globals().items()
-        if name.startswith("test_")
-    }
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", choices=tests, help="run only this test")
-    parser.add_argument(
-        "--seed",
-        type=int,
-        default=random.randrange(1 << 32),
-        help="the seed of the requests and the samples",
-    )
-    parser.add_argument(
-        "--all",
-        action="store_true",
-        help="damage every page and every random key, and not a sample",
-    )
-    arguments = parser.parse_args()
-    print(f"salvage: seed {arguments.seed}", flush=True)
-    with filled_cluster(1, 200, "--log-retain", "0") as cluster:
-        os.environ["TMPDIR"] = cluster.dir
-        source = Source(cluster, random.Random(arguments.seed))
-        for name, test in tests.items():
-            if arguments.only in (None, name):
-                began = time.monotonic()
-                test(source, arguments)
-                print(f"salvage: {name}: ok in {time.monotonic() - began:.1f} s", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,20 +1,28 @@
-"""Tests /v1/schedule and `trilith schedule`: each destination and each log archive has its own claim, record and alert."""
+"""Tests /v1/schedule and `trilith schedule`: each destination and each log archive has its own
+claim, record and alert."""
 
 import json
 import os
-
 from concurrent.futures import ThreadPoolExecutor
+
+import pytest
 
 from lib.alerts import expect_alert, run
 from lib.backups import expect
 from lib.cluster import Cluster, wait_for
 
+pytestmark = pytest.mark.needs("promtool")
+
 SCHEDULES_MAX = 16
 USAGE, NOT_FOUND, REFUSED = 2, 3, 4  # exit codes
 ARCHIVE_ALERT = "TrilithArchiveOverdue"
-FAR = 's3:a "b" \\n{c}%s'.ljust(
-    400, "\\"
-)  # the longest name, with characters that a label must escape
+# The longest name, with characters that a label must escape.
+FAR = 's3:a "b" \\n{c}%s'.ljust(400, "\\")
+
+
+@pytest.fixture
+def node(cluster):
+    return cluster.nodes[0]
 
 
 def schedule(node, *words, code=0, text=""):
@@ -32,7 +40,7 @@ def overdue(node, kind="backups"):
     }
 
 
-def test_mistakes(node):
+def test_invalid_requests_create_no_schedule(node):
     for fields in (
         {"name": ""},
         {"name": FAR + "x"},
@@ -72,7 +80,7 @@ def test_mistakes(node):
     expect_alert(node.metrics(), True)
 
 
-def test_claims(node):
+def check_claims(node):
     selections = ((), ("--name", "near"), ("--name", FAR), ("--name", FAR, "--archive"))
     for number, selection in enumerate(selections):
         schedule(node, "claim", f"run{number}", "--ttl", "1h", *selection)
@@ -83,16 +91,11 @@ def test_claims(node):
         schedule(node, "claim", "a", *selection)
 
 
-def test_records(node):
+def check_records(node):
     schedule(node, "record", "/near/1", "--name", "near", "--bytes", "5")
     schedule(
         node,
-        "claim",
-        "a",
-        "--name",
-        "near",
-        "--interval",
-        "365d",
+        *["claim", "a", "--name", "near", "--interval", "365d"],
         code=REFUSED,
         text="backup_not_due",
     )
@@ -102,16 +105,8 @@ def test_records(node):
     for interval, is_overdue in (("1h", True), ("1d", False)):
         schedule(
             node,
-            "record",
-            "s3:1",
-            "--name",
-            FAR,
-            "--bytes",
-            "7",
-            "--duration",
-            "3h",
-            "--interval",
-            interval,
+            *["record", "s3:1", "--name", FAR, "--bytes", "7", "--duration", "3h"],
+            *["--interval", interval],
         )
         assert overdue(node) == {"near": False, FAR: is_overdue}
         expect_alert(node.metrics(), is_overdue)
@@ -123,20 +118,20 @@ def test_records(node):
     run("promtool", "check", "metrics", text_in=node.request("GET", "/metrics").body.decode())
 
 
-def test_archive(node):
+def check_archive(node):
     expect(0, f"Log archive for {FAR}: nothing has been archived.", [node], "status")
     expect_alert(node.metrics(), True, ARCHIVE_ALERT)
-    now_ms = json.loads(schedule(node, "claim", "a", "--name", FAR, "--archive", "-o", "json"))[
-        "time_ms"
-    ]
+    claim = json.loads(schedule(node, "claim", "a", "--name", FAR, "--archive", "-o", "json"))
+    now_ms = claim["time_ms"]
     for ahead_s, is_overdue in ((-400, True), (8 * 3600, True), (0, False)):
         schedule(node, "archived", str(now_ms + 1000 * ahead_s), "--name", FAR)
         expect(0, " old (overdue).\n" if is_overdue else " old.\n", [node], "status")
         expect_alert(node.metrics(), is_overdue, ARCHIVE_ALERT)
 
 
-def test_unnamed(node):
-    """Checks that an old record without a name raises the alert, unless a named schedule has the same directory."""
+def check_unnamed(node):
+    """Checks that an old record without a name raises the alert, unless a named schedule has the
+    same directory."""
     schedule(node, "record", "/other/0", "--bytes", "1", "--duration", "9d")
     expect_alert(node.metrics(), True)
     schedule(node, "forget")
@@ -145,7 +140,7 @@ def test_unnamed(node):
     expect_alert(node.metrics(), False)
 
 
-def test_restart_and_restore(node):
+def check_restart_and_restore(node):
     path = os.path.join(node.cluster.dir, "backup")
     expect(0, "Saved", [node], "backup", path)
     with Cluster(1) as new:
@@ -161,7 +156,7 @@ def test_restart_and_restore(node):
     )
 
 
-def test_forget(node):
+def check_forget(node):
     schedule(node, "archived", "1", "--name", "near")
     schedule(node, "forget", FAR, "--archive")
     schedule(node, "forget", FAR, "--archive", code=NOT_FOUND)
@@ -170,7 +165,17 @@ def test_forget(node):
     schedule(node, "forget", FAR)
 
 
-def test_limit(node):
+def test_each_schedule_has_its_own_claim_record_and_alert(node):
+    """Follows the same schedules from their first claims until they are forgotten."""
+    check_claims(node)
+    check_records(node)
+    check_archive(node)
+    check_unnamed(node)
+    check_restart_and_restore(node)
+    check_forget(node)
+
+
+def test_concurrent_claims_respect_the_limit(node):
     """Lets all nodes claim more new names than the limit allows, at the same time."""
 
     def claim_all(other):
@@ -181,7 +186,7 @@ def test_limit(node):
 
     with ThreadPoolExecutor() as pool:
         statuses = [sorted(each) for each in zip(*pool.map(claim_all, node.cluster.nodes))]
-    assert statuses == [[200, 412, 412]] * SCHEDULES_MAX + [[409] * 3], statuses
+    assert statuses == [[200, 412, 412]] * SCHEDULES_MAX + [[409] * 3]
     schedule(
         node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="schedule forget"
     )
@@ -189,24 +194,3 @@ def test_limit(node):
     schedule(node, "claim", "a")
     schedule(node, "forget", "d3")
     schedule(node, "claim", "a", "--name", "more")
-
-
-def main():
-    with Cluster(3) as cluster:
-        for test in (
-            test_mistakes,
-            test_claims,
-            test_records,
-            test_archive,
-            test_unnamed,
-            test_restart_and_restore,
-            test_forget,
-            test_limit,
-        ):
-            test(cluster.nodes[0])
-            print("ok", test.__name__, flush=True)
-    print("schedules: each destination and each archive had its own claim, record and alert")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,22 +1,24 @@
 """Checks the archive of scripts/build-archive.
 
-Unpacked in another directory, its programs load only glibc from outside, and work with TLS. With --image IMAGE they run in a
-container of that image instead, which has no network and gets no further packages.
+Unpacked in another directory, its programs load only glibc from outside, and work with TLS.
 """
 
-import argparse
 import os
 import re
 import subprocess
 import tempfile
 
+import pytest
+
 from lib.cluster import BUILD, ROOT, base_directory, free_ports
 from lib.engine import docker
 
+pytestmark = pytest.mark.needs("dpkg-query", "patchelf")
+
 GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 
-# A shell script that tests the programs of the release archive. It runs in an empty directory, and its arguments are
-# the programs' directory and a free port.
+# A shell script that tests the programs of the release archive. It runs in an empty directory, and
+# its arguments are the programs' directory and a free port.
 SESSION = """
 PATH=$1:$PATH
 export TRILITH_ENDPOINTS=127.0.0.1:$2 TRILITH_TOKEN_FILE=keys/root.token
@@ -33,8 +35,8 @@ if TRILITH_ENDPOINTS=https://$TRILITH_ENDPOINTS trilith get stone; then exit 1; 
 trilith --ca keys/ca.pem get stone
 """
 
-# A shell script that makes a backup through a symbolic link, without the release archive's programs in PATH. It needs
-# zstd, which minimal container images lack.
+# A shell script that makes a backup through a symbolic link, without the release archive's programs
+# in PATH. It needs zstd, which minimal container images lack.
 BACKUP = """
 mkdir backups
 touch empty.conf
@@ -45,13 +47,31 @@ test -f "$1/../share/man/man1/trilith-backup.1"
 """
 
 
+class Settings:
+    image = "debian:trixie-slim"  # the Docker image in which `make check-archive` runs the programs
+
+
 def run(*command, **options):
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, **options)
     assert done.returncode == 0, done
     return done.stdout.strip()
 
 
-def only_glibc_comes_from_outside(top):
+@pytest.fixture(scope="module")
+def archive():
+    with tempfile.TemporaryDirectory(dir=base_directory()) as directory:
+        yield run(f"{ROOT}/scripts/build-archive", BUILD, f"{directory}/out")
+
+
+@pytest.fixture(scope="module")
+def top(archive):
+    """The directory of the unpacked archive."""
+    with tempfile.TemporaryDirectory(prefix="another place", dir=base_directory()) as directory:
+        run("tar", "-xzf", archive, "-C", directory, "--strip-components=1")
+        yield os.path.realpath(directory)
+
+
+def test_only_glibc_comes_from_outside(top):
     for name in ("trilithd", "trilith"):
         libraries = dict(
             re.findall(
@@ -65,68 +85,25 @@ def only_glibc_comes_from_outside(top):
             ), (soname, path)
 
 
-def the_licenses_are_included(top):
+def test_the_licenses_are_included(top):
     names = os.listdir(f"{top}/share/licenses")
     for part in ("trilith", "h2o", "libssl", "libcurl", "chart.js", "SOURCES"):
         assert any(part in name for name in names), (part, names)
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--image", help="a Docker image, such as debian:trixie-slim")
-    image = parser.parse_args().image
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        archive = run(
-            os.path.join(ROOT, "scripts", "build-archive"), BUILD, os.path.join(directory, "out")
-        )
-        if image:
-            unpack = (
-                "mkdir /opt/t /var/tmp/t; tar -xzf - -C /opt/t --strip-components=1; cd /var/tmp/t"
-            )
-            with open(archive, "rb") as file:
-                value = docker(
-                    "run",
-                    "--rm",
-                    "--interactive",
-                    "--network",
-                    "none",
-                    "--env",
-                    "TRILITH_ALLOW_ANY_FS=yes",
-                    image,
-                    "timeout",
-                    "120",
-                    "sh",
-                    "-ec",
-                    unpack + SESSION,
-                    "sh",
-                    "/opt/t/bin",
-                    "8080",
-                    stdin=file,
-                )
-        else:
-            top = os.path.join(os.path.realpath(directory), "another place")
-            os.mkdir(top)
-            run("tar", "-xzf", archive, "-C", top, "--strip-components=1")
-            only_glibc_comes_from_outside(top)
-            the_licenses_are_included(top)
-            value = run(
-                "timeout",
-                "120",
-                "sh",
-                "-ec",
-                SESSION + BACKUP,
-                "sh",
-                f"{top}/bin",
-                str(free_ports(1)[0]),
-                cwd=directory,
-            )
-        assert value == "granite", value
-    print(
-        f"archive: a secured node and the command line work {f'in {image}' if image else 'with only glibc from outside'}"
-    )
+@pytest.mark.needs("zstd")
+def test_the_unpacked_programs_work(top, tmp_path):
+    shell = ["timeout", "120", "sh", "-ec", SESSION + BACKUP, "sh"]
+    assert run(*shell, f"{top}/bin", str(free_ports(1)[0]), cwd=tmp_path) == "granite"
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.tier(3)
+@pytest.mark.timing("default")
+@pytest.mark.needs("docker")
+def test_the_programs_work_in_a_minimal_container(archive, settings):
+    """The container has no network, and gets no further packages."""
+    unpack = "mkdir /opt/t /var/tmp/t; tar -xzf - -C /opt/t --strip-components=1; cd /var/tmp/t"
+    options = ["--rm", "--interactive", "--network", "none", "--env", "TRILITH_ALLOW_ANY_FS=yes"]
+    shell = ["timeout", "120", "sh", "-ec", unpack + SESSION, "sh", "/opt/t/bin", "8080"]
+    with open(archive, "rb") as file:
+        assert docker("run", *options, settings.image, *shell, stdin=file) == "granite"

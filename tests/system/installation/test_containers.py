@@ -1,11 +1,10 @@
-"""Tests nodes in containers: the image, the compose files, the partition lab, and `docker run` as scripts for the older
-APIs use it.
+"""Tests nodes in containers: the image, the compose files, the partition lab, and `docker run` as
+scripts for the older APIs use it.
 
-The test needs the ports 8080 to 8086, and that no containers node1 to node7 exist. It builds the images `trilith` and
-`trilith-lab` and keeps them; --no-build uses the existing ones.
+The test needs the ports 8080 to 8086, and that no containers node1 to node7 exist. It builds the
+images `trilith` and `trilith-lab` and keeps them.
 """
 
-import argparse
 import contextlib
 import http.client
 import json
@@ -17,13 +16,20 @@ import subprocess
 import tempfile
 import types
 
-from lib.cluster import Node, base_directory, trusting, wait_for
+import pytest
 
-ROOT = os.path.abspath(os.environ.get("srcdir", "."))
+from lib.cluster import ROOT, Node, base_directory, trusting, wait_for
+
+pytestmark = [pytest.mark.tier(3), pytest.mark.timing("default"), pytest.mark.needs("docker")]
+
 LAB = os.path.join(ROOT, "docker", "partition")
-PROJECT = "trilith-test"  # A separate Compose project keeps the test away from the volumes of a user's cluster.
-
+# A separate Compose project keeps the test away from the volumes of a user's cluster.
+PROJECT = "trilith-test"
 SUBNET = "172.30.85"
+
+
+class Settings:
+    build = True  # whether to build the images, instead of using the existing ones
 
 
 def run(*command):
@@ -34,6 +40,13 @@ def docker(*args):
     r = run("docker", *args)
     assert r.returncode == 0, (args, r.stdout[-2000:], r.stderr[-2000:])
     return r.stdout
+
+
+@pytest.fixture(scope="module")
+def image(settings):
+    """Builds the image `trilith`."""
+    if settings.build:
+        docker("build", "-t", "trilith", ROOT)
 
 
 def script(name, *args):
@@ -112,7 +125,7 @@ def wait_status(node, what, **fields):
     wait_for(lambda: fields.items() <= status(node).items(), 60, what)
 
 
-def refusals():
+def test_the_partition_scripts_refuse_wrong_arguments():
     for args in (
         [],
         ["node1"],
@@ -123,15 +136,14 @@ def refusals():
         ["--both-ways", "node1", "node2"],
     ):
         r = run(os.path.join(LAB, "partition.sh"), *args)
-        assert r.returncode == 2 and r.stderr.startswith("partition.sh: ") and not r.stdout, (
-            args,
-            r,
-        )
+        assert r.returncode == 2, (args, r)
+        assert r.stderr.startswith("partition.sh: "), (args, r)
+        assert not r.stdout, (args, r)
     assert run(os.path.join(LAB, "reconnect.sh"), "node1").returncode == 2
 
 
-def three_nodes(build):
-    with Containers("compose.yml", 3, build) as c:
+def test_three_nodes_keep_their_data_across_restarts(settings):
+    with Containers("compose.yml", 3, settings.build) as c:
         a, b, _ = c.nodes
         assert [n.status()["self"] for n in c.nodes] == ["node1:8080", "node2:8080", "node3:8080"]
         assert a.put("stone", "granite").status == 201
@@ -185,8 +197,9 @@ def check_secured(private):
     assert "node3:8080" in docker("exec", "node1", "trilith", "status")
 
 
-def secured(_):
-    """Runs the commands of containers.md beside a copy of the compose file, so that a user's secret is not touched."""
+def test_the_documented_secured_cluster_works(image):
+    """Runs the commands of containers.md beside a copy of the compose file, so that a user's secret
+    is not touched."""
     with open(os.path.join(ROOT, "docs", "operations", "containers.md")) as file:
         section = re.search(r"^# Containers\n(.*?)^#", file.read(), re.DOTALL | re.MULTILINE)[1]
     commands = "".join(re.findall(r"^```sh\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
@@ -220,8 +233,8 @@ def secured(_):
             docker(*compose, "down", "-v")
 
 
-def partitions(build):
-    with Containers("docker/partition/compose.yml", 5, build) as c:
+def test_only_the_majority_of_a_partition_accepts_writes(settings):
+    with Containers("docker/partition/compose.yml", 5, settings.build) as c:
         a, d, e = c.nodes[0], c.nodes[3], c.nodes[4]
         for _ in range(2):  # Running partition.sh a second time must give the same result.
             assert (
@@ -250,9 +263,9 @@ def partitions(build):
         wait_ready(c.nodes)
 
 
-def shards(build):
+def test_a_spare_joins_and_the_shards_change(settings):
     """Runs the commands of docs/sharding.md."""
-    with Containers("docker/shards/compose.yml", 6, build) as c:
+    with Containers("docker/shards/compose.yml", 6, settings.build) as c:
 
         def shard_sizes():
             return [
@@ -277,7 +290,8 @@ def shards(build):
 
 @contextlib.contextmanager
 def scripted(count, port, *variables):
-    """Starts containers as scripts for /key-value-store do: with fixed addresses, SOCKET_ADDRESS and VIEW."""
+    """Starts containers as scripts for /key-value-store do: with fixed addresses, SOCKET_ADDRESS
+    and VIEW."""
     addresses = [f"{SUBNET}.{i + 2}:{port}" for i in range(count)]
     names = []
     docker("network", "create", "--subnet", f"{SUBNET}.0/24", PROJECT)
@@ -286,14 +300,8 @@ def scripted(count, port, *variables):
             settings = [f"SOCKET_ADDRESS={address}", f"VIEW={','.join(addresses)}", *variables]
             names.append(
                 docker(
-                    "run",
-                    "-d",
-                    "-p",
-                    f"127.0.0.1:{8080 + i}:{port}",
-                    "--net",
-                    PROJECT,
-                    "--ip",
-                    address.split(":")[0],
+                    *["run", "-d", "-p", f"127.0.0.1:{8080 + i}:{port}", "--net", PROJECT],
+                    *["--ip", address.split(":")[0]],
                     *(f"--env={setting}" for setting in settings),
                     "trilith",
                 ).strip()
@@ -313,9 +321,7 @@ def put_value(node, value):
     )
 
 
-def scripts_with_shards(build):
-    if build:
-        docker("build", "-t", "trilith", ROOT)
+def test_the_variables_of_older_scripts_create_shards(image):
     with scripted(6, 8080, "SHARD_COUNT=2", "http_proxy=http://127.0.0.1:9") as (nodes, names):
         assert put_value(nodes[0], "granite").status == 201
         assert nodes[5].request("GET", "/key-value-store/stone").json()["value"] == "granite"
@@ -326,9 +332,9 @@ def scripts_with_shards(build):
         wait_healthy(names[0])
 
 
-def scripts_with_a_disconnected_node(_):
-    """Tests /key-value-store with a container that is disconnected from its network. That node's published port stops
-    working, so its client runs inside the container."""
+def test_a_disconnected_node_accepts_a_tentative_write(image):
+    """Tests /key-value-store with a container that is disconnected from its network. That node's
+    published port stops working, so its client runs inside the container."""
     with scripted(3, 8085) as (nodes, names):
         assert put_value(nodes[2], "granite").status == 201
         wait_ready(nodes)
@@ -345,35 +351,11 @@ def scripts_with_a_disconnected_node(_):
         response = curl(
             "-iXPUT", "-d", '{"value":"slate"}', "http://127.0.0.1:8085/key-value-store/stone"
         )
-        assert (
-            response.startswith("HTTP/1.1 200")
-            and "trilith-durability: tentative" in response.lower()
-        ), response
+        assert response.startswith("HTTP/1.1 200"), response
+        assert "trilith-durability: tentative" in response.lower(), response
         docker("network", "connect", "--ip", f"{SUBNET}.4", PROJECT, names[2])
         wait_for(
             lambda: nodes[0].get("stone").body == b'"slate"',
             60,
             "the tentative write to be committed",
         )
-
-
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--no-build", action="store_true")
-    build = not parser.parse_args().no_build
-    refusals()
-    print("ok refusals", flush=True)
-    for part in (
-        scripts_with_shards,
-        scripts_with_a_disconnected_node,
-        three_nodes,
-        secured,
-        shards,
-        partitions,
-    ):
-        part(build)
-        print(f"ok {part.__name__}", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,6 +1,8 @@
-"""Quick checks of the files that deploy a node: the systemd units, the package's configuration and the Kubernetes manifests.
+"""Quick checks of the files that deploy a node: the systemd units, the package's configuration and
+the Kubernetes manifests.
 
-It also tests the notifications that the unit waits for. package.py and statefulset.py use these files in containers.
+It also tests the notifications that the unit waits for. test_package.py and test_statefulset.py use
+these files in containers.
 """
 
 import os
@@ -10,10 +12,15 @@ import signal
 import socket
 import subprocess
 
-import yaml
+import pytest
 
-from lib.cluster import ROOT, Cluster, program, wait_for
+from lib.cluster import ROOT, program, wait_for
 from lib.kubernetes import ZONE, environment_of
+from lib.needs import optional_module
+
+yaml = optional_module("yaml")
+
+pytestmark = pytest.mark.needs("systemd-analyze", "zstd", "py:yaml")
 
 TIMEOUT = 60
 # The package's trilith.conf omits the options that are only for the command line or for tests.
@@ -26,6 +33,12 @@ NOT_IN_FILE = {
     "allow-any-fs",
     "enable-fault-injection",
 }
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    """A secured cluster whose nodes have not been started."""
+    return new_cluster(3, start=False, secured=True)
 
 
 def read(name):
@@ -56,43 +69,56 @@ def has_message(manager):
     return bool(select.select([manager], [], [], 0)[0])
 
 
-def test_notifications(cluster):
-    """Checks the notifications that a node sends to systemd, while the node has no quorum."""
+@pytest.fixture
+def socket_path(tmp_path):
+    """A path through /proc, because the directory's own path may be too long for a Unix socket."""
+    descriptor = os.open(tmp_path, os.O_RDONLY)
+    yield f"/proc/{os.getpid()}/fd/{descriptor}/notify"
+    os.close(descriptor)
+
+
+@pytest.mark.parametrize("is_abstract", [False, True], ids=["path", "abstract"])
+def test_a_node_without_a_quorum_notifies_systemd(cluster, socket_path, is_abstract):
     node = cluster.nodes[0]
-    # The socket is addressed through /proc, because the directory's path may be too long for a Unix socket.
-    path = f"/proc/{os.getpid()}/fd/{os.open(cluster.dir, os.O_RDONLY)}/notify"
-    for name in (path, f"@{os.path.basename(cluster.dir)}"):
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
-            manager.bind(name.replace("@", "\0"))
-            with socket.create_server((node.host, node.port + 10000)):
-                node.start(env={"NOTIFY_SOCKET": name})
-                wait_for(
-                    lambda: "event=start_delayed" in node.log_text(),
-                    20,
-                    "the node to wait for its peer port",
-                    node,
-                )
-                assert not has_message(manager)
-            manager.settimeout(TIMEOUT)
-            assert manager.recv(100) == b"READY=1"
-            socket.create_connection((node.host, node.port + 10000)).close()
-            assert node.request("GET", "/readyz").status == 503
-            assert node.kill(signal.SIGTERM) == 0
-            assert manager.recv(100) == b"STOPPING=1" and not has_message(manager)
-        os.unlink(node.log)
-    for name in (path + "-missing", "relative", "/" + "x" * 200):
-        node.start(env={"NOTIFY_SOCKET": name})
-        wait_for(lambda: "event=notify_failed" in node.log_text(), 20, "a warning", node)
-        assert node.request("GET", "/livez").status == 200 and node.kill(signal.SIGTERM) == 0
-        os.unlink(node.log)
+    name = f"@{os.path.basename(cluster.dir)}" if is_abstract else socket_path
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(name.replace("@", "\0"))
+        with socket.create_server((node.host, node.port + 10000)):
+            node.start(env={"NOTIFY_SOCKET": name})
+            wait_for(
+                lambda: "event=start_delayed" in node.log_text(),
+                20,
+                "the node to wait for its peer port",
+                node,
+            )
+            assert not has_message(manager)
+        manager.settimeout(TIMEOUT)
+        assert manager.recv(100) == b"READY=1"
+        socket.create_connection((node.host, node.port + 10000)).close()
+        assert node.request("GET", "/readyz").status == 503
+        assert node.kill(signal.SIGTERM) == 0
+        assert manager.recv(100) == b"STOPPING=1" and not has_message(manager)
 
 
-def test_configuration(cluster):
-    """Checks that debian/trilith.conf lists every option with a valid value, and that its defaults match --help."""
+@pytest.mark.parametrize(
+    "name",
+    ["/nonexistent/notify", "relative", "/" + "x" * 200],
+    ids=["missing", "relative", "long"],
+)
+def test_an_unusable_notification_socket_causes_only_a_warning(cluster, name):
+    node = cluster.nodes[0].start(env={"NOTIFY_SOCKET": name})
+    wait_for(lambda: "event=notify_failed" in node.log_text(), 20, "a warning", node)
+    assert node.request("GET", "/livez").status == 200
+    assert node.kill(signal.SIGTERM) == 0
+
+
+def test_the_packaged_configuration_lists_every_option(cluster):
+    """Checks that debian/trilith.conf lists every option with a valid value, and that its defaults
+    match --help."""
     text, usage = read("debian/trilith.conf"), " ".join(run(program("trilithd"), "--help").split())
     values = dict(re.findall(r"^#?([a-z0-9-]+) = (.*)", text, re.MULTILINE))
     options = set(re.findall(r"--([a-z0-9-]+)", run(program("trilithd"), "--usage")))
-    assert set(values) == options - NOT_IN_FILE, set(values) ^ (options - NOT_IN_FILE)
+    assert set(values) == options - NOT_IN_FILE
     for name, description in re.findall(r"--([a-z0-9-]+)=(.*?)(?= --[a-z0-9-]+\[?=|$)", usage):
         if default := re.search(r"\((\w+)\)", description):
             assert values[name] == default[1], (name, default[1])
@@ -104,7 +130,7 @@ def test_configuration(cluster):
     run(program("trilithd"), "--check-config", "--config", write(cluster.dir, "trilith.conf", text))
 
 
-def test_build_dependencies():
+def test_the_package_declares_the_build_dependencies():
     installed = re.findall(r"^build +(\S+)", read("scripts/install-packages"), re.MULTILINE)
     declared = re.findall(r"^ ([a-z0-9+.-]+)(?: <.*>)?,$", read("debian/control"), re.MULTILINE)
     assert {name for name in installed if name.endswith("-dev")} == {
@@ -123,7 +149,7 @@ def check_variables(cluster, variables):
     )
 
 
-def test_manifests(cluster):
+def test_the_manifest_has_valid_variables_and_probes(cluster):
     objects = {
         (found["kind"], found["metadata"]["name"]): found["spec"]
         for found in yaml.safe_load_all(read("deploy/kubernetes.yml"))
@@ -131,11 +157,9 @@ def test_manifests(cluster):
     pods = objects["StatefulSet", "trilith"]
     names, pod = objects["Service", pods["serviceName"]], pods["template"]["spec"]
     [container] = pod["containers"]
-    assert (
-        pods["podManagementPolicy"] == "Parallel"
-        and names["publishNotReadyAddresses"]
-        and names["clusterIP"] == "None"
-    )
+    assert pods["podManagementPolicy"] == "Parallel"
+    assert names["publishNotReadyAddresses"]
+    assert names["clusterIP"] == "None"
     for spec in objects.values():
         assert (
             spec["selector"].get("matchLabels", spec["selector"])
@@ -162,7 +186,8 @@ def test_manifests(cluster):
     assert os.path.dirname(variables["TRILITH_SECRET_FILE"]) == mounts["secret"]
     check_variables(cluster, variables)
 
-    # Probe as the kubelet does, without TLS or a token. A node without a quorum must be live but not ready.
+    # Probe as the kubelet does, without TLS or a token. A node without a quorum must be live but
+    # not ready.
     node = cluster.nodes[0].start()
     wait_for(lambda: "event=listening" in node.log_text(), 20, "the node to listen", node)
     cluster.tls, cluster.headers = None, {}
@@ -170,9 +195,9 @@ def test_manifests(cluster):
         assert node.request("GET", container[probe]["httpGet"]["path"]).status == status, probe
 
 
-def test_zones(cluster):
-    """Checks that each StatefulSet of the multi-zone manifest is pinned to its nodes' zone, and otherwise matches the
-    basic manifest."""
+def test_the_manifest_with_zones_matches_the_basic_one(cluster):
+    """Checks that each StatefulSet of the multi-zone manifest is pinned to its nodes' zone, and
+    otherwise matches the basic manifest."""
 
     def common_part(spec):
         pod = spec["template"]["spec"]
@@ -215,14 +240,17 @@ def test_zones(cluster):
     check_variables(cluster, variables)
 
 
-def test_cron_job(directory):
-    """Checks that the backup pod has a node's security restrictions, does not match the nodes' selector, and has valid
-    settings."""
+def backup_pod():
+    cron_job = yaml.safe_load(read("deploy/kubernetes-backup.yml"))
+    return cron_job["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def test_the_backup_pod_is_restricted_and_has_valid_settings(tmp_path):
+    """Checks that the backup pod has a node's security restrictions, does not match the nodes'
+    selector, and has valid settings."""
     *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
     model = nodes["spec"]["template"]["spec"]
-    pod = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"][
-        "template"
-    ]
+    pod = backup_pod()
     [container], [node] = pod["spec"]["containers"], model["containers"]
     assert not nodes["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     assert container["securityContext"] == node["securityContext"]
@@ -237,10 +265,10 @@ def test_cron_job(directory):
         f"{ROOT}/scripts/{container['command'][0]}",
         "list",
         "--config",
-        write(directory, "backup.conf", ""),
+        write(tmp_path, "backup.conf", ""),
         env={
             **variables,
-            "BACKUP_DESTINATION": directory,
+            "BACKUP_DESTINATION": tmp_path,
             "PATH": os.path.dirname(os.path.abspath(program("trilith")))
             + os.pathsep
             + os.environ["PATH"],
@@ -248,11 +276,10 @@ def test_cron_job(directory):
     )
 
 
-def test_archiver():
-    """Checks that the archiver's pod is the backup pod with another command, and that only its Deployment selects it."""
-    job = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"][
-        "template"
-    ]["spec"]
+def test_the_archiver_pod_matches_the_backup_pod():
+    """Checks that the archiver's pod is the backup pod with another command, and that only its
+    Deployment selects it."""
+    job = backup_pod()["spec"]
     spec = yaml.safe_load(read("deploy/kubernetes-archive.yml"))["spec"]
     pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
     [spread], [container] = pod.pop("topologySpreadConstraints"), job["containers"]
@@ -272,22 +299,22 @@ def test_archiver():
 
 
 def rate_unit(directory, name, text):
-    """Verifies a systemd unit and returns its security rating. The program is replaced by /bin/true, because
-    `systemd-analyze verify` requires it to exist."""
+    """Verifies a systemd unit and returns its security rating. The program is replaced by
+    /bin/true, because `systemd-analyze verify` requires it to exist."""
     unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S+", "=/bin/true", text))
-    assert name not in (output := run("systemd-analyze", "verify", "--man=no", unit)), output
+    output = run("systemd-analyze", "verify", "--man=no", unit)
+    assert name not in output, output
     return re.search(
         rf"exposure level for {name}: (\S+)",
         run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit),
     )[1]
 
 
-def test_units(directory):
-    """Checks that the systemd template unit differs from trilith.service only in its name and paths. Returns their
-    security rating."""
-    unit, template = read("debian/trilith.service"), run(
-        "sed", "-f", "debian/template-unit.sed", "debian/trilith.service", cwd=ROOT
-    )
+def test_the_template_unit_matches_the_basic_one(tmp_path):
+    """Checks that the systemd template unit differs from trilith.service only in its name and
+    paths."""
+    unit = read("debian/trilith.service")
+    template = run("sed", "-f", "debian/template-unit.sed", "debian/trilith.service", cwd=ROOT)
     assert {"StartLimitIntervalSec=0", "Restart=always", "RestartPreventExitStatus=2 3"} <= set(
         unit.splitlines()
     )
@@ -301,37 +328,37 @@ def test_units(directory):
         "ExecStart=/usr/bin/trilithd --config /etc/trilith/nodes/%i.conf",
         "StateDirectory=trilithd/%i",
         "RuntimeDirectory=trilithd/%i",
-    ], changed
+    ]
     [rating] = {
-        rate_unit(directory, "trilith.service", unit),
-        rate_unit(directory, "trilithd@1.service", template),
+        rate_unit(tmp_path, "trilith.service", unit),
+        rate_unit(tmp_path, "trilithd@1.service", template),
     }
-    return rating
+    print(f"deployment: the unit has an exposure of {rating}")
 
 
-def test_backup_units(directory):
-    """Checks the units of backups and of the log archive, for the first destination and for a further one."""
+def test_the_backup_and_archive_units_are_valid(tmp_path):
+    """Checks the units of backups and of the log archive, for the first destination and for a
+    further one."""
 
     def derive(script, text):
-        return run(
-            "sed", "-f", f"{ROOT}/debian/{script}-unit.sed", write(directory, "source", text)
-        )
+        return run("sed", "-f", f"{ROOT}/debian/{script}-unit.sed", write(tmp_path, "source", text))
 
     backup = read("debian/trilith.trilith-backup.service")
     units = backup, derive("archive", backup), read("debian/trilith.trilith-backup.timer")
     templates = [derive("destination", unit) for unit in units]
     for instance, (backup, archive, timer) in (("", units), ("@far", templates)):
-        assert rate_unit(directory, f"trilith-archive{instance}.service", archive) == rate_unit(
-            directory, f"trilith-backup{instance}.service", backup
+        assert rate_unit(tmp_path, f"trilith-archive{instance}.service", archive) == rate_unit(
+            tmp_path, f"trilith-backup{instance}.service", backup
         )
         assert {"Type=exec", "Restart=on-failure", "WantedBy=multi-user.target"} <= set(
             archive.splitlines()
-        ) and "Wants=" not in archive
+        )
+        assert "Wants=" not in archive
         output = run(
             "systemd-analyze",
             "verify",
             "--man=no",
-            write(directory, f"trilith-backup{instance}.timer", timer),
+            write(tmp_path, f"trilith-backup{instance}.timer", timer),
         )
         assert "trilith-backup" not in output, output
     config = "/etc/trilith/backup-%i.conf"
@@ -341,23 +368,3 @@ def test_backup_units(directory):
             f"ExecStart=/usr/bin/trilith-backup {verb} --config {config}",
         } <= set(template.splitlines())
     assert "Wants=trilith-archive@%i.service" in templates[0].splitlines()
-
-
-def main():
-    test_build_dependencies()
-    with Cluster(3, start=False, secured=True) as cluster:
-        test_notifications(cluster)
-        test_configuration(cluster)
-        test_manifests(cluster)
-        test_zones(cluster)
-        rating = test_units(cluster.dir)
-        test_backup_units(cluster.dir)
-        test_cron_job(cluster.dir)
-        test_archiver()
-    print(
-        f"deployment: the notifications, the configuration and the manifests are right, and the unit has an exposure of {rating}"
-    )
-
-
-if __name__ == "__main__":
-    main()

@@ -1,19 +1,19 @@
-"""Runs the commands of README.md and of the pages in docs/ in a private network namespace, and compares their output
-with the pages. docs/experiments.md has its own test.
+"""Runs the commands of README.md and of the pages in docs/ in a private network namespace, and
+compares their output with the pages. docs/experiments.md has its own test.
 
-documents.py [PAGE...]
+A page says in comments what its commands need, <!-- test: DIRECTIVE ARGUMENT... -->: the directives
+are the methods of Setting. A command without a directive fails the test. Each command line of
+`trilithd` is run, too: its nodes have to form a cluster.
 
-A page says in comments what its commands need, <!-- test: DIRECTIVE ARGUMENT... -->: the directives are the methods of
-Setting. A command without a directive fails the test. Each command line of `trilithd` is run, too: its nodes have to
-form a cluster.
+Blocks of the kind `sh` are for an installed node, and test_package.py runs them. The directive
+`block` runs such a block here too.
 
-Blocks of the kind `sh` are for an installed node, and package.py runs them. The directive `block` runs such a block here too.
-
-Numbers and the roles of nodes may differ. The numbers of exports, imports, restores and requests with an
-Idempotency-Key may not.
+Numbers and the roles of nodes may differ. The numbers of exports, imports, restores and requests
+with an Idempotency-Key may not.
 """
 
 import argparse
+import contextlib
 import glob
 import http.client
 import itertools
@@ -23,13 +23,18 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import tempfile
 
-from lib import transcripts
-from lib.cluster import ROOT, base_directory, wait_for
-from lib.namespaces import enter, run
+import pytest
 
+from lib import transcripts
+from lib.cluster import BUILD, ROOT, base_directory, wait_for
+from lib.namespaces import run
+
+pytestmark = [pytest.mark.private_network, pytest.mark.slow]
+
+PAGES = ["README.md", *sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))]
+PAGES.remove("docs/experiments.md")
 DATA = "/var/lib"  # the parent of the data directories in the documentation's example commands
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
 EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
@@ -42,7 +47,8 @@ SUDO = 'sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }'
 
 
 def addresses_of(view):
-    """Returns all addresses in a --view argument, expanding an abbreviation such as 10.0.0.1:80,...,10.0.0.6:80."""
+    """Returns all addresses in a --view argument, expanding an abbreviation such as
+    10.0.0.1:80,...,10.0.0.6:80."""
     found = re.fullmatch(r"(.*\.)(\d+)(:\d+),\.\.\.,\1(\d+)\3", view)
     if not found:
         return view.split(",")
@@ -57,18 +63,16 @@ class Nodes:
         self.directory = tempfile.mkdtemp(prefix="nodes-", dir=DATA)
 
     def start(self, which, joins=False):
-        """Starts the nodes with these indexes, and waits until they are ready or are waiting for a restore."""
+        """Starts the nodes with these indexes, and waits until they are ready or are waiting for a
+        restore."""
         peers = ["--join", self.addresses[0]] if joins else ["--view", ",".join(self.addresses)]
         for i in which:
             with open(f"{self.directory}/{i + 1}.log", "ab") as log:
                 self.processes[i] = subprocess.Popen(
                     [
-                        "trilithd",
-                        "--address",
-                        self.addresses[i],
+                        *["trilithd", "--address", self.addresses[i]],
                         *peers,
-                        "--data-dir",
-                        f"{self.directory}/{i + 1}",
+                        *["--data-dir", f"{self.directory}/{i + 1}"],
                         *self.options,
                     ],
                     stderr=log,
@@ -103,14 +107,15 @@ class Nodes:
 
 
 class Setting:
-    """The clusters on which a document's commands run. Each method implements a <!-- test: ... --> directive. Nodes are
-    numbered from 1."""
+    """The clusters on which a document's commands run. Each method implements a <!-- test: ... -->
+    directive. Nodes are numbered from 1."""
 
     def __init__(self):
         self.clusters, self.is_elsewhere, self.block_port = [], False, None
 
     def nodes(self, port, count, *options):
-        """Stops all clusters, and starts a new cluster on consecutive loopback ports beginning at `port`."""
+        """Stops all clusters, and starts a new cluster on consecutive loopback ports beginning at
+        `port`."""
         self.end()
         self.beside(port, count, *options)
 
@@ -119,13 +124,14 @@ class Setting:
         self.form([f"127.0.0.1:{int(port) + i}" for i in range(int(count))], options)
 
     def form(self, addresses, options):
-        """Starts a cluster at the given addresses. It is registered for cleanup first, in case its start fails."""
+        """Starts a cluster at the given addresses. It is registered for cleanup first, in case its
+        start fails."""
         self.clusters.append(Nodes(addresses, options))
         self.clusters[-1].start(range(len(addresses)))
 
     def voters(self, *ports):
-        """Adds nodes at the given loopback ports to the main test cluster, and waits until all nodes vote in the
-        metadata Raft group."""
+        """Adds nodes at the given loopback ports to the main test cluster, and waits until all
+        nodes vote in the metadata Raft group."""
         cluster = self.clusters[0]
         for port in ports:
             cluster.addresses.append(f"127.0.0.1:{port}")
@@ -143,7 +149,8 @@ class Setting:
         wait_for(all_vote, 90, "all nodes to vote in group 0")
 
     def keys(self, count):
-        """Writes `count` keys to the main test cluster, named like those of `trilith-bench --fill`."""
+        """Writes `count` keys to the main test cluster, named like those of `trilith-bench
+        --fill`."""
         rows = "".join(
             f'{{"key":"bench/{i:010}","value":"{"x" * 256}"}}\n' for i in range(int(count))
         )
@@ -162,7 +169,8 @@ class Setting:
         self.clusters[0].start([int(number) - 1 for number in numbers])
 
     def directory(self, number, path):
-        """Links `path` to a test node's data directory, so that documented commands that name `path` work."""
+        """Links `path` to a test node's data directory, so that documented commands that name
+        `path` work."""
         if os.path.islink(path):
             os.unlink(path)
         os.symlink(f"{self.clusters[0].directory}/{number}", path)
@@ -179,7 +187,8 @@ class Setting:
             run("trilith", "put", key, value)
 
     def saved(self, path):
-        """Writes a backup of the main test cluster, which also flushes the tables of its first node."""
+        """Writes a backup of the main test cluster, which also flushes the tables of its first
+        node."""
         run("trilith", "-e", self.clusters[0].addresses[0], "backup", path)
 
     def damage(self, number, value):
@@ -198,15 +207,14 @@ class Setting:
         wait_for(lambda: subprocess.run(command, check=False).returncode == 0, 30, "a transfer")
 
     def block(self, port):
-        """Makes the test run a document's next `sh` code block, without sudo and against the node at `port` instead of
-        an installed service."""
+        """Makes the test run a document's next `sh` code block, without sudo and against the node
+        at `port` instead of an installed service."""
         self.block_port = port
 
     def elsewhere(self, test):
-        """Skips the document's commands up to the next heading, because the named system test covers them."""
-        assert os.path.exists(
-            os.path.join(ROOT, "tests", "system", test)
-        ), f"there is no test {test}"
+        """Skips the document's commands up to the next heading, because the named system test
+        covers them."""
+        assert glob.glob(f"tests/system/*/{test}", root_dir=ROOT), f"there is no test {test}"
         self.end()
         self.is_elsewhere = True
 
@@ -214,28 +222,29 @@ class Setting:
         while self.clusters:
             cluster = self.clusters.pop()
             cluster.kill(range(len(cluster.addresses)))
-            # Delete each cluster's data as soon as it stops, because all the test's clusters together would need 12 GB.
+            # Delete each cluster's data as soon as it stops, because all the test's clusters
+            # together would need 12 GB.
             shutil.rmtree(cluster.directory)
 
     def __enter__(self):
         return self
 
     def __exit__(self, kind, *_):
-        if kind not in (None, SystemExit):
+        if kind is not None:
             for cluster in self.clusters:
                 cluster.print_logs()
         self.end()
 
 
 def read_line(setting, page, line):
-    """Processes a line of a document's text: executes its test directives, or starts the trilithd command that it
-    shows."""
+    """Processes a line of a document's text: executes its test directives, or starts the trilithd
+    command that it shows."""
     if line.startswith("#"):
         setting.is_elsewhere = False
     for directive in DIRECTIVE.findall(line):
         name, *arguments = shlex.split(directive)
         if not hasattr(setting, name):
-            sys.exit(f"{page}: tests/system/installation/test_documents.py has no directive `{name}`")
+            pytest.fail(f"{page}: test_documents.py has no directive `{name}`")
         getattr(setting, name)(*arguments)
     if line.startswith("    trilithd --"):
         parser = argparse.ArgumentParser()
@@ -249,15 +258,16 @@ def read_line(setting, page, line):
 
 def can_run(setting, page, command):
     if not setting.clusters and not setting.is_elsewhere:
-        sys.exit(
-            f"{page}: nothing says what `{command.splitlines()[0]}` needs: put <!-- test: nodes 8081 3 --> or another "
-            "directive of tests/system/installation/test_documents.py before it"
+        pytest.fail(
+            f"{page}: nothing says what `{command.splitlines()[0]}` needs: put "
+            "<!-- test: nodes 8081 3 --> or another directive of test_documents.py before it"
         )
     return not setting.is_elsewhere
 
 
 def normal(text):
-    """Returns the JSON text with uniform spacing and with each number replaced by N, for comparison."""
+    """Returns the JSON text with uniform spacing and with each number replaced by N, for
+    comparison."""
     return re.sub(r"\d+", "N", json.dumps(json.loads(text)))
 
 
@@ -270,14 +280,15 @@ def check_fence(body, wanted):
     is_valid = done.returncode == 0 and (not wanted or normal(done.stdout) == normal(wanted))
     if not is_valid:
         print(
-            f"{body}--- the page has\n{wanted}--- found, with exit code {done.returncode}\n{done.stdout}"
+            f"{body}--- the page has\n{wanted}"
+            f"--- found, with exit code {done.returncode}\n{done.stdout}"
         )
     return is_valid
 
 
 def without_last_entries(lines):
-    """Replaces the lines of a command's output that describe each Raft group's last log entry with one placeholder,
-    because they vary between runs and the documentation may omit some."""
+    """Replaces the lines of a command's output that describe each Raft group's last log entry with
+    one placeholder, because they vary between runs and the documentation may omit some."""
     masked = ("LAST ENTRIES" if LAST_ENTRY.fullmatch(line) else line for line in lines)
     return [
         line
@@ -298,12 +309,28 @@ def check_block(setting, body, wanted):
     return check_fence(command, None)
 
 
-def check_page(page):
-    """Runs the commands of a document, and returns for each whether its output matches the document."""
+@pytest.fixture(scope="module")
+def machine():
+    """Provides the addresses, programs and directory that the documented commands expect."""
+    run("ip", "link", "set", "lo", "up")
+    for i in range(1, 10):
+        run("ip", "address", "add", f"10.0.0.{i}/32", "dev", "lo")
+    os.environ["PATH"] = f"{BUILD}:{os.environ['PATH']}"
+
+    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+        run("mount", "--bind", directory, DATA)
+        with contextlib.chdir(DATA):  # Some commands write files to the current directory.
+            yield
+        run("umount", DATA)
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_commands_print_what_the_page_shows(machine, page):
     with open(os.path.join(ROOT, page)) as file:
         text = file.read()
     results = []
-    # Splitting the Markdown yields groups of four: prose, a code block's language, its commands, and their output.
+    # Splitting the Markdown yields groups of four: prose, a code block's language, its commands,
+    # and their output.
     pieces = FENCE.split(text)
     with Setting() as setting:
         for between, kind, body, response in itertools.zip_longest(
@@ -319,37 +346,7 @@ def check_page(page):
             if kind == "" and can_run(setting, page, body):
                 results.append(check_fence(body, response))
         if setting.block_port:
-            sys.exit(f"{page}: no unindented `sh` block follows the directive `block`")
+            pytest.fail(f"{page}: no unindented `sh` block follows the directive `block`")
     if not results and any(not words.startswith("elsewhere") for words in DIRECTIVE.findall(text)):
-        sys.exit(
-            f"{page}: it has directives for tests/system/installation/test_documents.py, but no command that was run"
-        )
-    return results
-
-
-def main():
-    enter()
-    run("ip", "link", "set", "lo", "up")
-    for i in range(1, 10):
-        run("ip", "address", "add", f"10.0.0.{i}/32", "dev", "lo")
-    os.environ["PATH"] = f"{transcripts.BUILD}:{os.environ['PATH']}"
-    pages = ["README.md", *sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))]
-    pages.remove(os.path.relpath(transcripts.PAGE, ROOT))
-    results = []
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        run("mount", "--bind", directory, DATA)
-        os.chdir(DATA)  # Some documented commands write files to the current directory.
-        try:
-            for page in sys.argv[1:] or pages:
-                results += check_page(page)
-        finally:
-            os.chdir("/")
-            run("umount", DATA)
-    print(
-        f"documents: {sum(results)} of {len(results)} commands of the pages print the output that they show"
-    )
-    sys.exit(0 if all(results) else 1)
-
-
-if __name__ == "__main__":
-    main()
+        pytest.fail(f"{page}: it has directives for test_documents.py, but no command that was run")
+    assert all(results), "the output of this test shows the differences"

@@ -1,27 +1,37 @@
 """Runs the commands of docs/experiments.md in order, and compares their output with the page.
 
-An output matches when it has the lines of the page, in any order; numbers and the names of nodes may differ. What the text
-claims about numbers and nodes is checked by one function for each experiment, first against the output that the page
-shows and then against the real one. As the page tells its reader, a command that shows a status or a log is repeated until
-it matches. Every other command runs once.
+An output matches when it has the lines of the page, in any order; numbers and the names of nodes
+may differ. What the text claims about numbers and nodes is checked by one function for each
+experiment, both against the real output and against the output that the page shows. As the page
+tells its reader, a command that shows a status or a log is repeated until it matches. Every other
+command runs once.
 """
 
-import argparse
+import contextlib
 import ctypes
 import json
 import os
 import re
 import subprocess
-import sys
-import tempfile
 import time
 
+import pytest
+
 from lib.cluster import ROOT, names_dashboard
-from lib.transcripts import BUILD, INDENT, PAGE, PATIENCE_S, difference, parse, run, shape
+from lib.transcripts import INDENT, PAGE, PATIENCE_S, difference, parse, run, shape
+
+pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("curl", "jq")]
 
 PR_SET_CHILD_SUBREAPER = 36
 SHOWS_STATE = re.compile(r"trilith status|/admin/status|/v1/log|/v1/cluster")
 NODES = [f"node{i}:8080" for i in range(1, 6)]
+
+
+class Settings:
+    docker = False  # whether to run the commands after `#`; the lab in containers must be up
+    loopback = False  # whether the lab runs on loopback, as for users other than root
+    pause = 0.0  # the seconds to wait before each command
+    write = False  # whether to put the output into the page; use it as root, with pause=1
 
 
 def unparse(parts):
@@ -38,7 +48,7 @@ def unparse(parts):
 # ---- stepping through the commands of docs/experiments.md ----
 
 
-class Mismatch(Exception):
+class Mismatch(AssertionError):
     pass
 
 
@@ -47,14 +57,16 @@ def decode(lines):
 
 
 class Reader:
-    """Steps through the commands of docs/experiments.md, using their documented output instead of running them."""
+    """Steps through the commands of docs/experiments.md, using their documented output instead of
+    running them."""
 
     def __init__(self, commands):
         self.commands, self.done_count = commands, 0
 
     def expect(self, text, claim="", holds=lambda _: True):
-        """Executes the commands of docs/experiments.md up to the next one that contains `text`, and checks its output
-        with the predicate `holds`. Returns the output lines, with JSON objects decoded."""
+        """Executes the commands of docs/experiments.md up to the next one that contains `text`, and
+        checks its output with the predicate `holds`. Returns the output lines, with JSON objects
+        decoded."""
         while self.done_count < len(self.commands):
             command = self.commands[self.done_count]
             is_meant = text in command[0]
@@ -78,30 +90,29 @@ class Reader:
         return command[1]
 
 
-class Typist(Reader):
+class Runner(Reader):
     """Steps through the commands of docs/experiments.md and runs them on a real cluster."""
 
-    def __init__(self, commands, args):
+    def __init__(self, commands, settings):
         super().__init__(commands)
-        self.args = args
+        self.settings = settings
 
     def execute(self, command, claim, holds):
-        time.sleep(self.args.pause)
+        time.sleep(self.settings.pause)
         line, _, for_docker = command[0].partition(" # ")
-        if self.args.docker and for_docker:
+        if self.settings.docker and for_docker:
             line = for_docker
-        if re.match(
-            "docker (?!exec)", line
-        ):  # Docker prints messages of its own, which are not compared.
+        # Docker prints messages of its own, which are not compared.
+        if re.match("docker (?!exec)", line):
             if " up " not in line:
                 subprocess.run(line, shell=True, stdout=subprocess.DEVNULL, check=True)
             return command[1]
-        if self.args.loopback and line == "scripts/lab up":
+        if self.settings.loopback and line == "scripts/lab up":
             line += " --loopback"
         deadline = time.monotonic() + PATIENCE_S
         while True:
             found = [with_names(each) for each in run(line)]
-            matches = self.args.write or shape(found) == shape(command[1])
+            matches = self.settings.write or shape(found) == shape(command[1])
             if matches and holds(decode(found)):
                 command[1] = found
                 return found
@@ -114,8 +125,8 @@ class Typist(Reader):
 
 
 def with_names(line):
-    """Replaces loopback addresses with the document's node names, such as 127.0.0.1:8081 with node2:8080, except in
-    URLs."""
+    """Replaces loopback addresses with the document's node names, such as 127.0.0.1:8081 with
+    node2:8080, except in URLs."""
     return re.sub(r"(?<!/)127\.0\.0\.1:808([0-4])", lambda found: NODES[int(found[1])], line)
 
 
@@ -123,14 +134,15 @@ def with_names(line):
 
 
 def leadership(states):
-    """Returns (leader, term) if all these nodes name the same leader in the same term, and otherwise (None, 0)."""
+    """Returns (leader, term) if all these nodes name the same leader in the same term, and
+    otherwise (None, 0)."""
     named = {(state["leader"], state["raft_term"]) for state in states}
     return named.pop() if len(named) == 1 and states[0]["leader"] else (None, 0)
 
 
 def expect_leader(reader, among, after_term=0):
-    """Checks that all nodes agree on a leader from `among`, in a term above `after_term`, at the next status command of
-    docs/experiments.md. Returns (leader, term)."""
+    """Checks that all nodes agree on a leader from `among`, in a term above `after_term`, at the
+    next status command of docs/experiments.md. Returns (leader, term)."""
     return leadership(
         reader.expect(
             "/admin/status",
@@ -159,7 +171,8 @@ def expect_outcome(reader, text, outcome):
 
 
 def expect_uncommitted(reader, term):
-    """Checks that a write to an isolated leader stays uncommitted in its log, and returns the log entries."""
+    """Checks that a write to an isolated leader stays uncommitted in its log, and returns the log
+    entries."""
     expect_outcome(reader, "--put stone=slate", "unknown")
     return reader.expect(
         "/v1/log",
@@ -333,68 +346,46 @@ def follow(reader):
     ), "the page has commands after `scripts/lab down`"
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    where = parser.add_mutually_exclusive_group()
-    where.add_argument(
-        "--docker",
-        action="store_true",
-        help="run the command after the `#` where there is one; the lab in containers must be up",
-    )
-    where.add_argument(
-        "--loopback",
-        action="store_true",
-        help="run the lab on loopback, as for users other than root",
-    )
-    parser.add_argument(
-        "--pause",
-        type=float,
-        default=0,
-        metavar="SECONDS",
-        help="wait before each command, like a slow typist",
-    )
-    parser.add_argument(
-        "--write",
-        action="store_true",
-        help="put the output into the page; use it as root, with --pause 1",
-    )
-    args = parser.parse_args()
-    os.chdir(ROOT)
+def read_page():
+    """Returns all parts of the page, and the commands among them."""
     with open(PAGE) as file:
         parts = parse(file.read())
-    commands = [part for part in parts if not isinstance(part, str)]
-    # The nodes become children of this process, which does not reap them: scripts/lab must cope with their zombies.
-    assert ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
-    typist = Typist(commands, args)
-    with tempfile.TemporaryDirectory(
-        prefix="trilith-system-", dir=os.environ.get("TRILITH_TEST_DIR", BUILD)
-    ) as directory:
-        os.environ["TRILITH_LAB"] = os.path.join(directory, "lab")
-        try:
-            if not args.write:
-                follow(Reader(commands))
-            typist.expect(
-                "scripts/lab up",
-                "it prints the URL of the dashboard",
-                lambda lines: names_dashboard("\n".join(lines)),
-            )
-            follow(typist)
-        except Mismatch as mismatch:
-            print(mismatch)
-        finally:
-            if os.path.exists(os.environ["TRILITH_LAB"]):
-                run("scripts/lab down")
-    print(
-        f"experiments: {typist.done_count} of {len(commands)} commands of docs/experiments.md show what the page says"
+    return parts, [part for part in parts if not isinstance(part, str)]
+
+
+@pytest.fixture
+def lab(lab_ports, tmp_path, monkeypatch):
+    """Prepares for scripts/lab. Its nodes become children of this process, which reaps them only at
+    the end, so the script must cope with their zombies."""
+    monkeypatch.chdir(ROOT)
+    monkeypatch.setenv("TRILITH_LAB", f"{tmp_path}/lab")
+    prctl = ctypes.CDLL(None).prctl
+    assert prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
+    yield
+
+    if (tmp_path / "lab").exists():
+        run("scripts/lab down")
+    prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+
+
+def test_a_real_cluster_behaves_as_the_page_says(lab, settings):
+    parts, commands = read_page()
+    runner = Runner(commands, settings)
+    runner.expect(
+        "scripts/lab up",
+        "it prints the URL of the dashboard",
+        lambda lines: names_dashboard("\n".join(lines)),
     )
-    if typist.done_count < len(commands):
-        sys.exit(1)
-    if args.write:
+    follow(runner)
+
+    if settings.write:
         with open(PAGE, "w") as file:
             file.write(unparse(parts))
 
 
-if __name__ == "__main__":
-    main()
+def test_the_output_on_the_page_supports_its_claims():
+    _, commands = read_page()
+    follow(Reader(commands))

@@ -1,7 +1,9 @@
 """Checks without a network how the build chooses its libh2o.
 
-- configure and scripts/build-h2o reject a library whose calls bind to its own functions, as with -Bsymbolic-functions.
-- scripts/build-h2o rejects files with other checksums, and says what to do if the mirror no longer has the version.
+- configure and scripts/build-h2o reject a library whose calls bind to its own functions, as with
+  -Bsymbolic-functions.
+- scripts/build-h2o rejects files with other checksums, and says what to do if the mirror no longer
+  has the version.
 
 `make check-symbolic` runs scripts/quickstart on a system that has such a library.
 """
@@ -11,9 +13,12 @@ import re
 import shutil
 import struct
 import subprocess
-import tempfile
 
-from lib.cluster import ROOT, base_directory, h2o_directory, program
+import pytest
+
+from lib.cluster import ROOT, h2o_directory, program
+
+pytestmark = [pytest.mark.alone, pytest.mark.needs("apt-get", "cc", "readelf")]
 
 DT_FLAGS, DF_SYMBOLIC = 30, 2
 
@@ -32,28 +37,20 @@ def run(*command, code=0, cwd=None, **variables):
 
 
 def shared_library(directory, is_symbolic):
-    """Creates a shared copy of this build's libh2o. Returns the environment variables that make the copy act as the
-    system's library."""
+    """Creates a shared copy of this build's libh2o. Returns the environment variables that make the
+    copy act as the system's library."""
     os.mkdir(directory)
     variables = {"LD_LIBRARY_PATH": directory}
     if private := h2o_directory():
         run(
-            "cc",
-            "-shared",
-            "-o",
-            f"{directory}/libh2o.so",
+            *["cc", "-shared", "-o", f"{directory}/libh2o.so"],
             *["-Wl,-Bsymbolic-functions"] * is_symbolic,
-            "-Wl,--whole-archive",
-            f"{private}/lib/libh2o.a",
-            "-Wl,--no-whole-archive",
-            "-luv",
-            "-lssl",
-            "-lcrypto",
-            "-lz",
+            *["-Wl,--whole-archive", f"{private}/lib/libh2o.a", "-Wl,--no-whole-archive"],
+            *["-luv", "-lssl", "-lcrypto", "-lz"],
         )
         return {**variables, "CPPFLAGS": f"-isystem {private}/include", "LDFLAGS": f"-L{directory}"}
-    # The system's library cannot be relinked, so the copy gets the flag DF_SYMBOLIC, which has the effect of
-    # -Bsymbolic-functions.
+    # The system's library cannot be relinked, so the copy gets the flag DF_SYMBOLIC, which has the
+    # effect of -Bsymbolic-functions.
     path = shutil.copy(
         re.search(r"=> (\S+/libh2o\S+)", run("ldd", program("trilithd")))[1], directory
     )
@@ -71,21 +68,39 @@ def shared_library(directory, is_symbolic):
     return variables
 
 
-def configure_rejects(directory, symbolic):
+@pytest.fixture
+def usable(tmp_path):
+    return shared_library(f"{tmp_path}/usable", is_symbolic=False)
+
+
+@pytest.fixture
+def symbolic(tmp_path):
+    return shared_library(f"{tmp_path}/symbolic", is_symbolic=True)
+
+
+@pytest.fixture
+def script(tmp_path):
+    """A copy of scripts/build-h2o, which cannot find a libh2o already built in this checkout."""
+    yield shutil.copytree(f"{ROOT}/scripts", f"{tmp_path}/checkout/scripts") + "/build-h2o"
+    assert os.listdir(tmp_path / "checkout") == ["scripts"], "a failed build has left files"
+
+
+def test_configure_rejects_a_symbolic_or_missing_library(tmp_path, symbolic):
     configure = os.path.join(ROOT, "configure")
-    text = run(configure, "-q", code=1, cwd=directory, **symbolic)
+    text = run(configure, "-q", code=1, cwd=tmp_path, **symbolic)
     assert "-Bsymbolic-functions" in text and "scripts/build-h2o" in text, text
-    text = run(configure, "-q", f"--with-h2o={directory}", code=1, cwd=directory)
+    text = run(configure, "-q", f"--with-h2o={tmp_path}", code=1, cwd=tmp_path)
     assert "libh2o.a is missing" in text and "scripts/build-h2o" in text, text
 
 
-def the_script_builds_only_if_needed(script, usable, symbolic):
+def test_the_script_builds_only_if_needed(script, usable, symbolic):
     assert run(script, "--if-needed", **usable) == "system\n"
     text = run(script, "--if-needed", code=1, H2O_FILES="/nonexistent", **symbolic)
     assert "Building libh2o" in text and "H2O_FILES must name" in text, text
 
 
-def other_sources_are_rejected(script, directory):
+def test_other_sources_are_rejected(script, tmp_path):
+    directory = f"{tmp_path}/mirror"
     os.makedirs(f"{directory}/dists/bookworm/main/source")
     with open(f"{directory}/dists/bookworm/main/source/Sources", "w") as file:
         file.write("Package: h2o\nBinary: libh2o-dev\nVersion: 2.2.6-1\n")
@@ -96,26 +111,3 @@ def other_sources_are_rejected(script, directory):
             file.write("other content")
     text = run(script, code=1, H2O_FILES=directory)
     assert "expected SHA-256" in text, text
-
-
-def main():
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        usable, symbolic = shared_library(f"{directory}/usable", False), shared_library(
-            f"{directory}/symbolic", True
-        )
-        configure_rejects(directory, symbolic)
-        # scripts/build-h2o runs from a copy, so that it cannot find a libh2o already built in this checkout.
-        script = (
-            shutil.copytree(os.path.join(ROOT, "scripts"), f"{directory}/checkout/scripts")
-            + "/build-h2o"
-        )
-        the_script_builds_only_if_needed(script, usable, symbolic)
-        other_sources_are_rejected(script, f"{directory}/mirror")
-        assert os.listdir(f"{directory}/checkout") == ["scripts"], "a failed build has left files"
-    print(
-        "h2o: a library that is linked with -Bsymbolic-functions and sources with other checksums are rejected"
-    )
-
-
-if __name__ == "__main__":
-    main()

@@ -1,8 +1,9 @@
 """Checks without a Docker engine that the container image can be built.
 
-The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction, and
-runs the Dockerfile's build command there. It also runs the health check against a secured node, with proxy
-variables set, and checks the ports and mounts of the compose files. containers.py tests the image itself.
+The test copies the files that .dockerignore admits to an empty directory, checks the sources of
+each COPY instruction, and runs the Dockerfile's build command there. It also runs the health check
+against a secured node, with proxy variables set, and checks the ports and mounts of the compose
+files. test_containers.py tests the image itself.
 """
 
 import glob
@@ -10,11 +11,15 @@ import os
 import re
 import shutil
 import subprocess
-import tempfile
 
-import yaml
+import pytest
 
-from lib.cluster import ROOT, Cluster, base_directory, h2o_directory
+from lib.cluster import ROOT, h2o_directory
+from lib.needs import optional_module
+
+yaml = optional_module("yaml")
+
+pytestmark = pytest.mark.needs("curl", "py:yaml")
 
 COMPOSE_FILES = (
     "compose.yml",
@@ -30,7 +35,8 @@ def read(name):
 
 
 def ignore_rules():
-    """Returns (admits, regular expression) for each line of .dockerignore. A rule for a directory covers its contents."""
+    """Returns (admits, regular expression) for each line of .dockerignore. A rule for a directory
+    covers its contents."""
     rules = []
     for line in read(".dockerignore").splitlines():
         if line and not line.startswith("#"):
@@ -44,12 +50,12 @@ def ignore_rules():
 
 
 def copy_context(target):
-    """Copies the files that .dockerignore admits to `target`. The last rule that matches a path decides."""
+    """Copies the files that .dockerignore admits to `target`. The last rule that matches a path
+    decides."""
     rules = ignore_rules()
     for directory, subdirectories, names in os.walk(ROOT):
-        if (
-            directory == ROOT
-        ):  # Build directories are skipped, because other tests create and delete files there.
+        # Build directories are skipped, because other tests create and delete files there.
+        if directory == ROOT:
             subdirectories[:] = [name for name in subdirectories if not name.startswith("build")]
         for name in names:
             path = os.path.relpath(os.path.join(directory, name), ROOT)
@@ -63,8 +69,9 @@ def instructions(name):
     return re.findall(rf"^{name} (.*)", read("Dockerfile").replace("\\\n", " "), re.MULTILINE)
 
 
-def the_context_builds(directory):
-    context, out = os.path.join(directory, "src"), os.path.join(directory, "out")
+@pytest.mark.alone
+def test_the_context_builds(tmp_path):
+    context, out = f"{tmp_path}/src", f"{tmp_path}/out"
     copy_context(context)
     for words in map(str.split, instructions("COPY")):
         if not words[0].startswith("--from="):
@@ -76,8 +83,8 @@ def the_context_builds(directory):
     # Outside Docker, the build may need a locally built libh2o instead of Debian's package.
     if h2o := h2o_directory():
         build = build.replace("./configure", f"./configure --with-h2o={h2o}")
-    # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would not inherit make's
-    # variables.
+    # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would
+    # not inherit make's variables.
     subprocess.run(
         ["sh", "-ec", build.replace("/out/", f"{out}/")],
         cwd=context,
@@ -88,7 +95,12 @@ def the_context_builds(directory):
         subprocess.run([os.path.join(out, "bin", name), "--version"], check=True)
 
 
-def the_health_check_ignores_proxies():
+def test_the_image_has_a_numeric_user_and_a_port():
+    assert re.fullmatch(r"\d+:\d+", instructions("USER")[-1])
+    assert instructions("EXPOSE")
+
+
+def test_the_health_check_ignores_proxies(new_cluster):
     [command] = [arguments.split(" CMD ", 1)[1] for arguments in instructions("HEALTHCHECK")]
     proxies = {
         "PATH": os.environ["PATH"],
@@ -103,35 +115,33 @@ def the_health_check_ignores_proxies():
             capture_output=True,
         ).returncode
 
-    with Cluster(1, secured=True) as cluster:
-        [node] = cluster.nodes
-        for variable in ("TRILITH_ADDRESS", "SOCKET_ADDRESS", "ip_port"):
-            assert check(variable, node) == 0, variable
-        node.kill()
-        assert check("TRILITH_ADDRESS", node) != 0
+    cluster = new_cluster(1, secured=True)
+    [node] = cluster.nodes
+    for variable in ("TRILITH_ADDRESS", "SOCKET_ADDRESS", "ip_port"):
+        assert check(variable, node) == 0, variable
+    node.kill()
+    assert check("TRILITH_ADDRESS", node) != 0
 
 
-def the_image_has_the_tools_for_backups():
+def test_the_image_has_the_tools_for_backups():
     needed = set(re.findall(r"\bneed (\w+)$", read("scripts/trilith-backup"), re.MULTILINE))
     assert needed and needed <= set(" ".join(instructions("RUN")).split()), needed
     assert "scripts/trilith-backup /usr/local/bin/" in instructions("COPY")
 
 
-def the_compose_files_name_the_image():
-    """Checks that the compose files build a target of the Dockerfile, and set TRILITH_ADDRESS, because SOCKET_ADDRESS
-    would let nodes accept writes without a quorum."""
+def test_the_compose_files_name_the_image():
+    """Checks that the compose files build a target of the Dockerfile, and set TRILITH_ADDRESS,
+    because SOCKET_ADDRESS would let nodes accept writes without a quorum."""
     targets = [arguments.split()[-1] for arguments in instructions("FROM")]
     for name in COMPOSE_FILES:
         for service in yaml.safe_load(read(name))["services"].values():
             context = os.path.join(ROOT, os.path.dirname(name), service["build"]["context"])
-            assert os.path.samefile(context, ROOT) and service["build"]["target"] in targets, (
-                name,
-                service,
-            )
+            assert os.path.samefile(context, ROOT), (name, service)
+            assert service["build"]["target"] in targets, (name, service)
             assert "TRILITH_ADDRESS" in service["environment"], (name, service)
 
 
-def ports_are_published_on_loopback():
+def test_ports_are_published_on_loopback():
     assert set(glob.glob("docker/*/compose.yml", root_dir=ROOT)) < set(COMPOSE_FILES)
     ports = [
         port
@@ -145,9 +155,9 @@ def ports_are_published_on_loopback():
     assert all(port.startswith("127.0.0.1:") for port in ports), ports
 
 
-def the_directory_of_the_secret_is_mounted():
-    """Checks that the containers mount the secret's directory. A mount of the file alone would not show its replacement
-    by a rename."""
+def test_the_directory_of_the_secret_is_mounted():
+    """Checks that the containers mount the secret's directory. A mount of the file alone would not
+    show its replacement by a rename."""
     for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
         [mount] = [volume for volume in service["volumes"] if isinstance(volume, dict)]
         assert mount["target"] == os.path.dirname(
@@ -156,9 +166,9 @@ def the_directory_of_the_secret_is_mounted():
         assert mount["read_only"], service
 
 
-def the_examples_wait_for_the_nodes():
-    """Checks that every documented `docker compose up` has --wait, without which it returns before the cluster has
-    formed."""
+def test_the_examples_wait_for_the_nodes():
+    """Checks that every documented `docker compose up` has --wait, without which it returns before
+    the cluster has formed."""
     names = (
         "README.md",
         "docker/partition/lab.sh",
@@ -173,24 +183,6 @@ def the_examples_wait_for_the_nodes():
     assert commands and all("--wait" in command for command in commands), commands
 
 
-def the_nodes_for_real_data_restart():
+def test_the_nodes_for_real_data_restart():
     for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
         assert service["restart"] == "unless-stopped", service
-
-
-def main():
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        the_context_builds(directory)
-    assert re.fullmatch(r"\d+:\d+", instructions("USER")[-1]) and instructions("EXPOSE")
-    the_health_check_ignores_proxies()
-    the_image_has_the_tools_for_backups()
-    the_compose_files_name_the_image()
-    ports_are_published_on_loopback()
-    the_directory_of_the_secret_is_mounted()
-    the_examples_wait_for_the_nodes()
-    the_nodes_for_real_data_restart()
-    print("image: the files that .dockerignore admits build, and the health check works")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,37 +1,40 @@
-"""Builds the Debian packages, and runs the commands of docs/operations on fresh machines, which are containers with systemd.
+"""Builds the Debian packages, and runs the commands of docs/operations on fresh machines, which are
+containers with systemd.
 
-The variable RELEASE is 12 or 13, and by default the release of this machine. The packages are built from the committed HEAD. The test
-keeps the images trilith-test-minimal and trilith-test-machine, which have nothing of Trilith.
+The variable RELEASE is 12 or 13, and by default the release of this machine. The packages are built
+from the committed HEAD. The test keeps the images trilith-test-minimal and trilith-test-machine,
+which have nothing of Trilith.
 """
 
-import argparse
 import os
 import re
 import shutil
-import signal
 import subprocess
-import sys
-import tempfile
+
+import pytest
 
 from lib import package_unit
 from lib.cluster import ROOT
 from lib.engine import Network, blocks_of, docker
-from lib.needs import skip
 from lib.package import (
     COMPILER,
     OBJECT_STORAGE,
     PAGES,
     SESSION_TOOLS,
-    SUITES,
     Manual,
     build_machine_image,
-    build_packages,
-    choose_release,
+    debian_release,
     field,
     find_package,
-    in_parallel,
+    packages_to_test,
 )
 from lib.package_machine import Machine
+
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("docker", "git"),
+]
 
 FILES = (
     "/usr/share/man/man1/trilith.1.gz",
@@ -45,12 +48,61 @@ FILES = (
 )
 
 
-# ---- building and checking the Debian packages ----
+class Settings:
+    packages = ""  # a directory with packages of the release, which are then not built
+    output = ""  # a directory to which the packages are copied if no test fails
+
+
+# ---- the Debian packages and the machines ----
+
+
+@pytest.fixture(scope="module")
+def packages(request, settings):
+    """The paths of the server's package and of the library's two packages."""
+    with packages_to_test(settings.packages) as directory:
+        names = ("trilith", "libtrilith1", "libtrilith-dev")
+        yield [find_package(directory, name) for name in names]
+
+        if settings.output and not request.session.testsfailed:
+            logs = shutil.ignore_patterns("*.log")
+            shutil.copytree(directory, settings.output, ignore=logs, dirs_exist_ok=True)
+
+
+@pytest.fixture(scope="module")
+def image(packages):
+    return build_machine_image(packages)
+
+
+@pytest.fixture
+def new_machine(request, image):
+    """A function that boots a machine, and copies a package to it."""
+    machines, failures_count = [], request.session.testsfailed
+
+    def boot(name, package):
+        machine = Machine(network, image, name, limits_memory=name == "db3")
+        machines.append(machine)
+        machine.wait_booted()
+        machine.receive(package)
+        return machine
+
+    with Network() as network:
+        yield boot
+        if request.session.testsfailed > failures_count:
+            for machine in machines:
+                print(f"--- {machine.name}", *machine.log().splitlines()[-15:], sep="\n")
+
+
+@pytest.fixture
+def machine(new_machine, packages):
+    """A machine on which the server's package is installed, but not configured."""
+    machine = new_machine("single", packages[0])
+    Manual().follow("install.md", "Install", each=[machine])
+    return machine
 
 
 def make_older(package, directory):
-    """Returns a copy of the Debian package with a lower version number in its metadata and executables, to test package
-    upgrades."""
+    """Returns a copy of the Debian package with a lower version number in its metadata and
+    executables, to test package upgrades."""
     version = field(package, "Version")
     lower = re.sub(r"\d", "0", version)
     tree, older = (
@@ -88,7 +140,8 @@ def install(manual, package):
     assert first.run("systemd-analyze verify --man=no trilith.service 2>&1") == ""
     print(
         first.run(
-            "systemd-analyze security --offline=yes --threshold=20 /lib/systemd/system/trilith.service | tail -n 1"
+            "systemd-analyze security --offline=yes --threshold=20 "
+            "/lib/systemd/system/trilith.service | tail -n 1"
         )
     )
     manual.follow("install.md", "Create the secret", settings=manual.settings)
@@ -103,8 +156,8 @@ def install(manual, package):
 
 
 def use_the_service(manual):
-    """Checks that a reload keeps the node's process, that systemd's sandbox permits background jobs, and that the node
-    starts at boot."""
+    """Checks that a reload keeps the node's process, that systemd's sandbox permits background
+    jobs, and that the node starts at boot."""
     _, second, third = manual.cluster
     pids = manual.each("MainPID")
     second.run("sudo systemctl reload trilith")
@@ -117,7 +170,6 @@ def use_the_service(manual):
     docker("restart", "--time", "60", third.id)
     third.wait_booted()
     assert third.service("ActiveState") == "active"
-    print("ok reload and boot", flush=True)
 
 
 def upgrade(manual, package):
@@ -161,15 +213,14 @@ def replace_the_secret(manual):
     assert "unauthenticated" in first.run(
         "! trilith --ca keys/ca.pem --token-file old.token get shop/stone 2>&1"
     )
-    print("ok security.md: Replacing the secret", flush=True)
 
 
 def back_up_on_schedule(manual):
-    """Follows the manual's steps for scheduled backups, with a local directory as the rclone remote. backup_s3.py tests
-    the timers and S3."""
+    """Follows the manual's steps for scheduled backups, with a local directory as the rclone
+    remote. test_backup_s3.py tests the timers and S3."""
     first = manual.cluster[0]
-    # Stop the backup timers, so that no other machine makes the backup that the test expects on the first machine's
-    # disk.
+    # Stop the backup timers, so that no other machine makes the backup that the test expects on the
+    # first machine's disk.
     for machine in manual.cluster:
         machine.run(
             "systemctl is-active trilith-backup.timer; sudo systemctl stop trilith-backup.timer"
@@ -185,7 +236,8 @@ def back_up_on_schedule(manual):
     )
     manual.trilith("put shop/stone slate")
     first.run(
-        r"printf '[store]\ntype = alias\nremote = /mnt\n' | sudo tee /etc/trilith/rclone.conf; sudo trilith-backup run --force"
+        r"printf '[store]\ntype = alias\nremote = /mnt\n' | sudo tee /etc/trilith/rclone.conf; "
+        "sudo trilith-backup run --force"
     )
     manual.follow("backup.md", "Restoring a backup", 1, 2)
     assert ".backup.zst.age" in manual.follow("backup.md", "Restoring a scheduled backup")
@@ -193,10 +245,12 @@ def back_up_on_schedule(manual):
 
 
 def restore_a_point_in_time(manual):
-    """Continues with the settings of back_up_on_schedule(), whose destination only the first machine can reach."""
+    """Continues with the settings of back_up_on_schedule(), whose destination only the first
+    machine can reach."""
     first = manual.cluster[0]
     first.run(
-        "sudo find /mnt/backups/trilith -type f -delete; sudo sed -i /RECIPIENTS/d /etc/trilith/backup.conf"
+        "sudo find /mnt/backups/trilith -type f -delete; "
+        "sudo sed -i /RECIPIENTS/d /etc/trilith/backup.conf"
     )
     manual.sign_and_archive([first])
     first.wait("trilith-backup list | grep ^Period")
@@ -226,7 +280,8 @@ def back_up_and_restore(manual):
 
     manual.trilith("put shop/stone marble")
     first.wait(
-        "trilith -e db1:8080 --secret-file /etc/trilith/secret get --consistency local shop/stone | grep marble"
+        "trilith -e db1:8080 --secret-file /etc/trilith/secret get --consistency local "
+        "shop/stone | grep marble"
     )
     for machine in manual.cluster[1:]:
         machine.run("sudo systemctl stop trilith; sudo find /var/lib/trilith -mindepth 1 -delete")
@@ -265,29 +320,6 @@ def limit_the_memory(manual):
     manual.follow("capacity.md", "Machines with little memory")
     if can_limit_memory():
         third.wait_log("event=small_memory")
-        print("ok the node notices MemoryMax", flush=True)
-
-
-def use_the_library(machine, packages):
-    machine.receive(*packages)
-    machine.run(f"sudo apt-get install -y ./lib*.deb {COMPILER}")
-    for source in machine.run("ls /usr/share/doc/trilith/examples/*.c").split():
-        machine.run(
-            f"gcc -o example {source} $(pkg-config --cflags --libs trilith); ldd example | grep 'libtrilith.so.1 => /'"
-        )
-    print("ok library", flush=True)
-
-
-def run_the_sessions(machine):
-    """Runs the documents' examples that start their own clusters, with the installed programs."""
-    machine.receive(f"{ROOT}/tests", f"{ROOT}/docs", f"{ROOT}/README.md")
-    machine.run(f"sudo apt-get install -y {SESSION_TOOLS}; sudo chown admin: /srv")
-    pages = " ".join(f"docs/operations/{page}" for page in PAGES)
-    output = machine.run(
-        f"builddir=/usr/bin TRILITH_TEST_DIR=/srv tests/system/run.py documents {pages}",
-        timeout=900,
-    )
-    print("ok", output.splitlines()[-1], flush=True)
 
 
 def remove(manual):
@@ -307,7 +339,8 @@ def remove(manual):
 
 
 def run_several_nodes(manual, older, newer):
-    """Tests several nodes per machine as services trilithd@NAME, from installing the package to purging it."""
+    """Tests several nodes per machine as services trilithd@NAME, from installing the package to
+    purging it."""
 
     def each(name):
         return [
@@ -330,17 +363,16 @@ def run_several_nodes(manual, older, newer):
     pids = each("MainPID")
     for path, mode in (("/var/lib/trilithd/1", "rw"), ("/var/lib/trilithd/2", "ro")):
         options = first.run(
-            f"sudo findmnt --task {pids[0]} --target {path} --noheadings --output VFS-OPTIONS | tail -n 1"
+            f"sudo findmnt --task {pids[0]} --target {path} --noheadings --output VFS-OPTIONS | "
+            "tail -n 1"
         )
         assert options.startswith(mode), (path, options)
 
     for machine in manual.cluster:
         machine.receive(newer)
     output = manual.follow("install.md", "Install the newer package")
-    assert (
-        output.count("keeps running its previous version") == len(manual.cluster)
-        and each("MainPID") == pids
-    ), output
+    assert output.count("keeps running its previous version") == len(manual.cluster), output
+    assert each("MainPID") == pids, output
     manual.follow("install.md", "Divide the memory")
     manual.follow("install.md", "Restart these nodes")
     assert manual.trilith("members").count(field(newer, "Version")) == len(pids)
@@ -362,7 +394,14 @@ def run_several_nodes(manual, older, newer):
     assert first.run("find /etc/systemd -type l -name 'trilith*'") == ""
 
 
-def operate(manual, older, newer):
+def test_the_manual_works_from_installation_to_purge(new_machine, packages, tmp_path):
+    newer, older = packages[0], make_older(packages[0], tmp_path)
+    manual = Manual()
+    manual.cluster = [new_machine(name, older) for name in ("db1", "db2", "db3")]
+    machines = [*manual.cluster, new_machine("db4", newer)]
+    manual.machines = {machine.name: machine for machine in machines}
+    manual.follow("install.md", "Install", each=machines)
+
     install(manual, older)
     use_the_service(manual)
     upgrade(manual, newer)
@@ -374,79 +413,48 @@ def operate(manual, older, newer):
     remove(manual)
     run_several_nodes(manual, older, newer)
 
-
-def check(manual, suite, older, newer, libraries):
-    image = build_machine_image(suite, [newer, *libraries])
-    with Network() as network:
-        machines = [
-            Machine(network, image, name, limits_memory=name == "db3")
-            for name in ("db1", "db2", "db3", "db4", "single1", "single2")
-        ]
-        manual.machines, manual.cluster = {machine.name: machine for machine in machines}, machines[
-            :3
-        ]
-        first_single, second_single = machines[4:]
-        try:
-            for machine in machines:
-                machine.wait_booted()
-                machine.receive(older if machine in manual.cluster else newer)
-            manual.follow("install.md", "Install", each=machines)
-            # The checks of the systemd unit run concurrently, because they mostly wait for restarts.
-            in_parallel(
-                lambda task: task(),
-                [
-                    lambda: operate(manual, older, newer),
-                    lambda: package_unit.check_failures_and_signals(first_single),
-                    lambda: package_unit.check_late_files_and_mistakes(second_single),
-                ],
-            )
-            use_the_library(first_single, libraries)
-            run_the_sessions(second_single)
-        except Exception:
-            for machine in machines:
-                print(
-                    f"--- {machine.name}", *machine.log().splitlines()[-15:], sep="\n", flush=True
-                )
-            raise
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    assert not manual.unused, f"blocks that were not run: {sorted(manual.unused)}"
+    print(
+        f"package: Debian {debian_release()}: installed {field(older, 'Version')}, "
+        f"upgraded to {field(newer, 'Version')}, "
+        f"ran the {sum(map(len, manual.blocks.values()))} blocks of {len(PAGES)} pages, and purged"
     )
-    parser.add_argument(
-        "--packages",
-        metavar="DIRECTORY",
-        help="test these packages of the release instead of building them",
-    )
-    parser.add_argument(
-        "--output", metavar="DIRECTORY", help="copy the packages to this directory after the test"
-    )
-    options = parser.parse_args()
-    packages = options.packages
-    release = choose_release(packages)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    manual = Manual()
-    with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory:
-        build_commands = manual.take("install.md", "Building the packages", 1)
-        packages = packages or build_packages(SUITES[release], build_commands, directory)
-        newer, *libraries = (
-            find_package(packages, name) for name in ("trilith", "libtrilith1", "libtrilith-dev")
-        )
-        older = make_older(newer, directory)
-        check(manual, SUITES[release], older, newer, libraries)
-        assert not manual.unused, f"blocks that were not run: {sorted(manual.unused)}"
-        if options.output:
-            shutil.copytree(
-                packages, options.output, ignore=shutil.ignore_patterns("*.log"), dirs_exist_ok=True
-            )
-        print(
-            f"package: Debian {release}: installed {field(older, 'Version')}, upgraded to {field(newer, 'Version')}, "
-            f"ran the {sum(map(len, manual.blocks.values()))} blocks of {len(PAGES)} pages, and purged"
-        )
     if not can_limit_memory():
-        skip("the engine cannot limit memory, so the effect of MemoryMax was not checked")
+        pytest.skip("the engine cannot limit memory, so the effect of MemoryMax was not checked")
 
 
-if __name__ == "__main__":
-    main()
+# ---- tests on a single machine ----
+
+
+def test_the_unit_restarts_after_failures_and_signals(machine):
+    package_unit.check_failures_and_signals(machine)
+
+
+def test_the_unit_waits_for_late_files_and_stops_after_mistakes(machine):
+    package_unit.check_late_files_and_mistakes(machine)
+
+
+def test_the_examples_in_c_build_with_the_library(machine, packages):
+    machine.receive(*packages[1:])
+    machine.run(f"sudo apt-get install -y ./lib*.deb {COMPILER}")
+    for source in machine.run("ls /usr/share/doc/trilith/examples/*.c").split():
+        machine.run(
+            f"gcc -o example {source} $(pkg-config --cflags --libs trilith); ldd example | "
+            "grep 'libtrilith.so.1 => /'"
+        )
+
+
+def test_the_examples_work_with_the_installed_programs(machine):
+    """Runs the documents' examples that start their own clusters."""
+    machine.receive(
+        *(f"{ROOT}/{name}" for name in ("tests", "docs", "README.md", "pyproject.toml"))
+    )
+    machine.run(f"sudo apt-get install -y {SESSION_TOOLS}; sudo chown admin: /srv")
+    pages = " or ".join(f"docs/operations/{page}" for page in PAGES)
+    output = machine.run(
+        "builddir=/usr/bin TRILITH_TEST_DIR=/srv /usr/bin/python3 -m pytest "
+        f"tests/system/installation/test_documents.py -k '{pages}'",
+        timeout=900,
+    )
+    # pytest also exits with 0 if it skips the tests.
+    assert f" {len(PAGES)} passed" in output.splitlines()[-1], output

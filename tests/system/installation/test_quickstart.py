@@ -1,12 +1,17 @@
-"""Tests scripts/quickstart with the programs of this build, and the errors of the scripts that it calls.
+"""Tests scripts/quickstart with the programs of this build, and the errors of the scripts that it
+calls.
 
-- If another program uses a port, the script names the port, starts nothing, and sends no request to that program.
-- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running, also after it has reported a
-  node that was killed. After SIGTERM, and a second one, no process and no file is left.
-- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and says so in one line.
+- If another program uses a port, the script names the port, starts nothing, and sends no request to
+  that program.
+- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running,
+  also after it has reported a node that was killed. After SIGTERM, and a second one, no process and
+  no file is left.
+- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and
+  says so in one line.
 - It reports a node that exits during the start, with its log, and not the node that waits for it.
 - scripts/build refuses a path with a blank.
-- Without apt, scripts/install-packages names all that is required and missing, and does not fail for what is optional.
+- Without apt, scripts/install-packages names all that is required and missing, and does not fail
+  for what is optional.
 """
 
 import contextlib
@@ -19,9 +24,24 @@ import socket
 import subprocess
 import tempfile
 
+import pytest
+
 from lib.cluster import ROOT, base_directory, free_ports, names_dashboard, program, wait_for
 
-PORTS = free_ports(3)
+pytestmark = [pytest.mark.tier(1), pytest.mark.needs("curl")]
+
+ON_DISK = pytest.param("disk", marks=[pytest.mark.tier(2), pytest.mark.needs("disk")])
+EXIT_SECONDS_MAX = 180
+
+
+@pytest.fixture(autouse=True, params=["anywhere", ON_DISK])
+def file_system():
+    """Runs each test a second time, on a file system that the server accepts."""
+
+
+@pytest.fixture
+def ports():
+    return free_ports(3)
 
 
 def copy_scripts(directory, *names):
@@ -40,10 +60,10 @@ def temporary_directory():
     return tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory())
 
 
-@contextlib.contextmanager
-def checkout():
-    """Yields a directory with the parts of the source tree that scripts/quickstart needs. Nothing is installed or built
-    there."""
+@pytest.fixture
+def directory():
+    """A directory with the parts of the source tree that scripts/quickstart needs. Nothing is
+    installed or built there."""
     with temporary_directory() as directory:
         copy_scripts(directory, "quickstart", "fs-option")
         os.makedirs(os.path.join(directory, "build"))
@@ -68,7 +88,7 @@ def processes_of(session):
 
 
 @contextlib.contextmanager
-def quickstart(directory):
+def quickstart(directory, ports):
     environment = {
         name: value for name, value in os.environ.items() if name != "TRILITH_ALLOW_ANY_FS"
     }
@@ -79,7 +99,7 @@ def quickstart(directory):
             stderr=subprocess.STDOUT,
             stdin=subprocess.DEVNULL,
             start_new_session=True,
-            env={**environment, "QUICKSTART_PORTS": " ".join(map(str, PORTS))},
+            env={**environment, "QUICKSTART_PORTS": " ".join(map(str, ports))},
         )
     try:
         yield process
@@ -97,8 +117,8 @@ def output_of(directory):
 
 
 def is_stopping(directory):
-    """Returns whether a node started by scripts/quickstart has logged that it is stopping. The logs may already have
-    been deleted."""
+    """Returns whether a node started by scripts/quickstart has logged that it is stopping. The logs
+    may already have been deleted."""
     return (
         subprocess.run(
             f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True
@@ -116,48 +136,38 @@ def node_at(session, port):
     raise AssertionError(f"no node has the port {port}")
 
 
-def leaves_others_alone():
-    for port in (PORTS[1], PORTS[2] + 10000):
-        with checkout() as directory, socket.create_server(
-            ("127.0.0.1", port)
-        ) as other, quickstart(directory) as process:
-            assert process.wait(30) == 1
-            other.settimeout(1)
-            # scripts/quickstart connects to a port to detect that it is in use, but must send nothing.
-            connection, _ = other.accept()
-            assert connection.recv(1) == b"", "it was asked something"
-            connection.close()
-            assert f"port {port} " in output_of(directory), output_of(directory)
+@pytest.mark.parametrize("is_peer_port", [False, True], ids=["client_port", "peer_port"])
+def test_a_program_at_one_of_the_ports_is_left_alone(directory, ports, is_peer_port):
+    port = ports[2] + 10000 if is_peer_port else ports[1]
+    other = socket.create_server(("127.0.0.1", port))
+    with other, quickstart(directory, ports) as process:
+        assert process.wait(EXIT_SECONDS_MAX) == 1
+        other.settimeout(60)
+        # scripts/quickstart connects to a port to detect that it is in use, but must send nothing.
+        connection, _ = other.accept()
+        assert connection.recv(1) == b"", "it was asked something"
+        connection.close()
+        assert f"port {port} " in output_of(directory), output_of(directory)
 
 
-def leaves_no_files():
-    """Checks that a complete run of scripts/quickstart leaves no files. Returns whether the nodes needed
-    --allow-any-fs."""
-    with checkout() as directory, quickstart(directory) as process:
+def test_a_complete_run_leaves_nothing_behind(directory, ports):
+    with quickstart(directory, ports) as process:
         wait_for(
             lambda: "stays until" in output_of(directory) or process.poll() is not None,
             60,
             "the demonstration",
         )
         text = output_of(directory)
-        assert (
-            process.poll() is None
-            and text.count("granite\n") == 2
-            and "Can lose 1 more node." in text
-        ), text
+        assert process.poll() is None, text
+        assert text.count("granite\n") == 2, text
+        assert "Can lose 1 more node." in text, text
         assert names_dashboard(text), text
 
-        pid, arguments = node_at(process.pid, PORTS[2])
+        pid, arguments = node_at(process.pid, ports[2])
         check = subprocess.run(
             [
-                program("trilithd"),
-                "--check-config",
-                "--address",
-                "a:1",
-                "--view",
-                "a:1",
-                "--data-dir",
-                directory,
+                *[program("trilithd"), "--check-config", "--address", "a:1", "--view", "a:1"],
+                *["--data-dir", directory],
             ],
             capture_output=True,
             text=True,
@@ -172,7 +182,7 @@ def leaves_no_files():
 
         os.kill(pid, signal.SIGKILL)
         wait_for(
-            lambda: f"node 127.0.0.1:{PORTS[2]} exited with code 137" in output_of(directory),
+            lambda: f"node 127.0.0.1:{ports[2]} exited with code 137" in output_of(directory),
             30,
             "the report of the node",
         )
@@ -185,43 +195,38 @@ def leaves_no_files():
             "the first signal to have an effect",
         )
         process.send_signal(signal.SIGTERM)
-        assert process.wait(30) == 143
-    return is_refused
+        assert process.wait(EXIT_SECONDS_MAX) == 143
 
 
-def reports_exit():
-    """Checks that scripts/quickstart reports the nodes that exit because of an invalid option, and not the node that
-    waits for them."""
-    with checkout() as directory:
-        wrapper = os.path.join(directory, "build", "trilithd")
-        os.rename(wrapper, os.path.join(directory, "trilithd"))
-        write_script(
-            wrapper,
-            f"""case $2 in *:{PORTS[1]} | *:{PORTS[2]}) set -- "$@" --max-value-size=much ;; esac
-exec "${{0%/build/*}}/trilithd" "$@"\n""",
-        )
-        with quickstart(directory) as process:
-            code, text = process.wait(60), output_of(directory)
-            assert code == 1 and re.search(
-                rf"node 127.0.0.1:({PORTS[1]}|{PORTS[2]}) exited with code 2.*\n.*max-value-size",
-                text,
-            ), text
-            assert "did not become ready" not in text, text
+def test_a_node_that_exits_is_reported(directory, ports):
+    """Checks that scripts/quickstart reports the nodes that exit because of an invalid option, and
+    not the node that waits for them."""
+    wrapper = os.path.join(directory, "build", "trilithd")
+    os.rename(wrapper, os.path.join(directory, "trilithd"))
+    write_script(
+        wrapper,
+        f"""case $2 in *:{ports[1]} | *:{ports[2]}) set -- "$@" --max-value-size=much ;; esac
+ "${{0%/build/*}}/trilithd" "$@"\n""",
+    )
+    with quickstart(directory, ports) as process:
+        code, text = process.wait(EXIT_SECONDS_MAX), output_of(directory)
+        assert code == 1, text
+        assert re.search(
+            rf"node 127.0.0.1:({ports[1]}|{ports[2]}) exited with code 2.*\n.*max-value-size", text
+        ), text
+        assert "did not become ready" not in text, text
 
 
-def refuses_blank():
-    with temporary_directory() as parent:
-        directory = os.path.join(parent, "my sources")
-        copy_scripts(directory, "build")
-        done = subprocess.run(
-            [os.path.join(directory, "scripts", "build")], capture_output=True, text=True
-        )
-        assert (
-            done.returncode == 1
-            and directory in done.stderr
-            and "must not contain a blank" in done.stderr
-        ), done.stderr
-        assert os.listdir(directory) == ["scripts"]
+def test_the_build_refuses_a_path_with_a_blank(tmp_path):
+    directory = os.path.join(tmp_path, "my sources")
+    copy_scripts(directory, "build")
+    done = subprocess.run(
+        [os.path.join(directory, "scripts", "build")], capture_output=True, text=True
+    )
+    assert done.returncode == 1, done.stderr
+    assert directory in done.stderr, done.stderr
+    assert "must not contain a blank" in done.stderr, done.stderr
+    assert os.listdir(directory) == ["scripts"]
 
 
 def install_without(programs, *options, **variables):
@@ -247,7 +252,7 @@ def install_without(programs, *options, **variables):
         return done
 
 
-def names_missing_packages():
+def test_missing_packages_are_named():
     done = install_without(
         ["protoc-c", "curl", "etcdctl"],
         PKG_CONFIG_LIBDIR="/nonexistent",
@@ -263,33 +268,17 @@ def names_missing_packages():
         "criterion": "libcriterion-dev",
         "/nonexistent/chart.min.js": "libjs-chart.js",
     }
-    assert (
-        done.returncode == 1 and expected.items() <= named.items() and "etcdctl" not in named
-    ), done.stderr
+    assert done.returncode == 1, done.stderr
+    assert expected.items() <= named.items(), done.stderr
+    assert "etcdctl" not in named, done.stderr
 
     done = install_without(["jq"], "--no-tests", "jq")
     assert done.returncode == 1 and "Debian package jq" in done.stderr, done.stderr
 
-    # Missing optional programs must not change the result of scripts/install-packages. A baseline run is needed,
-    # because this machine may lack a required package.
+    # Missing optional programs must not change the result of scripts/install-packages. A baseline
+    # run is needed, because this machine may lack a required package.
     before, done = install_without([]), install_without(["etcdctl", "pyflakes3"])
     assert (done.returncode, done.stderr) == (before.returncode, before.stderr), done.stderr
     assert done.returncode != 0 or re.fullmatch(
         r".*optional.* etcd-client pyflakes3.*\n", done.stdout
     ), done.stdout
-
-
-def main():
-    refuses_blank()
-    names_missing_packages()
-    leaves_others_alone()
-    reports_exit()
-    is_refused = leaves_no_files()
-    print(
-        f"quickstart: runs on a file system that the server {'refuses' if is_refused else 'accepts'}, "
-        "reports what is missing or has exited, and leaves nothing behind"
-    )
-
-
-if __name__ == "__main__":
-    main()

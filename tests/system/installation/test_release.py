@@ -1,16 +1,20 @@
-"""Runs scripts/release in a small repository, where a program that records its arguments replaces the builds and tests.
+"""Runs scripts/release in a small repository, where a program that records its arguments replaces
+the builds and tests.
 
-The test covers the preconditions, the handling of failures, resuming, the tag and the files to publish.
+The test covers the preconditions, the handling of failures, resuming, the tag and the files to
+publish.
 """
 
 import os
 import pathlib
 import re
-import shutil
 import subprocess
-import tempfile
+
+import pytest
 
 from lib.cluster import ROOT
+
+pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("flock", "git")]
 
 VERSION_FILES = {
     "CHANGELOG.md": "## 1.2.3, 2030-01-31",
@@ -19,8 +23,8 @@ VERSION_FILES = {
     "debian/changelog": "trilith (1.2.3) bookworm; urgency=medium",
     "docs/api_description.yml": "  version: 1.2.3",
 }
-# This script replaces the builds and tests of a release. It records each call in $CALLS, and exits with $CODE if the
-# call matches the pattern $FAILING.
+# This script replaces the builds and tests of a release. It records each call in $CALLS, and exits
+# with $CODE if the call matches the pattern $FAILING.
 RECORDER = """#!/bin/bash
 call="${0##*/} $*"
 [[ $call != *' list-long' ]] || exec echo check-scale
@@ -31,7 +35,7 @@ case $call in
 'build ') mkdir -p source/build ;;
 build-archive*) touch "$2/trilith-$version-linux.tar.gz" ;;
 *' distcheck') touch "source/build/trilith-$version.tar.xz" ;;
-*' check-package '*) mkdir -p "${call##* }" && touch "${call##* }/trilith_${version}_all.deb" ;;
+*' check-package '*) mkdir -p "${call##*output=}" && touch "${call##*output=}/trilith_${version}_all.deb" ;;
 *' check-timing'*) echo '| failover | 9 s | at most 1 s | BEYOND |' && [[ $call == *--report ]] ;;
 esac
 """
@@ -81,8 +85,8 @@ class Repository:
         self.run("git", "commit", "-q", "--all", "--allow-empty", "-m", "change")
 
     def release(self, code, *texts, arguments=(), **variables):
-        """Runs scripts/release, checks its exit code and output, and returns the build and test commands that it ran. A
-        failed release or a trial run must not create a Git tag."""
+        """Runs scripts/release, checks its exit code and output, and returns the build and test
+        commands that it ran. A failed release or a trial run must not create a Git tag."""
         calls, tags = self.path / "calls", self.run("git", "tag")
         calls.write_text("")
         done = subprocess.run(
@@ -98,11 +102,16 @@ class Repository:
         return calls.read_text().splitlines()
 
 
+@pytest.fixture
+def repository(tmp_path):
+    return Repository(tmp_path)
+
+
 def targets_of(calls):
     return [call.split()[4] for call in calls if call.startswith("make ")]
 
 
-def check_preconditions(repository):
+def test_nothing_runs_unless_the_preconditions_hold(repository):
     assert not repository.release(1, "Debian 12 is required", GLIBC="2.41")
     mistakes = [(name, text.replace("1.2.3", "1.2.30")) for name, text in VERSION_FILES.items()]
     for name, text in [*mistakes, ("CHANGELOG.md", "## 1.2.3, unreleased")]:
@@ -113,9 +122,10 @@ def check_preconditions(repository):
         repository.run("git", "reset", "-q", "--hard", "HEAD^")
 
 
-def check_failures(repository):
+def test_a_failed_step_prevents_the_tag(repository):
     assert repository.release(1, "failed: build\n", FAILING="build ") == ["build "]
-    # A release step that exits with 77 (skipped) must count as failed, and the later steps must still run.
+    # A release step that exits with 77 (skipped) must count as failed, and the later steps must
+    # still run.
     targets = targets_of(
         repository.release(
             1, "failed: archive\n", "| BEYOND |", FAILING="build-archive*", CODE="77"
@@ -129,36 +139,29 @@ def check_failures(repository):
         targets_of(repository.release(1, "failed: check-timing\n", FAILING="*check-timing*"))
         == targets
     )
-    shutil.rmtree(repository.path / "build-release")
 
 
-def check_trial(repository):
+def test_a_trial_runs_the_chosen_steps_without_a_tag(repository):
     repository.write("CHANGELOG.md", "## 1.2.3, unreleased")
     repository.commit()
     calls = repository.release(
         0, "not tagged", arguments=["--no-tag", "check-fresh-*", "check-scale"]
     )
-    assert calls[0] == "build " and targets_of(calls) == [
-        "check-scale",
-        "check-fresh",
-        "check-fresh",
-    ], calls
+    assert calls[0] == "build ", calls
+    assert targets_of(calls) == ["check-scale", "check-fresh", "check-fresh"], calls
     assert not repository.release(
         1, "matches 'check-typo'", arguments=["--no-tag", "check-scale", "check-typo"]
     )
     targets = targets_of(repository.release(0, arguments=["--no-tag"]))
     assert "check-timing" in targets and "check-scale" not in targets, targets
-    repository.run("git", "reset", "-q", "--hard", "HEAD^")
 
 
-def check_resuming(repository):
+def test_a_release_resumes_after_a_failure(repository):
     repository.release(1, "failed: check-package-13\n", FAILING="*check-package RELEASE=13*")
     calls = repository.release(0, "| BEYOND |", "check-package-13.failed", "publish the tag v1.2.3")
     assert len(calls) == 2 and targets_of(calls) == ["check-package", "check-backup-s3"], calls
-    assert (
-        repository.run("scripts/version") == "1.2.3"
-        and repository.run("git", "cat-file", "-t", "v1.2.3") == "tag"
-    )
+    assert repository.run("scripts/version") == "1.2.3"
+    assert repository.run("git", "cat-file", "-t", "v1.2.3") == "tag"
     [sums] = repository.path.glob("build-release/*/files/SHA256SUMS")
     assert sorted(sums.read_text().split()[1::2]) == [
         "debian-12/trilith_1.2.3_all.deb",
@@ -169,16 +172,3 @@ def check_resuming(repository):
     assert not repository.release(0)
     repository.commit()
     assert not repository.release(1, "belongs to another commit")
-
-
-def main():
-    with tempfile.TemporaryDirectory(dir=os.environ.get("TRILITH_TEST_DIR")) as directory:
-        repository = Repository(pathlib.Path(directory).absolute())
-        check_preconditions(repository)
-        check_failures(repository)
-        check_trial(repository)
-        check_resuming(repository)
-
-
-if __name__ == "__main__":
-    main()

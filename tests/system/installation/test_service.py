@@ -1,5 +1,6 @@
-"""Tests the features for running under a supervisor: --check-config, --log-level, --election-timeout, SIGHUP, the
-warning of unknown variables, the version, and the pause after storage failures."""
+"""Tests the features for running under a supervisor: --check-config, --log-level,
+--election-timeout, SIGHUP, the warning of unknown variables, the version, and the pause after
+storage failures."""
 
 import os
 import pty
@@ -8,7 +9,15 @@ import signal
 import subprocess
 import time
 
+import pytest
+
 from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
+        yield cluster
 
 
 def check(*options, **variables):
@@ -21,8 +30,9 @@ def check(*options, **variables):
     )
 
 
-def checks_the_configuration(cluster):
-    """Tests --check-config with valid and invalid settings, while a node with the same configuration is running."""
+def test_check_config_reports_mistakes(cluster):
+    """Tests --check-config with valid and invalid settings, while a node with the same
+    configuration is running."""
     node, path = cluster.nodes[0], os.path.join(cluster.dir, "node.conf")
     with open(path, "w") as file:
         file.write(f"address = {node.address}\ndata-dir = {node.dir}\nawait-restore = false\n")
@@ -44,11 +54,9 @@ def checks_the_configuration(cluster):
     done = check(
         "--config", path, "--data-dir", unused, TRILITH_LOG_RETIAN="1GiB", TRILITH_ENDPOINTS="a:1"
     )
-    assert (
-        done.returncode == 0
-        and done.stderr.count("unknown_variable") == 1
-        and "TRILITH_LOG_RETIAN" in done.stderr
-    ), done
+    assert done.returncode == 0, done
+    assert done.stderr.count("unknown_variable") == 1, done
+    assert "TRILITH_LOG_RETIAN" in done.stderr, done
     assert not os.path.exists(unused)
     done = run_trilith(
         [node],
@@ -58,35 +66,34 @@ def checks_the_configuration(cluster):
         env={**os.environ, "TRILITH_ENDPOINT": "a:1", "TRILITH_VIEW": "a:1"},
         text=True,
     )
-    assert (
-        done.returncode == 0
-        and done.stderr.count("warning") == 1
-        and "TRILITH_ENDPOINT " in done.stderr
-    ), done
+    assert done.returncode == 0, done
+    assert done.stderr.count("warning") == 1, done
+    assert "TRILITH_ENDPOINT " in done.stderr, done
 
 
-def shows_the_version(cluster):
+def test_the_version_is_shown(cluster):
     version = subprocess.check_output([program("trilithd"), "--version"], text=True).split()[1]
     assert version.startswith(
         subprocess.check_output([f"{ROOT}/scripts/version"], text=True).strip().split("~")[0]
     )
     assert version != "0.1.0~dev" or not os.path.exists(f"{ROOT}/.git")
-    for words, count in ((["status", "--group", "1"], 3), (["members"], 3)):
-        assert (
-            run_trilith(cluster.nodes, "-o", "table", *words, text=True).stdout.count(version)
-            == count
-        ), words
+
+    def count_in(*words):
+        return run_trilith(cluster.nodes, "-o", "table", *words, text=True).stdout.count(version)
+
+    for words in (["status", "--group", "1"], ["members"]):
+        wait_for(lambda: count_in(*words) == 3, 10, f"three versions in the output of {words}")
     assert cluster.nodes[0].metrics()[f'trilith_build_info{{version="{version}"}}'] == 1
 
 
-def waits_for_the_election_timeout(cluster):
-    """Checks that followers wait for --election-timeout before replacing a leader that hangs with its connections
-    open."""
+def test_followers_wait_for_the_election_timeout(cluster):
+    """Checks that followers wait for --election-timeout before replacing a leader that hangs with
+    its connections open."""
     leader = cluster.leader()
     rest = [node for node in cluster.nodes if node is not leader]
     assert leader.put("before", "x").status == 201
     began = time.monotonic()
-    leader.process.send_signal(signal.SIGSTOP)
+    leader.pause()
     try:
         wait_for(
             lambda: any(node.status()["leader"] == node.address for node in rest),
@@ -95,31 +102,30 @@ def waits_for_the_election_timeout(cluster):
         )
         assert time.monotonic() - began > 1
     finally:
-        leader.process.send_signal(signal.SIGCONT)
+        leader.resume()
+    cluster.wait_ready()
 
 
-def a_hangup_reloads():
-    with Cluster(1, secured=True) as cluster:
-        node = cluster.nodes[0]
-        node.process.send_signal(signal.SIGHUP)
-        wait_for(lambda: "event=reloading" in node.log_text(), 10, "the reload", node)
-        assert node.put("after", "x").status == 201 and "event=stopping" not in node.log_text()
+def test_the_log_level_hides_lower_levels(cluster):
+    log = cluster.nodes[0].log_text()
+    assert "level=warn event=auth_disabled" in log and "level=info" not in log, log
 
 
-def a_hangup_on_a_terminal_stops(cluster):
+def test_a_hangup_reloads(new_cluster):
+    cluster = new_cluster(1, secured=True)
+    node = cluster.nodes[0]
+    node.process.send_signal(signal.SIGHUP)
+    wait_for(lambda: "event=reloading" in node.log_text(), 10, "the reload", node)
+    assert node.put("after", "x").status == 201 and "event=stopping" not in node.log_text()
+
+
+def test_a_hangup_on_a_terminal_stops(tmp_path):
     master, terminal = pty.openpty()
     address = f"127.0.0.1:{free_ports(1)[0]}"
     process = subprocess.Popen(
-        [
-            program("trilithd"),
-            "--address",
-            address,
-            "--data-dir",
-            os.path.join(cluster.dir, "terminal"),
-        ],
+        [program("trilithd"), "--address", address, "--data-dir", tmp_path / "data"],
         stdin=terminal,
         stderr=subprocess.DEVNULL,
-        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
     )
     try:
         wait_for(
@@ -139,53 +145,33 @@ def a_hangup_on_a_terminal_stops(cluster):
         os.close(terminal)
 
 
-def pauses_after_storage_failures():
-    """Checks that a node pauses at startup after three storage failures in a row, which a file size limit causes."""
-    with Cluster(1, start=False) as cluster:
-        node = cluster.nodes[0]
-        node.wrapper = ["prlimit", "--fsize=100000"]
-        for _ in range(3):
-            assert node.start().wait() == 4 and "event=start_paused" not in node.log_text()
-        node.wrapper = []
-        node.start()
-        wait_for(lambda: "event=start_paused" in node.log_text(), 20, "the pause", node)
-        assert "storage_failures=3 " in node.log_text()
-        cluster.wait_ready()
-        shutil.rmtree(os.path.join(node.dir, "log"))
-        try:
-            node.put("a", "1")
-        except OSError:
-            pass
-        assert node.wait() == 4
-        node.start()
-        wait_for(lambda: "storage_failures=4 " in node.log_text(), 20, "the longer pause", node)
-        assert node.kill(signal.SIGTERM) == 0 and "storage-failures" not in os.listdir(node.dir)
+def test_a_node_pauses_after_storage_failures(new_cluster):
+    """Checks that a node pauses at startup after three storage failures in a row, which a file size
+    limit causes."""
+    cluster = new_cluster(1, start=False)
+    node = cluster.nodes[0]
+    node.wrapper = ["prlimit", "--fsize=100000"]
+    for _ in range(3):
+        assert node.start().wait() == 4 and "event=start_paused" not in node.log_text()
+    node.wrapper = []
+    node.start()
+    wait_for(lambda: "event=start_paused" in node.log_text(), 20, "the pause", node)
+    assert "storage_failures=3 " in node.log_text()
+    cluster.wait_ready()
+    shutil.rmtree(os.path.join(node.dir, "log"))
+    try:
+        node.put("a", "1")
+    except OSError:
+        pass
+    assert node.wait() == 4
+    node.start()
+    wait_for(lambda: "storage_failures=4 " in node.log_text(), 20, "the longer pause", node)
+    assert node.kill(signal.SIGTERM) == 0 and "storage-failures" not in os.listdir(node.dir)
 
 
-def a_missing_configuration_may_arrive(cluster):
-    command = [program("trilithd"), "--config", os.path.join(cluster.dir, "absent.conf")]
+def test_a_missing_configuration_file_allows_a_restart(tmp_path):
+    command = [program("trilithd"), "--config", tmp_path / "absent.conf"]
     assert [
         subprocess.run(words, capture_output=True).returncode
         for words in (command, [*command, "--check-config"])
     ] == [1, 2]
-
-
-def main():
-    signal.signal(
-        signal.SIGHUP, signal.SIG_DFL
-    )  # Under nohup, the nodes would otherwise inherit an ignored SIGHUP.
-    with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
-        checks_the_configuration(cluster)
-        a_missing_configuration_may_arrive(cluster)
-        shows_the_version(cluster)
-        waits_for_the_election_timeout(cluster)
-        a_hangup_on_a_terminal_stops(cluster)
-        log = cluster.nodes[0].log_text()
-        assert "level=warn event=auth_disabled" in log and "level=info" not in log, log
-    a_hangup_reloads()
-    pauses_after_storage_failures()
-    print("service: ok")
-
-
-if __name__ == "__main__":
-    main()

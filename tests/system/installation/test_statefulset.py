@@ -1,17 +1,17 @@
-"""Runs the commands of docs/operations/kubernetes.md against a real API server and controller manager, with pods in containers.
+"""Runs the commands of docs/operations/kubernetes.md against a real API server and controller
+manager, with pods in containers.
 
-statefulset.py [--bin DIRECTORY] [--image IMAGE]
-
-The test takes the place of the kubelet: it runs each pod that the controller creates in Docker, with the pod's variables, user,
-volumes and readiness probe. Docker's name server stands in for the services. Without --image it builds and keeps the image
-trilith-test-node.
+The test takes the place of the kubelet: it runs each pod that the controller creates in Docker,
+with the pod's variables, user, volumes and readiness probe. Docker's name server stands in for the
+services. By default it builds and keeps the image trilith-test-node.
 """
 
-import argparse
 import json
 import os
 import subprocess
 import threading
+
+import pytest
 
 from lib.cluster import BUILD, ROOT, Cluster
 from lib.engine import Network, commands_of, docker
@@ -19,11 +19,18 @@ from lib.kubernetes import ZONE, ControlPlane, environment_of, paced
 from lib.needs import succeeds
 from lib.secured import expect
 
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("docker", "openssl"),
+]
+
 NAMESPACE = "trilith"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 NODE_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith"
 STATEFULSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/trilith"
-# This shell code emulates `kubectl -n NAMESPACE exec POD -- COMMAND...`, which would otherwise need a real kubelet.
+# This shell code emulates `kubectl -n NAMESPACE exec POD -- COMMAND...`, which would otherwise need
+# a real kubelet.
 SHELL = """
 image=registry.example.com/trilith:1
 kubectl() {
@@ -32,17 +39,20 @@ kubectl() {
 """
 
 
+class Settings:
+    bin = ""  # the directory of Kubernetes' programs, if they are not in PATH
+    image = ""  # an existing image of Trilith
+
+
 class Kubelet(threading.Thread):
-    """A substitute for the kubelet, which runs a Docker container for each pod and reports the results of its readiness
-    probe."""
+    """A substitute for the kubelet, which runs a Docker container for each pod and reports the
+    results of its readiness probe."""
 
     def __init__(self, plane, network, image):
         super().__init__()
         self.plane, self.network, self.image = plane, network, image
-        self.containers, self.volumes = (
-            {},
-            set(),
-        )  # the containers by pod uid, and the Docker volumes
+        self.containers = {}  # by the uids of their pods
+        self.volumes = set()
         self.is_over, self.paused, self.error = threading.Event(), threading.Lock(), None
 
     def __enter__(self):
@@ -54,7 +64,7 @@ class Kubelet(threading.Thread):
         self.join()
         for name in self.containers.values():
             if kind is not None:
-                print(f"--- {name}", flush=True)
+                print(f"--- {name}")
                 subprocess.run(["docker", "logs", "--tail", "15", name], check=False)
             docker("rm", "--force", "--volumes", name)
         for volume in self.volumes:
@@ -87,8 +97,8 @@ class Kubelet(threading.Thread):
                 self.start_pod(pod)
 
     def prepare_volume(self, volume, group):
-        """Returns the name of a Docker volume that emulates a PersistentVolumeClaim, with the owner and mode that
-        fsGroup gives, or None if the claim is not usable."""
+        """Returns the name of a Docker volume that emulates a PersistentVolumeClaim, with the owner
+        and mode that fsGroup gives, or None if the claim is not usable."""
         if "secret" in volume:
             source = self.plane.get(f"{CORE}/secrets/{volume['secret']['secretName']}")
             setup = f"""mkdir ..data; while read -r key value; do echo "$value" | base64 -d >..data/$key; done
@@ -109,22 +119,9 @@ class Kubelet(threading.Thread):
         if name not in self.volumes:
             self.volumes.add(name)
             docker(
-                "run",
-                "--rm",
-                "--interactive",
-                "--network",
-                "none",
-                "--user",
-                "0",
-                "--volume",
-                f"{name}:/volume",
-                "--workdir",
-                "/volume",
-                "--entrypoint",
-                "sh",
-                self.image,
-                "-ec",
-                f"{setup}; chown -R 0:{group} .",
+                *["run", "--rm", "--interactive", "--network", "none", "--user", "0"],
+                *["--volume", f"{name}:/volume", "--workdir", "/volume", "--entrypoint", "sh"],
+                *[self.image, "-ec", f"{setup}; chown -R 0:{group} ."],
                 input=content,
             )
         return name
@@ -145,10 +142,8 @@ class Kubelet(threading.Thread):
     def start_pod(self, pod):
         spec, name = pod["spec"], f"{self.network.name}-{pod['metadata']['name']}"
         [container], user = spec["containers"], spec["securityContext"]
-        assert (
-            not {"command", "args"} & container.keys()
-            and container["securityContext"]["readOnlyRootFilesystem"]
-        )
+        assert not {"command", "args"} & container.keys()
+        assert container["securityContext"]["readOnlyRootFilesystem"]
         volumes = {
             volume["name"]: self.prepare_volume(volume, user["fsGroup"])
             for volume in spec["volumes"]
@@ -164,8 +159,7 @@ class Kubelet(threading.Thread):
             f"--user={user['runAsUser']}:{user['runAsGroup']}",
             "--read-only",
             f"--group-add={user['fsGroup']}",
-            "--security-opt=no-new-privileges",
-            "--no-healthcheck",
+            *["--security-opt=no-new-privileges", "--no-healthcheck"],
             f"--stop-timeout={spec['terminationGracePeriodSeconds']}",
             *(
                 f"--cap-drop={capability}"
@@ -197,16 +191,8 @@ class Kubelet(threading.Thread):
             for kind in ("startupProbe", "livenessProbe", "readinessProbe")
         ]
         is_ready = succeeds(
-            "docker",
-            "exec",
-            name,
-            "curl",
-            "--fail",
-            "--fail-early",
-            "--noproxy",
-            "*",
-            "--max-time",
-            "2",
+            *["docker", "exec", name, "curl", "--fail", "--fail-early", "--noproxy", "*"],
+            *["--max-time", "2"],
             *urls,
         )
         # The uid keeps this status update from affecting a newer pod with the same name.
@@ -242,36 +228,26 @@ class Page:
 
     def follow(self, heading):
         self.run(self.blocks.pop(heading))
-        print(f"ok {heading}", flush=True)
 
     def client(self, *words):
-        """Runs `trilith` in a separate container that has only a client's Kubernetes Secret and the name of the
-        Service."""
+        """Runs `trilith` in a separate container that has only a client's Kubernetes Secret and the
+        name of the Service."""
         data = self.plane.get(f"{CORE}/secrets/shop")["data"]
         return docker(
-            "run",
-            "--rm",
-            "--network",
-            self.kubelet.network.name,
+            *["run", "--rm", "--network", self.kubelet.network.name],
             f"--env=TOKEN={data['token']}",
             f"--env=CA={data['ca.pem']}",
-            "--entrypoint",
-            "sh",
-            self.kubelet.image,
-            "-ec",
-            'cd /tmp; echo "$TOKEN" | base64 -d >token; echo "$CA" | base64 -d >ca.pem; exec trilith "$@"',
-            "sh",
-            "-e",
-            f"trilith.{NAMESPACE}.svc:8080",
-            "--ca",
-            "ca.pem",
-            "--token-file",
-            "token",
+            *["--entrypoint", "sh", self.kubelet.image, "-ec"],
+            'cd /tmp; echo "$TOKEN" | base64 -d >token; echo "$CA" | base64 -d >ca.pem; '
+            'exec trilith "$@"',
+            *["sh", "-e", f"trilith.{NAMESPACE}.svc:8080", "--ca", "ca.pem"],
+            *["--token-file", "token"],
             *words,
         )
 
     def wait_pods(self, count, without=()):
-        """Waits until this many pods are ready and up to date, and those with the given uids are gone."""
+        """Waits until this many pods are ready and up to date, and those with the given uids are
+        gone."""
 
         def is_settled():
             found = self.plane.get(STATEFULSET)
@@ -293,8 +269,8 @@ class Page:
         self.plane.wait_for(paced(is_settled), 60, f"{count} pods")
 
     def check_cluster(self, count):
-        """Checks that the test key is readable, and that the cluster has exactly `count` members, all of them
-        voters."""
+        """Checks that the test key is readable, and that the cluster has exactly `count` members,
+        all of them voters."""
         assert self.client("get", "shop/stone") == "granite"
 
         def has_voters():
@@ -305,7 +281,8 @@ class Page:
 
         self.plane.wait_for(has_voters, 30, f"{count} voters")
         self.run(
-            "until kubectl -n trilith exec trilith-0 -- trilith members can-stop trilith-0.trilith-nodes.trilith.svc:8080; "
+            "until kubectl -n trilith exec trilith-0 -- trilith members can-stop "
+            "trilith-0.trilith-nodes.trilith.svc:8080; "
             "do sleep 1; done"
         )
 
@@ -319,7 +296,8 @@ def check_budget(page):
         )
 
     evicted = page.plane.get(f"{CORE}/pods/trilith-2")["metadata"]["uid"]
-    # The kubelet is paused, so that the evicted pod cannot return and replenish the disruption budget.
+    # The kubelet is paused, so that the evicted pod cannot return and replenish the disruption
+    # budget.
     with page.kubelet.paused:
         page.plane.wait_for(
             paced(lambda: evict("trilith-2").status == 201), 30, "the budget to allow an eviction"
@@ -327,7 +305,6 @@ def check_budget(page):
         expect(evict("trilith-1"), 429)
     page.wait_pods(3, without=[evicted])
     page.check_cluster(3)
-    print("ok the disruption budget", flush=True)
 
 
 def check_backup(page):
@@ -347,26 +324,21 @@ def check_backup(page):
         for volume in pod["volumes"]
     ]
     docker(
-        "run",
-        "--rm",
-        "--network",
-        kubelet.network.name,
-        "--read-only",
-        "--cap-drop=ALL",
+        *["run", "--rm", "--network", kubelet.network.name, "--read-only", "--cap-drop=ALL"],
         *mounts,
         *(
             f"--env={key}={value}"
             for key, value in environment_of(container, "backup", NAMESPACE, {}).items()
         ),
         f"--user={user['runAsUser']}:{user['runAsGroup']}",
-        "--entrypoint=",
-        kubelet.image,
+        *["--entrypoint=", kubelet.image],
         *container["command"],
     )
     page.plane.wait_for(
         lambda: "store:backups/trilith" in page.client("status"), 30, "the record of the backup"
     )
-    # The API server validates the archiver's Deployment. deployment.py shows that its pod is like the one above.
+    # The API server validates the archiver's Deployment. test_deployment.py shows that its pod is
+    # like the one above.
     page.follow("The log archive")
     page.run("kubectl -n trilith delete -f backup.yml -f archive.yml")
 
@@ -378,12 +350,11 @@ def check_growth(page):
     )
     page.wait_pods(4)
     page.check_cluster(4)
-    print("ok a fourth node", flush=True)
 
 
 def check_zones(page):
-    """Replaces the cluster with the three-zone manifest, and tests a rolling restart after a change of the pod
-    template."""
+    """Replaces the cluster with the three-zone manifest, and tests a rolling restart after a change
+    of the pod template."""
 
     def get_pods():
         return {pod["metadata"]["uid"]: pod["spec"] for pod in page.plane.get(NODE_PODS)["items"]}
@@ -414,7 +385,7 @@ def check_zones(page):
         )
 
 
-def test(page):
+def check_page(page):
     page.follow("Starting a cluster")
     page.follow("Clients")
     page.client("put", "shop/stone", "granite")
@@ -432,9 +403,8 @@ def test(page):
     page.follow("Starting them again")
     page.check_cluster(3)
 
-    replaced, volumes = page.plane.get(f"{CORE}/pods/trilith-1")["metadata"]["uid"], len(
-        page.kubelet.volumes
-    )
+    replaced = page.plane.get(f"{CORE}/pods/trilith-1")["metadata"]["uid"]
+    volumes = len(page.kubelet.volumes)
     page.follow("Replacing a volume")
     page.wait_pods(3, without=[replaced])
     assert len(page.kubelet.volumes) == volumes + 1
@@ -445,32 +415,18 @@ def test(page):
     assert not page.blocks, f"commands that were not run: {list(page.blocks)}"
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "--bin", help="the directory of Kubernetes' programs, if they are not in the PATH"
-    )
-    parser.add_argument("--image", help="an existing image of Trilith")
-    args = parser.parse_args()
+def test_the_cluster_keeps_its_data_through_all_procedures(settings):
     os.environ["PATH"] = os.pathsep.join(
-        [os.path.abspath(path) for path in (BUILD, args.bin) if path] + [os.environ["PATH"]]
+        [os.path.abspath(path) for path in (BUILD, settings.bin) if path] + [os.environ["PATH"]]
     )
-    image = args.image or "trilith-test-node"
-    if not args.image:
+    image = settings.image or "trilith-test-node"
+    if not settings.image:
         docker("build", "-t", image, ROOT, timeout=1800)
     with Cluster(1) as store, ControlPlane(store.dir) as plane, Network() as network:
         plane.start_api_server([f"http://{store.view}"])
         plane.start_controllers()
-        # Stop kube-scheduler: without any Kubernetes nodes, it would only overwrite the pods' conditions.
+        # Stop kube-scheduler: without any Kubernetes nodes, it would only overwrite the pods'
+        # conditions.
         plane.kill("kube-scheduler")
         with Kubelet(plane, network, image) as kubelet:
-            test(Page(plane, kubelet))
-    print(
-        "statefulset: the cluster started from nothing and after a full stop, and kept its data through all changes"
-    )
-
-
-if __name__ == "__main__":
-    main()
+            check_page(Page(plane, kubelet))

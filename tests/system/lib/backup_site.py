@@ -5,7 +5,6 @@ import json
 import os
 import subprocess
 import tempfile
-
 from pathlib import Path
 
 from lib.backups import read
@@ -14,8 +13,8 @@ from lib.shim import Clock
 
 TIMEOUT = 180
 KEEP_NOTHING = {f"BACKUP_KEEP_{period}": "0" for period in ("HOURLY", "DAILY", "WEEKLY")}
-# An injected fault is (program, pattern for its arguments, shell commands that replace the call). In the commands,
-# `real` runs the original program.
+# An injected fault is (program, pattern for its arguments, shell commands that replace the call).
+# In the commands, `real` runs the original program.
 NOTE_HOLDER = (
     "trilith",
     "schedule\\ claim*",
@@ -30,7 +29,8 @@ WRITE_ONCE = [
 
 
 def finish(process, code=0, message=""):
-    """Checks the exit code and the error message of a command, and returns its output. Sets `process.errors`."""
+    """Checks the exit code and the error message of a command, and returns its output. Sets
+    `process.errors`."""
     output, errors = process.communicate(timeout=TIMEOUT)
     process.errors = errors.decode()
     assert process.returncode == code and message in process.errors, (
@@ -49,7 +49,8 @@ def manifest_of(path):
 
 @contextlib.contextmanager
 def replaced(contents):
-    """Gives files these contents, by their paths, during the `with` block. None stands for a missing file."""
+    """Gives files these contents, by their paths, during the `with` block. None stands for a
+    missing file."""
 
     def swap(path, content):
         before = path.read_bytes() if path.exists() else None
@@ -62,6 +63,18 @@ def replaced(contents):
     yield
     for path, content in originals.items():
         swap(Path(path), content)
+
+
+@contextlib.contextmanager
+def unchanged(site):
+    """Checks that the `with` block changes neither the stored files nor the cluster's record."""
+    before = site.files(), site.last_backup()
+    yield
+    assert (site.files(), site.last_backup()) == before
+
+
+def with_manifests(*paths):
+    return {path.name + suffix for path in paths for suffix in ("", ".manifest")}
 
 
 class Site:
@@ -119,20 +132,22 @@ class Site:
         return found and (found["destination"], found["bytes"], found["time_ms"])
 
     def back_up(self, message="", **options):
-        """Runs trilith-backup, and returns the backup file's path from the cluster's record of its last backup."""
+        """Runs trilith-backup, and returns the backup file's path from the cluster's record of its
+        last backup."""
         before = self.last_backup()
         finish(self.start("run", "--force", **options), 0, message)
         destination, size, _ = after = self.last_backup()
         path = Path(destination.removeprefix("disk:"))
-        assert (
-            after != before and path.stat().st_size == size and path.stat().st_mode & 0o777 == 0o600
-        )
+        assert after != before
+        assert path.stat().st_size == size
+        assert path.stat().st_mode & 0o777 == 0o600
         return path
 
     def create_signing_key(self, name):
         """Creates NAME.key and NAME.pub, and returns the setting that signs with this key."""
         subprocess.run(
-            f"openssl genpkey -algorithm ed25519 -out {name}.key && openssl pkey -pubout -in {name}.key -out {name}.pub",
+            f"openssl genpkey -algorithm ed25519 -out {name}.key && "
+            f"openssl pkey -pubout -in {name}.key -out {name}.pub",
             shell=True,
             check=True,
             cwd=self.dir,
@@ -149,7 +164,8 @@ class Site:
 
     @contextlib.contextmanager
     def new_node(self, *options):
-        """Yields the node of a new cluster, and a function that starts `trilith-backup restore` for that cluster."""
+        """Yields the node of a new cluster, and a function that starts `trilith-backup restore` for
+        that cluster."""
 
         def restore(*words, **settings):
             return self.start(

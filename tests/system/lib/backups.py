@@ -31,7 +31,8 @@ def command(nodes, *words):
 
 
 def expect(code, text, nodes, *words, **options):
-    """Runs `trilith` against the nodes, and checks that it exits with `code` and prints `text` on stdout or stderr."""
+    """Runs `trilith` against the nodes, and checks that it exits with `code` and prints `text` on
+    stdout or stderr."""
     done = subprocess.run(command(nodes, *words), capture_output=True, timeout=300, **options)
     assert done.returncode == code and text.encode() in done.stdout + done.stderr, (
         words,
@@ -52,14 +53,18 @@ def read(path):
 
 
 @contextlib.contextmanager
-def new_cluster(count, *options):
-    """Yields a new, empty cluster that was started with --await-restore, so that a backup can be restored into it."""
+def restore_target(count, *options):
+    """Yields a new, empty cluster that was started with --await-restore, so that a backup can be
+    restored into it."""
     with Cluster(count, ["--await-restore", *options], start=False) as cluster:
         for node in cluster.nodes:
             node.start()
         for node in cluster.nodes:
             wait_for(lambda node=node: is_closed(node), 30, "a node that waits for a restore", node)
         yield cluster
+
+
+new_cluster = restore_target  # the name that test_long_keys.py uses
 
 
 def is_closed(node):
@@ -93,10 +98,10 @@ def kill_all(cluster):
 
 
 class Proxy:
-    """A proxy in front of a node that injects one fault. Before it forwards the first request whose path matches, it
-    calls `action`. If that returns "drop", the response is lost; if it returns "flip", a bit of the response is
-    changed; if it returns "plain", the request loses its checkpoint; and if it returns "later", it is called again for
-    the next such request."""
+    """A proxy in front of a node that injects one fault. Before it forwards the first request whose
+    path matches, it calls `action`. If that returns "drop", the response is lost; if it returns
+    "flip", a bit of the response is changed; if it returns "plain", the request loses its
+    checkpoint; and if it returns "later", it is called again for the next such request."""
 
     def __init__(self, node, pattern, action):
         proxy, lock = self, threading.Lock()
@@ -157,8 +162,8 @@ def flip(data, at):
 
 
 def rows_of_file(path, groups=range(1, 25)):
-    """Yields (key, value, content type, revision, version) for each row of a backup file. The parser follows
-    src/trilith/backup/FORMAT.md, independently of the C code."""
+    """Yields (key, value, content type, revision, version) for each row of a backup file. The
+    parser follows src/trilith/backup/FORMAT.md, independently of the C code."""
     with open(path, "rb") as file:
         digest, end = hashlib.sha256(head := file.read(64)), os.path.getsize(path) - 32
 
@@ -210,16 +215,43 @@ def rows_of_node(node, query=""):
         after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"), safe="")
 
 
+def summary(rows):
+    """Returns the number of rows and a hash that does not depend on their order."""
+    count = total = 0
+    for row in rows:
+        count, total = count + 1, total + hash(row)
+    return count, total
+
+
+def check_restored(cluster, wanted, highest_revision):
+    """Checks the rows of a restored cluster, and its handling of old ETags and new revisions.
+    Leaves the rows unchanged."""
+    assert not any(is_closed(node) for node in cluster.nodes)
+    node = cluster.nodes[-1]
+    assert summary(rows_of_node(node)) == wanted
+    for tag in range(48):  # The tags spread the keys over the tablets.
+        response = node.put(f"new%7B{tag}%7D", "1")
+        assert response.status == 201, (response, highest_revision)
+        assert response.revision > highest_revision, (response, highest_revision)
+        assert node.request("DELETE", f"/v1/kv/new%7B{tag}%7D").status in (200, 204)
+
+
 def rows_of_export(text):
     """Returns the values of a complete export by their keys."""
     *rows, end = map(json.loads, text.splitlines())
-    assert end == {"keys": len(rows)}, end
+    assert end == {"keys": len(rows)}
     return {row["key"]: row["value"] for row in rows}
 
 
+def log_ends(node):
+    """Returns the last term and index of each group in a stopped node's log."""
+    groups = json.loads(expect(0, "groups", [], "-o", "json", "inspect", node.dir).stdout)["groups"]
+    return {g["group"]: (g["last_term"], g["last"]) for g in groups}
+
+
 def files_of(directory):
-    """Returns the hash of each file in a data directory, except the lock file, to which every program writes its
-    pid."""
+    """Returns the hash of each file in a data directory, except the lock file, to which every
+    program writes its pid."""
     return {
         path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
         for path in glob.glob(directory + "/**", recursive=True)
@@ -228,17 +260,15 @@ def files_of(directory):
 
 
 def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
-    """Runs `trilith backup --dir` on the node's data directory, and returns the path of the backup."""
+    """Runs `trilith backup --dir` on the node's data directory, and returns the path of the
+    backup."""
     temporary, files = node.dir + ".tmp", files_of(node.dir)
     os.makedirs(temporary, exist_ok=True)
     expect(
         code,
         text,
         [],
-        "backup",
-        "--dir",
-        node.dir,
-        node.dir + suffix,
+        *["backup", "--dir", node.dir, node.dir + suffix],
         env={**os.environ, "TMPDIR": temporary},
     )
     assert files_of(node.dir) == files and not os.listdir(temporary)
@@ -251,7 +281,9 @@ def flush(node, group):
         "POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"}
     )
     path = "/v1/snapshots/" + response.json()["id"]
-    assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200
+    # The node responds with `busy` while a slow disk delays the snapshot.
+    wait_for(lambda: node.request("GET", path + "/0", timeout=60).status == 200, 30, "a snapshot")
+    assert node.request("DELETE", path).status == 200
 
 
 def change(directory, pattern, how):
@@ -262,7 +294,8 @@ def change(directory, pattern, how):
 
 
 def newest_meta(data):
-    """Returns the offset of the newer meta page of an LMDB file. src/store/env/lmdb_page.h describes the layout."""
+    """Returns the offset of the newer meta page of an LMDB file. src/store/env/lmdb_page.h
+    describes the layout."""
     return max((0, PAGE), key=lambda at: struct.unpack_from("<Q", data, at + 144))
 
 
@@ -295,12 +328,12 @@ def flip_value(key):
 
 
 def flip_items(prefix, count=1):
-    """Returns a function that damages the values of the first `count` items of a table whose keys have the prefix."""
+    """Returns a function that damages the values of the first `count` items of a table whose keys
+    have the prefix."""
 
     def how(data):
-        for item in [item for key, item in items_of(data).items() if key.startswith(prefix)][
-            :count
-        ]:
+        items = [item for key, item in items_of(data).items() if key.startswith(prefix)]
+        for item in items[:count]:
             data = flip(data, item.value_at + 20)
         return data
 

@@ -1,12 +1,10 @@
-"""Runs containers on a private network and extracts commands from the documents, for the tests of the package and the
-manifests."""
+"""Runs containers on a private network and extracts commands from the documents, for the tests of
+the package and the manifests."""
 
 import os
 import re
 import secrets
-import signal
 import subprocess
-import sys
 import textwrap
 
 from lib.cluster import ROOT
@@ -23,7 +21,8 @@ def docker(*arguments, timeout=300, **options):
 
 
 def blocks_of(page):
-    """Returns the blocks of shell commands under each heading that has some. The page's path is relative to docs/operations."""
+    """Returns the blocks of shell commands under each heading that has some. The page's path is
+    relative to docs/operations."""
     with open(os.path.join(ROOT, "docs", "operations", page)) as file:
         parts = re.findall(
             r"^#+ ([^\n]*)$|^ *```(\w*)\n(.*?)^ *```$", file.read(), re.DOTALL | re.MULTILINE
@@ -37,15 +36,16 @@ def blocks_of(page):
 
 
 def commands_of(page):
-    """Returns the block of shell commands under each heading of a document that has at most one block per heading."""
+    """Returns the block of shell commands under each heading of a document that has at most one
+    block per heading."""
     return {heading: block for heading, [block] in blocks_of(page).items()}
 
 
 class Network:
-    """A context manager for an isolated Docker network. Its containers and their volumes are removed on exit."""
+    """A context manager for an isolated Docker network. Its containers and their volumes are
+    removed on exit."""
 
     def __enter__(self):
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
         self.name = f"trilith-test-{secrets.token_hex(4)}"
         docker("network", "create", "--internal", self.name)
         return self

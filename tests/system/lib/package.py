@@ -1,12 +1,14 @@
-"""Builds the Debian packages and machine images, and runs the commands of the manual on such machines."""
+"""Builds the Debian packages and machine images, and runs the commands of the manual on such
+machines."""
 
 import concurrent.futures
+import contextlib
 import glob
 import os
 import platform
 import re
 import subprocess
-import sys
+import tempfile
 
 from lib.cluster import ROOT
 from lib.engine import blocks_of, docker
@@ -14,10 +16,10 @@ from lib.package_machine import Container
 
 SUITES = {"12": "bookworm", "13": "trixie"}
 COMPILER = "gcc libc6-dev pkg-config"
-SESSION_TOOLS = "python3 iproute2"
+SESSION_TOOLS = "python3-pytest python3-pytest-timeout python3-pytest-xdist iproute2"
 OBJECT_STORAGE = "Encrypted backups in object storage"
-# The pages of the manual whose commands are tested. The excluded pages describe installations without the Debian
-# package.
+# The pages of the manual whose commands are tested. The excluded pages describe installations
+# without the Debian package.
 PAGES = sorted(
     set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations"))
     - {"containers.md", "kubernetes.md", "platforms.md"}
@@ -40,29 +42,29 @@ def find_package(directory, name):
     return path
 
 
-def build_image(stage, suite, depends=()):
+def debian_release():
+    """Returns the release of Debian to test."""
+    release = os.environ.get("RELEASE") or platform.freedesktop_os_release().get("VERSION_ID", "")
+    assert release in SUITES, f"RELEASE is '{release}', but must be 12 or 13"
+    return release
+
+
+def build_image(stage, depends=()):
+    suite = SUITES[debian_release()]
     image = f"trilith-test-{stage}:{suite}"
-    with open(os.path.join(ROOT, "tests", "system", "package.Dockerfile")) as file:
+    with open(f"{ROOT}/tests/system/installation/package.Dockerfile") as file:
         docker(
-            "build",
-            "--tag",
-            image,
-            "--target",
-            stage,
-            "--build-arg",
-            f"SUITE={suite}",
-            "--build-arg",
-            f"DEPENDS={', '.join(sorted(depends))}",
-            "-",
+            *["build", "--tag", image, "--target", stage, "--build-arg", f"SUITE={suite}"],
+            *["--build-arg", f"DEPENDS={', '.join(sorted(depends))}", "-"],
             stdin=file,
             timeout=1800,
         )
     return image
 
 
-def build_machine_image(suite, packages):
-    """Builds a Docker image in which the given Debian packages, their recommended packages and the test's tools can be
-    installed offline."""
+def build_machine_image(packages):
+    """Builds a Docker image in which the given Debian packages, their recommended packages and the
+    test's tools can be installed offline."""
     depends = {
         entry
         for package in packages
@@ -70,38 +72,30 @@ def build_machine_image(suite, packages):
         for entry in field(package, name).split(", ")
         if entry and "trilith" not in entry
     }
-    return build_image("machine", suite, depends | {*COMPILER.split(), *SESSION_TOOLS.split()})
+    return build_image("machine", depends | {*COMPILER.split(), *SESSION_TOOLS.split()})
 
 
-def build_packages(suite, commands, directory):
-    """Builds the Debian packages by running the commands in a fresh clone on a minimal system. Returns the directory of
-    the packages."""
+def build_packages(commands, directory):
+    """Builds the Debian packages by running the commands in a fresh clone on a minimal system.
+    Returns the directory of the packages."""
     subprocess.run(
         [
-            "git",
-            "-c",
-            "advice.detachedHead=false",
-            "clone",
-            "-q",
-            "--no-local",
-            "--single-branch",
-            ROOT,
-            f"{directory}/trilith",
+            *["git", "-c", "advice.detachedHead=false", "clone", "-q", "--no-local"],
+            *["--single-branch", ROOT, f"{directory}/trilith"],
         ],
         check=True,
     )
     builder = Container(
-        docker("run", "--detach", "--init", build_image("minimal", suite), "sleep", "infinity")
+        docker("run", "--detach", "--init", build_image("minimal"), "sleep", "infinity")
     )
     try:
         builder.receive(f"{directory}/trilith")
         builder.run(f"cd trilith\n{commands}", timeout=3600)
-        print("ok Building the packages", flush=True)
         builder.run(
-            "cd trilith; scripts/install-packages --no-tests lintian; lintian --fail-on error,warning build/deb/*.changes",
+            "cd trilith; scripts/install-packages --no-tests lintian; "
+            "lintian --fail-on error,warning build/deb/*.changes",
             timeout=1800,
         )
-        print("ok lintian", flush=True)
         docker("cp", f"{builder.id}:/home/admin/trilith/build/deb", directory)
     finally:
         docker("rm", "--force", builder.id)
@@ -118,18 +112,20 @@ class Manual:
             for section, blocks in self.blocks.items()
             for number in range(1, len(blocks) + 1)
         }
-        self.settings = self.take("install.md", "Prepare your shell", 1)
+        self.settings = self.use_block("install.md", "Prepare your shell", 1)
+        self.build_commands = self.use_block("install.md", "Building the packages", 1)
         self.machines, self.cluster = {}, []
 
-    def take(self, page, heading, number):
+    def use_block(self, page, heading, number):
         self.unused.discard((page, heading, number))
         return self.blocks[page, heading][number - 1]
 
     def follow(self, page, heading, *numbers, settings="", each=None):
-        """Runs the manual's command blocks under a heading, or only those with these numbers. Each runs in a new shell
-        on the machines that its first line names. Returns the combined output of the last block."""
+        """Runs the manual's command blocks under a heading, or only those with these numbers. Each
+        runs in a new shell on the machines that its first line names. Returns the combined output
+        of the last block."""
         for number in numbers or range(1, len(self.blocks[page, heading]) + 1):
-            block = self.take(page, heading, number)
+            block = self.use_block(page, heading, number)
             place = re.match(r"# On (each machine|db\d)\n", block)
             assert place, f"{page}: the first line does not say where to run the block:\n{block}"
             machines = (
@@ -138,7 +134,6 @@ class Manual:
             outputs = in_parallel(
                 lambda machine, block=block: machine.run(settings + block), machines
             )
-        print(f"ok {page}: {heading}", *numbers, flush=True)
         return "\n".join(outputs)
 
     def sign_and_archive(self, each=None):
@@ -166,13 +161,13 @@ class Manual:
         )
 
 
-def choose_release(packages):
-    """Returns the release of Debian to test, or ends the test if it cannot run."""
-    release = os.environ.get("RELEASE") or platform.freedesktop_os_release().get("VERSION_ID", "")
-    if release not in SUITES:
-        sys.exit(f"package: RELEASE is '{release}', but must be 12 or 13")
-    if not packages and not os.path.exists(f"{ROOT}/.git"):
-        sys.exit(
-            "package: the packages are built from a clone, so the sources must be a Git checkout"
-        )
-    return release
+@contextlib.contextmanager
+def packages_to_test(existing):
+    """Yields a directory with the packages. They are built as the manual says, unless `existing`
+    names such a directory."""
+    if existing:
+        yield existing
+        return
+    assert os.path.exists(f"{ROOT}/.git"), "the packages are built from a clone of a Git checkout"
+    with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory:
+        yield build_packages(Manual().build_commands, directory)

@@ -1,4 +1,5 @@
-"""Tests when systemd restarts the Debian package's service. Each check runs on a machine with a single-node cluster."""
+"""Tests when systemd restarts the Debian package's service. Each check runs on a machine with a
+single-node cluster."""
 
 import tempfile
 import time
@@ -33,23 +34,20 @@ def expect_serving(machine):
 
 
 def expect_restarts(machine, code):
-    """Checks that systemd keeps restarting a node that exits with `code`. --no-block is needed because some versions of
-    systemctl wait through all restarts."""
+    """Checks that systemd keeps restarting a node that exits with `code`. --no-block is needed
+    because some versions of systemctl wait through all restarts."""
     machine.run("sudo systemctl start --no-block trilith")
     machine.wait_log(f"Main process exited, code=exited, status={code}/", MANY + 1, timeout=90)
-    print(f"ok {MANY} restarts after exit code {code}", flush=True)
 
 
 def expect_no_restart(machine, code):
-    """Checks that systemd leaves the service in the state `failed`, without a restart, after the node exits with
-    `code`."""
+    """Checks that systemd leaves the service in the state `failed`, without a restart, after the
+    node exits with `code`."""
     machine.run("sudo systemctl restart --no-block trilith")
     machine.wait_log(f"Main process exited, code=exited, status={code}/")
     machine.wait_service("SubState", "failed")
-    assert machine.log().count(f"status={code}/") == 1 and machine.service("ExecMainStatus") == str(
-        code
-    )
-    print(f"ok no restart after exit code {code}", flush=True)
+    assert machine.log().count(f"status={code}/") == 1
+    assert machine.service("ExecMainStatus") == str(code)
 
 
 def check_signals(machine):
@@ -60,11 +58,11 @@ def check_signals(machine):
         machine.wait_service("NRestarts", count)
         machine.wait_service("ActiveState", "active")
     expect_serving(machine)
-    print(f"ok {MANY} quick restarts, {MANY} times SIGKILL, and SIGTERM", flush=True)
 
 
 def check_storage_failures(machine):
-    """Checks that systemd keeps restarting a node after storage failures, which a file size limit causes."""
+    """Checks that systemd keeps restarting a node after storage failures, which a file size limit
+    causes."""
     configure(machine, start_timeout="1s")
     machine.run(
         f"""sudo mkdir {DROP_IN}
@@ -80,14 +78,13 @@ def check_storage_failures(machine):
     assert machine.service("ActiveState") == "activating"
     machine.run("sudo systemctl restart trilith", timeout=120)
     expect_serving(machine)
-    assert machine.log().count("event=start_paused") == 1 and not machine.succeeds(
-        "test -e /run/trilith/storage-failures"
-    )
-    print("ok a pause after storage failures, which a restart ends", flush=True)
+    assert machine.log().count("event=start_paused") == 1
+    assert not machine.succeeds("test -e /run/trilith/storage-failures")
 
 
 def check_late_secret(machine):
-    """Checks that the service keeps restarting while its secret file is missing, and starts once the file appears."""
+    """Checks that the service keeps restarting while its secret file is missing, and starts once
+    the file appears."""
     configure(machine, start_timeout="1s")
     expect_restarts(machine, 1)
     configure(machine, start_timeout="5m")
@@ -100,7 +97,6 @@ def check_late_secret(machine):
     deliver(machine, "keys/secret")
     expect_serving(machine)
     assert machine.service("MainPID") == pid
-    print("ok a late secret", flush=True)
 
 
 def check_early_certificate(machine):
@@ -115,7 +111,6 @@ def check_early_certificate(machine):
     machine.wait_log("event=reload_failed")
     machine.wait("trilith --ca /home/admin/ca.pem --timeout 2s incr counter")
     assert machine.service("MainPID") == pid
-    print("ok a certificate that is not valid yet", flush=True)
 
 
 def check_failures_and_signals(machine):

@@ -6,15 +6,13 @@ import re
 import subprocess
 import time
 
-from lib.cluster import ROOT
+from lib.cluster import BUILD, ROOT
 
-BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
 PAGE = os.path.join(ROOT, "docs", "experiments.md")
 INDENT = "    "
 PATIENCE_S = 30
-CODES = re.compile(
-    r"\x1b\[[0-9;]*[mK]"
-)  # the terminal escape sequences that set colors or erase a line
+# The terminal escape sequences that set colors or erase a line.
+CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 CHANGES = re.compile(
     r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
     "|leader transfer|members (add|remove)|import|backup |restore|sleep"
@@ -24,7 +22,8 @@ VARYING = (
     (r"@[0-9a-f]{16}", "@CLUSTER"),
     (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
     (r"leads(, previously NODE:8080| already)", "leads"),
-    # A node without a majority reports no_quorum or no_leader depending on timing, so both are treated as equal.
+    # A node without a majority reports no_quorum or no_leader depending on timing, so both are
+    # treated as equal.
     (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
     (r"\d+(\.\d+)?", "N"),
     (r"[ \t]+", " "),
@@ -32,7 +31,8 @@ VARYING = (
 
 
 def parse(text):
-    """Splits a document into a list whose items are lines of prose or [command, expected output lines]."""
+    """Splits a document into a list whose items are lines of prose or [command, expected output
+    lines]."""
     parts, command = [], None
     for line in text.splitlines():
         if line.startswith(INDENT + "$ "):
@@ -48,10 +48,8 @@ def parse(text):
 
 def run(command):
     """Runs a shell command on a pseudoterminal, and returns the lines that remain visible."""
-    (
-        terminal,
-        inside,
-    ) = pty.openpty()  # On a terminal, programs format their output as the documents show it.
+    # On a terminal, programs format their output as the documents show it.
+    terminal, inside = pty.openpty()
     process = subprocess.Popen(
         ["bash", "-c", command],
         env={**os.environ, "TRILITH_BUILD": BUILD},
@@ -68,15 +66,15 @@ def run(command):
         pass
     os.close(terminal)
     process.wait()
-    # Terminals add carriage returns at the end of a line. A carriage return within a line overwrites the line, as in a
-    # progress bar.
+    # Terminals add carriage returns at the end of a line. A carriage return within a line
+    # overwrites the line, as in a progress bar.
     lines = CODES.sub("", response.decode()).removesuffix("\n").split("\n") if response else []
     return [line.rstrip("\r").rsplit("\r", 1)[-1].rstrip() for line in lines]
 
 
 def shape(lines):
-    """Normalizes a command's output for comparison: masks the parts that vary between runs, such as numbers, and sorts
-    the lines."""
+    """Normalizes a command's output for comparison: masks the parts that vary between runs, such as
+    numbers, and sorts the lines."""
     text = "\n".join(lines)
     for pattern, word in VARYING:
         text = re.sub(pattern, word, text)
@@ -88,8 +86,8 @@ def difference(command, wanted, found):
 
 
 def check(command, wanted, normal=shape):
-    """Runs a documented command and compares its output with `wanted`. A read-only command is repeated until its output
-    matches."""
+    """Runs a documented command and compares its output with `wanted`. A read-only command is
+    repeated until its output matches."""
     deadline = time.monotonic() + PATIENCE_S
     while True:
         found = run(command)

@@ -1,0 +1,139 @@
+"""Tests log archives that have defective segments or gaps."""
+
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from lib.backup_site import finish, replaced
+from lib.backups import flip, flush, read
+from lib.cluster import wait_for
+from lib.log_archive import Archiver, new_site, times_in, until
+from lib.shards import PROBES, write_all
+
+pytestmark = [pytest.mark.needs("openssl", "zstd"), pytest.mark.slow]
+
+
+@pytest.fixture
+def site():
+    with new_site() as site:
+        yield site
+
+
+def test_a_defective_segment_ends_the_restorable_period(site):
+    with new_site() as other:
+        archiver = other.begin()
+        other.write("foreign")
+        archiver.stop()
+        foreign = other.segments()[-1]
+        archiver = site.begin()
+        states, paths = zip(
+            *((site.write(f"key{number}"), site.segments()[-1]) for number in range(3))
+        )
+        archiver.stop()
+        for number in (1, 2):
+            path, data = paths[number], paths[number].read_bytes()
+            defects = [
+                {path: content}
+                for content in (
+                    None,
+                    data[:-9],
+                    flip(data, len(data) // 2),
+                    foreign.read_bytes(),
+                    paths[0].read_bytes(),
+                )
+            ]
+            defects += [
+                {path: source.read_bytes(), f"{path}.manifest": read(f"{source}.manifest")}
+                for source in (foreign, paths[0])
+            ]
+            defects.append({f"{path}.manifest": flip(read(f"{path}.manifest"), 100)})
+            # Nothing shows that the last segment has existed if its manifest is missing too.
+            if path != paths[-1]:
+                defects += [{path: None, f"{path}.manifest": None}, {f"{path}.manifest": None}]
+            for defect in defects:
+                with replaced(defect):
+                    for words in ((), until(states[2][1])):
+                        finish(site.start("cat", *words), 1, "the nearest earlier restore point")
+                    assert site.restored(*until(states[number - 1][1])) == states[number - 1]
+        with replaced({str(paths[0]).replace(".segment", "0.segment"): paths[0].read_bytes()}):
+            assert site.restored() == states[2]
+        with replaced({site.store / name: read(other.store / name) for name in other.files()}):
+            finish(site.start("cat"), 2, "--cluster")
+            assert site.restored("--cluster", paths[0].name[17:33]) == states[2]
+
+
+def test_an_unsigned_segment_is_refused(site):
+    signing = site.create_signing_key("signing")
+    archiver = site.begin(**signing)
+    signed = site.write("signed")
+    archiver.stop()
+    Archiver(site)
+    site.write("unsigned")
+    finish(site.start("cat", **signing), 1, "sign")
+    assert site.restored(*until(signed[1]), **signing) == signed
+
+
+def check_gap(site, before):
+    """Checks that a new archiver reports a gap after the state `before`, and that both sides can be
+    restored."""
+    moment = time.time()
+    Archiver(site).wait_output("gap")
+    site.wait_backups(2)
+    site.write("after")
+    [gap] = site.listed("Gap")
+    assert before[1] <= gap[0] < moment < gap[1]
+    assert len(site.listed("Period")) == 2
+    finish(process := site.start("cat", *until(moment)), 1)
+    assert set(gap) <= set(times_in(process.errors)), (gap, process.errors)
+    assert site.restored(*until(before[1])) == before
+
+
+def test_a_short_log_causes_a_gap(site):
+    """The log is short only while no archiver runs, because any flush could otherwise cause another
+    gap."""
+
+    def restart(*options):
+        site.node.kill()
+        site.cluster.wait_ready([site.node.start(options)])
+
+    def log():
+        return site.node.request("GET", "/v1/log?limit=1").json()
+
+    site.back_up()
+    archiver = Archiver(site)
+    before = site.write("before")
+    archiver.stop()
+    restart("--log-retain", "0")
+    needed = log()["last"] + 1
+    wait_for(
+        lambda: site.node.put("large", "x" * 500_000)
+        and flush(site.node, 1)
+        or log()["first"] > needed + 1,
+        30,
+        "a shorter log",
+    )
+    restart()
+    check_gap(site, before)
+
+
+@pytest.mark.parametrize("writes_count", [0, 50], ids=["shorter", "longer"])
+def test_disks_that_were_set_back_cause_a_gap(site, writes_count):
+    """Checks that the archiver notices a different log, whether that is shorter or longer than the
+    archived log."""
+    node, copy = site.node, site.dir / "copy"
+    site.back_up()
+    node.kill()
+    subprocess.run(["cp", "-a", "--sparse=always", node.dir, copy], check=True)
+    site.cluster.wait_ready([node.start()])
+    archiver = Archiver(site)
+    write_all(site.cluster, PROBES[:10], "lost")
+    before = site.wait_archived()
+    archiver.stop()
+    node.kill()
+    node.empty()
+    shutil.move(copy, node.dir)
+    site.cluster.wait_ready([node.start()])
+    write_all(site.cluster, PROBES[:writes_count], "new")
+    check_gap(site, before)

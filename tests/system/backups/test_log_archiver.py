@@ -1,0 +1,157 @@
+"""Tests the archiver with a second archiver, failed uploads, wrong clocks and an idle cluster."""
+
+import contextlib
+import json
+import signal
+import time
+from datetime import datetime
+
+import pytest
+
+from lib.backup_site import KEEP_NOTHING, WRITE_ONCE, manifest_of
+from lib.backups import read
+from lib.cluster import wait_for
+from lib.log_archive import Archiver, new_site, until
+
+pytestmark = [pytest.mark.needs("zstd"), pytest.mark.slow]
+
+HOUR = 3600
+
+
+@pytest.fixture
+def site():
+    with new_site() as site:
+        yield site
+
+
+def test_two_archivers_may_overlap(site):
+    """Suspends only the process that renews an archiver's claim, so that two archivers store the
+    same entries."""
+    first = site.begin()
+    site.write("before")
+    first.process.send_signal(signal.SIGSTOP)
+    site.schedule("release", first.holder, "--archive")
+    second = Archiver(site)
+
+    def is_repeated():
+        site.write(f"key{time.time()}")
+        revisions = [manifest_of(path)["revision"] for path in site.segments()]
+        return len(set(revisions)) < len(revisions)
+
+    wait_for(is_repeated, 30, "two segments with the same entry")
+    first.process.send_signal(signal.SIGCONT)
+    first.wait_output("another run has taken over")
+    second.stop()
+    site.write("after")
+    assert not site.listed("Gap")
+
+
+def test_the_archiver_resumes_after_failed_uploads(site):
+    """Checks that the archiver resumes after failed uploads, whose incomplete files it may not
+    delete."""
+    site.settings["BACKUP_APPEND_ONLY"] = "yes"
+    archiver = site.begin(
+        faults=[
+            (
+                "dd",
+                "of=*",
+                "if [ -e down ]; then head -c 20 | real; echo >>down; false; else real; fi",
+            ),
+            *WRITE_ONCE,
+        ]
+    )
+    before = site.write("before")
+    (down := site.dir / "down").touch()
+    assert site.node.put("during", "value").status == 201
+    written = time.time()
+    wait_for(lambda: down.stat().st_size >= 2, 30, "two failed uploads")
+    assert site.restored() == before and site.recorded_time() < written + 1
+    down.unlink()
+    site.wait_archived()
+    archiver.stop()
+    assert not site.listed("Gap") and not (site.dir / "refused").exists()
+
+
+def test_restore_points_follow_the_wall_clock(site):
+    """Sets the clock forward, so that log time lags by hours, and then back."""
+    clock = site.control_clock()
+    site.begin()
+    early = site.write("early")
+    clock.set(8 * HOUR)
+    ahead = site.write("ahead")
+    site.write("late")
+    log_time = site.node.request("GET", "/v1/log?limit=1").json()["blocks"][0]["time"]
+    assert datetime.fromisoformat(log_time).timestamp() < time.time() + HOUR < ahead[1]
+    assert site.restored(*until(ahead[1])) == ahead
+    assert site.restored(*until(time.time() + HOUR))[0] == early[0]
+    clock.set(0)
+    site.write("newest")
+
+
+def wait_unclaimed(site):
+    """Waits for the end of a backup, which keeps its claim for a while after it has stored its
+    manifest."""
+    body = json.dumps({"name": str(site.store), "holder": "test", "ttl": 60})
+    wait_for(
+        lambda: site.node.request("POST", "/v1/schedule/claim", body).status == 200, 30, "the claim"
+    )
+    site.schedule("release", "test")
+
+
+def test_the_retention_deletes_only_old_segments(site):
+    """Checks that old segments are deleted, and that the moments of the last hours can still be
+    restored."""
+    site.settings |= {**KEEP_NOTHING, "BACKUP_KEEP_HOURLY": "2"}
+    clock, states = site.control_clock(), []
+    site.begin()
+    site.write("first")
+    oldest = site.segments()[0]
+    wait_unclaimed(site)
+    for hours in range(1, 4):
+        clock.set(hours * HOUR)
+        site.back_up()
+        states.append(site.write(f"key{hours}"))
+    assert not list(site.store.glob(f"{oldest.name}*"))
+    assert [site.restored(*until(moment)) for _, moment in states[1:]] == states[1:]
+
+
+def test_an_idle_cluster_stores_no_segments():
+    with new_site() as plain, new_site(1, "--shards", "1") as sharded:
+        for site in (plain, sharded):
+            site.begin()
+            site.write("key")
+        began, files = time.time(), (plain.files(), sharded.files())
+        wait_for(
+            lambda: time.sleep(0.5)
+            or min(plain.recorded_time(), sharded.recorded_time()) > began + 5,
+            30,
+            "a newer archived moment",
+        )
+        assert (plain.files(), sharded.files()) == files
+
+
+def test_the_raw_log_has_only_committed_entries():
+    """Checks that the raw log needs the right `backup`, and omits an entry that only the leader
+    has."""
+    with new_site(3, "--enable-fault-injection") as site:
+
+        def get(token):
+            return leader.request(
+                "GET",
+                "/v1/log/raw?group=1&from=1",
+                None,
+                {"Authorization": f"Bearer {token.decode().strip()}"},
+            )
+
+        site.node = leader = site.cluster.leader()
+        assert get(site.trilith("token", "add", "reader", "--read", "")).status == 403
+        assert leader.put("key", "committed value").status == 201
+        for follower in site.cluster.followers():
+            assert follower.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
+        with contextlib.closing(leader.connection(30)) as connection:
+            connection.request("PUT", "/v1/kv/key", "tentative value", site.cluster.headers)
+            wait_for(
+                lambda: b"tentative value" in leader.request("GET", "/v1/log").body, 10, "the entry"
+            )
+            body = get(read(site.dir / "token")).body
+        assert b"committed value" in body and b"tentative value" not in body, body

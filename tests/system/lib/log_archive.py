@@ -1,0 +1,170 @@
+"""Runs `trilith-backup archive` for a secured cluster, and reads the archive in its directory."""
+
+import contextlib
+import os
+import re
+import signal
+import time
+from datetime import datetime
+
+from lib.backup_site import NOTE_HOLDER, Site, finish, manifest_of
+from lib.backups import expect, rows_of_export
+from lib.cluster import Cluster, wait_for
+
+
+def until(moment):
+    return "--until", f"@{moment:.3f}"
+
+
+def times_in(text):
+    return [
+        datetime.fromisoformat(found).timestamp()
+        for found in re.findall(r"[\d-]{10}T[\d:.]{12}Z", text)
+    ]
+
+
+class Archiver:
+    """A running `trilith-backup archive`."""
+
+    def __init__(self, site, faults=(), **settings):
+        self.site, self.log = site, site.dir / f"archiver{len(site.archivers)}.log"
+        with open(self.log, "wb") as log:
+            self.process = site.start(
+                "archive",
+                faults=[NOTE_HOLDER, *faults],
+                **settings,
+                options={"stdout": log, "stderr": log, "start_new_session": True},
+            )
+        site.archivers.append(self)
+        self.wait_output("Archiving to")
+        self.holder = (site.dir / "archive-holder").read_text()
+
+    def wait_output(self, text):
+        wait_for(
+            lambda: self.process.poll() is not None or text in self.log.read_text(),
+            30,
+            f"the archiver to print '{text}'",
+        )
+        assert self.process.poll() is None
+
+    def kill(self):
+        """Kills all processes of the archiver, as systemd does."""
+        self.process.kill()
+        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+            with contextlib.suppress(ProcessLookupError):
+                if os.getsid(pid) == self.process.pid:
+                    os.kill(pid, signal.SIGKILL)
+        self.process.wait()
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(60) == 0
+
+
+class Archive(Site):
+    """A site whose archivers store a segment each second."""
+
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        self.archivers = []
+        self.settings |= {"BACKUP_CONTINUOUS": "yes", "BACKUP_SEGMENT_INTERVAL": "1s"}
+
+    def segments(self):
+        """Returns the paths of the complete segments, in the order in which they were stored."""
+        manifests = [
+            path for path in self.store.glob("*.segment.*.manifest") if path.stat().st_size
+        ]
+        return [
+            path.with_suffix("")
+            for path in sorted(manifests, key=lambda path: path.stat().st_mtime_ns)
+        ]
+
+    def points(self):
+        """Returns the times of the segments' restore points."""
+        return [
+            time_ms / 1000 for path in self.segments() if (time_ms := manifest_of(path)["time_ms"])
+        ]
+
+    def listed(self, kind):
+        """Returns the times of each period or gap that `trilith-backup list` prints."""
+        return [
+            times_in(line)
+            for line in finish(self.start("list")).decode().splitlines()
+            if line.startswith(kind)
+        ]
+
+    def restored(self, *words, **settings):
+        """Returns the rows and the time of the state that `trilith-backup cat` writes."""
+        process = self.start("cat", *words, **settings)
+        export = expect(
+            0, "", [], "export", "--backup", "-", input=finish(process, 0, "Restore point: ")
+        ).stdout
+        return rows_of_export(export), next(
+            iter(times_in(process.errors.split("Restore point: ")[1])), None
+        )
+
+    def rows(self):
+        return rows_of_export(self.trilith("export", "-"))
+
+    def wait_archived(self):
+        """Waits for a restore point with the present revision, checks its rows, and returns them
+        with its time."""
+
+        def is_covered():
+            time.sleep(0.1)
+            return any(manifest_of(last)["revision"] >= revision for last in self.segments()[-1:])
+
+        rows, revisions = self.rows(), {}
+        for node in self.cluster.nodes:
+            for group in node.request("GET", "/v1/status").json()["groups"][1:]:
+                revisions[group["group"]] = max(group["revision"], revisions.get(group["group"], 0))
+        revision = sum(revisions.values())
+        wait_for(is_covered, 30, f"a restore point at revision {revision}")
+        state = self.restored()
+        assert state[0] == rows, state[0].items() ^ rows.items()
+        return state
+
+    def write(self, key):
+        assert self.node.put(key, "value").status == 201
+        return self.wait_archived()
+
+    def wait_backups(self, count):
+        wait_for(
+            lambda: sum(path.stat().st_size > 0 for path in self.store.glob("*.backup.*.manifest"))
+            >= count,
+            30,
+            f"{count} backups",
+        )
+
+    def begin(self, **options):
+        """Starts the first archiver, and returns it when it has made the first backup."""
+        archiver = Archiver(self, **options)
+        self.wait_backups(1)
+        return archiver
+
+    def recorded_time(self):
+        """Returns the newest archived moment according to the metric, or 0."""
+        now = time.time()
+        return now - self.node.metrics().get(
+            f'trilith_archive_age_seconds{{destination="{self.store}"}}', now
+        )
+
+
+@contextlib.contextmanager
+def new_site(count=1, *options):
+    """Yields the Archive of a new cluster, and kills its archivers at the end."""
+    with Cluster(count, options, secured=True) as cluster:
+        site = Archive(cluster)
+        try:
+            yield site
+        except BaseException:
+            print(
+                *sorted(site.files()),
+                *(f"--- {each.log}\n{each.log.read_text()[-3000:]}" for each in site.archivers),
+                sep="\n",
+            )
+            raise
+        finally:
+            for archiver in site.archivers:
+                if archiver.process.poll() is None:
+                    archiver.kill()
