@@ -5,7 +5,6 @@ import math
 import os
 import re
 import subprocess
-import sys
 import tempfile
 
 from lib.cluster import ROOT
@@ -24,17 +23,18 @@ def run(promtool, *arguments, text_in=None):
         text=True,
         timeout=300,
     )
-    if done.returncode != 0:
-        sys.exit(f"promtool {' '.join(arguments)}:\n{done.stdout}")
+    assert done.returncode == 0, done.stdout
 
 
 def constant(value):
-    """Returns the samples of a constant time series. promtool's short notation does not accept infinity."""
+    """Returns the samples of a constant time series. promtool's short notation does not accept
+    infinity."""
     return " ".join(["Inf"] * (STEPS + 1)) if math.isinf(value) else f"{value!r}x{STEPS}"
 
 
 def case(name, series, causes, alerts, metrics):
-    """Returns a test case for `promtool test rules` that expects exactly `alerts` to fire at the end."""
+    """Returns a test case for `promtool test rules` that expects exactly `alerts` to fire at the
+    end."""
     values = {s: constant(value) for s, value in series.items() if s.split("{")[0] in metrics}
     for pattern, changed in causes.items():
         found = [s for s in values if re.search(pattern, s)]
@@ -55,17 +55,17 @@ def case(name, series, causes, alerts, metrics):
     }
 
 
-def test_rules(promtool, directory, rules, cases):
-    path = os.path.join(
-        directory, "tests.json"
-    )  # promtool expects YAML, of which JSON is a subset.
+def check_rules(directory, rules, cases):
+    # promtool expects YAML, of which JSON is a subset.
+    path = os.path.join(directory, "tests.json")
     with open(path, "w") as file:
         json.dump({"rule_files": [rules], "evaluation_interval": STEP, "tests": cases}, file)
-    run(promtool, "test", "rules", path)
+    run("promtool", "test", "rules", path)
 
 
 def expect_alert(metrics, is_firing, alert="TrilithBackupOverdue"):
-    """Evaluates the alert rules on a node's metrics about backups, or about log archives for TrilithArchiveOverdue."""
+    """Evaluates the alert rules on a node's metrics about backups, or about log archives for
+    TrilithArchiveOverdue."""
     prefix = {
         "TrilithBackupOverdue": "trilith_backup_",
         "TrilithArchiveOverdue": "trilith_archive_",
@@ -75,7 +75,7 @@ def expect_alert(metrics, is_firing, alert="TrilithBackupOverdue"):
         alert, series, {}, [alert] if is_firing else [], {name.split("{")[0] for name in series}
     )
     with tempfile.TemporaryDirectory() as directory:
-        test_rules("promtool", directory, RULES, [overdue])
+        check_rules(directory, RULES, [overdue])
 
 
 def is_overdue(metrics):

@@ -1,4 +1,5 @@
 """Chromium under the control of WebDriver, for the tests and the screenshots of the dashboard."""
+
 import base64
 import hashlib
 import http.client
@@ -33,25 +34,16 @@ AXE_SHA256 = "0f2b4d7dcdf7d1219df8d1959ad68e565f51d14c3f0d88bb71cd59abeb956292"
 
 
 def fetch_axe():
-    """Returns the source of the accessibility checker axe-core, or None if npm cannot get it. Debian has no package of it."""
+    """Returns the source of the accessibility checker axe-core, or None if npm cannot get it.
+    Debian has no package of it."""
     name = f"axe-core-{AXE_VERSION}.tgz"
     path = os.path.join(BUILD, name)
     if not os.path.exists(path):
         with tempfile.TemporaryDirectory(dir=BUILD) as directory:
+            command = ["npm", "pack", "--ignore-scripts", "--fetch-retries=1"]
+            command += [f"axe-core@{AXE_VERSION}"]
             try:
-                subprocess.run(
-                    [
-                        "npm",
-                        "pack",
-                        "--ignore-scripts",
-                        "--fetch-retries=1",
-                        f"axe-core@{AXE_VERSION}",
-                    ],
-                    cwd=directory,
-                    capture_output=True,
-                    check=True,
-                    timeout=120,
-                )
+                subprocess.run(command, cwd=directory, capture_output=True, check=True, timeout=120)
             except (OSError, subprocess.SubprocessError):
                 return None
             os.rename(os.path.join(directory, name), path)
@@ -69,8 +61,8 @@ class Browser:
     def __enter__(self):
         chromium, driver = map(shutil.which, ("chromium", "chromedriver"))
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
-        # The test chooses chromedriver's port, because without IPv6 chromedriver does not report a port that it chose
-        # itself.
+        # The test chooses chromedriver's port, because without IPv6 chromedriver does not report a
+        # port that it chose itself.
         (self.port,) = free_ports(1)
         self.process = subprocess.Popen(
             [driver, f"--port={self.port}"],
@@ -165,22 +157,17 @@ class Browser:
         """Returns the errors that the browser's console has logged since the previous call."""
         return self.call("/se/log", {"type": "browser"})
 
-    def photograph(self, path, bottom="body"):
+    def save_screenshot(self, path, bottom="body"):
         """Saves the page, down to the end of an element, as a PNG file."""
         width, height = self.run(
-            "return [innerWidth, document.querySelector(arguments[0]).getBoundingClientRect().bottom"
-            " + scrollY + 10]",
+            "return [innerWidth, "
+            "document.querySelector(arguments[0]).getBoundingClientRect().bottom + scrollY + 10]",
             bottom,
         )
         clip = {"x": 0, "y": 0, "width": width, "height": int(height), "scale": 1}
+        picture = self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)
         with open(path, "wb") as file:
-            file.write(
-                base64.b64decode(
-                    self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)[
-                        "data"
-                    ]
-                )
-            )
+            file.write(base64.b64decode(picture["data"]))
 
     def texts(self, selector):
         """Returns the texts of the visible elements that match the CSS selector."""
@@ -197,12 +184,14 @@ class Browser:
         return self.run("return document.querySelector(arguments[0]).value", selector)
 
     def wait_until(self, selector, holds, what):
-        """Waits until the texts of the elements that match the selector satisfy a condition, and returns them."""
+        """Waits until the texts of the elements that match the selector satisfy a condition, and
+        returns them."""
         seen = []
 
         def is_shown():
             seen[:] = self.texts(selector)
-            # Sleep between polls of the page, because each costs CPU time in the test, chromedriver and Chromium.
+            # Sleep between polls of the page, because each costs CPU time in the test, chromedriver
+            # and Chromium.
             return holds(seen) or time.sleep(0.1)
 
         try:

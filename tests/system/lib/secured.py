@@ -1,14 +1,12 @@
-"""Helpers for the tests of secured clusters: clients with chosen credentials, certificates, and a runner for test
-cases."""
+"""Helpers for the tests of secured clusters: clients with chosen credentials, and certificates."""
 
-import argparse
-import concurrent.futures
 import http.client
 import json
 import os
 import re
 import signal
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -18,6 +16,7 @@ from lib.cluster import Response, wait_for
 TIMEOUT = 60  # Seconds after which a missing response counts as a hang.
 PATIENCE = 30  # Seconds for which a request is repeated during an election.
 MIB = 1 << 20
+UNKNOWN_TOKEN = "trl_" + "0" * 64
 SECRET_REFUSALS = 'trilith_peer_connections_refused_total{reason="secret"}'
 
 
@@ -49,15 +48,22 @@ def replace(path, *lines):
 
 
 def connect(node, tls=None, name=None, port=None, source="127.0.0.1"):
-    """Connects to the node, with TLS if a context is given, and returns the socket. Reads fail if the node closes TLS
-    without close_notify."""
+    """Connects to the node, with TLS if a context is given, and returns the socket. Reads fail if
+    the node closes TLS without close_notify."""
     sock = socket.create_connection((node.host, port or node.port), TIMEOUT, (source, 0))
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return (
-        tls.wrap_socket(sock, server_hostname=name or node.host, suppress_ragged_eofs=False)
-        if tls
-        else sock
-    )
+    if not tls:
+        return sock
+    return tls.wrap_socket(sock, server_hostname=name or node.host, suppress_ragged_eofs=False)
+
+
+def handshake_error(node, context, name=None):
+    """Returns OpenSSL's reason why a handshake with the node fails, or None if it succeeds."""
+    try:
+        connect(node, context, name).close()
+    except ssl.SSLError as error:
+        return error.reason
+    return None
 
 
 def head(method, path, *lines):
@@ -102,8 +108,8 @@ class Session:
         self.sock.close()
 
     def request(self, method, path, body=b"", headers=None):
-        """Sends a request, encoding a body that is not bytes as JSON. Retries if an election kept the request from
-        being executed."""
+        """Sends a request, encoding a body that is not bytes as JSON. Retries if an election kept
+        the request from being executed."""
         body = body if isinstance(body, bytes) else json.dumps(body).encode()
         lines = [f"{name}: {value}" for name, value in {**self.headers, **(headers or {})}.items()]
         end = time.monotonic() + PATIENCE
@@ -121,35 +127,29 @@ class Session:
 
 
 def ask(node, headers, method, path, body=b"", tls=True):
-    """Sends one request with only these headers. `tls` is a TLS context, True for the cluster's context, or None for
-    plain HTTP."""
+    """Sends one request with only these headers. `tls` is a TLS context, True for the cluster's
+    context, or None for plain HTTP."""
     with Session(node, node.cluster.tls if tls is True else tls, headers) as session:
         return session.request(method, path, body)
 
 
 def expect(response, status, code=None):
-    assert response.status == status and (code is None or f'"{code}"'.encode() in response.body), (
-        response,
-        status,
-        code,
-    )
+    assert response.status == status, response
+    assert code is None or f'"{code}"'.encode() in response.body, response
     return response
 
 
 def expect_denial(response, status, code):
-    """Checks that a request was denied with this status and code, and that the headers reveal nothing about the
-    cluster."""
+    """Checks that a request was denied with this status and code, and that the headers reveal
+    nothing about the cluster."""
     assert expect(response, status).json()["error"]["code"] == code, response
-    assert not [
-        name for name in response.headers if name.lower().startswith("trilith-")
-    ], response.headers.items()
-    assert response.headers.get("WWW-Authenticate") == (
-        "Bearer" if status == 401 else None
-    ), response.headers.items()
+    assert not [name for name in response.headers if name.lower().startswith("trilith-")]
+    assert response.headers.get("WWW-Authenticate") == ("Bearer" if status == 401 else None)
 
 
 def add_token(node, name, **fields):
-    """Creates an access token, waits until every running node knows it, and returns the token string."""
+    """Creates an access token, waits until every running node knows it, and returns the token
+    string."""
     made = expect(
         ask(node, node.cluster.headers, "POST", "/v1/tokens", {"name": name, **fields}), 201
     ).json()
@@ -161,6 +161,16 @@ def add_token(node, name, **fields):
 
 def token_names(node):
     return [token["name"] for token in node.request("GET", "/v1/tokens").json().get("tokens", [])]
+
+
+def listed_token(node, name):
+    tokens = node.request("GET", "/v1/tokens").json()["tokens"]
+    return next(token for token in tokens if token["name"] == name)
+
+
+def status_with(node, token):
+    """Returns the HTTP status of GET /v1/status with this token. That request needs no quorum."""
+    return ask(node, bearer(token), "GET", "/v1/status").status
 
 
 # ---- waiting for nodes and stopping them ----
@@ -203,7 +213,8 @@ def elections_of(nodes):
 
 
 def stop(*nodes):
-    """Stops the nodes with SIGTERM and checks that they exit with 0. In a sanitizer build, this also detects leaks."""
+    """Stops the nodes with SIGTERM and checks that they exit with 0. In a sanitizer build, this
+    also detects leaks."""
     for node in nodes:
         node.process.send_signal(signal.SIGTERM)
     for node in nodes:
@@ -233,10 +244,10 @@ P_256 = curve("P-256")
 
 
 class Certificate:
-    """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired.
-    `period` replaces `days` by the Unix times of the beginning and the end. `key_file` names an existing key.
-    `kind` has the arguments of -newkey, `signing` further options for the signature, and `extensions` further extensions.
-    """
+    """A key and its certificate in files. Without an issuer it is a CA. With negative days it has
+    expired. `period` replaces `days` by the Unix times of the beginning and the end. `key_file`
+    names an existing key. `kind` has the arguments of -newkey, `signing` further options for the
+    signature, and `extensions` further extensions."""
 
     def __init__(
         self,
@@ -257,14 +268,8 @@ class Certificate:
             os.path.join(directory, name + ending) for ending in (".pem", ".key")
         )
         key = ["-newkey", *kind, "-nodes", "-keyout", self.key_file]
-        request = [
-            "req",
-            *(["-new", "-key", key_file] if key_file else key),
-            "-subj",
-            subject or f"/CN={name}",
-            "-out",
-            self.file,
-        ]
+        request = ["req", *(["-new", "-key", key_file] if key_file else key)]
+        request += ["-subj", subject or f"/CN={name}", "-out", self.file]
         request += [word for extension in extensions for word in ("-addext", extension)]
         if issuer is None:
             openssl(*request, "-x509", "-days", str(days))
@@ -273,36 +278,21 @@ class Certificate:
         openssl(
             *request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}"
         )
-        if (
-            days < 0
-        ):  # An expired certificate needs explicit dates, because OpenSSL 3.5 rejects a negative -days.
+        # An expired certificate needs explicit dates, because OpenSSL 3.5 rejects a negative -days.
+        if days < 0:
             period = (time.time() + (days - 1) * 86400, time.time() + days * 86400)
         if period:
             self.sign_for(
                 issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period)
             )
             return
-        openssl(
-            "x509",
-            "-req",
-            "-in",
-            self.file,
-            "-CA",
-            issuer.file,
-            "-CAkey",
-            issuer.key_file,
-            "-days",
-            str(days),
-            "-copy_extensions",
-            "copy",
-            *signing,
-            "-out",
-            self.file,
-        )
+        command = ["x509", "-req", "-in", self.file, "-CA", issuer.file, "-CAkey", issuer.key_file]
+        command += ["-days", str(days), "-copy_extensions", "copy"]
+        openssl(*command, *signing, "-out", self.file)
 
     def sign_for(self, issuer, begin, end):
-        """Signs the certificate for the period from `begin` to `end`. This uses `openssl ca`, the only command in
-        OpenSSL 3.0 that accepts dates."""
+        """Signs the certificate for the period from `begin` to `end`. This uses `openssl ca`, the
+        only command in OpenSSL 3.0 that accepts dates."""
         with tempfile.TemporaryDirectory() as directory:
             replace(f"{directory}/index")
             replace(
@@ -317,58 +307,9 @@ class Certificate:
                 "[names]",
                 "commonName = supplied",
             )
-            openssl(
-                "ca",
-                "-batch",
-                "-notext",
-                "-config",
-                f"{directory}/conf",
-                "-outdir",
-                directory,
-                "-rand_serial",
-                "-md",
-                "sha256",
-                "-cert",
-                issuer.file,
-                "-keyfile",
-                issuer.key_file,
-                "-startdate",
-                begin,
-                "-enddate",
-                end,
-                "-in",
-                self.file,
-                "-out",
-                f"{directory}/signed",
-            )
+            command = ["ca", "-batch", "-notext", "-config", f"{directory}/conf"]
+            command += ["-outdir", directory, "-rand_serial", "-md", "sha256"]
+            command += ["-cert", issuer.file, "-keyfile", issuer.key_file]
+            command += ["-startdate", begin, "-enddate", end]
+            openssl(*command, "-in", self.file, "-out", f"{directory}/signed")
             replace(self.file, read(f"{directory}/signed"))
-
-
-# ---- running the test cases ----
-
-
-def run(name, description, *rounds):
-    """Runs groups of test cases one after the other. The cases within a group run concurrently, because they mostly
-    wait."""
-    parser = argparse.ArgumentParser(
-        description=description, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "cases", nargs="*", choices=[[], *(case.__name__ for cases in rounds for case in cases)]
-    )
-    chosen = parser.parse_args().cases
-
-    def run_case(case):
-        began = time.monotonic()
-        case()
-        print(f"passed in {time.monotonic() - began:.0f} s: {case.__name__}", flush=True)
-
-    for cases in rounds:
-        with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            for result in [
-                pool.submit(run_case, case)
-                for case in cases
-                if not chosen or case.__name__ in chosen
-            ]:
-                result.result()
-    print(f"{name}: ok")

@@ -1,14 +1,5 @@
-"""Tests the alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md on the metrics of real nodes.
-
-- Every metric that the documentation names exists.
-- `promtool check metrics` accepts the metrics of nodes with and without shards.
-- A healthy cluster raises no alert; a cluster that has lost its majority raises the expected alerts.
-- Each alert is raised when the test changes the corresponding values in the metrics of the healthy cluster.
-- Each query of the page has a result, and its example of a configuration is valid.
-- Each query of docs/grafana.json has a result, with the labels that its legend shows.
-
-promtool evaluates the rules.
-"""
+"""Tests the alert rules of docs/alerts.yml, and the PromQL of docs/operations/monitor.md and
+docs/grafana.json. promtool evaluates them on the metrics of real nodes."""
 
 import glob
 import itertools
@@ -20,11 +11,16 @@ import string
 import tempfile
 import time
 
-import yaml
+import pytest
 
-from lib.alerts import RULES, STEPS, case, run, test_rules
-from lib.cluster import BUILD, ROOT, Cluster, trusting, wait_for
+from lib.alerts import RULES, STEPS, case, check_rules, run
+from lib.cluster import ROOT, Cluster, base_directory, trusting, wait_for
+from lib.needs import optional_module
 from lib.secured import Certificate
+
+yaml = optional_module("yaml")
+
+pytestmark = pytest.mark.needs("openssl", "promtool")
 
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
 # This pattern matches metric names in the documentation, but not libtrilith's types and functions.
@@ -39,7 +35,8 @@ LOST_MAJORITY = {
     "TrilithCannotLoseNode",
 }
 
-# For each alert, the patterns of the time series to change, and the values that must raise the alert.
+# For each alert, the patterns of the time series to change, and the values that must raise the
+# alert.
 CAUSES = {
     "TrilithNodeDown": {r"^up\{": ZERO},
     "TrilithNotReady": {r"^trilith_ready\{": ZERO},
@@ -82,8 +79,8 @@ CAUSES = {
 
 
 def scrape(cluster):
-    """Returns the value of each time series of the cluster, with the labels job and instance that Prometheus would
-    add."""
+    """Returns the value of each time series of the cluster, with the labels job and instance that
+    Prometheus would add."""
     series = {}
     for node in cluster.nodes:
         labels = f'instance="{node.address}",job="trilith"'
@@ -96,8 +93,8 @@ def scrape(cluster):
 
 
 def scrape_at_rest(cluster):
-    """Returns the metrics once all nodes are connected and have applied all entries. The tests repeat each sample for
-    hours of simulated time, so a transient value would raise an alert."""
+    """Returns the metrics once all nodes are connected and have applied all entries. The tests
+    repeat each sample for hours of simulated time, so a transient value would raise an alert."""
     found = {}
 
     def is_at_rest():
@@ -119,18 +116,21 @@ def scrape_at_rest(cluster):
 
 
 def has_noticed(node):
-    """Returns whether all relevant metrics of the node show the loss of the majority. They change at different
-    times."""
+    """Returns whether all relevant metrics of the node show the loss of the majority. They change
+    at different times."""
     found = node.metrics()
-    return (found["trilith_ready"], found['trilith_shard_tablets_without_leader{shard="1"}']) == (
-        0,
-        1,
-    ) and found["trilith_can_lose"] < 0
+    return (
+        found["trilith_ready"] == 0
+        and found['trilith_shard_tablets_without_leader{shard="1"}'] == 1
+        and found["trilith_can_lose"] < 0
+    )
 
 
-def measure(directory):
-    """Returns the metrics of a cluster while it is healthy and after it has lost its majority. The cluster is secured
-    and has zones and a certificate of its own, so that it has all metrics."""
+@pytest.fixture(scope="module")
+def scraped():
+    """The metrics of a cluster while it is `healthy`, and after it has `lost` its majority. The
+    cluster is secured and has zones and a certificate of its own, so that it has all metrics."""
+    directory = tempfile.mkdtemp(dir=base_directory())
     authority = Certificate(directory, "trilith-ca")
     own = Certificate(directory, "node", authority)
     cluster = Cluster(
@@ -145,12 +145,8 @@ def measure(directory):
         assert left.put("stone", "granite").status == 201
         archived = json.dumps({"name": "near", "time_ms": int(time.time() * 1000)})
         assert left.request("POST", "/v1/schedule/archived", archived).status == 200
-        assert (
-            left.request(
-                "POST", "/v1/schedule/record", '{"name":"near","destination":"/backups","bytes":1}'
-            ).status
-            == 200
-        )
+        record = '{"name":"near","destination":"/backups","bytes":1}'
+        assert left.request("POST", "/v1/schedule/record", record).status == 200
         wait_for(
             lambda: left.metrics()["trilith_backup_size_bytes"] == 1, 20, "the record of the backup"
         )
@@ -167,23 +163,25 @@ def measure(directory):
             node.start()
         cluster.wait_ready()
         wait_for(lambda: left.put("stone", "slate").status == 200, 20, "writes to be accepted")
-        return scrape_at_rest(cluster), lost
+        return {"healthy": scrape_at_rest(cluster), "lost": lost}
 
 
-def test_alerts(promtool, directory, healthy, lost):
+@pytest.mark.needs("py:yaml")
+def test_each_alert_fires_only_for_its_cause(scraped, tmp_path):
+    healthy, lost = scraped["healthy"], scraped["lost"]
     with open(RULES) as file:
         text = file.read()
     names = [rule["alert"] for group in yaml.safe_load(text)["groups"] for rule in group["rules"]]
-    assert sorted(names) == sorted(CAUSES), f"alerts and their causes: {set(names) ^ set(CAUSES)}"
+    assert sorted(names) == sorted(CAUSES)
     metrics = {"up", *METRIC.findall(text)}
     cases = [
         case("healthy", healthy, {}, (), metrics),
         case("lost majority", lost, {}, LOST_MAJORITY, metrics),
     ]
     cases += [case(name, healthy, causes, [name], metrics) for name, causes in CAUSES.items()]
-    run(promtool, "check", "rules", RULES)
-    test_rules(promtool, directory, RULES, cases)
-    return len(names)
+    run("promtool", "check", "rules", RULES)
+    check_rules(tmp_path, RULES, cases)
+    print(f"alerts: {len(names)} alerts fire for their causes alone")
 
 
 def fences(kind):
@@ -193,8 +191,9 @@ def fences(kind):
     return "".join(found)
 
 
-def expect_results(promtool, directory, healthy, queries):
-    """Checks that each PromQL query has a result, by turning the query into an alert that must fire."""
+def expect_results(directory, healthy, queries):
+    """Checks that each PromQL query has a result, by turning the query into an alert that must
+    fire."""
     rules = os.path.join(directory, "queries.json")
     alerts = [
         {"alert": f"query {i}: {query}".replace('"', "'"), "expr": f"count({query}) > 0"}
@@ -203,32 +202,23 @@ def expect_results(promtool, directory, healthy, queries):
     with open(rules, "w") as file:
         json.dump({"groups": [{"name": "queries", "rules": alerts}]}, file)
     metrics = {"up", *METRIC.findall("\n".join(queries))}
-    test_rules(
-        promtool,
-        directory,
-        rules,
-        [case("queries", healthy, {}, [a["alert"] for a in alerts], metrics)],
-    )
-    return len(queries)
+    names = [alert["alert"] for alert in alerts]
+    check_rules(directory, rules, [case("queries", healthy, {}, names, metrics)])
+    print(f"alerts: {len(queries)} queries have results")
 
 
-def test_queries(promtool, directory, healthy):
-    """Checks that each PromQL query in monitor.md has a result on a healthy cluster."""
-    return expect_results(
-        promtool,
-        directory,
-        healthy,
-        [line for line in fences("promql").splitlines() if line and not line.startswith("#")],
-    )
+def test_each_documented_query_has_a_result(scraped, tmp_path):
+    queries = [line for line in fences("promql").splitlines() if line and not line.startswith("#")]
+    expect_results(tmp_path, scraped["healthy"], queries)
 
 
 def having_labels(query, labels):
-    """Returns a PromQL query that keeps only the results with all of the labels. `unless on (label) vector(1)` drops
-    the results that lack a label."""
+    """Returns a PromQL query that keeps only the results with all of the labels. `unless on (label)
+    vector(1)` drops the results that lack a label."""
     return f"({query})" + "".join(f" unless on ({label}) vector(1)" for label in labels)
 
 
-def test_dashboard(promtool, directory, healthy):
+def test_each_grafana_query_has_a_result_with_the_labels_of_its_legend(scraped, tmp_path):
     with open(DASHBOARD) as file:
         dashboard = json.load(file)
     source, *variables = dashboard["templating"]["list"]
@@ -254,64 +244,38 @@ def test_dashboard(promtool, directory, healthy):
                     having_labels(target["expr"], re.findall(r"{{(\w+)}}", target["legendFormat"]))
                 )
     assert len(cells) == len(set(cells)), "panels overlap"
-    return expect_results(
-        promtool,
-        directory,
-        healthy,
-        [string.Template(query).substitute(values) for query in queries],
-    )
+    queries = [string.Template(query).substitute(values) for query in queries]
+    expect_results(tmp_path, scraped["healthy"], queries)
 
 
-def test_configuration(promtool, directory):
-    path = os.path.join(directory, "prometheus.yml")
-    with open(path, "w") as file:
-        file.write(fences("yaml"))
-    shutil.copy(RULES, directory)
-    # Create an empty token file, because promtool requires every file in a Prometheus configuration to exist.
-    with open(os.path.join(directory, "trilith.token"), "w"):
-        pass
-    run(promtool, "check", "config", path)
+def test_the_documented_configuration_is_valid(tmp_path):
+    path = tmp_path / "prometheus.yml"
+    path.write_text(fences("yaml"))
+
+    # promtool requires the files that the configuration names to exist.
+    shutil.copy(RULES, tmp_path)
+    Certificate(tmp_path, "trilith-ca")
+    (tmp_path / "trilith.token").touch()
+    run("promtool", "check", "config", path)
 
 
-def test_exposition(promtool):
-    for options in ([], ["--shards", "2"]):
-        with Cluster(4, ["--enable-fault-injection", *options]) as cluster:
-            for node in cluster.nodes:
-                response = node.request("GET", "/metrics")
-                assert response.status == 200, response
-                run(promtool, "check", "metrics", text_in=response.body.decode())
+@pytest.mark.parametrize("options", [[], ["--shards", "2"]], ids=["one_group", "shards"])
+def test_promtool_accepts_the_metrics(new_cluster, options):
+    for node in new_cluster(4, ["--enable-fault-injection", *options]).nodes:
+        response = node.request("GET", "/metrics")
+        assert response.status == 200
+        run("promtool", "check", "metrics", text_in=response.body.decode())
 
 
-def test_names(series):
-    known = {s.split("{")[0] for s in series}
+def test_each_documented_metric_exists(scraped):
+    known = {series.split("{")[0] for series in scraped["healthy"]}
     # The documentation refers to a histogram metric by its name without the suffix _bucket.
     known |= {re.sub("_bucket$", "", name) for name in known}
     with open(os.path.join(ROOT, "include", "trilith", "client.h")) as file:
-        # Accept libtrilith's C identifiers, which look like metric names because they begin with trilith_.
+        # Accept libtrilith's C identifiers, which look like metric names because they begin with
+        # trilith_.
         known |= set(METRIC.findall(file.read()))
-    for page in [
-        RULES,
-        DASHBOARD,
-        *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True),
-    ]:
+    for page in [RULES, DASHBOARD, *glob.glob(f"{ROOT}/docs/**/*.md", recursive=True)]:
         with open(page) as file:
             unknown = set(METRIC.findall(file.read())) - known
         assert not unknown, f"{page}: no node has {', '.join(sorted(unknown))}"
-
-
-def main():
-    with tempfile.TemporaryDirectory(prefix="trilith-alerts-", dir=BUILD) as directory:
-        directory = os.path.abspath(directory)
-        healthy, lost = measure(directory)
-        test_names(healthy)
-        promtool = shutil.which("promtool")
-        test_exposition(promtool)
-        test_configuration(promtool, directory)
-        queries = test_queries(promtool, directory, healthy)
-        queries += test_dashboard(promtool, directory, healthy)
-        alerts = test_alerts(promtool, directory, healthy, lost)
-    print(f"alerts: {alerts} alerts fire for their causes alone, {queries} queries have results")
-
-
-if __name__ == "__main__":
-    main()

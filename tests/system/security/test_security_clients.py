@@ -1,10 +1,9 @@
-"""Tests the command line and the load generator against secured clusters: keys, credentials, tokens, and the messages
-of failures.
+"""Tests the command line and the load generator against secured clusters: keys, credentials,
+tokens, and the messages of failures.
 
 It runs in a network namespace of its own, where the ports of the demo are free.
 """
 
-import argparse
 import glob
 import hashlib
 import hmac
@@ -19,23 +18,27 @@ import subprocess
 import tempfile
 import time
 
-from concurrent.futures import ThreadPoolExecutor
+import pytest
 
 from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
-from lib.named_cluster import NamedCluster, check_follower
-from lib.namespaces import enter
-from lib.secured import Certificate, ask, curve, wait_logged
+from lib.named_cluster import NamedCluster, check_addresses, check_rotation
+from lib.secured import Certificate, ask, curve, read, wait_logged
+
+pytestmark = [pytest.mark.private_network, pytest.mark.needs("curl", "openssl"), pytest.mark.slow]
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
-# A --timeout longer than the test waits for a command, so that the test fails if trilith retries instead of failing at
-# once.
+# A --timeout longer than the test waits for a command, so that the test fails if trilith retries
+# instead of failing at once.
 NO_RETRY = ("--timeout", "1000")
 PATIENCE_S = 90
 
 
-def read(path):
-    with open(path) as file:
-        return file.read()
+@pytest.fixture(scope="module", autouse=True)
+def environment():
+    """Enables loopback, and removes the user's credentials from the environment."""
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    for name in ("TOKEN_FILE", "CA", "SECRET_FILE", "CLIENT_CERT", "CLIENT_KEY"):
+        os.environ.pop(f"TRILITH_{name}", None)
 
 
 def write(path, text):
@@ -60,15 +63,16 @@ def run(*words, env=None, name="trilith", wrapper=(), **options):
 
 
 def expect(code, text, *words, **options):
-    """Runs trilith, checks its exit code and that it prints `text`, and returns its standard output."""
+    """Runs trilith, checks its exit code and that it prints `text`, and returns its standard
+    output."""
     done = run(*words, **options)
-    assert done.returncode == code and text in done.stdout + done.stderr, (
-        words,
-        done.returncode,
-        done.stdout,
-        done.stderr,
-    )
+    assert done.returncode == code and text in done.stdout + done.stderr, str(done)
     return done.stdout
+
+
+def json_of(*words):
+    """Runs trilith, which must succeed, and returns its decoded output."""
+    return json.loads(expect(0, "", "-o", "json", *words))
 
 
 def at(*nodes, scheme=""):
@@ -76,9 +80,9 @@ def at(*nodes, scheme=""):
 
 
 class Keys:
-    def __init__(self, scratch):
-        self.dir = os.path.join(tempfile.mkdtemp(dir=scratch), "keys")
-        (self.id,) = json.loads(expect(0, "", "-o", "json", "init", self.dir))["secrets"]
+    def __init__(self):
+        self.dir = os.path.join(tempfile.mkdtemp(dir=base_directory()), "keys")
+        (self.id,) = json_of("init", self.dir)["secrets"]
         self.secret, self.ca, self.token = (
             os.path.join(self.dir, name) for name in ("secret", "ca.pem", "root.token")
         )
@@ -96,34 +100,26 @@ def mode(path):
     return stat.S_IMODE(os.stat(path).st_mode)
 
 
-def test_init(scratch):
+def test_init_derives_its_files_from_the_secret():
     def derive(line, label):
         return hmac.new(bytes.fromhex(line), label, hashlib.sha256).hexdigest()
 
-    keys, other = Keys(scratch), Keys(scratch)
+    keys, other = Keys(), Keys()
     assert re.fullmatch(r"[0-9a-f]{64}\n", keys.line) and keys.line != other.line
-    assert [mode(path) for path in (keys.dir, keys.secret, keys.token, keys.ca)] == [
-        0o700,
-        0o600,
-        0o600,
-        0o644,
-    ]
+    modes = [mode(path) for path in (keys.dir, keys.secret, keys.token, keys.ca)]
+    assert modes == [0o700, 0o600, 0o600, 0o644]
     assert read(keys.token) == f"trl_{derive(keys.line, b'trilith root')}\n"
     assert keys.id == derive(keys.line, b"trilith peer id")[:32]
     content = f"open\n{other.line}{keys.line}"
     write(keys.secret, content)
     output = expect(0, f"Kept {keys.secret}", "init", keys.dir)
-    assert (
-        keys.id in output
-        and other.id in output
-        and "`open`" in output
-        and not re.search("[0-9a-f]{64}", output)
-    ), output
-    assert (
-        read(keys.secret) == content
-        and read(keys.token) == read(other.token)
-        and mode(keys.token) == 0o600
-    )
+    assert keys.id in output, output
+    assert other.id in output, output
+    assert "`open`" in output, output
+    assert not re.search("[0-9a-f]{64}", output), output
+    assert read(keys.secret) == content
+    assert read(keys.token) == read(other.token)
+    assert mode(keys.token) == 0o600
     assert read(keys.ca).count("BEGIN CERTIFICATE") == 2
     for content, message in (
         ("open\n", "only the line `open`"),
@@ -137,9 +133,30 @@ def test_init(scratch):
     expect(1, "Not a directory", "init", keys.ca)
 
 
-def check_ways_in(cluster, keys, other):
+# ---- commands on a shared cluster ----
+
+
+@pytest.fixture(scope="module")
+def keys():
+    return Keys()
+
+
+@pytest.fixture(scope="module")
+def other():
+    """The credentials of another cluster."""
+    return Keys()
+
+
+@pytest.fixture(scope="module")
+def cluster(keys):
+    """Three nodes with the secret of `keys`, in which `stone` has the value `granite`."""
+    with Cluster(3, [*keys.root, "--enable-fault-injection"]) as cluster:
+        expect(0, "", *at(cluster.nodes[0]), *keys.root, "put", "stone", "granite")
+        yield cluster
+
+
+def test_credentials_come_from_options_and_variables(cluster, keys, other):
     a = cluster.nodes[0]
-    expect(0, "", *at(a), *keys.root, "put", "stone", "granite")
     get = ("get", "stone")
     files = ("--ca", keys.ca, "--token-file", keys.token)
     expect(0, "granite", *at(a, scheme="https://"), *files, *get)
@@ -150,14 +167,8 @@ def check_ways_in(cluster, keys, other):
     expect(
         0, "granite", *at(a), *get, env={"TRILITH_CA": keys.ca, "TRILITH_TOKEN_FILE": keys.token}
     )
-    expect(
-        0,
-        "granite",
-        *at(a),
-        *keys.root,
-        *get,
-        env={"TRILITH_CA": other.ca, "TRILITH_TOKEN_FILE": other.token},
-    )
+    overridden = {"TRILITH_CA": other.ca, "TRILITH_TOKEN_FILE": other.token}
+    expect(0, "granite", *at(a), *keys.root, *get, env=overridden)
     expect(0, "granite", *at(a), *other.root, *files, *get)
     proxy = Fake(lambda *_: {})
     variables = {
@@ -170,13 +181,13 @@ def check_ways_in(cluster, keys, other):
     proxy.close()
 
 
-def check_failures(cluster, keys, other, scratch):
+def test_wrong_credentials_fail_at_once_with_advice(cluster, keys, other, tmp_path):
     a = cluster.nodes[0]
     rows = write(
-        os.path.join(scratch, "rows"),
+        os.path.join(tmp_path, "rows"),
         '{"key":"a","value":"1"}\n{"key":"b","value":"2"}\n{"keys":2}\n',
     )
-    backup, unused = os.path.join(scratch, "backup"), os.path.join(scratch, "unused")
+    backup, unused = os.path.join(tmp_path, "backup"), os.path.join(tmp_path, "unused")
     expect(0, "Saved", *at(a), *keys.root, "backup", backup)
     verbs = (
         ["put", "k", "v"],
@@ -220,17 +231,8 @@ def check_failures(cluster, keys, other, scratch):
     expect(
         5, "certificate is not accepted", *at(a), "--token-file", keys.token, *NO_RETRY, "get", "k"
     )
-    expect(
-        5,
-        "certificate is not accepted",
-        "-e",
-        f"{a.address},127.0.0.1:{free_ports(1)[0]}",
-        *other.root,
-        "--timeout",
-        "1",
-        "get",
-        "k",
-    )
+    one_down = ("-e", f"{a.address},127.0.0.1:{free_ports(1)[0]}")
+    expect(5, "certificate is not accepted", *one_down, *other.root, "--timeout", "1", "get", "k")
     expect(3, "", *at(a), *keys.root, "get", "k")
     for option, path, message in (
         ("--token-file", keys.secret, "must have one line"),
@@ -253,49 +255,35 @@ def check_failures(cluster, keys, other, scratch):
         ["token", "list"],
     ):
         done = run(*at(a), *reader, *NO_RETRY, *verb)
-        assert done.returncode == 1 and done.stderr.count("(forbidden, HTTP 403)") == 1, (
-            verb,
-            done,
-        )
+        assert done.returncode == 1 and done.stderr.count("(forbidden, HTTP 403)") == 1, done
     assert not os.path.exists(unused)
 
 
-def check_system_cas(node, keys, other, scratch):
-    """Checks that trilith trusts the system's CAs unless --ca is given. A mount namespace installs the cluster's CA as
-    a system CA."""
-    certs = tempfile.mkdtemp(dir=scratch)
+@pytest.mark.needs("/etc/ssl/certs")
+def test_the_cas_of_the_system_are_trusted_by_default(cluster, keys, other, tmp_path):
+    """A mount namespace installs the cluster's CA as a system CA."""
+    node, certs = cluster.nodes[0], str(tmp_path)
     hashed = subprocess.check_output(
         ["openssl", "x509", "-hash", "-noout", "-in", keys.ca], text=True
     ).strip()
     for name in ("ca-certificates.crt", hashed + ".0"):
         shutil.copy(keys.ca, os.path.join(certs, name))
-    wrapper = (
-        "unshare",
-        "--mount",
-        "sh",
-        "-c",
-        'mount --bind "$0" /etc/ssl/certs && exec "$@"',
-        certs,
-    )
+    script = 'mount --bind "$0" /etc/ssl/certs && exec "$@"'
+    wrapper = ("unshare", "--mount", "sh", "-c", script, certs)
     words = (*at(node), "--token-file", keys.token, "get", "stone")
     expect(0, "granite", *words, wrapper=wrapper)
     expect(5, "certificate is not accepted", "--ca", other.ca, *words, wrapper=wrapper)
 
 
-def check_verbs(cluster, keys, scratch):
-    """Checks that commands also use their credentials for the members that they discover through a single endpoint."""
+def test_commands_use_their_credentials_for_discovered_members(cluster, keys, tmp_path):
     a, b, _ = cluster.nodes
     root = (*at(a), *keys.root)
-    export = os.path.join(scratch, "export")
+    export = os.path.join(tmp_path, "export")
     short = keys.id[:8]
-    output = expect(
-        0,
-        f"Secrets of every node: uses {short}, accepts {short}, 0 outdated connections.",
-        *root,
-        "status",
-    )
+    secrets = f"Secrets of every node: uses {short}, accepts {short}, 0 outdated connections."
+    output = expect(0, secrets, *root, "status")
     assert "open" not in output and "unreachable" not in output, output
-    members = json.loads(expect(0, "", *root, "-o", "json", "status"))["members"]
+    members = json_of(*root, "status")["members"]
     assert [member["security"]["uses"] for member in members] == [keys.id] * 3, members
     wait_for(
         lambda: run(*root, "members", "can-stop", b.address).returncode == 0,
@@ -317,23 +305,16 @@ def check_verbs(cluster, keys, scratch):
     assert "granite" in read(export)
 
 
-def check_rotation(node, keys):
+def test_a_token_is_rotated(cluster, keys):
+    node = cluster.nodes[0]
     root = (*at(node), *keys.root)
 
     def check_lifetime(days):
-        (token,) = (
-            token
-            for token in json.loads(expect(0, "", *root, "-o", "json", "token", "list"))["tokens"]
-            if token["name"] == "job"
-        )
-        assert token["expires_ms"] - token["created_ms"] == days * 86400_000, token
-        expect(
-            0,
-            time.strftime("Z  %FT%TZ  read", time.gmtime(token["expires_ms"] // 1000)),
-            *root,
-            "token",
-            "list",
-        )
+        tokens = json_of(*root, "token", "list")["tokens"]
+        (token,) = (token for token in tokens if token["name"] == "job")
+        assert token["expires_ms"] - token["created_ms"] == days * 86400_000
+        expiry = time.strftime("Z  %FT%TZ  read", time.gmtime(token["expires_ms"] // 1000))
+        expect(0, expiry, *root, "token", "list")
 
     old = keys.add(node, "job", "--read", "st", "--expires", "90d")
     check_lifetime(90)
@@ -345,17 +326,13 @@ def check_rotation(node, keys):
         ("--ca", keys.ca, "--token-file", write(os.path.join(keys.dir, "next.token"), text)),
     ):
         expect(0, "granite", *at(node), *options, "get", "stone")
-    assert TOKEN.fullmatch(
-        json.loads(expect(0, "", *root, "-o", "json", "token", "rotate", "job", "--overlap", "0"))[
-            "token"
-        ]
-    )
+    assert TOKEN.fullmatch(json_of(*root, "token", "rotate", "job", "--overlap", "0")["token"])
     expect(1, "the token is unknown", *at(node), *old, *NO_RETRY, "get", "stone")
     expect(0, "", *root, "token", "remove", "job")
     expect(3, "no token has this name", *root, "token", "rotate", "job", "--overlap", "0")
 
 
-def check_tokens(cluster, keys):
+def test_tokens_are_added_listed_and_removed(cluster, keys):
     a, b, _ = cluster.nodes
     root = (*at(a), *keys.root)
     shop = keys.add(a, "shop", "--write", "shop/", "--read", "st", "--read", "a b\x1b")
@@ -368,12 +345,9 @@ def check_tokens(cluster, keys):
         expect(0, "common name", *root, "token", "add", "api@k8s:1", "--certificate", "--admin")
         == ""
     )
-    added = json.loads(expect(0, "", *root, "-o", "json", "token", "add", ".."))
+    added = json_of(*root, "token", "add", "..")
     assert TOKEN.fullmatch(added["token"]) and added["lagging"] == [], added
-    listed = {
-        token.pop("name"): token
-        for token in json.loads(expect(0, "", *root, "-o", "json", "token", "list"))["tokens"]
-    }
+    listed = {token.pop("name"): token for token in json_of(*root, "token", "list")["tokens"]}
     created = time.strftime("%FT%TZ", time.gmtime(listed["shop"].pop("created_ms") // 1000))
     assert listed["shop"] == {
         "read": ["st", "a b\x1b"],
@@ -382,16 +356,10 @@ def check_tokens(cluster, keys):
         "certificate": False,
         "backup": False,
         "expired": False,
-    }, listed
-    table = expect(
-        0,
-        f'bearer       {created}  never                 read "st", read "a b\\u001B", write "shop/"\n',
-        *root,
-        "-o",
-        "table",
-        "token",
-        "list",
-    )
+    }
+    rights = 'read "st", read "a b\\u001B", write "shop/"'
+    row = f"bearer       {created}  never                 {rights}\n"
+    table = expect(0, row, *root, "-o", "table", "token", "list")
     assert re.search(r"^api@k8s:1 +certificate +\S+Z +never +admin$", table, re.MULTILINE), table
     for name in ("shop", "..", "api@k8s:1"):
         expect(0, f"Removed {name}.", *root, "token", "remove", name)
@@ -413,43 +381,23 @@ def check_tokens(cluster, keys):
     ):
         expect(2, message, *root, "token", *words)
     lines = (
-        "token add all --read '' --write 'a b' --admin\ntoken list\ntoken remove all --admin\ntoken remove all\nget 'stone'\n"
+        "token add all --read '' --write 'a b' --admin\ntoken list\n"
+        "token remove all --admin\ntoken remove all\nget 'stone'\n"
         f"token add x{' --read p' * 33}\ntoken add x{' --read p' * 70}\ntoken add x --read\n"
     )
     done = run(*root, "shell", input=lines)
-    assert (
-        done.returncode == 2
-        and done.stdout.count("Invalid command.") == 4
-        and TOKEN.match(done.stdout)
-    ), done
-    assert (
-        'admin, read "", write "a b"\n' in done.stdout
-        and "Removed all.\n'granite'\n" in done.stdout
-    ), done
+    assert done.returncode == 2, done
+    assert done.stdout.count("Invalid command.") == 4, done
+    assert TOKEN.match(done.stdout), done
+    assert 'admin, read "", write "a b"\n' in done.stdout, done
+    assert "Removed all.\n'granite'\n" in done.stdout, done
 
 
-def check_bench(cluster, keys, other):
+def test_the_load_generators_use_credentials(cluster, keys, other):
     a = cluster.nodes[0]
     user = keys.add(a, "bench", "--write", "trilith-bench/", "--write", "bench/")
-    result = json.loads(
-        expect(
-            0,
-            "",
-            *at(*cluster.nodes),
-            *user,
-            "-o",
-            "json",
-            "bench",
-            "--mode",
-            "mixed",
-            "--seconds",
-            "1",
-            "--keys",
-            "50",
-            "--connections",
-            "4",
-        )
-    )
+    load = ("--mode", "mixed", "--seconds", "1", "--keys", "50", "--connections", "4")
+    result = json_of(*at(*cluster.nodes), *user, "bench", *load)
     assert result["ok"] > 0 and result["failed"] == result["not_found"] == 0, result
     assert expect(0, "", *at(a), *user, "scan", "trilith-bench/") == ""
     fill = ("--fill", "--keys", "6", "--connections", "2", "--value-bytes", "1000000")
@@ -473,9 +421,9 @@ def check_bench(cluster, keys, other):
         expect(code, message, "-t", a.address, "--seconds", "1000", *options, name="trilith-bench")
 
 
-def check_lagging(cluster, keys):
-    """Kills the node to which `trilith shell` is connected. Checks that the shell continues on another member, and that
-    `trilith token` reports the dead node as lagging."""
+def test_commands_continue_without_a_dead_member(cluster, keys):
+    """Kills the node to which `trilith shell` is connected. Checks that the shell continues on
+    another member, and that `trilith token` reports the dead node as lagging."""
     victim, b, _ = cluster.nodes
     with subprocess.Popen(
         [program("trilith"), *at(victim), *keys.root, "shell"],
@@ -493,270 +441,186 @@ def check_lagging(cluster, keys):
             shell.kill()
     assert output == "'granite'\n" and "from now on" in errors, (output, errors)
     root = (*at(victim, b), *keys.root)
-    # Wait until the Raft group that stores access tokens has a leader. Removing an unknown token is a harmless write to
-    # that group.
+    # Wait until the Raft group that stores access tokens has a leader. Removing an unknown token is
+    # a harmless write to that group.
     wait_for(
         lambda: run(*root, "token", "remove", "absent").returncode == 3, 30, "a leader of group 0"
     )
     assert TOKEN.fullmatch(
         expect(0, f"until they catch up: {victim.address}\n", *root, "token", "add", "late").strip()
     )
-    expect(
-        5,
-        f"may accept the token until they catch up: {victim.address}\n",
-        *root,
-        "token",
-        "remove",
-        "late",
-    )
+    warning = f"may accept the token until they catch up: {victim.address}\n"
+    expect(5, warning, *root, "token", "remove", "late")
     assert "every node" not in expect(0, f"Secrets of {victim.address}: unknown.", *root, "status")
+    cluster.wait_ready([victim.start()])
 
 
-def test_cluster(scratch):
-    keys, other = Keys(scratch), Keys(scratch)
-    with Cluster(3, [*keys.root, "--enable-fault-injection"]) as cluster:
-        check_ways_in(cluster, keys, other)
-        check_failures(cluster, keys, other, scratch)
-        check_system_cas(cluster.nodes[0], keys, other, scratch)
-        check_verbs(cluster, keys, scratch)
-        check_tokens(cluster, keys)
-        check_rotation(cluster.nodes[0], keys)
-        check_bench(cluster, keys, other)
-        check_lagging(cluster, keys)
+# ---- commands on clusters of their own ----
 
 
-def test_names(scratch):
-    """Checks that the client verifies a certificate against the endpoint's host name, and not against the resolved IP
-    address."""
-    keys = Keys(scratch)
+def test_a_certificate_must_have_the_name_of_the_endpoint(new_cluster):
+    """Checks that the client verifies a certificate against the endpoint's host name, and not
+    against the resolved IP address."""
+    keys = Keys()
     certificate, key = os.path.join(keys.dir, "own.pem"), os.path.join(keys.dir, "own.key")
-    subprocess.run(
-        [
-            "openssl",
-            "req",
-            "-x509",
-            "-newkey",
-            "ec",
-            "-pkeyopt",
-            "ec_paramgen_curve:P-256",
-            "-nodes",
-            "-subj",
-            "/CN=own",
-            "-addext",
-            "subjectAltName=IP:127.0.0.1",
-            "-keyout",
-            key,
-            "-out",
-            certificate,
-        ],
-        check=True,
-        capture_output=True,
-    )
-    with Cluster(1, [*keys.root, "--tls-cert", certificate, "--tls-key", key]) as cluster:
-        (node,) = cluster.nodes
-        options = (*keys.root, "--ca", certificate)
-        expect(0, "", *at(node), *options, "put", "k", "v")
-        expect(
-            5,
-            "add this one to --alias",
-            "-e",
-            f"localhost:{node.port}",
-            *options,
-            *NO_RETRY,
-            "get",
-            "k",
-        )
-        expect(
-            1,
-            "add this one to --alias",
-            "-t",
-            f"localhost:{node.port}",
-            *options,
-            name="trilith-bench",
-        )
+    command = ["openssl", "req", "-x509", "-newkey", *curve("P-256"), "-nodes", "-subj", "/CN=own"]
+    command += ["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate]
+    subprocess.run(command, check=True, capture_output=True)
+    cluster = new_cluster(1, [*keys.root, "--tls-cert", certificate, "--tls-key", key])
+    (node,) = cluster.nodes
+    options = (*keys.root, "--ca", certificate)
+    expect(0, "", *at(node), *options, "put", "k", "v")
+    by_name, advice = f"localhost:{node.port}", "add this one to --alias"
+    expect(5, advice, "-e", by_name, *options, *NO_RETRY, "get", "k")
+    expect(1, advice, "-t", by_name, *options, name="trilith-bench")
 
 
-def test_plain_members(scratch):
-    keys = Keys(scratch)
-    with Cluster(2, [*keys.root, "--allow-plain-http"]) as cluster:
-        a, b = cluster.nodes
-        # Use another cluster's CA, so that TLS would fail and success proves that the client used plain HTTP.
-        options = ("--token-file", keys.token, "--ca", Keys(scratch).ca)
-        expect(
-            0,
-            "Secrets of every node",
-            *at(a, scheme="http://"),
-            *options[:2],
-            "status",
-            env={"TRILITH_CA": options[3]},
-        )
-        expect(
-            0,
-            f"The credentials fail at {b.address}",
-            "-e",
-            f"http://{a.address},{a.address}",
-            *options,
-            "status",
-        )
-        expect(0, "Secrets of every node", *at(a, scheme="https://"), *keys.root, "status")
+def test_members_are_reached_with_the_scheme_of_the_endpoints(new_cluster):
+    keys = Keys()
+    cluster = new_cluster(2, [*keys.root, "--allow-plain-http"])
+    a, b = cluster.nodes
+    # Use another cluster's CA, so that TLS would fail and success proves that the client used plain
+    # HTTP.
+    token, ca = ("--token-file", keys.token), Keys().ca
+    plain, mixed = at(a, scheme="http://"), ("-e", f"http://{a.address},{a.address}")
+    expect(0, "Secrets of every node", *plain, *token, "status", env={"TRILITH_CA": ca})
+    expect(0, f"The credentials fail at {b.address}", *mixed, *token, "--ca", ca, "status")
+    expect(0, "Secrets of every node", *at(a, scheme="https://"), *keys.root, "status")
 
 
-def test_unknown_outcome(_):
-    for words, advice in (
+@pytest.mark.parametrize(
+    "words, advice",
+    [
         (["add", "x"], "remove it and add it again"),
         (["remove", "x"], "repeat the command"),
         (["rotate", "x", "--overlap", "1h"], "the new text is lost"),
-    ):
-        nodes = [Fake(lambda _, method, *__: {} if method == "GET" else None) for _ in range(2)]
-        expect(6, advice, *at(*nodes), *NO_RETRY, "token", *words)
-        assert sum(method != "GET" for node in nodes for method, *_ in node.asked) == 1
-        for node in nodes:
-            node.close()
+    ],
+    ids=["add", "remove", "rotate"],
+)
+def test_a_token_command_of_unknown_outcome_is_not_repeated(words, advice):
+    nodes = [Fake(lambda _, method, *__: {} if method == "GET" else None) for _ in range(2)]
+    expect(6, advice, *at(*nodes), *NO_RETRY, "token", *words)
+    assert sum(method != "GET" for node in nodes for method, *_ in node.asked) == 1
+    for node in nodes:
+        node.close()
 
 
-def test_status(scratch):
-    old, new = Keys(scratch), Keys(scratch)
+def test_status_shows_the_secrets_of_each_node(new_cluster, tmp_path):
+    old, new = Keys(), Keys()
     o, n = old.id[:8], new.id[:8]
-    with Cluster(2, start=False) as cluster:
-        a, b = cluster.nodes
-        files = [
-            write(os.path.join(scratch, f"secret-{node.port}"), "open\n" + old.line)
-            for node in cluster.nodes
-        ]
-        for node, path in zip(cluster.nodes, files):
-            node.start(["--secret-file", path])
-        cluster.wait_ready()
+    cluster = new_cluster(2, start=False)
+    a, b = cluster.nodes
+    files = [
+        write(os.path.join(tmp_path, f"secret-{node.port}"), "open\n" + old.line)
+        for node in cluster.nodes
+    ]
+    for node, path in zip(cluster.nodes, files):
+        node.start(["--secret-file", path])
+    cluster.wait_ready()
 
-        def step(contents, *texts):
-            for path, content in zip(files, contents):
-                write(path, content)
-            wait_for(
-                lambda: all(text in run(*at(a), *old.root, "status").stdout for text in texts),
-                10,
-                texts,
-            )
-
-        step([], f"every node: uses open, accepts {o} open, 0 outdated", "The cluster is open")
-        step([old.line + "open\n"] * 2, f"every node: uses {o}, accepts {o} open, 0 outdated")
-        step(
-            [old.line + new.line],
-            f"{a.address}: uses {o}, accepts {o} {n}, 0 outdated",
-            "differ in their secrets",
-            f"{b.address} is open",
-        )
-        step([old.line + new.line, "wrong\n"], f"{b.address} cannot use the file of --secret-file")
-        step([old.line + new.line] * 2, f"every node: uses {o}, accepts {o} {n}, 0 outdated")
-
-
-def test_wrong_member(scratch):
-    """Checks that `trilith status` blames a misconfigured member, and not the client's valid credentials."""
-    keys, other = Keys(scratch), Keys(scratch)
-    with Cluster(3, start=False) as cluster:
-        a, _, c = cluster.nodes
-        cluster.wait_ready([node.start(keys.root) for node in cluster.nodes])
-
-        def status(*texts):
-            wait_for(
-                lambda: all(text in run(*at(a), *keys.root, "status").stdout for text in texts),
-                20,
-                texts,
-            )
-            return run(*at(a), *keys.root, "status").stdout
-
-        c.kill()
-        c.start(other.root)
-        assert "name the cluster's CA" not in status("compare this node's --secret-file")
-        c.kill()
-        c.empty()
-        c.start([])
-        output = status(f"{c.address} is open: anyone", "start it with their --secret-file")
-        assert "http://" not in output and re.search(
-            rf"^{c.address} .*\bopen *$", output, re.MULTILINE
-        ), output
+    def step(contents, *texts):
+        for path, content in zip(files, contents):
+            write(path, content)
         wait_for(
-            lambda: b"the same --secret-file" in c.request("GET", "/readyz").body,
-            20,
-            "the cause in /readyz",
-            c,
+            lambda: all(text in run(*at(a), *old.root, "status").stdout for text in texts),
+            10,
+            texts,
         )
 
+    step([], f"every node: uses open, accepts {o} open, 0 outdated", "The cluster is open")
+    step([old.line + "open\n"] * 2, f"every node: uses {o}, accepts {o} open, 0 outdated")
+    step(
+        [old.line + new.line],
+        f"{a.address}: uses {o}, accepts {o} {n}, 0 outdated",
+        "differ in their secrets",
+        f"{b.address} is open",
+    )
+    step([old.line + new.line, "wrong\n"], f"{b.address} cannot use the file of --secret-file")
+    step([old.line + new.line] * 2, f"every node: uses {o}, accepts {o} {n}, 0 outdated")
 
-def test_expired_certificate(scratch):
-    keys, authority = Keys(scratch), Certificate(scratch, "ca")
-    expired = Certificate(scratch, "expired", authority, days=-1)
+
+def test_status_blames_a_misconfigured_member_and_not_the_client(new_cluster):
+    keys, other = Keys(), Keys()
+    cluster = new_cluster(3, start=False)
+    a, _, c = cluster.nodes
+    cluster.wait_ready([node.start(keys.root) for node in cluster.nodes])
+
+    def status(*texts):
+        wait_for(
+            lambda: all(text in run(*at(a), *keys.root, "status").stdout for text in texts),
+            20,
+            texts,
+        )
+        return run(*at(a), *keys.root, "status").stdout
+
+    c.kill()
+    c.start(other.root)
+    assert "name the cluster's CA" not in status("compare this node's --secret-file")
+    c.kill()
+    c.empty()
+    c.start([])
+    output = status(f"{c.address} is open: anyone", "start it with their --secret-file")
+    assert "http://" not in output, output
+    assert re.search(rf"^{c.address} .*\bopen *$", output, re.MULTILINE), output
+    wait_for(
+        lambda: b"the same --secret-file" in c.request("GET", "/readyz").body,
+        20,
+        "the cause in /readyz",
+        c,
+    )
+
+
+def test_an_expired_certificate_is_explained(tmp_path):
+    keys, authority = Keys(), Certificate(tmp_path, "ca")
+    expired = Certificate(tmp_path, "expired", authority, days=-1)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(expired.file, expired.key_file)
     node = Fake(lambda *_: {})
     node.server.socket = context.wrap_socket(node.server.socket, server_side=True)
-    expect(
-        5,
-        "renew the certificate of the node",
-        *at(node),
-        *keys.root,
-        "--ca",
-        authority.file,
-        *NO_RETRY,
-        "status",
-    )
+    options = (*keys.root, "--ca", authority.file, *NO_RETRY)
+    expect(5, "renew the certificate of the node", *at(node), *options, "status")
     node.close()
 
 
-def test_client_certificate(scratch):
-    ca = Certificate(scratch, "ca")
-    app, unknown = Certificate(scratch, "app", ca), Certificate(scratch, "unknown", ca)
-    with Cluster(1, secured=True) as cluster:
-        node, root = cluster.nodes[0], ("--secret-file", cluster.keys.secret_file)
-        own = ("--client-cert", app.file, "--client-key", app.key_file)
-        expect(0, "", *at(node), *root, "token", "add", "app", "--certificate", "--write", "app/")
-        expect(
-            1, "needs TLS, and --tls-client-ca on the node", *at(node), *root, *own, "get", "app/a"
-        )
-        node.kill(signal.SIGTERM)
-        cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
-        expect(0, "", *at(node), "--ca", cluster.keys.ca_file, *own, "put", "app/a", "granite")
-        # With a client certificate, --secret-file supplies only the CA and not the root token.
-        expect(1, "may not write", *at(node), *root, *own, "put", "other", "1")
-        both = write(os.path.join(scratch, "both.pem"), read(app.key_file) + read(app.file))
-        expect(
-            0,
-            "granite",
-            *at(node),
-            "get",
-            "app/a",
-            env={
-                "TRILITH_CA": cluster.keys.ca_file,
-                "TRILITH_CLIENT_CERT": both,
-                "TRILITH_CLIENT_KEY": both,
-            },
-        )
-        for code, message, certificate, key in (
-            (1, "no certificate token has the name", unknown.file, unknown.key_file),
-            (2, "does not match", app.file, unknown.key_file),
-            (2, "unencrypted PEM key", app.file, app.file),
-            (2, "must have PEM certificates", app.key_file, app.key_file),
-            (2, "No such file", app.file, "/nowhere"),
-            (2, "not its content", app.file, read(app.key_file)),
-        ):
-            expect(
-                code,
-                message,
-                *at(node),
-                *root,
-                "--client-cert",
-                certificate,
-                f"--client-key={key}",
-                "get",
-                "app/a",
-            )
-        for half in (own[:2], own[2:]):
-            expect(2, "must be given together", *at(node), *root, *half, "get", "app/a")
+def test_commands_authenticate_with_a_client_certificate(new_cluster, tmp_path):
+    ca = Certificate(tmp_path, "ca")
+    app, unknown = Certificate(tmp_path, "app", ca), Certificate(tmp_path, "unknown", ca)
+    cluster = new_cluster(1, secured=True)
+    node, root = cluster.nodes[0], ("--secret-file", cluster.keys.secret_file)
+    own = ("--client-cert", app.file, "--client-key", app.key_file)
+    expect(0, "", *at(node), *root, "token", "add", "app", "--certificate", "--write", "app/")
+    expect(1, "needs TLS, and --tls-client-ca on the node", *at(node), *root, *own, "get", "app/a")
+    node.kill(signal.SIGTERM)
+    cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
+    expect(0, "", *at(node), "--ca", cluster.keys.ca_file, *own, "put", "app/a", "granite")
+    # With a client certificate, --secret-file supplies only the CA and not the root token.
+    expect(1, "may not write", *at(node), *root, *own, "put", "other", "1")
+    both = write(os.path.join(tmp_path, "both.pem"), read(app.key_file) + read(app.file))
+    env = {
+        "TRILITH_CA": cluster.keys.ca_file,
+        "TRILITH_CLIENT_CERT": both,
+        "TRILITH_CLIENT_KEY": both,
+    }
+    expect(0, "granite", *at(node), "get", "app/a", env=env)
+    for code, message, certificate, key in (
+        (1, "no certificate token has the name", unknown.file, unknown.key_file),
+        (2, "does not match", app.file, unknown.key_file),
+        (2, "unencrypted PEM key", app.file, app.file),
+        (2, "must have PEM certificates", app.key_file, app.key_file),
+        (2, "No such file", app.file, "/nowhere"),
+        (2, "not its content", app.file, read(app.key_file)),
+    ):
+        wrong = ("--client-cert", certificate, f"--client-key={key}")
+        expect(code, message, *at(node), *root, *wrong, "get", "app/a")
+    for half in (own[:2], own[2:]):
+        expect(2, "must be given together", *at(node), *root, *half, "get", "app/a")
 
 
-def test_company_algorithms(scratch):
-    """Tests certificates from an intermediate CA with each common key and signature algorithm, for both the node and
-    its clients."""
+def test_common_certificate_algorithms_work(new_cluster, tmp_path):
+    """Tests certificates from an intermediate CA with each common key and signature algorithm, for
+    both the node and its clients."""
     pss = ("-sigopt", "rsa_padding_mode:pss")
-    root, chains = Certificate(scratch, "root", kind=curve("P-384")), []
+    root, chains = Certificate(tmp_path, "root", kind=curve("P-384")), []
     for kind, *signings in (
         (("rsa:2048",), ("-sha256",), ("-sha384", *pss), ("-sha512",)),
         (("rsa-pss:2048",), ("-sha512",)),
@@ -765,67 +629,48 @@ def test_company_algorithms(scratch):
         (("ed25519",), ()),
     ):
         issuer = Certificate(
-            scratch, "issuer", root, kind=kind, extensions=["basicConstraints=critical,CA:TRUE"]
+            tmp_path, "issuer", root, kind=kind, extensions=["basicConstraints=critical,CA:TRUE"]
         )
         for signing in signings:
-            leaf = Certificate(scratch, "app", issuer, kind=kind, signing=signing)
+            leaf = Certificate(tmp_path, "app", issuer, kind=kind, signing=signing)
             chains.append(
                 ((kind, signing), read(leaf.key_file) + read(leaf.file) + read(issuer.file))
             )
-    path = write(os.path.join(scratch, "chain.pem"), chains[-1][1])
+    path = write(os.path.join(tmp_path, "chain.pem"), chains[-1][1])
     own = ("--ca", root.file, "--client-cert", path, "--client-key", path)
     old = write(
-        os.path.join(scratch, "old.cnf"),
+        os.path.join(tmp_path, "old.cnf"),
         "openssl_conf = a\n[a]\nssl_conf = b\n[b]\nsystem_default = c\n[c]\n"
         "MaxProtocol = TLSv1.2\n",
     )
-    with Cluster(1, secured=True, start=False) as cluster:
-        node, cluster.tls = cluster.nodes[0], trusting(root.file)
-        cluster.wait_ready(
-            [node.start(["--tls-cert", path, "--tls-key", path, "--tls-client-ca", root.file])]
-        )
-        assert (
-            node.request(
-                "POST", "/v1/tokens", b'{"name": "app", "write": [""], "certificate": true}'
-            ).status
-            == 201
-        )
-        for name, text in chains:
-            since = len(node.log_text())
-            write(path, text)
-            node.process.send_signal(signal.SIGHUP)
-            wait_logged(node, "event=credentials_loaded", since)
-            for version, env in (
-                (ssl.TLSVersion.TLSv1_2, {"OPENSSL_CONF": old}),
-                (ssl.TLSVersion.TLSv1_3, {}),
-            ):
-                context = trusting(root.file)
-                context.maximum_version = version
-                context.load_cert_chain(path)
-                assert ask(node, {}, "GET", "/v1/status", tls=context).status == 200, (
-                    name,
-                    version,
-                )
-                expect(0, "", *at(node), *own, "put", "a", "1", env=env)
-                expect(
-                    0,
-                    '"ok":1,',
-                    "-t",
-                    node.address,
-                    *own,
-                    "--fill",
-                    "--keys",
-                    "1",
-                    "--connections",
-                    "1",
-                    name="trilith-bench",
-                    env=env,
-                )
+    cluster = new_cluster(1, secured=True, start=False)
+    node, cluster.tls = cluster.nodes[0], trusting(root.file)
+    cluster.wait_ready(
+        [node.start(["--tls-cert", path, "--tls-key", path, "--tls-client-ca", root.file])]
+    )
+    token = b'{"name": "app", "write": [""], "certificate": true}'
+    assert node.request("POST", "/v1/tokens", token).status == 201
+    for name, text in chains:
+        since = len(node.log_text())
+        write(path, text)
+        node.process.send_signal(signal.SIGHUP)
+        wait_logged(node, "event=credentials_loaded", since)
+        for version, env in (
+            (ssl.TLSVersion.TLSv1_2, {"OPENSSL_CONF": old}),
+            (ssl.TLSVersion.TLSv1_3, {}),
+        ):
+            context = trusting(root.file)
+            context.maximum_version = version
+            context.load_cert_chain(path)
+            assert ask(node, {}, "GET", "/v1/status", tls=context).status == 200, (name, version)
+            expect(0, "", *at(node), *own, "put", "a", "1", env=env)
+            fill = ("--fill", "--keys", "1", "--connections", "1")
+            expect(0, '"ok":1,', "-t", node.address, *own, *fill, name="trilith-bench", env=env)
 
 
-def test_outdated_connections(_):
-    """Checks that `trilith status` reports connections that use an old secret. The node is a fake, because real nodes
-    replace such connections too quickly."""
+def test_status_shows_outdated_connections():
+    """Checks that `trilith status` reports connections that use an old secret. The node is a fake,
+    because real nodes replace such connections too quickly."""
 
     def respond(node, _, path, __):
         member = {"address": node.address, "store_id": "1"}
@@ -842,18 +687,14 @@ def test_outdated_connections(_):
         )
 
     node = Fake(respond)
-    expect(
-        5,
-        f"Secrets of {node.address}: uses aaaaaaaa, accepts aaaaaaaa, 2 outdated connections.",
-        *at(node),
-        "status",
-    )
+    secrets = "uses aaaaaaaa, accepts aaaaaaaa, 2 outdated connections."
+    expect(5, f"Secrets of {node.address}: {secrets}", *at(node), "status")
     node.close()
 
 
-def test_restore(scratch):
-    old, new = Keys(scratch), Keys(scratch)
-    early, late = os.path.join(scratch, "early"), os.path.join(scratch, "late")
+def test_a_restore_includes_the_tokens(tmp_path):
+    old, new = Keys(), Keys()
+    early, late = os.path.join(tmp_path, "early"), os.path.join(tmp_path, "late")
     with Cluster(1, old.root) as cluster:
         (node,) = cluster.nodes
         old.add(node, "gone", "--admin")
@@ -863,9 +704,7 @@ def test_restore(scratch):
             0, "", *at(node), *old.root, "token", "rotate", "shop", "--overlap", "1h"
         ).strip()
         table = expect(0, "An earlier text of shop", *at(node), *old.root, "token", "list")
-        tokens = json.loads(expect(0, "", *at(node), *old.root, "-o", "json", "token", "list"))[
-            "tokens"
-        ]
+        tokens = json_of(*at(node), *old.root, "token", "list")["tokens"]
         expect(0, "Saved 1 key", *at(node), *old.root, "backup", early)
         expect(0, "", *at(node), *old.root, "token", "remove", "gone")
         clash = old.add(node, "ops@a:1", "--admin")
@@ -875,53 +714,37 @@ def test_restore(scratch):
     assert expect(0, "is intact", "verify", early).endswith(
         "A restore would store these tokens:\n" + table
     )
-    assert json.loads(expect(0, "", "-o", "json", "verify", early))["tokens"] == tokens
+    assert json_of("verify", early)["tokens"] == tokens
     with Cluster(1, new.root) as cluster:
         (node,) = cluster.nodes
         own = new.add(node, "ops@a:1", "--admin")
         output = expect(0, "since the backup:\nNAME", *at(node), *own, "restore", early, late)
-        assert re.findall(r"^(\S+) +bearer .*Z  (.*)", output, re.MULTILINE) == [
-            ("shop", 'write "shop/"')
-        ], output
-        assert (
-            json.loads(expect(0, "", *at(node), *own, "-o", "json", "token", "list"))["tokens"][1]
-            == tokens[1]
-        )
-        expect(
-            0,
-            "granite",
-            *at(node),
-            "--token-file",
-            write(early + ".token", newer),
-            "--ca",
-            new.ca,
-            "get",
-            "shop/a",
-        )
+        restored = re.findall(r"^(\S+) +bearer .*Z  (.*)", output, re.MULTILINE)
+        assert restored == [("shop", 'write "shop/"')], output
+        assert json_of(*at(node), *own, "token", "list")["tokens"][1] == tokens[1]
+        rotated = ("--token-file", write(early + ".token", newer))
+        expect(0, "granite", *at(node), *rotated, "--ca", new.ca, "get", "shop/a")
         assert "own tokens of these names: ops@a:1\n" in output, output
         expect(0, "granite", *at(node), *shop, "--ca", new.ca, "get", "shop/a")
         expect(1, "may not write", *at(node), *shop, "--ca", new.ca, "put", "other", "1")
         expect(1, "the token is unknown", *at(node), *clash, "--ca", new.ca, "get", "shop/a")
     for options in (new.root, ()):
-        with Cluster(1, options) as cluster, subprocess.Popen(
-            ["cat", early], stdout=subprocess.PIPE
-        ) as pipe:
+        with (
+            Cluster(1, options) as cluster,
+            subprocess.Popen(["cat", early], stdout=subprocess.PIPE) as pipe,
+        ):
             done = run(
                 *at(*cluster.nodes), *options, "-o", "json", "restore", "-", stdin=pipe.stdout
             )
-            assert done.returncode == 0 and ("tokens are not enforced" in done.stderr) == (
-                not options
-            ), done
+            assert done.returncode == 0, done
+            assert ("tokens are not enforced" in done.stderr) == (not options), done
             summary = json.loads(done.stdout)
-            assert (summary["tokens_restored"], summary["tokens_kept"]) == (
-                ["gone", "shop"],
-                [],
-            ), summary
-            assert summary["tokens"] == tokens, summary
+            assert (summary["tokens_restored"], summary["tokens_kept"]) == (["gone", "shop"], [])
+            assert summary["tokens"] == tokens
 
 
-def test_restore_without_group_0(scratch):
-    partial = os.path.join(scratch, "partial")
+def test_a_restore_without_group_0_reports_the_missing_tokens(new_cluster, tmp_path):
+    partial = os.path.join(tmp_path, "partial")
     with Cluster(1) as cluster:
         (node,) = cluster.nodes
         assert node.put("k", "v").status == 201
@@ -929,19 +752,13 @@ def test_restore_without_group_0(scratch):
         (table,) = glob.glob(os.path.join(glob.escape(node.dir), "kv.0.*", "data.mdb"))
         write(table, "damaged" * 10000)
         expect(1, "group 0 is left out", "backup", "--dir", node.dir, partial)
-    with Cluster(1) as cluster:
-        expect(
-            0,
-            "No tokens were restored, because no backup contains group 0.",
-            *at(*cluster.nodes),
-            "restore",
-            "--allow-missing",
-            partial,
-        )
+    cluster = new_cluster(1)
+    message = "No tokens were restored, because no backup contains group 0."
+    expect(0, message, *at(*cluster.nodes), "restore", "--allow-missing", partial)
 
 
-def test_demo(scratch):
-    parent = os.path.join(scratch, "it's a $place")
+def test_the_secure_demo_prints_commands_that_work(tmp_path):
+    parent = os.path.join(tmp_path, "it's a $place")
     os.mkdir(parent)
     environment = {**os.environ, "TMPDIR": parent, "TRILITH_TOKEN_FILE": "/nowhere"}
     with subprocess.Popen(
@@ -958,18 +775,15 @@ def test_demo(scratch):
                 line = demo.stderr.readline()
                 assert line, greeting
                 greeting += line
-            assert (
-                not re.search("[0-9a-f]{64}", greeting) and "Dashboard: https://" in greeting
-            ), greeting
+            assert not re.search("[0-9a-f]{64}", greeting), greeting
+            assert "Dashboard: https://" in greeting, greeting
             commands = greeting.split("For another terminal:")[1].split("In this shell")[0]
             output = subprocess.run(
                 ["sh", "-ec", commands], capture_output=True, text=True, timeout=PATIENCE_S
             )
-            assert (
-                output.returncode == 0
-                and "granite" in output.stdout
-                and "Secrets of" in output.stdout
-            ), output
+            assert output.returncode == 0, output
+            assert "granite" in output.stdout, output
+            assert "Secrets of" in output.stdout, output
             expect(
                 1, "only over TLS", "-e", re.search(r"https://(\S+)", greeting)[1], "get", "stone"
             )
@@ -982,11 +796,15 @@ def test_demo(scratch):
     assert os.listdir(parent) == []
 
 
-def test_watch_under_one_name(_):
-    check_follower([program("trilith"), "watch", "--prefix", "services/"])
+def test_a_watch_tries_each_address_of_a_name():
+    check_addresses([program("trilith"), "watch", "--prefix", "services/"])
 
 
-def test_bench_with_new_credentials(_):
+def test_a_watch_adopts_new_credentials():
+    check_rotation([program("trilith"), "watch", "--prefix", "services/"])
+
+
+def test_a_benchmark_adopts_new_credentials():
     def wait_for_writes():
         def revision():
             time.sleep(0.1)
@@ -995,18 +813,8 @@ def test_bench_with_new_credentials(_):
         before = revision()
         cluster.wait_for(lambda: revision() > before + 20, "writes of the benchmark")
 
-    command = [
-        program("trilith"),
-        "bench",
-        "--mode",
-        "put",
-        "--seconds",
-        "600",
-        "--keys",
-        "2",
-        "--connections",
-        "1",
-    ]
+    command = [program("trilith"), "bench", "--mode", "put", "--seconds", "600"]
+    command += ["--keys", "2", "--connections", "1"]
     with NamedCluster(1) as cluster:
         node = cluster.nodes[0]
         bench = cluster.start_client(command)
@@ -1023,39 +831,3 @@ def test_bench_with_new_credentials(_):
         wait_for_writes()
         cluster.administer("token", "remove", "app")
         assert bench.process.wait(PATIENCE_S) == 1
-
-
-def main():
-    tests = {
-        name.removeprefix("test_"): test
-        for name, test in globals().items()
-        if name.startswith("test_")
-    }
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", choices=tests, help="run only this test")
-    only = parser.parse_args().only
-    enter()
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    for name in (
-        "TRILITH_TOKEN_FILE",
-        "TRILITH_CA",
-        "TRILITH_SECRET_FILE",
-        "TRILITH_CLIENT_CERT",
-        "TRILITH_CLIENT_KEY",
-    ):
-        os.environ.pop(name, None)
-
-    def run_test(name):
-        begin = time.monotonic()
-        with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as scratch:
-            tests[name](scratch)
-        print(f"{name}: ok in {time.monotonic() - begin:.1f} s", flush=True)
-
-    with ThreadPoolExecutor(
-        2
-    ) as pool:  # The cases run concurrently, because they mostly wait for nodes.
-        list(pool.map(run_test, [only] if only else tests))
-
-
-if __name__ == "__main__":
-    main()

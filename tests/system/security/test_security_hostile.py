@@ -1,7 +1,5 @@
-"""Attacks a secured cluster with peers that lack the secret, with fake members, and with abuse of TLS at both ports.
-
-security_hostile.py [CASE...]
-"""
+"""Attacks a secured cluster with peers that lack the secret, with fake members, and with abuse of
+TLS at both ports."""
 
 import contextlib
 import ctypes
@@ -16,7 +14,9 @@ import struct
 import subprocess
 import time
 
-from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
+import pytest
+
+from lib.cluster import ROOT, Keys, Node, free_ports, trusting, wait_for
 from lib.limits import at_most
 from lib.load import Load
 from lib.secured import (
@@ -38,12 +38,13 @@ from lib.secured import (
     read_response,
     read_to_end,
     replace,
-    run,
     stop,
     wait_live,
     wait_logged,
     wait_metric,
 )
+
+pytestmark = [pytest.mark.needs("openssl"), pytest.mark.slow]
 
 PEER_PORT_OFFSET = 10000
 FRAME_MAGIC = b"TRL1"
@@ -54,12 +55,18 @@ OTHER_REFUSALS = 'trilith_peer_connections_refused_total{reason="other"}'
 REFUSED_FOR_SECRET = "event=peer_connection_refused .*reason=secret"
 
 
+@pytest.fixture(autouse=True)
+def many_open_files():
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
 def example_frames():
     """Returns the example frames in src/wire/FORMAT.md by name. They have valid checksums."""
-    frames = {}
-    for name, lines in re.findall(
-        r"^example: (\w+)\n(.*?)^```", read(os.path.join(ROOT, "src/wire/FORMAT.md")), re.M | re.S
-    ):
+    frames, text = {}, read(os.path.join(ROOT, "src/wire/FORMAT.md"))
+    for name, lines in re.findall(r"^example: (\w+)\n(.*?)^```", text, re.M | re.S):
         data = bytes.fromhex(re.sub("#.*", "", lines))
         if data.startswith(FRAME_MAGIC):
             frames[name] = data
@@ -74,7 +81,8 @@ def client_hello():
 
 
 def reply_to(node, data, port=None):
-    """Sends the bytes without TLS, and returns all that arrives until the node closes the connection."""
+    """Sends the bytes without TLS, and returns all that arrives until the node closes the
+    connection."""
     with connect(node, port=port) as sock:
         with contextlib.suppress(ConnectionError):
             sock.sendall(data)
@@ -82,39 +90,26 @@ def reply_to(node, data, port=None):
 
 
 def reply_with_key(node, identity, key, data):
-    """Sends the bytes to the peer port over TLS with this pre-shared key, and returns the plaintext of the reply."""
-    return subprocess.run(
-        [
-            "openssl",
-            "s_client",
-            "-quiet",
-            "-connect",
-            f"{node.host}:{node.port + PEER_PORT_OFFSET}",
-            "-tls1_3",
-            "-psk_identity",
-            identity,
-            "-psk",
-            key,
-        ],
-        input=data,
-        capture_output=True,
-        timeout=TIMEOUT,
-    ).stdout
+    """Sends the bytes to the peer port over TLS with this pre-shared key, and returns the plaintext
+    of the reply."""
+    command = ["openssl", "s_client", "-quiet", "-tls1_3", "-psk_identity", identity, "-psk", key]
+    command += ["-connect", f"{node.host}:{node.port + PEER_PORT_OFFSET}"]
+    return subprocess.run(command, input=data, capture_output=True, timeout=TIMEOUT).stdout
 
 
 # ---- peers that lack the secret ----
 
 
-def check_hand_made(node, other):
-    """Checks that the peer port ignores valid frames from a sender without the secret, but replies to a sender that has
-    it."""
+def check_forged_frames(node, other):
+    """Checks that the peer port ignores valid frames from a sender without the secret, but replies
+    to a sender that has it."""
     keys, frames, port = node.cluster.keys, example_frames(), node.port + PEER_PORT_OFFSET
     hello = frames["hello"]
     assert len(frames) > 5
 
     def is_counted(attack):
-        """Calls a function that connects with a wrong secret, and returns whether the node counted a refusal. On a busy
-        machine the handshake may time out instead."""
+        """Calls a function that connects with a wrong secret, and returns whether the node counted
+        a refusal. On a busy machine the handshake may time out instead."""
         before = node.metrics()[SECRET_REFUSALS]
         assert FRAME_MAGIC not in attack()
         return node.metrics()[SECRET_REFUSALS] > before
@@ -131,14 +126,11 @@ def check_hand_made(node, other):
     ]
     for number, attack in enumerate(attacks):
         wait_for(lambda: is_counted(attack), 20, f"attack {number} to be counted", node)
-    wait_for(
-        lambda: reply_with_key(node, keys.id, keys.derive("peer key"), hello).startswith(
-            FRAME_MAGIC
-        ),
-        20,
-        "a reply with the right key",
-        node,
-    )
+
+    def replies():
+        return reply_with_key(node, keys.id, keys.derive("peer key"), hello).startswith(FRAME_MAGIC)
+
+    wait_for(replies, 20, "a reply with the right key", node)
 
 
 def make_stranger(node, keys):
@@ -163,75 +155,71 @@ def end_stranger(node):
     node.env, node.wrapper = {}, []
 
 
-def strangers_at_formation():
-    """Checks that two nodes form no cluster if either of them lacks the correct secret."""
-    with Cluster(2, secured=True, start=False) as cluster:
-        other = Keys(os.path.join(cluster.dir, "other"))
-        for node, stranger in (cluster.nodes, cluster.nodes[::-1]):
-            wait_live(node.start())
-            check_hand_made(node, other)
-            for keys in (None, other):
-                wait_live(make_stranger(stranger, keys).start())
-                wait_logged(stranger, REFUSED_FOR_SECRET)
-                wait_refusals(node)
-                end_stranger(stranger)
-            end_stranger(node)
-        cluster.wait_ready([node.start() for node in cluster.nodes])
-        stop(*cluster.nodes)
-
-
-def strangers_at_a_running_cluster():
-    """Checks that a node without the secret can neither join a cluster nor replace a member, even with that member's
-    data directory."""
-    with Cluster(3, secured=True) as cluster:
-        other = Keys(os.path.join(cluster.dir, "other"))
-        first, _, third = cluster.nodes
-        members = first.members()
-        check_hand_made(first, other)
+def test_no_cluster_forms_with_a_node_that_lacks_the_secret(new_cluster):
+    cluster = new_cluster(2, secured=True, start=False)
+    other = Keys(os.path.join(cluster.dir, "other"))
+    for node, stranger in (cluster.nodes, cluster.nodes[::-1]):
+        wait_live(node.start())
+        check_forged_frames(node, other)
         for keys in (None, other):
-            stranger = cluster.add(first)
-            cluster.drop(stranger)
-            make_stranger(stranger, keys).start()
-            wait_refusals(first)
+            wait_live(make_stranger(stranger, keys).start())
+            wait_logged(stranger, REFUSED_FOR_SECRET)
+            wait_refusals(node)
             end_stranger(stranger)
+        end_stranger(node)
+    cluster.wait_ready([node.start() for node in cluster.nodes])
+    stop(*cluster.nodes)
 
-        def refusals():
-            """Counts the peer connections that were refused for a wrong secret. All nodes' logs are searched, because
-            either side of a connection may refuse it."""
-            return sum(
-                len(re.findall(REFUSED_FOR_SECRET, node.log_text())) for node in cluster.nodes
-            )
 
+def test_a_node_without_the_secret_cannot_become_a_member(new_cluster):
+    """Checks that a node without the secret can neither join a cluster nor replace a member, even
+    with that member's data directory."""
+    cluster = new_cluster(3, secured=True)
+    other = Keys(os.path.join(cluster.dir, "other"))
+    first, _, third = cluster.nodes
+    members = first.members()
+    check_forged_frames(first, other)
+    for keys in (None, other):
+        stranger = cluster.add(first)
+        cluster.drop(stranger)
+        make_stranger(stranger, keys).start()
+        wait_refusals(first)
+        end_stranger(stranger)
+
+    def refusals():
+        """Counts the peer connections that were refused for a wrong secret. All nodes' logs are
+        searched, because either side of a connection may refuse it."""
+        return sum(len(re.findall(REFUSED_FOR_SECRET, node.log_text())) for node in cluster.nodes)
+
+    stop(third)
+    os.remove(os.path.join(third.dir, "secured"))
+    wait_for(
+        lambda: first.put("later", b"not for strangers").status in (200, 201), 30, "a write", first
+    )
+    for keys in (None, other):
+        before = refusals()
+        wait_live(make_stranger(third, keys).start())
+        wait_for(lambda: refusals() >= before + 3, 20, "refusals", third)
         stop(third)
-        os.remove(os.path.join(third.dir, "secured"))
-        wait_for(
-            lambda: first.put("later", b"not for strangers").status in (200, 201),
-            30,
-            "a write",
-            first,
-        )
-        for keys in (None, other):
-            before = refusals()
-            wait_live(make_stranger(third, keys).start())
-            wait_for(lambda: refusals() >= before + 3, 20, "refusals", third)
-            stop(third)
-            with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
-                assert b"not for strangers" not in file.read(64 * MIB)
-        third.env = {}
-        cluster.wait_ready([third.start()])
-        cluster.wait_equal()
         with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
-            assert b"not for strangers" in file.read(64 * MIB)
-        assert first.members() == members
-        stop(*cluster.nodes)
+            assert b"not for strangers" not in file.read(64 * MIB)
+    third.env = {}
+    cluster.wait_ready([third.start()])
+    cluster.wait_equal()
+    with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
+        assert b"not for strangers" in file.read(64 * MIB)
+    assert first.members() == members
+    stop(*cluster.nodes)
 
 
 # ---- servers that pretend to be members ----
 
 
 def issue_as_cluster(cluster):
-    """Returns a certificate for 127.0.0.1 that the cluster's own CA has signed, like that of a node's HTTP port."""
-    order = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551  # the order of the elliptic curve P-256
+    """Returns a certificate for 127.0.0.1 that the cluster's own CA has signed, like that of a
+    node's HTTP port."""
+    # This is the order of the elliptic curve P-256.
+    order = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
     scalar = (int(cluster.keys.derive("ca"), 16) % order).to_bytes(32, "big")
     # The private key is encoded in DER as RFC 5915 specifies.
     key = bytes.fromhex("30310201010420") + scalar + bytes.fromhex("a00a06082a8648ce3d030107")
@@ -243,7 +231,8 @@ def issue_as_cluster(cluster):
 
 
 def receive_as_impostor(listener, context):
-    """Accepts a connection as a fake member, and returns all plaintext that the connecting node sends."""
+    """Accepts a connection as a fake member, and returns all plaintext that the connecting node
+    sends."""
     sock, _ = listener.accept()
     sock.settimeout(TIMEOUT)
     with sock, contextlib.suppress(ssl.SSLError, ConnectionError):
@@ -255,54 +244,53 @@ def receive_as_impostor(listener, context):
     return b""
 
 
-def impostors():
-    """Checks that a bootstrapping or joining node sends no data to a server without the secret, even if SSL_CERT_FILE
-    trusts that server."""
-    with Cluster(2, secured=True, start=False) as cluster:
-        node, absent = cluster.nodes
-        cluster.env["SSL_CERT_FILE"] = cluster.keys.ca_file
-        contexts = [None]
-        own = issue_as_cluster(cluster)
-        for certificate, version in (
-            (Certificate(cluster.dir, "any"), ssl.TLSVersion.TLSv1_3),
-            (own, ssl.TLSVersion.TLSv1_3),
-            (own, ssl.TLSVersion.TLSv1_2),
-        ):
-            contexts.append(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
-            contexts[-1].load_cert_chain(certificate.file, certificate.key_file)
-            contexts[-1].maximum_version = version
-        for node.join in (None, absent):
-            with socket.create_server((absent.host, absent.port + PEER_PORT_OFFSET)) as listener:
-                listener.settimeout(TIMEOUT)
-                wait_live(node.start())
-                for context in contexts:
+def test_a_fake_member_receives_no_data(new_cluster):
+    """Checks that a bootstrapping or joining node sends no data to a server without the secret,
+    even if SSL_CERT_FILE trusts that server."""
+    cluster = new_cluster(2, secured=True, start=False)
+    node, absent = cluster.nodes
+    cluster.env["SSL_CERT_FILE"] = cluster.keys.ca_file
+    contexts = [None]
+    own = issue_as_cluster(cluster)
+    for certificate, version in (
+        (Certificate(cluster.dir, "any"), ssl.TLSVersion.TLSv1_3),
+        (own, ssl.TLSVersion.TLSv1_3),
+        (own, ssl.TLSVersion.TLSv1_2),
+    ):
+        contexts.append(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+        contexts[-1].load_cert_chain(certificate.file, certificate.key_file)
+        contexts[-1].maximum_version = version
+    for node.join in (None, absent):
+        with socket.create_server((absent.host, absent.port + PEER_PORT_OFFSET)) as listener:
+            listener.settimeout(TIMEOUT)
+            wait_live(node.start())
+            for context in contexts:
 
-                    def is_refused():
-                        received = receive_as_impostor(listener, context)
-                        assert FRAME_MAGIC not in received and (
-                            context is None or not received
-                        ), received
-                        return node.metrics()[SECRET_REFUSALS] > before
+                def is_refused():
+                    received = receive_as_impostor(listener, context)
+                    assert FRAME_MAGIC not in received
+                    assert context is None or not received
+                    return node.metrics()[SECRET_REFUSALS] > before
 
-                    before = node.metrics()[SECRET_REFUSALS]
-                    wait_for(is_refused, 20, "the impostor to be refused", node)
-            wait_logged(node, REFUSED_FOR_SECRET)
-            end_stranger(node)
-
-
-def http_port_as_impostor():
-    """Checks that a node does not accept another node's HTTP port as a peer port, although both nodes have the same
-    secret."""
-    with Cluster(1, secured=True) as cluster:
-        server = cluster.nodes[0]
-        node = cluster.add(server)
-        node.join = Node(cluster, free_ports(1)[0])
-        node.join.address += f"/{server.port}"
-        wait_live(node.start())
-        wait_refusals(node)
-        wait_metric(server, handshakes("failed"), 3)
-        assert server.metrics()[denied("tls_required")] == 0
+                before = node.metrics()[SECRET_REFUSALS]
+                wait_for(is_refused, 20, "the impostor to be refused", node)
+        wait_logged(node, REFUSED_FOR_SECRET)
         end_stranger(node)
+
+
+def test_an_http_port_is_not_accepted_as_a_peer(new_cluster):
+    """Checks that a node does not accept another node's HTTP port as a peer port, although both
+    nodes have the same secret."""
+    cluster = new_cluster(1, secured=True)
+    server = cluster.nodes[0]
+    node = cluster.add(server)
+    node.join = Node(cluster, free_ports(1)[0])
+    node.join.address += f"/{server.port}"
+    wait_live(node.start())
+    wait_refusals(node)
+    wait_metric(server, handshakes("failed"), 3)
+    assert server.metrics()[denied("tls_required")] == 0
+    end_stranger(node)
 
 
 # ---- stalled and invalid TLS handshakes ----
@@ -317,10 +305,11 @@ def closed_ones(sockets):
     return [sock for sock in sockets if sock.fileno() in closed]
 
 
-def stalls():
-    """Checks that a TLS handshake times out even if bytes keep arriving, while an idle established connection stays
-    open."""
-    with Cluster(1, secured=True) as cluster, contextlib.ExitStack() as stack:
+def test_stalled_handshakes_time_out(new_cluster):
+    """Checks that a TLS handshake times out even if bytes keep arriving, while an idle established
+    connection stays open."""
+    cluster = new_cluster(1, secured=True)
+    with contextlib.ExitStack() as stack:
         node, hello = cluster.nodes[0], client_hello()
         idle = stack.enter_context(Session(node, cluster.tls, cluster.headers))
         sockets = []
@@ -342,13 +331,14 @@ def stalls():
 
         wait_for(are_closed, 20, "the stalled handshakes to be closed", node)
         metrics = node.metrics()
-        assert (metrics[handshakes("timeout")], metrics[OTHER_REFUSALS]) == (4, 4), metrics
+        assert (metrics[handshakes("timeout")], metrics[OTHER_REFUSALS]) == (4, 4)
         expect(idle.request("GET", "/v1/status"), 200)
         stop(node)
 
 
 def flood(node, port, data, count, is_enough):
-    """Opens connections from the attacker's address until is_enough(), and keeps the newest `count` open."""
+    """Opens connections from the attacker's address until is_enough(), and keeps the newest `count`
+    open."""
     sockets = []
     try:
 
@@ -367,202 +357,190 @@ def flood(node, port, data, count, is_enough):
             sock.close()
 
 
-def floods():
-    """Checks that a flood of TLS handshakes evicts the attacker's own connections, and not an older handshake from
-    another address."""
-    with Cluster(3, ["--client-memory", "32MiB"], secured=True) as cluster:
-        node, hello = cluster.leader(), client_hello()
-        # A large ClientHello whose last bytes are missing.
-        large_hello = b"\x16\x03\x01\x3f\xff\x01\x00\x3f\xfb" + bytes(15000)
-        elections = elections_of(cluster.nodes)
-        with Load(cluster, clients=1) as load:
+def test_floods_of_handshakes_evict_only_the_attacker(new_cluster):
+    """Checks that a flood of TLS handshakes evicts the attacker's own connections, and not an older
+    handshake from another address."""
+    cluster = new_cluster(3, ["--client-memory", "32MiB"], secured=True)
+    node, hello = cluster.leader(), client_hello()
+    # A large ClientHello whose last bytes are missing.
+    large_hello = b"\x16\x03\x01\x3f\xff\x01\x00\x3f\xfb" + bytes(15000)
+    elections = elections_of(cluster.nodes)
+    with Load(cluster, clients=1) as load:
 
-            def outlasts_flood():
-                """Checks that a pending TLS handshake survives a flood of handshakes from another address. Returns
-                False if it timed out on a busy machine."""
-                before = node.metrics()
-                with connect(node) as older, contextlib.ExitStack() as stack:
-                    older.sendall(hello[:1])
-                    for _ in range(1000):
-                        with contextlib.suppress(ConnectionError):
-                            stack.enter_context(connect(node, source=ATTACKER)).sendall(large_hello)
-                    wait_metric(node, handshakes("evicted"), before[handshakes("evicted")] + 100)
-                    is_open = not closed_ones([older])
-                assert (
-                    is_open or node.metrics()[handshakes("timeout")] > before[handshakes("timeout")]
-                )
-                return is_open
+        def outlasts_flood():
+            """Checks that a pending TLS handshake survives a flood of handshakes from another
+            address. Returns False if it timed out on a busy machine."""
+            before = node.metrics()
+            with connect(node) as older, contextlib.ExitStack() as stack:
+                older.sendall(hello[:1])
+                for _ in range(1000):
+                    with contextlib.suppress(ConnectionError):
+                        stack.enter_context(connect(node, source=ATTACKER)).sendall(large_hello)
+                wait_metric(node, handshakes("evicted"), before[handshakes("evicted")] + 100)
+                is_open = not closed_ones([older])
+            assert is_open or node.metrics()[handshakes("timeout")] > before[handshakes("timeout")]
+            return is_open
 
-            wait_for(outlasts_flood, 30, "a handshake to outlast a flood", node)
-            for data in (hello[:-1], hello):
-                metric = SECRET_REFUSALS if data == hello else OTHER_REFUSALS
-                flood(
-                    node,
-                    node.port + PEER_PORT_OFFSET,
-                    data,
-                    3 * STRANGERS_MAX,
-                    lambda: node.metrics()[metric] >= 4 * STRANGERS_MAX,
-                )
-            at_most(
-                "elections during floods of handshakes", elections_of(cluster.nodes) - elections, 0
-            )
-
-            # A restarted member must be able to connect while attackers occupy all handshake slots.
-            member = next(other for other in cluster.nodes if other is not node)
-            stop(member)
-            member.start()
-            since = len(node.log_text())
+        wait_for(outlasts_flood, 30, "a handshake to outlast a flood", node)
+        for data in (hello[:-1], hello):
+            metric = SECRET_REFUSALS if data == hello else OTHER_REFUSALS
             flood(
                 node,
                 node.port + PEER_PORT_OFFSET,
-                hello[:-1],
+                data,
                 3 * STRANGERS_MAX,
-                lambda: member.ready()
-                and re.search(f"from={ATTACKER} reason=too_many", node.log_text()[since:]),
+                lambda: node.metrics()[metric] >= 4 * STRANGERS_MAX,
             )
-        load.check()
-        assert load.acked > 0
-        stop(*cluster.nodes)
+        at_most("elections during floods of handshakes", elections_of(cluster.nodes) - elections, 0)
 
-
-def garbage():
-    with Cluster(1, secured=True) as cluster:
-        node, hello, chance = cluster.nodes[0], client_hello(), random.Random(1)
-        wrong = [
-            b"\x16" + chance.randbytes(200),
-            b"\x16\x03\x01\xff\xff" + bytes(200),
-            b"\x16" + head("GET", "/livez"),
-            b"\x16\x03\x01\x00\x04\x01\xff\xff\xff",
-            hello + hello,
-            hello + b"\x17\x03\x03\x00\x20" + bytes(32),
-            hello + head("GET", "/livez"),
-            b"\x16\x03\x01\x00\x00" * 1000,
-            hello + b"\x14\x03\x03\x00\x01\x01" * 1000,
-        ]
-        for data in wrong:
-            assert b"HTTP/1" not in reply_to(node, data)
-            assert FRAME_MAGIC not in reply_to(node, data, node.port + PEER_PORT_OFFSET)
-        assert node.metrics()[handshakes("failed")] == len(wrong)
-        for _ in range(200):
-            changed = bytearray(hello[: chance.randint(2, 2 * len(hello))])
-            changed[chance.randrange(1, len(changed))] ^= 1 << chance.randrange(8)
-            for port in (node.port, node.port + PEER_PORT_OFFSET):
-                with connect(node, port=port) as sock:
-                    sock.sendall(changed)
-        wait_metric(node, handshakes("failed"), len(wrong) + 200)
-
-        # After the handshake, invalid TLS records are written directly to the socket, sometimes in the middle of a
-        # request.
-        begun = head(
-            "PUT",
-            "/v1/kv/cut",
-            f"Authorization: Bearer {cluster.keys.root}",
-            "Content-Length: 100000",
-        ) + bytes(50000)
-        after = (
-            head("GET", "/livez"),
-            b"\x17\x03\x03\x00\x20" + bytes(32),
-            b"\x17\x03\x03\xff\xff" + bytes(9),
-            hello,
-        )
-        for data in after:
-            for plaintext in (head("GET", "/livez")[:9], begun):
-                with connect(node, cluster.tls) as tls, socket.socket(
-                    fileno=os.dup(tls.fileno())
-                ) as raw:
-                    raw.settimeout(TIMEOUT)
-                    tls.sendall(plaintext)
-                    raw.sendall(data)
-                    assert b"HTTP/1" not in read_to_end(raw)
-        assert node.metrics()[BAD_RECORDS] == 2 * len(after)
-        with Session(node, cluster.tls) as session:
-            session.sock.sendall(b"\0garbage\r\n\r\n")
-            expect(read_response(session.stream), 400)
-        expect(node.get("cut"), 404)
-        stop(node)
-
-
-def tls_to_an_open_node():
-    with Cluster(1) as cluster:
-        node = cluster.nodes[0]
-        assert reply_to(node, client_hello()).startswith(b"HTTP/1.1 400")
-        assert node.metrics()[handshakes("failed")] == 1
-        wait_for(
-            lambda: not reply_to(node, client_hello(), node.port + PEER_PORT_OFFSET)
-            and node.metrics()[SECRET_REFUSALS],
-            20,
-            "a refusal",
+        # A restarted member must be able to connect while attackers occupy all handshake slots.
+        member = next(other for other in cluster.nodes if other is not node)
+        stop(member)
+        member.start()
+        since = len(node.log_text())
+        flood(
             node,
+            node.port + PEER_PORT_OFFSET,
+            hello[:-1],
+            3 * STRANGERS_MAX,
+            lambda: member.ready()
+            and re.search(f"from={ATTACKER} reason=too_many", node.log_text()[since:]),
         )
-        stop(node)
+    load.check()
+    assert load.acked > 0
+    stop(*cluster.nodes)
+
+
+def test_invalid_tls_records_end_the_connection(new_cluster):
+    cluster = new_cluster(1, secured=True)
+    node, hello, chance = cluster.nodes[0], client_hello(), random.Random(1)
+    wrong = [
+        b"\x16" + chance.randbytes(200),
+        b"\x16\x03\x01\xff\xff" + bytes(200),
+        b"\x16" + head("GET", "/livez"),
+        b"\x16\x03\x01\x00\x04\x01\xff\xff\xff",
+        hello + hello,
+        hello + b"\x17\x03\x03\x00\x20" + bytes(32),
+        hello + head("GET", "/livez"),
+        b"\x16\x03\x01\x00\x00" * 1000,
+        hello + b"\x14\x03\x03\x00\x01\x01" * 1000,
+    ]
+    for data in wrong:
+        assert b"HTTP/1" not in reply_to(node, data)
+        assert FRAME_MAGIC not in reply_to(node, data, node.port + PEER_PORT_OFFSET)
+    assert node.metrics()[handshakes("failed")] == len(wrong)
+    for _ in range(200):
+        changed = bytearray(hello[: chance.randint(2, 2 * len(hello))])
+        changed[chance.randrange(1, len(changed))] ^= 1 << chance.randrange(8)
+        for port in (node.port, node.port + PEER_PORT_OFFSET):
+            with connect(node, port=port) as sock:
+                sock.sendall(changed)
+    wait_metric(node, handshakes("failed"), len(wrong) + 200)
+
+    # After the handshake, invalid TLS records are written directly to the socket, sometimes in the
+    # middle of a request.
+    root = f"Authorization: Bearer {cluster.keys.root}"
+    begun = head("PUT", "/v1/kv/cut", root, "Content-Length: 100000") + bytes(50000)
+    after = (
+        head("GET", "/livez"),
+        b"\x17\x03\x03\x00\x20" + bytes(32),
+        b"\x17\x03\x03\xff\xff" + bytes(9),
+        hello,
+    )
+    for data in after:
+        for plaintext in (head("GET", "/livez")[:9], begun):
+            with (
+                connect(node, cluster.tls) as tls,
+                socket.socket(fileno=os.dup(tls.fileno())) as raw,
+            ):
+                raw.settimeout(TIMEOUT)
+                tls.sendall(plaintext)
+                raw.sendall(data)
+                assert b"HTTP/1" not in read_to_end(raw)
+    assert node.metrics()[BAD_RECORDS] == 2 * len(after)
+    with Session(node, cluster.tls) as session:
+        session.sock.sendall(b"\0garbage\r\n\r\n")
+        expect(read_response(session.stream), 400)
+    expect(node.get("cut"), 404)
+    stop(node)
+
+
+def test_an_open_node_refuses_tls(new_cluster):
+    cluster = new_cluster(1)
+    node = cluster.nodes[0]
+    assert reply_to(node, client_hello()).startswith(b"HTTP/1.1 400")
+    assert node.metrics()[handshakes("failed")] == 1
+    wait_for(
+        lambda: not reply_to(node, client_hello(), node.port + PEER_PORT_OFFSET)
+        and node.metrics()[SECRET_REFUSALS],
+        20,
+        "a refusal",
+        node,
+    )
+    stop(node)
 
 
 # ---- TLS handshakes that cost much CPU time ----
 
 
-def expensive_handshakes():
-    """Checks that the node refuses TLS handshakes whose key exchange or client certificates would cost too much CPU
-    time."""
-    with Cluster(1, secured=True, start=False) as cluster:
-        node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
-        node.start(["--tls-client-ca", ca.file])
+def test_expensive_handshakes_are_refused(new_cluster):
+    """Checks that the node refuses TLS handshakes whose key exchange or client certificates would
+    cost too much CPU time."""
+    cluster = new_cluster(1, secured=True, start=False)
+    node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
+    node.start(["--tls-client-ca", ca.file])
 
-        def make(name, **options):
-            return Certificate(cluster.dir, name, ca, **options)
+    def make(name, **options):
+        return Certificate(cluster.dir, name, ca, **options)
 
-        def is_served(version, *chain, group=None):
-            context = trusting(cluster.keys.ca_file)
-            context.maximum_version = version
-            if group:
-                context.set_ecdh_curve(group)
-            replace(f"{cluster.dir}/chain", *(read(each.file) for each in chain))
-            context.load_cert_chain(f"{cluster.dir}/chain", chain[0].key_file)
-            try:
-                return (
-                    expect(ask(node, cluster.headers, "GET", "/livez", tls=context), 200)
-                    is not None
-                )
-            except (ssl.SSLError, ConnectionError):
-                return False
+    def is_served(version, *chain, group=None):
+        context = trusting(cluster.keys.ca_file)
+        context.maximum_version = version
+        if group:
+            context.set_ecdh_curve(group)
+        replace(f"{cluster.dir}/chain", *(read(each.file) for each in chain))
+        context.load_cert_chain(f"{cluster.dir}/chain", chain[0].key_file)
+        try:
+            return expect(ask(node, cluster.headers, "GET", "/livez", tls=context), 200) is not None
+        except (ssl.SSLError, ConnectionError):
+            return False
 
-        usual = make("usual", extensions=["crlDistributionPoints=URI:http://ca.example.com/crl"])
-        explicit = make("explicit", kind=(*curve("P-256"), "-pkeyopt", "ec_param_enc:explicit"))
-        relative = make(
-            "relative",
-            extensions=["crlDistributionPoints=DER:3010300ea00ca10a300806035504030c0161"],
-        )
-        modulus = make("modulus", kind=("rsa:8200", "-pkeyopt", "rsa_keygen_primes:5"))
-        exponent = make(
-            "exponent", kind=("rsa:2048", "-pkeyopt", f"rsa_keygen_pubexp:{2 ** 32 + 1}")
-        )
-        large = make("large", extensions=["nsComment=" + "x" * 9000])
-        chains = (
-            [usual] * 9,
-            [usual, explicit],
-            [usual, make("rare", kind=curve("P-224"))],
-            [usual, relative],
-            [modulus],
-            [exponent],
-            [large] * 2,
-        )
-        cluster.wait_ready()
-        for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
-            assert is_served(version, large, *[usual] * 7, group="prime256v1")
-            assert not is_served(version, usual, group="secp384r1")
-            for chain in chains:
-                assert not is_served(version, *chain), (version, chain[-1].file)
-        wait_metric(node, handshakes("failed"), 2 * (len(chains) + 1))
-        stop(node)
-        cluster.wait_ready([node.start(["--tls-client-ca", ca.file, "--allow-p384"])])
-        assert is_served(ssl.TLSVersion.TLSv1_3, usual, group="secp384r1")
-        stop(node)
+    usual = make("usual", extensions=["crlDistributionPoints=URI:http://ca.example.com/crl"])
+    explicit = make("explicit", kind=(*curve("P-256"), "-pkeyopt", "ec_param_enc:explicit"))
+    relative = make(
+        "relative", extensions=["crlDistributionPoints=DER:3010300ea00ca10a300806035504030c0161"]
+    )
+    modulus = make("modulus", kind=("rsa:8200", "-pkeyopt", "rsa_keygen_primes:5"))
+    exponent = make("exponent", kind=("rsa:2048", "-pkeyopt", f"rsa_keygen_pubexp:{2 ** 32 + 1}"))
+    large = make("large", extensions=["nsComment=" + "x" * 9000])
+    chains = (
+        [usual] * 9,
+        [usual, explicit],
+        [usual, make("rare", kind=curve("P-224"))],
+        [usual, relative],
+        [modulus],
+        [exponent],
+        [large] * 2,
+    )
+    cluster.wait_ready()
+    for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+        assert is_served(version, large, *[usual] * 7, group="prime256v1")
+        assert not is_served(version, usual, group="secp384r1")
+        for chain in chains:
+            assert not is_served(version, *chain), (version, chain[-1].file)
+    wait_metric(node, handshakes("failed"), 2 * (len(chains) + 1))
+    stop(node)
+    cluster.wait_ready([node.start(["--tls-client-ca", ca.file, "--allow-p384"])])
+    assert is_served(ssl.TLSVersion.TLSv1_3, usual, group="secp384r1")
+    stop(node)
 
 
 # ---- TLS records without application data ----
 
 
 class RawTls:
-    """A TLS client that calls libssl directly, because Python's ssl module can neither update keys nor renegotiate."""
+    """A TLS client that calls libssl directly, because Python's ssl module can neither update keys
+    nor renegotiate."""
 
     SET_MAX_PROTO_VERSION = 124
     ERROR_SSL = 1
@@ -595,7 +573,8 @@ class RawTls:
         return getattr(self.library, "SSL_" + name)(self.ssl, *arguments)
 
     def update_keys(self, count):
-        """Sends `count` TLS KeyUpdate messages at once, each of which asks the server to update its key too."""
+        """Sends `count` TLS KeyUpdate messages at once, each of which asks the server to update its
+        key too."""
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
         for _ in range(count):
             self.call("key_update", 1)
@@ -610,105 +589,98 @@ class RawTls:
         )
 
 
-def records_without_data():
-    with Cluster(1, secured=True) as cluster:
-        node = cluster.nodes[0]
-        with RawTls(node, ssl.TLSVersion.TLSv1_3) as client:
-            client.update_keys(3)
-            assert client.is_served()
-            client.update_keys(1000)
-            assert not client.is_served()
-        assert node.metrics()[BAD_RECORDS] == 1
-        with RawTls(node, ssl.TLSVersion.TLSv1_2) as client:
-            assert client.is_served() and client.call("renegotiate") == 1
-            result = client.call("do_handshake")
-            assert (
-                client.call("get_error", result) == client.ERROR_SSL
-            ), "the renegotiation was not refused by an alert"
-        stop(node)
+def test_endless_key_updates_and_renegotiation_are_refused(new_cluster):
+    cluster = new_cluster(1, secured=True)
+    node = cluster.nodes[0]
+    with RawTls(node, ssl.TLSVersion.TLSv1_3) as client:
+        client.update_keys(3)
+        assert client.is_served()
+        client.update_keys(1000)
+        assert not client.is_served()
+    assert node.metrics()[BAD_RECORDS] == 1
+    with RawTls(node, ssl.TLSVersion.TLSv1_2) as client:
+        assert client.is_served() and client.call("renegotiate") == 1
+        result = client.call("do_handshake")
+        assert (
+            client.call("get_error", result) == client.ERROR_SSL
+        ), "the renegotiation was not refused by an alert"
+    stop(node)
 
 
 # ---- large request bodies from unauthenticated clients ----
 
 
-def large_bodies():
-    """Checks that an unauthenticated request with a large body is refused without waiting for the body."""
-    with Cluster(1, secured=True) as cluster:
-        node = cluster.nodes[0]
-        unknown, root = (
-            "Authorization: Bearer trl_" + "0" * 64,
-            f"Authorization: Bearer {cluster.keys.root}",
-        )
-        count = 0
-        for length in (
-            "Content-Length: 16385",
-            f"Content-Length: {MIB}",
-            "Transfer-Encoding: chunked",
-        ):
-            for lines in ([], [unknown], [root, root], ["Expect: 100-continue"]):
-                for earlier in (b"", head("GET", "/v1/status", root)):
-                    with Session(node, cluster.tls) as session:
-                        session.sock.sendall(earlier + head("PUT", "/v1/kv/a", length, *lines))
-                        if earlier:
-                            expect(read_response(session.stream), 200)
+def test_large_bodies_need_authentication(new_cluster):
+    """Checks that an unauthenticated request with a large body is refused without waiting for the
+    body."""
+    cluster = new_cluster(1, secured=True)
+    node = cluster.nodes[0]
+    unknown = "Authorization: Bearer trl_" + "0" * 64
+    root = f"Authorization: Bearer {cluster.keys.root}"
+    count = 0
+    for length in ("Content-Length: 16385", f"Content-Length: {MIB}", "Transfer-Encoding: chunked"):
+        for lines in ([], [unknown], [root, root], ["Expect: 100-continue"]):
+            for earlier in (b"", head("GET", "/v1/status", root)):
+                with Session(node, cluster.tls) as session:
+                    session.sock.sendall(earlier + head("PUT", "/v1/kv/a", length, *lines))
+                    if earlier:
+                        expect(read_response(session.stream), 200)
+                    response = read_response(session.stream)
+                    # For a pipelined request, h2o may send 100 Continue before the node checks the
+                    # token.
+                    if earlier and response.status == 100:
                         response = read_response(session.stream)
-                        # For a pipelined request, h2o may send 100 Continue before the node checks the token.
-                        if earlier and response.status == 100:
-                            response = read_response(session.stream)
-                        expect_denial(response, 401, "unauthenticated")
-                        assert session.stream.read() == b""
-                    count += 1
-            with Session(node, None) as session:
-                session.sock.sendall(head("PUT", "/v1/kv/a", length, root))
-                expect_denial(read_response(session.stream), 403, "tls_required")
-        assert node.metrics()[denied("unauthenticated")] == count
+                    expect_denial(response, 401, "unauthenticated")
+                    assert session.stream.read() == b""
+                count += 1
+        with Session(node, None) as session:
+            session.sock.sendall(head("PUT", "/v1/kv/a", length, root))
+            expect_denial(read_response(session.stream), 403, "tls_required")
+    assert node.metrics()[denied("unauthenticated")] == count
 
-        # Each request on a connection is authenticated separately. Refusing a request with a small body keeps the
-        # connection open.
-        with Session(node, cluster.tls) as session:
-            expect_denial(session.request("PUT", "/v1/kv/a", bytes(16384)), 401, "unauthenticated")
-            expect(session.request("PUT", "/v1/kv/a", bytes(MIB), cluster.headers), 201)
-            session.sock.sendall(head("PUT", "/v1/kv/a", f"Content-Length: {MIB}") + bytes(1000))
-            expect_denial(read_response(session.stream), 401, "unauthenticated")
-        stop(node)
+    # Each request on a connection is authenticated separately. Refusing a request with a small body
+    # keeps the connection open.
+    with Session(node, cluster.tls) as session:
+        expect_denial(session.request("PUT", "/v1/kv/a", bytes(16384)), 401, "unauthenticated")
+        expect(session.request("PUT", "/v1/kv/a", bytes(MIB), cluster.headers), 201)
+        session.sock.sendall(head("PUT", "/v1/kv/a", f"Content-Length: {MIB}") + bytes(1000))
+        expect_denial(read_response(session.stream), 401, "unauthenticated")
+    stop(node)
 
 
-def pipelining():
-    """Checks that only the first pipelined request of an unauthenticated client is served, because the rest would
-    escape the time limit for such clients."""
-    with Cluster(1, secured=True) as cluster:
-        node = cluster.nodes[0]
-        for request in (
-            head("GET", "/livez"),
-            head("GET", "/livez", "Transfer-Encoding: chunked") + b"0\r\n\r\n",
-        ):
-            assert reply_to(node, request * 20).count(b"HTTP/1.1 200") == 1
-        stop(node)
+def test_pipelining_needs_authentication(new_cluster):
+    """Checks that only the first pipelined request of an unauthenticated client is served, because
+    the rest would escape the time limit for such clients."""
+    cluster = new_cluster(1, secured=True)
+    node = cluster.nodes[0]
+    for request in (
+        head("GET", "/livez"),
+        head("GET", "/livez", "Transfer-Encoding: chunked") + b"0\r\n\r\n",
+    ):
+        assert reply_to(node, request * 20).count(b"HTTP/1.1 200") == 1
+    stop(node)
 
 
-def stalled_handshakes_from_many_addresses():
-    """Checks that a new client is served promptly while stalled handshakes from 400 addresses hold all memory for
-    handshakes."""
-    with Cluster(
-        1, ["--client-memory", "32MiB"], secured=True
-    ) as cluster, contextlib.ExitStack() as stack:
+def test_handshakes_from_many_addresses_do_not_block_a_client(new_cluster):
+    """Checks that a new client is served promptly while stalled handshakes from 400 addresses hold
+    all memory for handshakes."""
+    cluster = new_cluster(1, ["--client-memory", "32MiB"], secured=True)
+    with contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
         for number in range(400):
-            stack.enter_context(
-                connect(node, source=f"127.0.{1 + number // 200}.{1 + number % 200}")
-            ).sendall(b"\x16")
+            source = f"127.0.{1 + number // 200}.{1 + number % 200}"
+            stack.enter_context(connect(node, source=source)).sendall(b"\x16")
         with Session(node, cluster.tls, cluster.headers) as session:
             expect(session.request("GET", "/v1/status"), 200)
         wait_metric(node, handshakes("evicted"), 1)
         stop(node)
 
 
-def unread_responses():
-    """Checks that a new client is served promptly while strangers at its address hold all memory for handshakes in responses that
-    they do not read."""
-    with Cluster(
-        1, ["--client-memory", "32MiB"], secured=True
-    ) as cluster, contextlib.ExitStack() as stack:
+def test_unread_responses_do_not_block_a_client(new_cluster):
+    """Checks that a new client is served promptly while strangers at its address hold all memory
+    for handshakes in responses that they do not read."""
+    cluster = new_cluster(1, ["--client-memory", "32MiB"], secured=True)
+    with contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
         strangers = [stack.enter_context(socket.socket()) for _ in range(150)]
         for i, sock in enumerate(strangers):
@@ -722,92 +694,52 @@ def unread_responses():
             expect(monitor.request("GET", "/v1/status"), 200)
             for sock in strangers:
                 sock.sendall(head("GET", "/ui/chart.min.js"))
-            wait_for(
-                lambda: int(
-                    re.search(
-                        rb"\ntrilith_http_strangers_bytes (\d+)",
-                        monitor.request("GET", "/metrics").body,
-                    )[1]
-                )
-                > 10 * MIB,
-                20,
-                "the responses to fill the memory",
-                node,
-            )
+
+            def held_bytes():
+                metrics = monitor.request("GET", "/metrics").body
+                return int(re.search(rb"\ntrilith_http_strangers_bytes (\d+)", metrics)[1])
+
+            wait_for(lambda: held_bytes() > 10 * MIB, 20, "the responses to fill the memory", node)
         began = time.monotonic()
         with Session(node, cluster.tls, cluster.headers) as session:
             expect(session.request("GET", "/v1/status"), 200)
-        at_most(
-            "a new client's first request beside unread responses",
-            time.monotonic() - began,
-            1,
-            " s",
-        )
+        seconds = time.monotonic() - began
+        at_most("a new client's first request beside unread responses", seconds, 1, " s")
         wait_metric(node, "trilith_http_strangers_evicted_total", 1)
         stop(node)
 
 
-def vanishing_clients():
-    """Checks that the node frees its memory when TLS clients reset their connections at any stage, even with unsent
-    responses."""
-    with Cluster(1, secured=True) as cluster:
-        node, root = cluster.nodes[0], f"Authorization: Bearer {cluster.keys.root}"
-        expect(node.put("large", bytes(MIB)), 201)
-        # Record the memory held for clients as a baseline. It is not zero, because it includes the /metrics response
-        # itself.
-        held = node.metrics()["trilith_http_held_bytes"]
-        requests = (
-            b"",
-            head("GET", "/v1/kv/large", root) * 4,
-            head("PUT", "/v1/kv/a", root, "Content-Length: 99999") + bytes(20000),
-            head("POST", "/v1/tokens", root, "Content-Length: 12") + b'{"name":"a"}',
-            head("DELETE", "/v1/tokens/a", root),
-        )
-        for number in range(60):
-            with connect(node, cluster.tls) as sock:
-                sock.sendall(requests[number % len(requests)])
-                if number % 2 == 0:
-                    assert node.request("GET", "/livez").status == 200
-                sock.setsockopt(
-                    socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", number % 3 == 0, 0)
-                )
-        wait_for(
-            lambda: node.metrics()["trilith_http_held_bytes"] < held + 16384,
-            20,
-            "the memory to be released",
-            node,
-        )
-        with connect(node, cluster.tls) as sock:
-            sock.sendall(requests[1])
-            sock.recv(1)
-            stop(node)
-
-
-def main():
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    run(
-        "security_hostile",
-        __doc__,
-        (
-            strangers_at_formation,
-            strangers_at_a_running_cluster,
-            stalls,
-            impostors,
-            http_port_as_impostor,
-            garbage,
-            tls_to_an_open_node,
-            records_without_data,
-            large_bodies,
-            pipelining,
-            stalled_handshakes_from_many_addresses,
-            vanishing_clients,
-            expensive_handshakes,
-        ),
-        (floods,),
-        (unread_responses,),
+def test_reset_connections_release_their_memory(new_cluster):
+    """Checks that the node frees its memory when TLS clients reset their connections at any stage,
+    even with unsent responses."""
+    cluster = new_cluster(1, secured=True)
+    node, root = cluster.nodes[0], f"Authorization: Bearer {cluster.keys.root}"
+    expect(node.put("large", bytes(MIB)), 201)
+    # Record the memory held for clients as a baseline. It is not zero, because it includes the
+    # /metrics response itself.
+    held = node.metrics()["trilith_http_held_bytes"]
+    requests = (
+        b"",
+        head("GET", "/v1/kv/large", root) * 4,
+        head("PUT", "/v1/kv/a", root, "Content-Length: 99999") + bytes(20000),
+        head("POST", "/v1/tokens", root, "Content-Length: 12") + b'{"name":"a"}',
+        head("DELETE", "/v1/tokens/a", root),
     )
-
-
-if __name__ == "__main__":
-    main()
+    for number in range(60):
+        with connect(node, cluster.tls) as sock:
+            sock.sendall(requests[number % len(requests)])
+            if number % 2 == 0:
+                assert node.request("GET", "/livez").status == 200
+            sock.setsockopt(
+                socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", number % 3 == 0, 0)
+            )
+    wait_for(
+        lambda: node.metrics()["trilith_http_held_bytes"] < held + 16384,
+        20,
+        "the memory to be released",
+        node,
+    )
+    with connect(node, cluster.tls) as sock:
+        sock.sendall(requests[1])
+        sock.recv(1)
+        stop(node)

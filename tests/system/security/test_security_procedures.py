@@ -1,8 +1,9 @@
 """Runs the procedures of docs/security.md from its text, in a network namespace of its own.
 
-The commands of a procedure run in one shell, where a stand-in for ssh gives each host its own /etc/trilith. The test itself
-does what the text leaves to the reader: it starts nodes with the options that the step names, and hands files to clients.
-Meanwhile clients write through every node without retries, and no request may fail. A command that is not run fails the test.
+The commands of a procedure run in one shell, where a stand-in for ssh gives each host its own
+/etc/trilith. The test itself does what the text leaves to the reader: it starts nodes with the
+options that the step names, and hands files to clients. Meanwhile clients write through every node
+without retries, and no request may fail. A command that is not run fails the test.
 """
 
 import contextlib
@@ -18,15 +19,29 @@ import textwrap
 import threading
 import types
 
+import pytest
+
 from lib.cluster import BUILD, ROOT, Cluster, Node, trusting, wait_for
-from lib.namespaces import enter, run
+from lib.namespaces import run
 from lib.secured import Certificate
+
+pytestmark = [pytest.mark.private_network, pytest.mark.needs("curl", "openssl")]
+
+# These are the titles of the sections with commands. Each of the two lists belongs to one test.
+FUNCTIONS = "Shell functions for the procedures"
+FOR_NEW_CLUSTER = [
+    "A new cluster",
+    "Your own certificates",
+    "Renewing a certificate",
+    "Client certificates",
+]
+FOR_OPEN_CLUSTER = ["Closing an open cluster", "Replacing the secret"]
 
 HOSTS = [f"10.0.0.{i}" for i in (1, 2, 3)]
 COMMANDS_S_MAX = 180
 FENCE = re.compile(r"^ *```sh\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
-# This shell code precedes the documented commands. It replaces ssh, and makes any failed command or HTTP error fail the
-# test.
+# This shell code precedes the documented commands. It replaces ssh, and makes any failed command or
+# HTTP error fail the test.
 PRELUDE = r"""
 set -e
 ssh() { sh -c "${2//\/etc\/trilith/$PWD/${1#*@}}"; }
@@ -38,13 +53,15 @@ class Page:
     def __init__(self):
         with open(os.path.join(ROOT, "docs", "security.md")) as file:
             self.text = file.read()
-        self.commands_left = set(FENCE.findall(self.text))
 
     def section(self, title):
         return re.search(rf"^#+ {title}\n(.*?)^#+ ", self.text, re.DOTALL | re.MULTILINE)[1]
 
     def steps(self, title):
         return re.split(r"^\d\. ", self.section(title), flags=re.MULTILINE)[1:]
+
+    def commands(self, *titles):
+        return {commands for title in titles for commands in FENCE.findall(self.section(title))}
 
 
 class Nodes(Cluster):
@@ -57,10 +74,9 @@ class Operator:
 
     def __init__(self, page, cluster):
         self.page, self.cluster = page, cluster
-        self.options = (
-            []
-        )  # the options for every node, in which /etc/trilith stands for that node's own directory
-        self.writers = []
+        # These are the options for every node. /etc/trilith stands for that node's own directory.
+        self.options = []
+        self.writers, self.commands_run = [], set()
         for host in HOSTS:
             os.mkdir(self.path(host))
         self.shell = subprocess.Popen(
@@ -73,7 +89,7 @@ class Operator:
             start_new_session=True,
         )
         self.execute(PRELUDE)
-        self.follow(page.section("Shell functions for the procedures"))
+        self.follow(page.section(FUNCTIONS))
 
     def close(self):
         for writer in self.writers:
@@ -90,8 +106,8 @@ class Operator:
             return file.read().strip()
 
     def execute(self, commands):
-        """Runs commands in the shell that all steps of a documented procedure share, and returns their standard
-        output."""
+        """Runs commands in the shell that all steps of a documented procedure share, and returns
+        their standard output."""
         self.shell.stdin.write(f"{{\n{commands}\n}} </dev/null >output; echo $?\n")
         self.shell.stdin.flush()
         has_ended = select.select([self.shell.stdout], [], [], COMMANDS_S_MAX)[0]
@@ -101,26 +117,26 @@ class Operator:
         return self.read("output")
 
     def follow(self, text):
-        """Runs the commands of a documented step, and then waits until the background clients have written through
-        every node."""
+        """Runs the commands of a documented step, and then waits until the background clients have
+        written through every node."""
         [commands] = FENCE.findall(text)
-        self.page.commands_left.discard(commands)
+        self.commands_run.add(commands)
         output = self.execute(textwrap.dedent(commands))
         for writer in self.writers:
             writer.wait_for_writes()
         return output
 
     def add_token(self, step):
-        """Runs the documented step that adds a token, twice. The second run must fail without overwriting the token's
-        file."""
+        """Runs the documented step that adds a token, twice. The second run must fail without
+        overwriting the token's file."""
         self.follow(step)
         token = self.read("shop.token")
         self.execute(f"if (\n{FENCE.search(step)[1]}\n) 2>/dev/null; then false; fi")
         assert token and self.read("shop.token") == token
 
     def start_nodes(self, step):
-        """Starts or restarts the nodes with the additional options that a documented step names, by the procedure of
-        docs/operations/upgrade.md."""
+        """Starts or restarts the nodes with the additional options that a documented step names, by
+        the procedure of docs/operations/upgrade.md."""
         self.options += re.search(r"`(--[^`]*/etc/trilith[^`]*)`", step)[1].split()
         is_restart = self.cluster.nodes[0].running
         for node in self.cluster.nodes:
@@ -160,7 +176,8 @@ class Operator:
 
 
 class Writer:
-    """Increments a key through each node in turn. Every request has a new connection, and so verifies the certificate."""
+    """Increments a key through each node in turn. Every request has a new connection, and so
+    verifies the certificate."""
 
     def __init__(self, key, nodes):
         self.key, self.nodes, self.avoided = key, nodes, None
@@ -177,9 +194,8 @@ class Writer:
                 response = node.request(
                     "POST", f"/v1/kv/{self.key}?op=incr", timeout=60, repeats=False
                 )
-                assert (
-                    response.status == 200 and response.json()["value"] == self.count + 1
-                ), response
+                assert response.status == 200, response
+                assert response.json()["value"] == self.count + 1, response
             except (AssertionError, OSError, http.client.HTTPException) as error:
                 self.failure = f"write {self.count + 1} of {self.key} at {node.address}: {error!r}"
                 return
@@ -229,7 +245,7 @@ def assert_closed(operator):
     assert statuses(operator.client("keys/ca.pem", "shop.token"), "other") == {403}
 
 
-def new_cluster(operator):
+def create_cluster(operator):
     create, start, add_token, use = operator.page.steps("A new cluster")
     operator.follow(create)
     operator.start_nodes(start)
@@ -240,10 +256,9 @@ def new_cluster(operator):
         assert os.stat(operator.path(name)).st_mode & 0o077 == 0, name
 
 
-def closing(operator):
-    distribute, restart, swap, add_tokens, count, close, review = operator.page.steps(
-        "Closing an open cluster"
-    )
+def close_cluster(operator):
+    steps = operator.page.steps("Closing an open cluster")
+    distribute, restart, swap, add_tokens, count, close, review = steps
     for node in operator.cluster.nodes:
         node.start()
     operator.cluster.wait_ready()
@@ -252,21 +267,19 @@ def closing(operator):
     operator.start_nodes(restart)
     operator.follow(swap)
     operator.add_token(add_tokens)
-    assert operator.follow(count) != operator.follow(
-        count
-    ), "the counters show the client that is left behind"
+    counters = operator.follow(count)
+    assert operator.follow(count) != counters, "the counters must show the anonymous client"
     writer.move(operator.client("keys/ca.pem", "shop.token"))
     counters = operator.follow(count)
-    assert (
-        len(counters.splitlines()) == 2 * len(HOSTS) and operator.follow(count) == counters
-    ), counters
+    assert len(counters.splitlines()) == 2 * len(HOSTS), counters
+    assert operator.follow(count) == counters, counters
     operator.follow(close)
     assert_closed(operator)
     listed = operator.follow(review)
     assert all(name in listed for name in (*HOSTS, "shop")), listed
 
 
-def rotation(operator):
+def replace_secret(operator):
     add, swap, delete = operator.page.steps("Replacing the secret")
     operator.execute("cp -r keys old-keys")
     shop = operator.add_writer("shop/rotation", operator.client("keys/ca.pem", "shop.token"))
@@ -287,9 +300,9 @@ def rotation(operator):
     assert operator.read("old-keys/ca.pem") not in operator.read("keys/ca.pem")
 
 
-def waiting(operator):
-    """Checks that `trilith secret wait FILE` succeeds only when every member responds and has exactly the secrets in
-    FILE."""
+def check_secret_wait(operator):
+    """Checks that `trilith secret wait FILE` succeeds only when every member responds and has
+    exactly the secrets in FILE."""
 
     def wait(name, code):
         output = operator.execute(
@@ -304,9 +317,8 @@ def waiting(operator):
         )
 
     operator.execute("trilith init other; cat keys/secret other/secret > both; echo wrong > wrong")
-    assert wait("other/secret", 5).count("Waiting for") == len(HOSTS) and "line 1" in wait(
-        "wrong", 2
-    )
+    assert wait("other/secret", 5).count("Waiting for") == len(HOSTS)
+    assert "line 1" in wait("wrong", 2)
     copy_to(HOSTS[:2], "both")
     wait_for(
         lambda: wait("both", 5).endswith(
@@ -330,7 +342,7 @@ def waiting(operator):
     assert f"Waiting for {HOSTS[2]}:8080: it does not respond" in wait("keys/secret", 5)
 
 
-def own_certificates(operator):
+def install_certificates(operator):
     distribute, restart, use = operator.page.steps("Your own certificates")
     keys = operator.path("keys")
     authority = Certificate(keys, "company-ca")
@@ -361,22 +373,36 @@ def own_certificates(operator):
     assert operator.execute("trilith get billing/total") == "17"
 
 
-def main():
-    enter()
+@pytest.fixture(scope="module")
+def addresses():
     run("ip", "link", "set", "lo", "up")
     for host in HOSTS:
         run("ip", "address", "add", f"{host}/32", "dev", "lo")
+
+
+@pytest.fixture
+def operator(addresses):
+    with Nodes(start=False) as cluster, contextlib.closing(Operator(Page(), cluster)) as operator:
+        yield operator
+
+
+def test_a_new_cluster_is_secured_and_gets_certificates(operator):
+    create_cluster(operator)
+    install_certificates(operator)
+    operator.finish_writers()
+    assert operator.commands_run == operator.page.commands(FUNCTIONS, *FOR_NEW_CLUSTER)
+
+
+def test_an_open_cluster_is_closed_and_its_secret_is_replaced(operator):
+    close_cluster(operator)
+    operator.finish_writers()
+    replace_secret(operator)
+    operator.finish_writers()
+    check_secret_wait(operator)
+    assert operator.commands_run == operator.page.commands(FUNCTIONS, *FOR_OPEN_CLUSTER)
+
+
+def test_the_page_has_no_other_commands():
     page = Page()
-    for procedures in ((new_cluster, own_certificates), (closing, rotation, waiting)):
-        with Nodes(start=False) as cluster, contextlib.closing(Operator(page, cluster)) as operator:
-            for procedure in procedures:
-                procedure(operator)
-                operator.finish_writers()
-    assert not page.commands_left, f"commands that were not run: {page.commands_left}"
-    print(
-        "security_procedures: a new cluster, own certificates, closing and rotation work as docs/security.md says"
-    )
-
-
-if __name__ == "__main__":
-    main()
+    tested = page.commands(FUNCTIONS, *FOR_NEW_CLUSTER, *FOR_OPEN_CLUSTER)
+    assert set(FENCE.findall(page.text)) == tested
