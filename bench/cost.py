@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
 """Counts what requests cost, and compares the counts with the table in cost.txt.
 
-cost.py [--rewrite] [--profiles DIR] [--only group|tablets]
-
-Three nodes run in lockstep under Callgrind (lockstep.c), and get fixed requests in fixed batches. A count is the sum over the
-three nodes, divided by the number of operations. Writes include the flush of the tables. Instructions of the kernel, and the
-system calls that wake worker threads, are not counted.
+Three nodes run in lockstep under Callgrind (lockstep.c), and get fixed requests in fixed batches. A
+count is the sum over the three nodes, divided by the number of operations. Writes include the flush
+of the tables. Instructions of the kernel, and the system calls that wake worker threads, are not
+counted.
 """
 
 import argparse
@@ -25,12 +24,15 @@ import tempfile
 
 from concurrent.futures import ThreadPoolExecutor
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from lib.cluster import BUILD, ROOT, base_directory, free_ports, program
+from lib.standalone import prepare
 
 TABLE = os.path.join(ROOT, "bench/cost.txt")
 KINDS = {"group": 0, "tablets": 1}  # the number of shards
 COLUMNS = ("instructions", "system calls", "allocations", "frames", "log commits")
-# The deviations that are accepted for each column. Other libraries make other system calls and allocations.
+# The deviations that are accepted for each column. Other libraries make other system calls and
+# allocations.
 TOLERANCES, OTHER_TOLERANCES = (0.01, 0.03, 0.02, 0.02, 0.02), (None, 0.3, 0.3, 0.1, 0.1)
 ROUNDING = 0.002
 PACKAGES = (
@@ -44,7 +46,8 @@ PACKAGES = (
 )
 BATCH, KEYS, VALUE, LARGE_VALUE = 32, 2048, b"v" * 256, b"v" * 32768
 STEPS_MAX = 1000
-# Callgrind counts `rep movsb` once for each byte, and whether glibc uses that instruction depends on the addresses.
+# Callgrind counts `rep movsb` once for each byte, and whether glibc uses that instruction depends
+# on the addresses.
 TUNABLES = (
     "glibc.cpu.x86_rep_movsb_threshold=0x40000000:glibc.cpu.x86_rep_stosb_threshold=0x40000000"
 )
@@ -54,17 +57,13 @@ def describe_tools():
     """Returns one line for each thing that the number of instructions depends on."""
 
     def output(*command):
-        return (
-            subprocess.run(command, capture_output=True, text=True).stdout.strip()
-            if shutil.which(command[0])
-            else ""
-        )
+        if not shutil.which(command[0]):
+            return ""
+        return subprocess.run(command, capture_output=True, text=True).stdout.strip()
 
     with open(os.path.join(BUILD, "Makefile")) as makefile, open("/proc/cpuinfo") as cpuinfo:
-        variables, has_avx2 = (
-            dict(re.findall(r"^(\w+) = (.*)", makefile.read(), re.MULTILINE)),
-            " avx2" in cpuinfo.read(),
-        )
+        variables = dict(re.findall(r"^(\w+) = (.*)", makefile.read(), re.MULTILINE))
+        has_avx2 = " avx2" in cpuinfo.read()
     flags = (
         flag
         for name in ("CPPFLAGS", "CFLAGS")
@@ -85,7 +84,8 @@ def read_profile(path):
     """Returns the instructions, the system calls and the allocations in a profile of Callgrind."""
     with open(path) as file:
         text = file.read()
-    # The line "totals" is a sum over functions, in which system calls are missing or repeated, depending on the C library.
+    # The line "totals" is a sum over functions, in which system calls are missing or repeated,
+    # depending on the C library.
     totals = dict(
         zip(
             re.search(r"^events: (.*)", text, re.MULTILINE)[1].split(),
@@ -110,23 +110,13 @@ class Lockstep(contextlib.ExitStack):
             tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory())
         )
         self.log = self.enter_context(open(f"{self.dir}/log", "a+"))
+        command = ["valgrind", "--quiet", "--vgdb=no", "--tool=callgrind", "--instr-atstart=no"]
+        command += ["--collect-atstart=no", "--collect-systime=yes", "--compress-strings=no"]
+        command += [f"--callgrind-out-file={self.dir}/profile"]
+        command += [program("bench/lockstep"), ".", str(KINDS[kind]), *map(str, ports)]
         self.process = self.enter_context(
             subprocess.Popen(
-                [
-                    "valgrind",
-                    "--quiet",
-                    "--vgdb=no",
-                    "--tool=callgrind",
-                    "--instr-atstart=no",
-                    "--collect-atstart=no",
-                    "--collect-systime=yes",
-                    "--compress-strings=no",
-                    f"--callgrind-out-file={self.dir}/profile",
-                    os.path.abspath(program("bench/lockstep")),
-                    ".",
-                    str(KINDS[kind]),
-                    *map(str, ports),
-                ],
+                command,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=self.log,
@@ -163,9 +153,8 @@ class Lockstep(contextlib.ExitStack):
             connection.request(*request)
         for _ in range(STEPS_MAX):
             self.command("run")
-            if len(
-                select.select([connection.sock for connection in connections], [], [], 0)[0]
-            ) == len(connections):
+            readable = select.select([connection.sock for connection in connections], [], [], 0)[0]
+            if len(readable) == len(connections):
                 responses = [connection.getresponse() for connection in connections]
                 assert all(response.status < 300 for response in responses), (
                     requests[0][:2],
@@ -219,11 +208,8 @@ def puts(cluster, rounds, batch, value=VALUE):
 
 def gets(cluster, connections, rounds=32):
     for _ in range(rounds):
-        assert set(
-            cluster.ask(
-                connections, [("GET", f"/v1/kv/{key}") for key in cluster.choose_keys(BATCH)]
-            )
-        ) == {VALUE}
+        requests = [("GET", f"/v1/kv/{key}") for key in cluster.choose_keys(BATCH)]
+        assert set(cluster.ask(connections, requests)) == {VALUE}
     return rounds * BATCH
 
 
@@ -237,7 +223,8 @@ def scans(cluster, rounds=16):
 
 
 def events(cluster, rounds=32):
-    """Lets a batch of watches on the leader see each of a series of puts. The puts are part of the cost."""
+    """Lets a batch of watches on the leader see each of a series of puts. The puts are part of the
+    cost."""
     connections = cluster.connect(0)
     streams = cluster.send(connections, [("GET", "/v1/watch?key=watched")] * BATCH)
     cluster.command("begin")
@@ -321,9 +308,8 @@ def compare(tools, rows):
         for name, *counts in map(str.split, lines[len(table_tools) + 1 :])
     }
     if tools != table_tools:
-        print(
-            f"cost: the instructions are not judged, because the table is for {'; '.join(t for t in table_tools if t not in tools)}"
-        )
+        others = "; ".join(tool for tool in table_tools if tool not in tools)
+        print(f"cost: the instructions are not judged, because the table is for {others}")
     return [
         f"[FAIL] {name}: {count:.3f} {column}, but the table has {expected:.3f}"
         for name, row in rows.items()
@@ -354,28 +340,23 @@ def main():
         help="keep the profiles in this directory, for callgrind_annotate",
     )
     args = parser.parse_args()
+    prepare("valgrind", memory_gib=1)
+
     with ThreadPoolExecutor() as pool:
         futures = [
             pool.submit(measure, kind, sorted(free_ports(3)), args.profiles)
             for kind in KINDS
             if args.only in (None, kind)
         ]
-    tools, rows = describe_tools(), {
-        name: row for future in futures for name, row in future.result().items()
-    }
+    tools = describe_tools()
+    rows = {name: row for future in futures for name, row in future.result().items()}
     print(format_table(tools, rows), end="", flush=True)
     if args.rewrite:
         with open(TABLE, "w") as file:
             file.write(format_table(tools, rows))
     elif deviations := compare(tools, rows):
-        sys.exit(
-            "\n".join(
-                [
-                    *deviations,
-                    "cost: if the change is intended, run: make check-cost OPTIONS=--rewrite",
-                ]
-            )
-        )
+        advice = "cost: if the change is intended, run: make check-cost OPTIONS=--rewrite"
+        sys.exit("\n".join([*deviations, advice]))
 
 
 if __name__ == "__main__":

@@ -1,21 +1,19 @@
 #!/usr/bin/env python3
-"""Tests clusters whose nodes are connected by links of limited bandwidth.
+"""Measures clusters whose nodes are connected by links of limited bandwidth. Needs root or sudo.
 
-links.py [--rates MBIT,...] [--nodes N,...] [--etcd] [--build DIR]
-
-The limits apply to a quiet machine (see limits.py). These parts run at each rate and number of nodes:
-  large values   values of 1 and 2 MiB are written through the leader and through a follower: each is
-                 acknowledged, and there is no election
+The limits apply to a quiet machine (timing.py). These parts run at each rate and number of nodes:
+  large values   values of 1 and 2 MiB are written through the leader and through a follower: each
+                 is acknowledged, and there is no election
   load           clients write large and small values for some seconds: there is no election
-  catching up    a follower lacks 15 MB when it restarts, and another node is killed at different moments
-                 while it catches up: a write is acknowledged within missing bytes / bandwidth + 2 s, after at
-                 most one election
+  catching up    a follower lacks 15 MB when it restarts, and another node is killed at different
+                 moments while it catches up: a write is acknowledged within missing bytes /
+                 bandwidth + 2 s, after at most one election
 
-With --etcd the test also measures etcd, if it is installed, and prints one table of both at the end.
+With --etcd the program also measures etcd, if it is installed, and prints one table of both.
 
-The data directories are in memory, so that disks have no effect. The test and each node have a network
-namespace of their own, which ends with its last process. Each pair of nodes is connected by a veth pair with
-a token bucket at both ends.
+The data directories are in memory, so that disks have no effect. The test and each node have a
+network namespace of their own, which ends with its last process. Each pair of nodes is connected by
+a veth pair with a token bucket at both ends.
 """
 
 import argparse
@@ -26,12 +24,16 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 
-from lib import cluster
-from lib.cluster import Cluster, Node, wait_for
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
+from lib.cluster import BUILD, Cluster, Node, base_directory, wait_for
 from lib.limits import at_most
+from lib.namespaces import run
+from lib.needs import succeeds
+from lib.standalone import prepare
 
 MIB = 1024 * 1024
 MISSED_VALUES = 15
@@ -41,33 +43,14 @@ HOST = "10.77.0.{}"  # a node's address, which is assigned to its loopback devic
 MANAGE = "10.78.{}.{}"  # the addresses of the unthrottled link between the test and a node
 
 
-def run(*command):
-    done = subprocess.run(command, stderr=subprocess.PIPE, text=True)
-    if done.returncode != 0:
-        raise AssertionError(f"{' '.join(command)}: {done.stderr.strip()}")
-
-
 class Network:
     """One network namespace per node, each kept alive by a process that ends with the test."""
 
     def __init__(self, count, mbit):
         self.count, self.mbit = count, mbit
-        self.holders = [
-            subprocess.Popen(
-                [
-                    "setpriv",
-                    "--pdeathsig",
-                    "KILL",
-                    "unshare",
-                    "--net",
-                    "sh",
-                    "-c",
-                    "echo; exec sleep 100000",
-                ],
-                stdout=subprocess.PIPE,
-            )
-            for _ in range(count)
-        ]
+        command = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net"]
+        command += ["sh", "-c", "echo; exec sleep 100000"]
+        self.holders = [subprocess.Popen(command, stdout=subprocess.PIPE) for _ in range(count)]
         for holder in self.holders:
             holder.stdout.readline()  # The child prints a line once its network namespace exists.
 
@@ -94,24 +77,14 @@ class Network:
         for holder in self.holders:
             holder.kill()
             holder.wait()
-        # The links are deleted explicitly, because the kernel removes a namespace's devices only after a delay.
+        # The links are deleted explicitly, because the kernel removes a namespace's devices only
+        # after a delay.
         for i in range(self.count):
             subprocess.run(["ip", "link", "del", f"m{i}"], stderr=subprocess.DEVNULL)
 
     def manage(self, i):
-        run(
-            "ip",
-            "link",
-            "add",
-            f"m{i}",
-            "type",
-            "veth",
-            "peer",
-            "name",
-            "manage",
-            "netns",
-            str(self.holders[i].pid),
-        )
+        peer = ["peer", "name", "manage", "netns", str(self.holders[i].pid)]
+        run("ip", "link", "add", f"m{i}", "type", "veth", *peer)
         run("ip", "address", "add", f"{MANAGE.format(i, 1)}/24", "dev", f"m{i}")
         run("ip", "link", "set", f"m{i}", "up")
         run(*self.inside(i), "ip", "address", "add", f"{MANAGE.format(i, 2)}/24", "dev", "manage")
@@ -119,51 +92,19 @@ class Network:
         run("ip", "route", "add", HOST.format(i + 1), "via", MANAGE.format(i, 2))
 
     def connect(self, i, j):
-        run(
-            *self.inside(i),
-            "ip",
-            "link",
-            "add",
-            f"n{j}",
-            "type",
-            "veth",
-            "peer",
-            "name",
-            f"n{i}",
-            "netns",
-            str(self.holders[j].pid),
-        )
+        peer = ["peer", "name", f"n{i}", "netns", str(self.holders[j].pid)]
+        run(*self.inside(i), "ip", "link", "add", f"n{j}", "type", "veth", *peer)
+
+        burst = max(32768, self.mbit * 1_000_000 // 8 // 250)
+        bucket = ["tbf", "rate", f"{self.mbit}mbit", "burst", str(burst), "latency", "50ms"]
         for here, there in ((i, j), (j, i)):
             inside = self.inside(here)
             run(*inside, "ip", "link", "set", f"n{there}", "up")
-            run(
-                *inside,
-                "tc",
-                "qdisc",
-                "add",
-                "dev",
-                f"n{there}",
-                "root",
-                "tbf",
-                "rate",
-                f"{self.mbit}mbit",
-                "burst",
-                str(max(32768, self.mbit * 1_000_000 // 8 // 250)),
-                "latency",
-                "50ms",
-            )
+            run(*inside, "tc", "qdisc", "add", "dev", f"n{there}", "root", *bucket)
+
         for here, there in ((i, j), (j, i)):
-            run(
-                *self.inside(here),
-                "ip",
-                "route",
-                "add",
-                HOST.format(there + 1),
-                "dev",
-                f"n{there}",
-                "src",
-                HOST.format(here + 1),
-            )
+            route = [HOST.format(there + 1), "dev", f"n{there}", "src", HOST.format(here + 1)]
+            run(*self.inside(here), "ip", "route", "add", *route)
 
 
 class Trilith(Cluster):
@@ -198,9 +139,7 @@ class Etcd:
 
     def __init__(self, network, _):
         self.network = network
-        self.dir = cluster.tempfile.mkdtemp(
-            prefix="links-etcd-", dir=os.environ["TRILITH_TEST_DIR"]
-        )
+        self.dir = tempfile.mkdtemp(prefix="links-etcd-", dir=base_directory())
         self.nodes = [EtcdNode(self, i) for i in range(network.count)]
 
     def __enter__(self):
@@ -255,30 +194,13 @@ class EtcdNode:
             f"e{n}=http://{HOST.format(n + 1)}:2380" for n in range(self.cluster.network.count)
         )
         log = open(os.path.join(self.cluster.dir, f"{self.i}.log"), "ab")
-        command = [
-            *self.cluster.network.inside(self.i),
-            "etcd",
-            "--name",
-            f"e{self.i}",
-            "--data-dir",
-            os.path.join(self.cluster.dir, str(self.i)),
-            "--listen-client-urls",
-            f"http://{self.host}:2379",
-            "--advertise-client-urls",
-            f"http://{self.host}:2379",
-            "--listen-peer-urls",
-            f"http://{self.host}:2380",
-            "--initial-advertise-peer-urls",
-            f"http://{self.host}:2380",
-            "--initial-cluster",
-            peers,
-            "--max-request-bytes",
-            str(8 * MIB),
-            "--quota-backend-bytes",
-            str(1024 * MIB),
-            "--logger",
-            "zap",
-        ]
+        client, peer = f"http://{self.host}:2379", f"http://{self.host}:2380"
+        command = [*self.cluster.network.inside(self.i), "etcd", "--name", f"e{self.i}"]
+        command += ["--data-dir", os.path.join(self.cluster.dir, str(self.i))]
+        command += ["--listen-client-urls", client, "--advertise-client-urls", client]
+        command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+        command += ["--initial-cluster", peers, "--max-request-bytes", str(8 * MIB)]
+        command += ["--quota-backend-bytes", str(1024 * MIB), "--logger", "zap"]
         self.process = subprocess.Popen(
             ["setpriv", "--pdeathsig", "KILL", *command],
             stdout=log,
@@ -347,7 +269,8 @@ def large_values(system, report):
 
 
 def load(system, report, seconds=10):
-    """Runs eight clients that write large values and eight that write small values, and counts the elections."""
+    """Runs eight clients that write large values and eight that write small values, and counts the
+    elections."""
     term = system.term()
     until = time.monotonic() + seconds
     counts, slowest = {"ok": 0, "failed": 0}, [0.0]
@@ -402,8 +325,8 @@ def put_until_accepted(system, nodes, limit):
 
 
 def catch_up_once(system, mbit, victim_leads, delay):
-    """Kills a node while a follower catches up. Returns the bytes that the follower still lacked, the seconds until a
-    write succeeded, and the number of elections."""
+    """Kills a node while a follower catches up. Returns the bytes that the follower still lacked,
+    the seconds until a write succeeded, and the number of elections."""
     leader, followers = system.leader(), system.followers()
     spare = (len(system.nodes) - 3) // 2
     lagging, down = followers[0], followers[1 : 1 + spare]
@@ -451,8 +374,8 @@ def catching_up(system, mbit, report, delays):
             missing, took, elections = catch_up_once(system, mbit, victim_leads, delay)
             allowed = missing * 8 / (mbit * 1_000_000) + 2
             print(
-                f"  {system.name} {'leader' if victim_leads else 'follower'} dies {delay:.1f} s after "
-                f"the return: {missing / 1e6:.0f} MB missing, "
+                f"  {system.name} {'leader' if victim_leads else 'follower'} dies {delay:.1f} s "
+                f"after the return: {missing / 1e6:.0f} MB missing, "
                 f"{'no write' if took is None else f'write after {took:.2f} s'} "
                 f"(allowed {allowed:.2f}), {elections} elections"
             )
@@ -479,17 +402,17 @@ def seconds(value):
 
 def print_table(reports):
     print(
-        "| system | Mbit/s | nodes | 1 and 2 MiB: failed of 16 | slowest | elections | load: failed | slowest "
-        "| elections | catching up: write after | allowed | elections |"
+        "| system | Mbit/s | nodes | 1 and 2 MiB: failed of 16 | slowest | elections "
+        "| load: failed | slowest | elections | catching up: write after | allowed | elections |"
     )
     print("|" + "---|" * 12)
     for r in reports:
         print(
             f"| {r['system']} | {r['mbit']} | {r['nodes']} | {r['large_failed']} | "
             f"{seconds(r['large_slowest'])} | {r['large_elections']} | "
-            f"{r['load_failed']} of {r['load_failed'] + r['load_ok']} | {seconds(r['load_slowest'])} | "
-            f"{r['load_elections']} | {seconds(r['catch_took'])} | {seconds(r['catch_allowed'])} | "
-            f"{r['catch_elections']} |"
+            f"{r['load_failed']} of {r['load_failed'] + r['load_ok']} | "
+            f"{seconds(r['load_slowest'])} | {r['load_elections']} | {seconds(r['catch_took'])} | "
+            f"{seconds(r['catch_allowed'])} | {r['catch_elections']} |"
         )
 
 
@@ -509,6 +432,20 @@ def numbers(text):
     return [float(n) if "." in n else int(n) for n in text.split(",")]
 
 
+def enter_network():
+    """Restarts this program as root in a network namespace of its own, unless it already is."""
+    command = [sys.executable, "-B", *sys.argv]
+    if os.geteuid() != 0 and succeeds("sudo", "-n", "env", "true"):
+        names = [name for name in os.environ if name == "PATH" or name.startswith("TRILITH_")]
+        variables = [f"{name}={os.environ[name]}" for name in names]
+        os.execvp("sudo", ["sudo", "-n", "env", f"builddir={BUILD}", *variables, *command])
+
+    prepare("root", "namespaces", "memory", "tc", memory_gib=1)
+    if os.environ.get("TL_LINKS_NAMESPACE") != str(os.getpid()):
+        os.environ["TL_LINKS_NAMESPACE"] = str(os.getpid())
+        os.execvp("unshare", ["unshare", "--net", *command])
+
+
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -523,11 +460,10 @@ def main():
     )
     parser.add_argument("--load-seconds", type=float, default=5)
     parser.add_argument("--etcd", action="store_true")
-    parser.add_argument("--build", default=cluster.BUILD, help="where trilithd is")
+    parser.add_argument("--build", default=BUILD, help="where trilithd is")
     args = parser.parse_args()
-    if os.environ.get("TL_LINKS_NAMESPACE") != str(os.getpid()):
-        os.environ["TL_LINKS_NAMESPACE"] = str(os.getpid())
-        os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv])
+    enter_network()
+
     reports = []
     kinds = [Trilith]
     if args.etcd and shutil.which("etcd"):
@@ -543,8 +479,8 @@ def main():
     for report in checked:
         check(report)
         print(
-            f"links: {report['mbit']} Mbit/s, {report['nodes']} nodes: values of 1 and 2 MiB within "
-            f"{seconds(report['large_slowest'])}, no election under load; a write "
+            f"links: {report['mbit']} Mbit/s, {report['nodes']} nodes: values of 1 and 2 MiB "
+            f"within {seconds(report['large_slowest'])}, no election under load; a write "
             f"{seconds(report['catch_took'])} after a death while a follower lacks 15 MB (allowed "
             f"{seconds(report['catch_allowed'])}), {report['catch_elections']} elections"
         )

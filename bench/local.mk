@@ -6,10 +6,40 @@ bench/trilith_bench-trilith_bench.$(OBJEXT): version.h
 trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(XXHASH_LIBS) $(OPENSSL_LIBS)
 EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/client_python.py \
-    bench/cold.py bench/compare.py bench/watch.py bench/README.md
-EXTRA_DIST += bench/compare_kubernetes.py bench/shard_throughput.py
+    bench/cold.py bench/compare.py bench/cost.py bench/cost.txt bench/links.py bench/scale_cost.py \
+    bench/compare_kubernetes.py bench/shard_throughput.py bench/timing.py bench/watch.py bench/README.md
 
+# $(run_bench)NAME.py runs a program of this folder.
+run_bench = $(system_test_environment) $(srcdir)/bench/
+
+# ---- counted costs ----
+# This program needs the headers of Valgrind, so only check-cost builds it.
+EXTRA_PROGRAMS = bench/lockstep
+CLEANFILES += bench/lockstep
+bench_lockstep_SOURCES = bench/lockstep.c
+bench_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
+bench_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
+bench_lockstep_LDADD = $(trilithd_LDADD)
+
+check-cost:
+	$(install_packages) valgrind
+	$(MAKE) bench/lockstep
+	$(run_bench)cost.py $(OPTIONS)
+.PHONY: check-cost
+
+# ---- times and rates ----
 bench-cold: trilithd trilith trilith-bench
 	$(install_packages) fio e2fsprogs mount
-	$(system_test_environment) $(srcdir)/bench/cold.py $(OPTIONS)
-.PHONY: bench-cold
+	$(run_bench)cold.py $(OPTIONS)
+check-timing: $(system_test_needs)
+	$(run_bench)timing.py $(OPTIONS)
+long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
+long-links: trilithd
+	$(run_bench)links.py $(OPTIONS)
+.PHONY: bench-cold check-timing long-links
+
+# ---- the pictures of the dashboard in docs/ ----
+screenshots: trilithd trilith trilith-bench
+	$(install_packages) chromium chromium-driver fonts-inter pngquant
+	$(system_test_environment) $(srcdir)/scripts/screenshots.py
+.PHONY: screenshots

@@ -1,27 +1,28 @@
 #!/usr/bin/env python3
-"""Measures how the CPU time of a node depends on the size of a cluster with shards of three nodes (limits.py).
-
-scale_cost.py [--only idle|puts] [--shards N,...] [--clients N] [--seconds N] [--rounds N] [--plot FILE]
+"""Measures how the CPU time of a node depends on the size of a cluster with shards of three nodes.
 
   idle   The mean CPU time of an idle node among 72, compared with that among six.
-  puts   The CPU time of the busiest node, divided by the puts of the whole cluster. Each shard has --clients connections and
-         the same number of keys. The result for each size is the median of --rounds. --plot writes the curve as SVG.
+  puts   The CPU time of the busiest node, divided by the puts of the whole cluster. Each shard has
+         --clients connections and the same number of keys. The result for each size is the median
+         of --rounds. --plot writes the curve as SVG.
 """
 
 import argparse
 import os
 import statistics
+import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from lib.bench import bench_puts
 from lib.cluster import Cluster, cpu_us
 from lib.limits import at_most
 from lib.scale import wait_leaders
+from lib.standalone import prepare
 
 IDLE_RATIO_MAX = 1.5
-PUT_RATIO_MAX = (
-    1.25  # With N shards, the busiest node's CPU time per put may be 1.25/N of that with one shard.
-)
+# With N shards, the busiest node's CPU time per put may be 1.25/N of that with one shard.
+PUT_RATIO_MAX = 1.25
 KEYS = 10000  # the number of keys per shard
 
 
@@ -34,7 +35,8 @@ def idle_share(shards, seconds):
     with cluster_of(shards) as cluster:
         wait_leaders(cluster)
         cluster.wait_flushed()
-        # Wait until the cluster is idle: for ten seconds after a request, members exchange status reports more often.
+        # Wait until the cluster is idle: for ten seconds after a request, members exchange status
+        # reports more often.
         time.sleep(12)
         pids = [node.process.pid for node in cluster.nodes]
         began, before = time.monotonic(), cpu_us(pids)
@@ -45,14 +47,16 @@ def idle_share(shards, seconds):
 def measure_idle(args):
     small, large = idle_share(2, args.seconds), idle_share(24, args.seconds)
     print(
-        f"scale_cost: an idle node uses {small:.2f} % of a core among 6 nodes, and {large:.2f} % among 72",
+        f"scale_cost: an idle node uses {small:.2f} % of a core among 6 nodes, "
+        f"and {large:.2f} % among 72",
         flush=True,
     )
     at_most("CPU time of an idle node among 72, to that among 6", large / small, IDLE_RATIO_MAX)
 
 
 def put_cost(shards, args):
-    """Returns the busiest node's CPU time per put in microseconds, measured only while the load runs."""
+    """Returns the busiest node's CPU time per put in microseconds, measured only while the load
+    runs."""
     with cluster_of(shards) as cluster:
         wait_leaders(cluster)
         before = [cpu_us([node.process.pid]) for node in cluster.nodes]
@@ -65,16 +69,17 @@ def put_cost(shards, args):
         ]
     assert result["failed"] == 0, result
     print(
-        f"scale_cost: {shards} shards: {max(spent):.1f} µs of the busiest node for a put, {sum(spent):.0f} µs of all nodes; "
-        f"{result['ops_per_s']:.0f} puts a second, {result['forwarded']} forwarded; load average {os.getloadavg()[0]:.1f}",
+        f"scale_cost: {shards} shards: {max(spent):.1f} µs of the busiest node for a put, "
+        f"{sum(spent):.0f} µs of all nodes; {result['ops_per_s']:.0f} puts a second, "
+        f"{result['forwarded']} forwarded; load average {os.getloadavg()[0]:.1f}",
         flush=True,
     )
     return max(spent)
 
 
 def plot(ratios):
-    """Returns an SVG image of the relative CPU cost of a put by the number of shards, with the curves 1/N and the
-    target."""
+    """Returns an SVG image of the relative CPU cost of a put by the number of shards, with the
+    curves 1/N and the target."""
     last = max(ratios)
 
     def x(shards):
@@ -87,7 +92,8 @@ def plot(ratios):
         return f'<text x="{left}" y="{top}" text-anchor="{anchor}">{words}</text>'
 
     def line(points, style):
-        return f'<polyline points="{" ".join(f"{left},{top}" for left, top in points)}" fill="none" {style}/>'
+        pairs = " ".join(f"{left},{top}" for left, top in points)
+        return f'<polyline points="{pairs}" fill="none" {style}/>'
 
     parts = [
         '<rect width="640" height="350" fill="white"/>',
@@ -128,8 +134,8 @@ def plot(ratios):
     ]
     return "\n".join(
         [
-            '<svg xmlns="http://www.w3.org/2000/svg" width="640" height="350" viewBox="0 0 640 350" '
-            'font-family="sans-serif" font-size="13" fill="#222">',
+            '<svg xmlns="http://www.w3.org/2000/svg" width="640" height="350" '
+            'viewBox="0 0 640 350" font-family="sans-serif" font-size="13" fill="#222">',
             *parts,
             "</svg>\n",
         ]
@@ -176,6 +182,8 @@ def main():
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--plot")
     args = parser.parse_args()
+    prepare()
+
     if args.only != "puts":
         measure_idle(args)
     if args.only != "idle":

@@ -1,22 +1,27 @@
 #!/usr/bin/env python3
 """Checks the limits that depend on the machine: times, rates and elections under load.
 
-A system test asserts what must hold on any machine. It passes its measurements to at_most() and at_least() of
-lib/limits.py, which print a figure that is beyond its limit but do not fail the test. `make check-timing` runs this file on a quiet
-machine: it runs the tests of MEASURING one after the other, collects their figures, and prints a table with a verdict for each.
-
-limits.py [--only TEST[,TEST...]]
+A system test asserts what must hold on any machine. It passes its measurements to at_most() and
+at_least() of tests/system/lib/limits.py, which print a figure that is beyond its limit but do not
+fail the test. `make check-timing` runs this file on a quiet machine: it runs the tests of MEASURING
+one after the other, collects their figures, and prints a table with a verdict for each.
 """
 
 import argparse
+import glob
 import json
 import os
+import re
 import subprocess
 import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
+from lib.cluster import ROOT
 from lib.limits import FIGURES
-from lib.needs import SKIPPED
+
+# These names in MEASURING are programs in this folder. Any other NAME is test_NAME.py, for pytest.
+PROGRAMS = ("links", "scale_cost")
 
 # The tests to measure, with arguments that make them run long enough for meaningful percentiles.
 MEASURING = (
@@ -25,7 +30,7 @@ MEASURING = (
     ("failover", "--set", "tries=20"),
     ("handover", "--set", "tries=20"),
     ("hostile", "--seconds", "10"),
-    ("security_hostile", "floods", "unread_responses"),
+    ("security_hostile", "-k", "floods or unread_responses"),
     ("loop_latency", "--seconds", "20"),
     ("large_restart", "--set", "rows=1000000"),
     ("snapshot", "--set", "rows=400000", "--set", "kills=0"),
@@ -50,10 +55,17 @@ MEASURING = (
 )
 
 
+def command_for(test):
+    if test in PROGRAMS:
+        return [f"{ROOT}/bench/{test}.py"]
+    [path] = glob.glob(f"{glob.escape(ROOT)}/tests/system/*/test_{test}.py")
+    return ["/usr/bin/python3", "-m", "pytest", "--measure", path]
+
+
 def measure(test, arguments, path):
-    """Runs a system test that records its measurements in the file `path`. Returns an error description, or None."""
-    directory = os.path.dirname(os.path.abspath(__file__))
-    command = [os.path.join(directory, "run.py"), "--measure", test, *arguments]
+    """Runs a system test that records its measurements in the file `path`. Returns an error
+    description, or None."""
+    command = [*command_for(test), *arguments]
     began = time.monotonic()
     done = subprocess.run(
         command,
@@ -64,10 +76,9 @@ def measure(test, arguments, path):
         check=False,
     )
     print(f"{test}: {time.monotonic() - began:.0f} s", flush=True)
+    for reason in re.findall(r"(?m)^SKIPPED \[\d+\] .*?: (.*)", done.stdout):
+        print(f"{test}: skipped: {reason}", flush=True)
     if done.returncode == 0:
-        return None
-    if done.returncode == SKIPPED:
-        print(done.stdout.splitlines()[-1], flush=True)
         return None
     print(done.stdout[-4000:])
     return f"{' '.join(command)} ended with {done.returncode}"
@@ -76,9 +87,7 @@ def measure(test, arguments, path):
 def print_table(figures):
     print("| figure | measured | limit | verdict |\n|---|---|---|---|")
     for name, value, limit, unit, is_within in figures:
-        print(
-            f"| {name} | {value:.4g}{unit} | {limit} | " f"{'within' if is_within else 'BEYOND'} |"
-        )
+        print(f"| {name} | {value:.4g}{unit} | {limit} | {'within' if is_within else 'BEYOND'} |")
 
 
 def main():

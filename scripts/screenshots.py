@@ -1,12 +1,15 @@
 #!/usr/bin/python3
-"""screenshots.py DIRECTORY - takes the pictures of the dashboard for the documents. `make screenshots` runs it."""
+"""Replaces the pictures of the dashboard in docs/. `make screenshots` runs this program."""
+
 import os
 import subprocess
 import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from lib.browser import Browser
-from lib.cluster import Cluster, Node, program
+from lib.cluster import ROOT, Cluster, Node, program
+from lib.standalone import prepare
 
 FIRST_PORT = 8080  # The screenshots show the same ports that scripts/lab uses.
 LOAD_S = 25
@@ -18,8 +21,8 @@ class Lab(Cluster):
 
 
 def save(browser, name, bottom):
-    path = os.path.join(sys.argv[1], name)
-    browser.photograph(path, bottom)
+    path = os.path.join(ROOT, "docs", name)
+    browser.save_screenshot(path, bottom)
     subprocess.run(
         ["pngquant", "--force", "--strip", "--nofs", "--output", path, "128", path], check=True
     )
@@ -32,7 +35,7 @@ def start_load(nodes, *options):
     )
 
 
-def take_overview(browser):
+def capture_overview(browser):
     """Takes a screenshot of the dashboard under load, some time after the leader was killed."""
     with Lab(5) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
@@ -47,7 +50,7 @@ def take_overview(browser):
             save(browser, "dashboard.png", "#charts")
 
 
-def take_partition(browser):
+def capture_partition(browser):
     with Lab(5, options=["--enable-fault-injection"]) as cluster:
         browser.open(f"http://{cluster.nodes[0].address}/ui/#faults")
         browser.wait("#summary.good")
@@ -62,7 +65,7 @@ def take_partition(browser):
         save(browser, "dashboard-partition.png", "#time")
 
 
-def take_shards(browser):
+def capture_shards(browser):
     with Lab(6, options=["--shards", "2"]) as cluster:
         start_load(cluster.nodes, "--fill", "-k", "100000", "-v", "1000").wait()
         browser.open(f"http://{cluster.nodes[0].address}/ui/#shards")
@@ -74,8 +77,9 @@ def take_shards(browser):
             save(browser, "dashboard-shards.png", "#map")
 
 
-def take_large(browser):
-    """Takes a screenshot of the dashboard of 24 nodes under load, some time after a node was killed."""
+def capture_large(browser):
+    """Takes a screenshot of the dashboard of 24 nodes under load, some time after a node was
+    killed."""
     with Lab(24, options=["--shards", "8"]).spread_over("a", "b", "c") as cluster:
         browser.open(f"http://{cluster.nodes[0].address}/ui/")
         with start_load(
@@ -89,10 +93,11 @@ def take_large(browser):
 
 
 def main():
+    prepare("browser", "pngquant", memory_gib=6)
     with Browser() as browser:
         browser.set_scheme("light")
-        for take in (take_overview, take_partition, take_shards, take_large):
-            take(browser)
+        for capture in (capture_overview, capture_partition, capture_shards, capture_large):
+            capture(browser)
             browser.open("about:blank")
 
 

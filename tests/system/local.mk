@@ -41,14 +41,6 @@ tests_system_poisoned_trilith_SOURCES = tests/system/poison.c
 tests_system_poisoned_trilith_LDADD = $(trilith_OBJECTS) $(trilith_LDADD)
 tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
 
-# This program needs the headers of Valgrind, so only check-cost builds it.
-EXTRA_PROGRAMS = bench/lockstep
-CLEANFILES += bench/lockstep
-bench_lockstep_SOURCES = bench/lockstep.c
-bench_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
-bench_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
-bench_lockstep_LDADD = $(trilithd_LDADD)
-
 system_test_needs = trilithd trilith trilith-bench tests/system/client_load tests/system/clock_shim.so \
     tests/system/sync_shim.so
 system_test_needs += $(poisoned_programs)
@@ -71,15 +63,9 @@ system: $(system_test_needs) libtrilith.so.1
 	$(run_system)$(NAME).py $(OPTIONS)
 .PHONY: check-system system
 
-check-cost:
-	$(install_packages) valgrind
-	$(MAKE) bench/lockstep
-	$(run_system) cost $(OPTIONS)
-.PHONY: check-cost
-
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
-LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart links log_verify long_keys loop_latency members \
+LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart log_verify long_keys loop_latency members \
     folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
 long-backup: OPTIONS = --set rows=1000000 -k shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
@@ -92,7 +78,6 @@ long-handover: OPTIONS = --tier all --set tries=20 --set rounds=5
 long-folders: OPTIONS = --keys 10000
 long-hostile: OPTIONS = --seconds 10
 long-large_restart: OPTIONS = --set rows=1000000
-long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
 long-log_archive: OPTIONS = --tier all --set rounds=10 --set restores=20
 long-log_verify: OPTIONS = --set entries=1000000 --set log_retain=1GiB
 long-long_keys: OPTIONS = --only memory --watches 100000
@@ -109,7 +94,7 @@ long-transactions: OPTIONS = --only bank --faults 40 --backups 50
 long-undelete: OPTIONS = --keys 50000 --only large_deletion
 long-upgrade: OPTIONS = --rounds 5
 
-long_targets = $(LONG_TESTS:%=long-%) check-scale
+long_targets = $(LONG_TESTS:%=long-%) long-links check-scale
 check-long: $(long_targets)
 # scripts/release runs each of these targets as a step of its own, so that it can resume between them.
 list-long:
@@ -135,15 +120,13 @@ check-scale: $(system_test_needs)
 	$(run_system)healing.py --tier all
 	$(run_scale)contention.py --measure --tier all
 	$(run_scale)distant_zones.py --measure --tier 3
-	$(in_memory) TRILITH_ALLOW_ANY_FS=yes $(system_test_environment) $(srcdir)/bench/scale_cost.py
+	$(in_memory) $(run_bench)scale_cost.py
 .PHONY: check-scale
 
-# ---- tests that need a special build or a quiet machine ----
+# ---- tests that need a special build ----
 check-crash-points: $(system_test_needs)
 	$(run_system)crash_points.py --tier 3
-check-timing: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/bench/timing.py $(OPTIONS)
-.PHONY: check-crash-points check-timing
+.PHONY: check-crash-points
 
 # ---- programs that were written for etcd ----
 # These targets install what they need. Kubernetes comes from conda-forge, which needs micromamba, unless
@@ -205,9 +188,3 @@ check-gvisor: all
 	$(install_packages) curl runsc
 	cd $(srcdir) && runsc --rootless --network=none do scripts/quickstart --once
 .PHONY: check-gvisor
-
-# ---- the pictures of the dashboard in docs/ ----
-screenshots: trilithd trilith trilith-bench
-	$(install_packages) chromium chromium-driver fonts-inter pngquant
-	$(run_system) screenshots $(srcdir)/docs
-.PHONY: screenshots
