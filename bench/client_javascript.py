@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Compares the CPU time of a put in the JavaScript library with that of the same request through undici alone."""
+"""Compares the CPU time of a put in the JavaScript library with that of the same request through
+undici alone."""
 
 import pathlib
 import subprocess

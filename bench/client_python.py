@@ -1,9 +1,11 @@
 #!/usr/bin/python3
-"""Compares the client's CPU time for a put through the library for Python with the same request through aiohttp.
+"""Compares the client's CPU time for a put through the library for Python with the same request
+through aiohttp.
 
     builddir=build bench/client_python.py
 
-aiohttp has no blocking interface. Its blocking form here is the usual one: an event loop in another thread.
+aiohttp has no blocking interface. Its blocking form here is the usual one: an event loop in another
+thread.
 """
 
 import argparse
@@ -50,11 +52,8 @@ def measure(address, rounds, count):
             await put(key, VALUE)
 
     keys = [f"bench/{i}" for i in range(count)]
-    session, async_db, db = (
-        run(open_session()),
-        trilith.aio.connect(address),
-        trilith.connect(address),
-    )
+    session = run(open_session())
+    async_db, db = trilith.aio.connect(address), trilith.connect(address)
     kinds = {
         "aiohttp": lambda: run(repeat(bare_put)),
         "trilith.aio": lambda: run(repeat(async_db.put)),
@@ -88,8 +87,8 @@ def main():
     ):
         ratio = statistics.median(a / b for a, b in zip(times[ours], times[bare]))
         print(
-            f"{ours}: {statistics.median(times[ours]):.0f} us, {bare}: {statistics.median(times[bare]):.0f} us, "
-            f"median ratio {ratio:.2f}"
+            f"{ours}: {statistics.median(times[ours]):.0f} us, "
+            f"{bare}: {statistics.median(times[bare]):.0f} us, median ratio {ratio:.2f}"
         )
 
 

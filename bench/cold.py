@@ -1,16 +1,20 @@
 #!/usr/bin/env python3
 """Measures the performance of tables that are larger than memory. Needs root.
 
-Three nodes run in cgroups. Rows have 1,000 bytes, and 64 connections request uniformly distributed keys.
+Three nodes run in cgroups. Rows have 1,000 bytes, and 64 connections request uniformly distributed
+keys.
 
 Each part begins with a restart of all nodes, and with none of their files in the page cache.
   disk          fio: random reads of 4 KiB from the tables' files, with 16 in flight and with 1
   gets, puts    the rate, the bytes read, and the latency of one hot key meanwhile
-  check         the rate of gets while the nodes verify their tables after the start, and the time for that
+  check         the rate of gets while the nodes verify their tables after the start, and the time
+                for that
   scan, backup  the time for all rows
-  mixed         gets, puts and scans together; fails if there is an election. Runs only if --only names it.
+  mixed         gets, puts and scans together; fails if there is an election. Runs only if --only
+                names it.
 
-Run it from the build directory, or with builddir set. Without --data, the data is below TRILITH_TEST_DIR (the build directory).
+Run it from the build directory, or with builddir set. Without --data, the data is below
+TRILITH_TEST_DIR (the build directory).
 """
 
 import argparse
@@ -31,8 +35,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib.cluster import Cluster, Node, free_ports, program, reserve_port, wait_for  # noqa: E402
-from lib.disk import enter  # noqa: E402
+from lib.cluster import Cluster, Node, free_ports, program, reserve_port, wait_for
+from lib.disk import enter
 from lib.memory import (
     Cgroup,
     evict,
@@ -41,9 +45,9 @@ from lib.memory import (
     stop_all,
     table_files,
     wait_logs_verified,
-)  # noqa: E402
-from lib.needs import require  # noqa: E402
-from lib.slow_disk import slow_copy  # noqa: E402
+)
+from lib.needs import require
+from lib.slow_disk import slow_copy
 
 PARTS = ("disk", "gets", "check", "puts", "scan", "backup", "mixed")
 WARM_UP_S = 1  # the warm-up period that trilith-bench excludes from its results
@@ -56,8 +60,8 @@ class ColdCluster(Cluster):
         super().__init__(3, [*shards, "--scrub-interval", "0s"], start=False)
 
     def make_nodes(self, count):
-        """Creates the nodes. If data of an earlier run exists, they reuse its ports, because a data directory is tied
-        to its address."""
+        """Creates the nodes. If data of an earlier run exists, they reuse its ports, because a data
+        directory is tied to its address."""
         arguments = self.arguments
         self.data = os.path.join(
             os.path.abspath(arguments.data or self.dir),
@@ -78,16 +82,8 @@ class ColdCluster(Cluster):
         return nodes
 
     def bench(self, *options):
-        return [
-            program("trilith-bench"),
-            "--targets",
-            self.view,
-            "--keys",
-            str(self.arguments.rows),
-            "--value-bytes",
-            "1000",
-            *options,
-        ]
+        rows = ["--keys", str(self.arguments.rows), "--value-bytes", "1000"]
+        return [program("trilith-bench"), "--targets", self.view, *rows, *options]
 
     def fill(self):
         shutil.rmtree(self.data, ignore_errors=True)
@@ -126,7 +122,8 @@ class ColdCluster(Cluster):
         )
 
     def restart(self, *options):
-        """Restarts all nodes with a cold page cache, and waits until every Raft group has a leader."""
+        """Restarts all nodes with a cold page cache, and waits until every Raft group has a
+        leader."""
 
         def has_leaders():
             with contextlib.suppress(OSError):
@@ -147,8 +144,9 @@ class ColdCluster(Cluster):
         wait_for(has_leaders, 300, "the first leaders")
 
     def elections(self):
-        """Returns two counters with the elections and the transfers of leadership of each group. A transfer also starts an election, on
-        another node, so the metrics are read until they are stable."""
+        """Returns two counters with the elections and the transfers of leadership of each group. A
+        transfer also starts an election, on another node, so the metrics are read until they are
+        stable."""
         previous = None
         for _ in range(20):
             counts = [
@@ -166,7 +164,8 @@ class ColdCluster(Cluster):
 
 
 def repeat(cluster, paths, pause, is_running):
-    """Gets the paths from the nodes in turn. Returns the sorted latencies in ms, and the number of failed requests."""
+    """Gets the paths from the nodes in turn. Returns the sorted latencies in ms, and the number of
+    failed requests."""
     latencies, failed = [], 0
     for path, connection in zip(
         paths, itertools.cycle([node.connection(30) for node in cluster.nodes])
@@ -187,8 +186,8 @@ def repeat(cluster, paths, pause, is_running):
 
 
 def load(cluster, modes, seconds, with_scans=False):
-    """Runs trilith-bench and returns the results as text. `modes` maps each mode, such as "get", to a number of
-    connections."""
+    """Runs trilith-bench and returns the results as text. `modes` maps each mode, such as "get", to
+    a number of connections."""
 
     def is_running():
         return any(process.poll() is None for process in processes)
@@ -196,16 +195,9 @@ def load(cluster, modes, seconds, with_scans=False):
     with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
         processes = []
         for mode, connections in modes.items():
-            command = cluster.bench(
-                "--mode",
-                mode,
-                "--seconds",
-                str(seconds),
-                "--connections",
-                str(connections),
-                "--seed",
-                str(random.randrange(1, 1 << 30)),
-            )
+            command = cluster.bench("--mode", mode, "--seconds", str(seconds))
+            command += ["--connections", str(connections)]
+            command += ["--seed", str(random.randrange(1, 1 << 30))]
             processes.append(stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)))
             stack.callback(processes[-1].kill)
         time.sleep(WARM_UP_S)
@@ -217,7 +209,8 @@ def load(cluster, modes, seconds, with_scans=False):
         }
         if with_scans:
             paths = (
-                f"/v1/kv?limit=1000&after=bench/{random.randrange(cluster.arguments.rows):010}{'&reverse' * (n % 2)}"
+                f"/v1/kv?limit=1000&after=bench/{random.randrange(cluster.arguments.rows):010}"
+                f"{'&reverse' * (n % 2)}"
                 for n in itertools.count()
             )
             others["scans"] = pool.submit(repeat, cluster, paths, 0, is_running)
@@ -230,7 +223,8 @@ def load(cluster, modes, seconds, with_scans=False):
     for mode, result in zip(modes, map(json.loads, outputs)):
         assert result["not_found"] == 0, result
         figures.append(
-            f"{result['ops_per_s']} {mode}s/s (p99 {result['p99_us'] / 1000:.1f} ms, {result['failed']} failed)"
+            f"{result['ops_per_s']} {mode}s/s "
+            f"(p99 {result['p99_us'] / 1000:.1f} ms, {result['failed']} failed)"
         )
         if list(modes) == ["get"] and cluster.disk_rate:
             figures.append(
@@ -241,14 +235,15 @@ def load(cluster, modes, seconds, with_scans=False):
     for name, future in others.items():
         times, failed = future.result()
         figures.append(
-            f"{name} p99 {times[len(times) * 99 // 100]:.1f} ms ({len(times)} requests, {failed} failed)"
+            f"{name} p99 {times[len(times) * 99 // 100]:.1f} ms "
+            f"({len(times)} requests, {failed} failed)"
         )
     return ", ".join(figures)
 
 
 def disk(cluster):
-    """Measures random reads of the table files with fio. The paths are relative, because fio limits the length of its
-    list of files."""
+    """Measures random reads of the table files with fio. The paths are relative, because fio limits
+    the length of its list of files."""
     parent = os.path.dirname(cluster.nodes[0].dir)
     files = [
         os.path.relpath(path, parent)
@@ -258,32 +253,19 @@ def disk(cluster):
     ]
     rates = []
     for depth in (16, 1):
-        done = subprocess.run(
-            [
-                "fio",
-                "--readonly",
-                "--output-format=json",
-                "--name=disk",
-                f"--filename={':'.join(files)}",
-                "--rw=randread",
-                "--bs=4k",
-                "--direct=1",
-                "--ioengine=libaio",
-                f"--iodepth={depth}",
-                "--time_based",
-                f"--runtime={min(cluster.arguments.seconds or 5, 5)}",
-            ],
-            cwd=parent,
-            check=True,
-            stdout=subprocess.PIPE,
-        )
+        command = ["fio", "--readonly", "--output-format=json", "--name=disk"]
+        command += [f"--filename={':'.join(files)}", "--rw=randread", "--bs=4k", "--direct=1"]
+        command += ["--ioengine=libaio", f"--iodepth={depth}", "--time_based"]
+        command += [f"--runtime={min(cluster.arguments.seconds or 5, 5)}"]
+        done = subprocess.run(command, cwd=parent, check=True, stdout=subprocess.PIPE)
         rates.append(json.loads(done.stdout)["jobs"][0]["read"]["iops"])
     cluster.disk_rate = rates[0]
     print(f"disk: {rates[0]:.0f} reads/s with 16 in flight, {rates[1]:.0f} with 1", flush=True)
 
 
 def scan(cluster):
-    """Scans all rows. Only the end of each response is parsed, so that this client does not limit the rate."""
+    """Scans all rows. Only the end of each response is parsed, so that this client does not limit
+    the rate."""
     rows, after = 0, ""
     while after is not None:
         response = cluster.nodes[0].request(
@@ -306,10 +288,8 @@ def get_during_check(cluster):
             for group in node.request("GET", "/v1/status").json()["groups"]
         )
 
-    start, before = (
-        time.monotonic(),
-        cluster.by_labels("trilith_reads_total", cluster.nodes).total(),
-    )
+    start = time.monotonic()
+    before = cluster.by_labels("trilith_reads_total", cluster.nodes).total()
     with subprocess.Popen(
         cluster.bench("--mode", "get", "--seconds", "3600"), stdout=subprocess.DEVNULL
     ) as process:
@@ -317,16 +297,14 @@ def get_during_check(cluster):
             wait_for(is_checked, 1200, "the check of the tables")
         finally:
             process.kill()
-    seconds, gets = (
-        time.monotonic() - start,
-        cluster.by_labels("trilith_reads_total", cluster.nodes).total() - before,
-    )
+    seconds = time.monotonic() - start
+    gets = cluster.by_labels("trilith_reads_total", cluster.nodes).total() - before
     return f"{seconds:.1f} s, {gets / seconds:.0f} gets/s"
 
 
 def measure(cluster, part):
-    """Runs one part of the benchmark, prints its results, and returns the number of elections that no transfer of
-    leadership has caused."""
+    """Runs one part of the benchmark, prints its results, and returns the number of elections that
+    no transfer of leadership has caused."""
     seconds = cluster.arguments.seconds
     cluster.restart(*["--skip-start-check"] * (part != "check"))
     if part == "check":
@@ -336,14 +314,11 @@ def measure(cluster, part):
         wait_logs_verified(cluster.nodes)
         if cluster.arguments.shards:
             cluster.wait_preferred_leaders()
-    before, faults, read, start = (
-        cluster.elections(),
-        cluster.summed(loop_faults),
-        cluster.summed(read_bytes),
-        time.monotonic(),
-    )
+    before, faults = cluster.elections(), cluster.summed(loop_faults)
+    read, start = cluster.summed(read_bytes), time.monotonic()
     if part == "mixed":
-        # The slow disk writes only about 1,000 pages a second. More puts would be refused, because the flushes could not keep up.
+        # The slow disk writes only about 1,000 pages a second. More puts would be refused, because
+        # the flushes could not keep up.
         puts = 32 if cluster.arguments.read_delay is None else 8
         figures = load(cluster, {"get": 64 - puts, "put": puts}, seconds or 300, with_scans=True)
     elif part == "check":
@@ -359,12 +334,13 @@ def measure(cluster, part):
                 check=True,
                 stdout=subprocess.DEVNULL,
             )
-        figures = f"{time.monotonic() - start:.1f} s, {(cluster.summed(read_bytes) - read) >> 20} MiB read"
+        figures = f"{time.monotonic() - start:.1f} s, "
+        figures += f"{(cluster.summed(read_bytes) - read) >> 20} MiB read"
     started, transfers = (now - then for now, then in zip(cluster.elections(), before))
     elections = (started - transfers).total()
     print(
-        f"{part}: {figures}, {cluster.summed(loop_faults) - faults} major faults of the loops, {elections} elections, "
-        f"{transfers.total()} transfers of leadership",
+        f"{part}: {figures}, {cluster.summed(loop_faults) - faults} major faults of the loops, "
+        f"{elections} elections, {transfers.total()} transfers of leadership",
         flush=True,
     )
     return elections

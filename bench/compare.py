@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""Runs the same load against several databases on this machine in turn, and prints medians and ratios.
+"""Runs the same load against several local databases in turn, and prints medians and ratios.
 
-compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--sliced] [--round-trip MS] [SIDE ...]
-
-A side is a database to measure, written KIND[@PATH][,OPTION...]. The options are passed to its server. Ratios are to
-the first side.
-  trilith[@BUILD]   three nodes, puts in sessions; BUILD is the build directory of another version (default: this build)
+A side is a database to measure, written KIND[@PATH][,OPTION...]. The options are passed to its
+server. Ratios are to the first side.
+  trilith[@BUILD]   three nodes, puts in sessions; BUILD is the build directory of another version
+                    (default: this build)
   keyed[@BUILD]     the same, with a new Idempotency-Key for each put instead of sessions
   keyless[@BUILD]   the same, without Idempotency-Key
   single[@BUILD]    one node: HTTP and log without replication
@@ -15,14 +14,19 @@ the first side.
   redis[@PROGRAM]   one server that flushes each write before it responds (appendfsync always)
 Without sides: trilith, single, grpc, and etcd and redis if they are installed.
 
-A load is put or get and a number of connections to the leader: put64, get64, put1. follower-get64 goes to a follower
-instead. put64@2000 has a fixed rate of 2,000 requests a second, and its latencies count from the scheduled times.
+A load is put or get and a number of connections to the leader: put64, get64, put1. follower-get64
+goes to a follower instead. put64@2000 has a fixed rate of 2,000 requests a second, and its
+latencies count from the scheduled times.
 
-All servers run all the time, and one side is under load at a time. Reads are linearizable. "CPU" is the processor time
-of all processes of a side for one request, in us: it depends less on the rest of the machine than the rate does.
+All servers run all the time, and one side is under load at a time. Reads are linearizable. "CPU" is
+the processor time of all processes of a side for one request, in us: it depends less on the rest of
+the machine than the rate does.
 
-Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build directory).
-etcd: scripts/install-packages --all, or conda-forge's package etcd. Redis: apt-get install redis-server.
+Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build
+directory).
+
+etcd: scripts/install-packages --all, or conda-forge's package etcd. Redis: apt-get install
+redis-server.
 """
 
 import argparse
@@ -42,10 +46,10 @@ import time
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib.cluster import ROOT, Cluster, Node, cpu_us, free_ports, program, wait_for  # noqa: E402
-from lib.distance import DistantNetwork  # noqa: E402
-from lib.namespaces import enter  # noqa: E402
-from lib.needs import require  # noqa: E402
+from lib.cluster import ROOT, Cluster, Node, cpu_us, free_ports, program, wait_for
+from lib.distance import DistantNetwork
+from lib.namespaces import enter
+from lib.needs import require
 
 # scripts/install-packages --all extracts etcd to this directory.
 os.environ["PATH"] += os.pathsep + os.path.join(ROOT, "build-tools", "bin")
@@ -69,7 +73,8 @@ def installed(name, path):
 
 
 class Machines:
-    """The three hosts that the nodes of every database run on: loopback, or namespaces with a round trip between them."""
+    """The three hosts that the nodes of every database run on: loopback, or namespaces with a round
+    trip between them."""
 
     def __init__(self, round_trip_ms):
         self.election_timeout_ms = max(1000, 10 * round_trip_ms) if round_trip_ms else None
@@ -78,9 +83,8 @@ class Machines:
             require("namespaces", "tun")
             enter()
             self.network = DistantNetwork(3, round_trip_ms)  # The network ends with this process.
-            self.hosts, self.wrappers = self.network.hosts, [
-                self.network.inside(i) for i in range(3)
-            ]
+            self.hosts = self.network.hosts
+            self.wrappers = [self.network.inside(i) for i in range(3)]
 
 
 LOOPBACK = Machines(0)
@@ -141,8 +145,8 @@ class Trilith:
         return [node.process.pid for node in self.cluster.nodes if node.process]
 
     def settle(self):
-        """Waits until the nodes have flushed their tables, so that the flush does not slow down the next
-        measurement."""
+        """Waits until the nodes have flushed their tables, so that the flush does not slow down the
+        next measurement."""
         self.cluster.wait_flushed()
 
     def stop(self):
@@ -162,8 +166,8 @@ class Grpc(Trilith):
 
 
 class Other:
-    """The base class for etcd and Redis: server processes that each have their own directory and are stopped
-    together."""
+    """The base class for etcd and Redis: server processes that each have their own directory and
+    are stopped together."""
 
     options = ()
 
@@ -195,17 +199,10 @@ class Etcd(Other):
     family = "etcd"
 
     def __init__(self, path, options, machines=LOOPBACK):
-        self.machines, self.program, self.server_options = (
-            machines,
-            installed("etcd", path),
-            options,
-        )
-        if machines.election_timeout_ms:
-            self.server_options = [
-                "--election-timeout",
-                str(machines.election_timeout_ms),
-                *options,
-            ]
+        self.machines, self.program = machines, installed("etcd", path)
+        self.server_options = options
+        if timeout_ms := machines.election_timeout_ms:
+            self.server_options = ["--election-timeout", str(timeout_ms), *options]
         super().__init__()
 
     def start(self):
@@ -214,29 +211,11 @@ class Etcd(Other):
         members = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
         for i in range(3):
             client, peer = f"http://{self.addresses[i]}", f"http://{peers[i]}"
-            self.run(
-                [
-                    *self.machines.wrappers[i],
-                    self.program,
-                    "--name",
-                    f"n{i}",
-                    "--data-dir",
-                    f"{self.dir}/n{i}",
-                    "--listen-client-urls",
-                    client,
-                    "--advertise-client-urls",
-                    client,
-                    "--listen-peer-urls",
-                    peer,
-                    "--initial-advertise-peer-urls",
-                    peer,
-                    "--initial-cluster",
-                    members,
-                    "--log-level",
-                    "error",
-                    *self.server_options,
-                ]
-            )
+            command = [self.program, "--name", f"n{i}", "--data-dir", f"{self.dir}/n{i}"]
+            command += ["--listen-client-urls", client, "--advertise-client-urls", client]
+            command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+            command += ["--initial-cluster", members, "--log-level", "error"]
+            self.run([*self.machines.wrappers[i], *command, *self.server_options])
         wait_for(self.leader, 30, "etcd's leader")
 
     @property
@@ -247,11 +226,8 @@ class Etcd(Other):
         for address in self.addresses:
             try:
                 request = urllib.request.Request(f"http://{address}/v3/maintenance/status", b"{}")
-                status = json.load(
-                    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                        request, timeout=2
-                    )
-                )
+                opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+                status = json.load(opener.open(request, timeout=2))
                 if status["leader"] == status["header"]["member_id"]:
                     return address
             except (OSError, KeyError):
@@ -268,24 +244,9 @@ class Redis(Other):
 
     def start(self):
         self.port = free_ports(1)[0]
-        self.run(
-            [
-                self.program,
-                "--port",
-                str(self.port),
-                "--bind",
-                "127.0.0.1",
-                "--dir",
-                self.dir,
-                "--save",
-                "",
-                "--appendonly",
-                "yes",
-                "--appendfsync",
-                "always",
-                *self.server_options,
-            ]
-        )
+        command = [self.program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir]
+        command += ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
+        self.run([*command, *self.server_options])
         wait_for(self.responds, 10, "Redis")
 
     def responds(self):
@@ -313,7 +274,8 @@ KINDS = {
 
 
 def make_side(machines, text):
-    """Parses KIND[@PATH][,OPTION...] and returns the database to measure, without starting its servers."""
+    """Parses KIND[@PATH][,OPTION...] and returns the database to measure, without starting its
+    servers."""
     what, *options = text.split(",")
     kind, _, path = what.partition("@")
     if kind not in KINDS:
@@ -324,8 +286,8 @@ def make_side(machines, text):
 
 
 def alternate(generators):
-    """Lets the load generators run one at a time until the first exits. The order is random, so that a periodic
-    disturbance does not always hit the same generator."""
+    """Lets the load generators run one at a time until the first exits. The order is random, so
+    that a periodic disturbance does not always hit the same generator."""
     for generator in generators:
         generator.send_signal(signal.SIGSTOP)
     try:
@@ -340,29 +302,21 @@ def alternate(generators):
 
 
 def target_options(side, at_follower):
-    """Returns the options that direct trilith-bench to a database. A single server stands in for its follower."""
+    """Returns the options that direct trilith-bench to a database. A single server stands in for
+    its follower."""
     leader = side.leader()
     if not at_follower:
         return "--targets", leader
-    return (
-        "--no-routing",
-        "--targets",
-        next((address for address in side.addresses if address != leader), leader),
-    )
+    follower = next((address for address in side.addresses if address != leader), leader)
+    return "--no-routing", "--targets", follower
 
 
 def ask(sides, *arguments, at_follower=False):
-    """Runs trilith-bench against each database, in alternating time slices if there are several. Returns each
-    database's results and its CPU time per response, including deferred work."""
+    """Runs trilith-bench against each database, in alternating time slices if there are several.
+    Returns each database's results and its CPU time per response, including deferred work."""
+    bench = program("trilith-bench")
     commands = [
-        [
-            program("trilith-bench"),
-            *target_options(s, at_follower),
-            "--family",
-            s.family,
-            *s.options,
-            *arguments,
-        ]
+        [bench, *target_options(s, at_follower), "--family", s.family, *s.options, *arguments]
         for s in sides
     ]
     before = [cpu_us(side.pids()) for side in sides]
@@ -383,9 +337,11 @@ def ask(sides, *arguments, at_follower=False):
 
 
 def print_load(load, results, round_trip_ms):
-    """Prints the table for one load. `results` maps the name of each database to its results in all rounds."""
+    """Prints the table for one load. `results` maps the name of each database to its results in all
+    rounds."""
     print(
-        f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | CPU us | ratio | of each round |\n{'|---' * 9}|"
+        f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | CPU us | ratio "
+        f"| of each round |\n{'|---' * 9}|"
     )
     first = None
     for name, rounds in results.items():
@@ -399,14 +355,16 @@ def print_load(load, results, round_trip_ms):
             for us in times
         )
         first = first or rounds
-        # Ratios are computed within each round, because the machine's speed may change between rounds.
+        # Ratios are computed within each round, because the machine's speed may change between
+        # rounds.
         rates, cpus = (
             statistics.median(r[f] / base[f] for r, base in zip(rounds, first))
             for f in ("ops_per_s", "cpu_us")
         )
         each = " ".join(f"{r['ops_per_s']:.0f}/{r['cpu_us']:.1f}" for r in rounds)
         print(
-            f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} | {cpu:.1f} | {cpus:.2f} | {each} |"
+            f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} "
+            f"| {cpu:.1f} | {cpus:.2f} | {each} |"
         )
 
 
@@ -432,7 +390,8 @@ def main():
         type=int,
         default=0,
         metavar="MS",
-        help="delay the packets between the nodes, but not those of the clients; needs namespaces and /dev/net/tun",
+        help="delay the packets between the nodes, but not those of the clients; "
+        "needs namespaces and /dev/net/tun",
     )
     parser.add_argument(
         "--fills",
@@ -444,8 +403,8 @@ def main():
     parser.add_argument(
         "--sliced",
         action="store_true",
-        help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose speed "
-        "varies is the same for all; p99 then includes the waits for the next slice",
+        help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose "
+        "speed varies is the same for all; p99 then includes the waits for the next slice",
     )
     args = parser.parse_args()
     loads = [
@@ -454,7 +413,8 @@ def main():
     ]
     if None in loads:
         parser.error(
-            "--loads: a load is [follower-]put or [follower-]get, a number of connections, and optionally @RATE"
+            "--loads: a load is [follower-]put or [follower-]get, a number of connections, "
+            "and optionally @RATE"
         )
     if any(
         int(load["connections"]) > 1000 or int(load["rate"] or 0) > 10_000_000 for load in loads
@@ -464,13 +424,13 @@ def main():
         parser.error("--round-trip must be between 0 and 150")
     if args.sliced and (args.round_trip or any(load["rate"] for load in loads)):
         parser.error(
-            "--sliced pauses the clients, so it cannot be combined with --round-trip or a fixed rate"
+            "--sliced pauses the clients, so it cannot be combined with --round-trip "
+            "or a fixed rate"
         )
     machines = Machines(args.round_trip)
+    # A signal must also stop the servers that this script has started.
     for number in signal.SIGINT, signal.SIGTERM:
-        signal.signal(
-            number, end
-        )  # A signal must also stop the servers that this script has started.
+        signal.signal(number, end)
     keys = ("--keys", str(args.keys or (1000 if args.round_trip else 100000)))
     names = args.sides or [
         "trilith",
@@ -481,9 +441,8 @@ def main():
     sides = {}
     try:
         for name in names:
-            while (
-                name in sides
-            ):  # A database may be listed twice, to show how much the results vary by chance.
+            # A database may be listed twice, to show how much the results vary by chance.
+            while name in sides:
                 name += "'"
             sides[name] = make_side(machines, name.rstrip("'"))
             sides[name].start()
@@ -493,25 +452,13 @@ def main():
         for number in range(args.rounds):
             for load in loads:
                 order = list(sides) if number % 2 == 0 else list(reversed(sides))
-                options = (
-                    *keys,
-                    "--mode",
-                    load["mode"],
-                    "--connections",
-                    load["connections"],
-                    "--seconds",
-                    str(args.seconds),
-                    "--seed",
-                    str(number + 1),
-                    *(("--rate", load["rate"]) if load["rate"] else ()),
-                )
+                options = [*keys, "--mode", load["mode"], "--connections", load["connections"]]
+                options += ["--seconds", str(args.seconds), "--seed", str(number + 1)]
+                options += ["--rate", load["rate"]] if load["rate"] else []
                 for asked in [order] if args.sliced else [[name] for name in order]:
-                    for name, result in zip(
-                        asked,
-                        ask(
-                            [sides[name] for name in asked], *options, at_follower=load["follower"]
-                        ),
-                    ):
+                    databases = [sides[name] for name in asked]
+                    measured = ask(databases, *options, at_follower=load["follower"])
+                    for name, result in zip(asked, measured):
                         results[load[0]][name].append(result)
             print(f"round {number + 1} of {args.rounds}", file=sys.stderr, flush=True)
         for load, measured in results.items():

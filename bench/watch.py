@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures watches: the delay of an event, many watchers of one key, and the cost of idle watches.
 
-Each database runs on three nodes. One client writes to the leader, and the watches are on a follower. etcd is used
-through its JSON gateway, which costs more than its gRPC port. The delays include the time that this script needs to
-read the sockets.
+Each database runs on three nodes. One client writes to the leader, and the watches are on a
+follower. etcd is used through its JSON gateway, which costs more than its gRPC port. The delays
+include the time that this script needs to read the sockets.
 
 Run it from the build directory, or with builddir set.
 """
@@ -50,7 +50,8 @@ class EtcdWatches(Etcd):
 
     def watch_request(self, key):
         body = json.dumps({"create_request": {"key": encoded(key)}})
-        return f"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+        head = f"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}"
+        return f"{head}\r\n\r\n{body}"
 
     def put_request(self, key):
         return "POST", "/v3/kv/put", json.dumps({"key": encoded(key), "value": encoded("x" * 256)})
@@ -69,8 +70,8 @@ def open_watches(side, keys):
 
 
 def measure_delay(side, watchers, writes):
-    """Returns the delays in ms from each write's request and response until the last watcher has the event, and the CPU
-    time per event."""
+    """Returns the delays in ms from each write's request and response until the last watcher has
+    the event, and the CPU time per event."""
     watches = {watch.fileno(): watch for watch in open_watches(side, watchers * ["hot"])}
     writer = http.client.HTTPConnection(side.leader())
     writer.connect()
@@ -105,18 +106,18 @@ def resident_kb(pid):
 
 
 def measure_idle(side, count, seconds):
-    """Opens idle watches on a follower. Returns its CPU usage in percent of a core, and its memory per watch in KB."""
+    """Opens idle watches on a follower. Returns its CPU usage in percent of a core, and its memory
+    per watch in KB."""
     _, pid = side.follower()
     before_kb = resident_kb(pid)
     watches = open_watches(side, (f"idle/{n}" for n in range(count)))
     before_us = cpu_us([pid])
     time.sleep(seconds)
-    result = (cpu_us([pid]) - before_us) / seconds / 1e4, (
-        resident_kb(pid) - before_kb
-    ) * 1.024 / count
+    core = (cpu_us([pid]) - before_us) / seconds / 1e4
+    kb = (resident_kb(pid) - before_kb) * 1.024 / count
     for watch in watches:
         watch.close()
-    return result
+    return core, kb
 
 
 def main():
@@ -145,12 +146,13 @@ def main():
             for watchers, writes in ((1, args.writes), (args.watchers, max(args.writes // 10, 2))):
                 *delays, cpu = measure_delay(side, watchers, writes)
                 request, response = (
-                    f"p50 {statistics.median(d):.2f} ms, p99 {statistics.quantiles(d, n=100)[98]:.2f} ms"
+                    f"p50 {statistics.median(d):.2f} ms, "
+                    f"p99 {statistics.quantiles(d, n=100)[98]:.2f} ms"
                     for d in delays
                 )
                 print(
-                    f"{name}: {watchers} watching one key: after the request {request}; after the response {response}; "
-                    f"{cpu:.0f} us of CPU for each event",
+                    f"{name}: {watchers} watching one key: after the request {request}; "
+                    f"after the response {response}; {cpu:.0f} us of CPU for each event",
                     flush=True,
                 )
         finally:

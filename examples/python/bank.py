@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Moves money between the accounts below bank/. Each line of the input is `FROM TO AMOUNT` or `total`."""
+"""Moves money between the accounts below bank/.
+Each line of the input is `FROM TO AMOUNT` or `total`."""
 
 import sys
 

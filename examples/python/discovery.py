@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Service discovery. `register NAME ADDRESS` announces a service until the input ends. `follow` lists all services."""
+"""Service discovery. `register NAME ADDRESS` announces a service until the input ends.
+`follow` lists all services."""
 
 import asyncio
 import json
@@ -10,9 +11,8 @@ import trilith
 
 async def register(name: str, address: str) -> None:
     async with trilith.aio.connect(timeout=60) as db, db.lease(30, tag=name) as lease:
-        await db.put(
-            "services/{" + name + "}", address, lease=lease.id
-        )  # The key expires if this process dies.
+        # The key expires if this process dies.
+        await db.put("services/{" + name + "}", address, lease=lease.id)
         print("registered", flush=True)
         await asyncio.to_thread(sys.stdin.read)
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""A job queue. `add` stores each line of the input as a job, and `work` completes jobs until it is stopped."""
+"""A job queue. `add` stores each line of the input as a job,
+and `work` completes jobs until it is stopped."""
 
 import random
 import sys

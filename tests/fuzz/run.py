@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
-"""Runs fuzz targets, and prints the line coverage of their parsers. The current directory is the build directory.
+"""Runs fuzz targets, and prints the line coverage of their parsers. The current directory is the
+build directory.
 
-Each target starts from the inputs in tests/fuzz/corpus/NAME.txt. A line of that file is one input: either "hex " and
-hexadecimal digits, or text with Python's backslash escapes. Empty lines and lines that begin with # are ignored.
+Each target starts from the inputs in tests/fuzz/corpus/NAME.txt. A line of that file is one input:
+either "hex " and hexadecimal digits, or text with Python's backslash escapes. Empty lines and lines
+that begin with # are ignored.
 """
 
 import argparse
@@ -46,7 +48,8 @@ def llvm_tool(name):
 
 
 def print_coverage(name, program):
-    """Prints the share of the lines that a target has executed, for each of its parser's files and in total."""
+    """Prints the share of the lines that a target has executed, for each of its parser's files and
+    in total."""
     profile = f"{program}.profdata"
     subprocess.run(
         [llvm_tool("llvm-profdata"), "merge", "-o", profile, f"{program}.profraw"], check=True
@@ -68,7 +71,8 @@ def print_coverage(name, program):
 
 
 def run(name, seconds):
-    """Runs a target for the given time, or briefly with a fixed seed. Returns whether the target found no bug."""
+    """Runs a target for the given time, or briefly with a fixed seed. Returns whether the target
+    found no bug."""
     program = BUILD / f"fuzz_{name}"
     log = Path(f"{program}.log")
     command = [program, "-max_len=8192", "-timeout=60", f"-artifact_prefix={program}-"]

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks that the figures of the documents equal the constants of the source code.
 
-A page marks a figure with the name of its constant: `480 bytes<!-- KEY_BYTES_MAX -->`. If several files define the name
-differently, the mark also names the file: `<!-- scan.c:LIMIT_MAX -->`.
+A page marks a figure with the name of its constant: `480 bytes<!-- KEY_BYTES_MAX -->`. If several
+files define the name differently, the mark also names the file: `<!-- scan.c:LIMIT_MAX -->`.
 """
 
 import collections

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Checks that each relative link of the documents leads to a file, and to a heading if it names one."""
+"""Checks that each relative link of the documents leads to a file, and to a heading if it names
+one."""
 
 import glob
 import os

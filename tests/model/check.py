@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Checks commit.pml with spin: the protocol has no violation, and each broken variant has the expected one.
+"""Checks commit.pml with spin: the protocol has no violation, and each broken variant has the
+expected one.
 
 With names of instances or variants, it checks only those, and prints the failing run of a variant.
 """
@@ -17,8 +18,8 @@ SKIPPED = 77
 # clang is preferred, because it compiles spin's verifier in a third less time than gcc.
 COMPILER = "clang" if shutil.which("clang") else "gcc"
 
-# The parameters of each configuration in which spin checks commit.pml. Sets of tablets (data partitions) are bit masks:
-# 3 means tablets 0 and 1.
+# The parameters of each configuration in which spin checks commit.pml. Sets of tablets (data
+# partitions) are bit masks: 3 means tablets 0 and 1.
 SMALL = {
     "three-tablets": "TABLETS=3 USES_0=7 WRITES_0=5 PUTS=1",
     "read-only": "USES_0=3 WRITES_0=0 PUTS=2",
@@ -34,13 +35,15 @@ LARGE = {
     "large-shared-locks": "USES_0=3 WRITES_0=2 USES_1=3 WRITES_1=2 ATTEMPTS=2 KEYED=1",
     "large-three-tablets": "TABLETS=3 USES_0=7 WRITES_0=5 USES_1=3 WRITES_1=3 CLOCK_MAX=1 PUTS=1",
     "large-checkpoint": "TABLETS=3 USES_0=7 WRITES_0=7 PUTS=1 CHECKPOINTS=1",
-    "large-checkpoint-retry": "USES_0=3 WRITES_0=3 ATTEMPTS=2 CLOCK_MAX=1 KEYED=1 PUTS=1 CHECKPOINTS=1",
+    "large-checkpoint-retry": (
+        "USES_0=3 WRITES_0=3 ATTEMPTS=2 CLOCK_MAX=1 KEYED=1 PUTS=1 CHECKPOINTS=1"
+    ),
     "large-two-checkpoints": "USES_0=3 WRITES_0=3 PUTS=1 CHECKPOINTS=2",
 }
 INSTANCES = SMALL | LARGE
 
-# For each deliberately broken variant of the protocol: the model instance, the violation that spin must find, and a
-# description of the bug.
+# For each deliberately broken variant of the protocol: the model instance, the violation that spin
+# must find, and a description of the bug.
 VARIANTS = {
     "NO_FENCE": ("retry", "wrong_value", "RESOLVE does not raise the fence"),
     "FENCE_FALLS": ("two-requests", "wrong_value", "RESOLVE of an older attempt lowers the fence"),
@@ -129,35 +132,25 @@ def run(directory, *command):
 
 
 def search(instance, variant):
-    """Runs spin on the model. Returns the first violation or None, the number of states, and the trace that leads to
-    the violation."""
+    """Runs spin on the model. Returns the first violation or None, the number of states, and the
+    trace that leads to the violation."""
     macros = [f"-D{macro}" for macro in INSTANCES[instance].split()] + (
         [f"-DBUG_{variant}"] if variant else []
     )
     # For a small model, compiling with optimization would take longer than the search itself.
     flags, hash_bits = (["-O2"], 24) if instance in LARGE else (["-O0"], 18)
     with tempfile.TemporaryDirectory(prefix="trilith-model-") as directory:
-        shutil.copy(
-            MODEL, directory
-        )  # The model is copied, because spin writes its trace file next to the model.
+        # The model is copied, because spin writes its trace file next to the model.
+        shutil.copy(MODEL, directory)
         run(directory, "spin", *macros, "-a", "commit.pml")
-        # All steps of the model use global variables, so partial order reduction would gain nothing.
-        run(
-            directory,
-            COMPILER,
-            *flags,
-            "-w",
-            "-DSAFETY",
-            "-DNOREDUCE",
-            "-DNOFAIR",
-            "-DMEMLIM=4096",
-            "-o",
-            "pan",
-            "pan.c",
-        )
+        # All steps of the model use global variables, so partial order reduction would gain
+        # nothing.
+        options = [*flags, "-w", "-DSAFETY", "-DNOREDUCE", "-DNOFAIR", "-DMEMLIM=4096"]
+        run(directory, COMPILER, *options, "-o", "pan", "pan.c")
         output = run(directory, "./pan", "-n", f"-w{hash_bits}")
         violation = re.search(r"assertion violated \(+([a-z_]+)\|\|", output)
-        # spin's verifier, pan, exits with 0 also after an error, and if it has reached its limit of depth or memory.
+        # spin's verifier, pan, exits with 0 also after an error, and if it has reached its limit of
+        # depth or memory.
         if not violation and (
             "errors: 0\n" not in output or re.search("too small|not completed", output)
         ):
@@ -169,17 +162,20 @@ def search(instance, variant):
 
 
 def check_instance(name):
-    """Returns whether spin finds no violation of the commit protocol in the named instance of the model."""
+    """Returns whether spin finds no violation of the commit protocol in the named instance of the
+    model."""
     violation, states, trail = search(name, None)
     print(
-        f"{trail}{name}: {f'FAILED with {violation}' if violation else 'correct'} in {states:,} states",
+        f"{trail}{name}: {f'FAILED with {violation}' if violation else 'correct'} "
+        f"in {states:,} states",
         flush=True,
     )
     return not violation
 
 
 def check_variant(name, is_verbose):
-    """Returns whether spin finds the expected violation in a deliberately broken variant of the protocol."""
+    """Returns whether spin finds the expected violation in a deliberately broken variant of the
+    protocol."""
     instance, expected, description = VARIANTS[name]
     violation, _, trail = search(instance, name)
     verdict = (

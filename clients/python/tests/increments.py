@@ -1,4 +1,5 @@
-"""Increments a counter concurrently, and prints each value. See tests/system/lib/client_programs.py."""
+"""Increments a counter concurrently, and prints each value. See
+tests/system/lib/client_programs.py."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor

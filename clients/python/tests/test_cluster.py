@@ -1,4 +1,5 @@
-"""Tests against the secured cluster that the environment names. They delete its keys, and need `trilith` on the PATH.
+"""Tests against the secured cluster that the environment names. They delete its keys, and need
+`trilith` on the PATH.
 
 tests/system/clients/test_client_python.py provides both.
 """
@@ -33,7 +34,8 @@ ODD_KEYS = sorted(
     ]
 )
 ALL_BYTES = bytes(range(256))
-# Without this variable the tests fail, so that they cannot empty the cluster in a developer's TRILITH_ENDPOINTS.
+# Without this variable the tests fail, so that they cannot empty the cluster in a developer's
+# TRILITH_ENDPOINTS.
 ENDPOINTS = os.environ["TRILITH_TEST_ENDPOINTS"]
 
 
@@ -301,24 +303,14 @@ class Locks(Base):
         self.assertEqual((self.stored(), fences), ({b"n": b"12"}, sorted(set(fences))))
 
     def test_the_command_line_shares_locks(self):
-        command = [
-            "trilith",
-            "lock",
-            "k",
-            "--ttl",
-            "10",
-            "--",
-            "sh",
-            "-c",
-            "echo $TRILITH_FENCE; cat",
-        ]
+        script = "echo $TRILITH_FENCE; cat"
+        command = ["trilith", "lock", "k", "--ttl", "10", "--", "sh", "-c", script]
         with self.db.lock("k", ttl=60) as first:
             refused = subprocess.run(
                 ["trilith", "--timeout", "1", *command[1:]], input=b"", capture_output=True
             )
-            self.assertIn(
-                refused.returncode, (4, 5, 6), refused
-            )  # held, or no response within the second
+            # The lock is held, or there is no response within the second.
+            self.assertIn(refused.returncode, (4, 5, 6), refused)
             other = self.enterContext(
                 subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             )

@@ -1,4 +1,5 @@
-"""Tests of clients in processes that exit, are copied, or are workers of a server. They need a secured cluster."""
+"""Tests of clients in processes that exit, are copied, or are workers of a server. They need a
+secured cluster."""
 
 import contextlib
 import http.client
@@ -48,7 +49,8 @@ class Scripts(Base):
             """
             import atexit, threading, trilith
             first, second = trilith.connect(timeout=60), trilith.connect(timeout=60)
-            threading.Thread(target=lambda: threading.main_thread().join() or first.incr("n")).start()
+            threading.Thread(
+                target=lambda: threading.main_thread().join() or first.incr("n")).start()
             atexit.register(second.incr, "n")
             """,
         )
@@ -62,7 +64,8 @@ class Scripts(Base):
             first, second = trilith.connect(timeout=60), trilith.connect(timeout=60)
             with first.watch("n") as watch:
                 assert gevent.with_timeout(0.01, next, watch, timeout_value=None) is None
-                gevent.joinall([gevent.spawn(next, watch), *(gevent.spawn(second.incr, "n") for _ in range(20))],
+                gevent.joinall([gevent.spawn(next, watch),
+                                *(gevent.spawn(second.incr, "n") for _ in range(20))],
                                raise_error=True)
             before = len(os.listdir("/proc/self/fd"))
             for _ in range(5):
@@ -95,7 +98,8 @@ class Scripts(Base):
             1,
             """
             import os, trilith, unittest, warnings
-            db, wary = trilith.connect(timeout=60), trilith.connect(ca=os.environ["TRILITH_TEST_CERTIFICATE"].split(":")[0])
+            db = trilith.connect(timeout=60)
+            wary = trilith.connect(ca=os.environ["TRILITH_TEST_CERTIFICATE"].split(":")[0])
             warnings.simplefilter("ignore")
             from gevent import monkey; monkey.patch_all()
             db.incr("n")
@@ -129,9 +133,12 @@ class Scripts(Base):
 class Workers(Base):
     @contextlib.contextmanager
     def server(self, *words, **options):
-        with tempfile.TemporaryFile("w+") as log, subprocess.Popen(
-            [sys.executable, "-m", *words], stdout=log, stderr=log, **options
-        ) as process:
+        with (
+            tempfile.TemporaryFile("w+") as log,
+            subprocess.Popen(
+                [sys.executable, "-m", *words], stdout=log, stderr=log, **options
+            ) as process,
+        ):
             try:
                 yield process
             except Exception as error:
@@ -155,18 +162,15 @@ class Workers(Base):
             ("gevent",),
             ("gevent", "--preload"),
         ):
-            with self.subTest(words), socket.create_server(
-                ("127.0.0.1", 0)
-            ) as listener, ThreadPoolExecutor(4) as pool, self.server(
-                "gunicorn",
-                "--bind",
-                f"fd://{listener.fileno()}",
-                "--workers=2",
-                f"--timeout={PATIENCE}",
-                "--worker-class",
-                *words,
-                "application:web",
-                pass_fds=[listener.fileno()],
+            with (
+                self.subTest(words),
+                socket.create_server(("127.0.0.1", 0)) as listener,
+                ThreadPoolExecutor(4) as pool,
+                self.server(
+                    *("gunicorn", "--bind", f"fd://{listener.fileno()}", "--workers=2"),
+                    *(f"--timeout={PATIENCE}", "--worker-class", *words, "application:web"),
+                    pass_fds=[listener.fileno()],
+                ),
             ):
                 self.assertEqual(
                     sorted(pool.map(get, ["/" + "".join(words)] * 8)), list(range(1, 9))
@@ -174,16 +178,22 @@ class Workers(Base):
 
     def test_celery(self):
         for pool in ("prefork", "threads", "gevent"):
-            with self.subTest(pool), tempfile.TemporaryDirectory() as directory, self.server(
-                "celery",
-                "--app",
-                "application",
-                "worker",
-                "--pool",
-                pool,
-                "--concurrency=2",
-                env={**os.environ, "BROKER_DIRECTORY": directory},
-            ) as worker:
+            with (
+                self.subTest(pool),
+                tempfile.TemporaryDirectory() as directory,
+                self.server(
+                    *(
+                        "celery",
+                        "--app",
+                        "application",
+                        "worker",
+                        "--pool",
+                        pool,
+                        "--concurrency=2",
+                    ),
+                    env={**os.environ, "BROKER_DIRECTORY": directory},
+                ) as worker,
+            ):
                 deadline = time.monotonic() + PATIENCE
                 while self.db.get(directory) != b"4":
                     self.assertTrue(worker.poll() is None and time.monotonic() < deadline)

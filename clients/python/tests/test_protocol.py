@@ -1,4 +1,5 @@
-"""Tests against servers that send prepared responses, including the cases that all client libraries share."""
+"""Tests against servers that send prepared responses, including the cases that all client libraries
+share."""
 
 import asyncio
 import contextlib
@@ -61,7 +62,8 @@ def stream(*lines, tail="", closes=False):
 
 
 class Server:
-    """Sends the responses in turn. Each is in the form of cases.json, a name from there, or a function for either."""
+    """Sends the responses in turn. Each is in the form of cases.json, a name from there, or a
+    function for either."""
 
     def __init__(self, responses):
         self.responses, self.requests = list(responses), []
@@ -133,7 +135,8 @@ class Base(unittest.IsolatedAsyncioTestCase):
         return server
 
     async def named_servers(self, *scripts):
-        """Returns a server for each list of responses, and a name that resolves to the addresses in its `ips`."""
+        """Returns a server for each list of responses, and a name that resolves to the addresses in
+        its `ips`."""
         servers, ips = [], [f"127.0.0.{i + 2}" for i in range(len(scripts))]
         for ip, responses in zip(ips, scripts):
             servers.append(
@@ -344,9 +347,8 @@ class Requests(Base):
         server = await self.server("ok", "ok")
         db = self.client(server)
         await db.put("k", "v")
-        server.requests[
-            0
-        ].connection.write_eof()  # The event loop does not run before the next write.
+        # The event loop does not run before the next write.
+        server.requests[0].connection.write_eof()
         await db.put("k", "v")
         self.assertEqual(server.header("Trilith-Sequence"), ["1", "1"])
 

@@ -1,4 +1,5 @@
-"""The client library for Trilith. `trilith.connect` returns a blocking client, and `trilith.aio` is for asyncio."""
+"""The client library for Trilith. `trilith.connect` returns a blocking client, and `trilith.aio` is
+for asyncio."""
 
 from . import aio, txn
 from ._blocking import Client, Lease, Lock, Mirror, Transaction, Watch, connect

@@ -1,4 +1,5 @@
-"""The blocking interface. Each class passes its calls to the class of the same name in trilith.aio."""
+"""The blocking interface. Each class passes its calls to the class of the same name in
+trilith.aio."""
 
 import contextlib
 import functools
@@ -43,7 +44,8 @@ class _Resource(Generic[ResourceT]):
     def __enter__(self) -> Self:
         if self._was_entered:
             raise RuntimeError(
-                f"a {type(self).__name__} serves only one `with` block; get a new one from the client"
+                f"a {type(self).__name__} serves only one `with` block; "
+                "get a new one from the client"
             )
         self._was_entered = True
         return self
@@ -55,7 +57,8 @@ class _Resource(Generic[ResourceT]):
 class _Renewed(_Resource[RenewedT]):
     @property
     def is_lost(self) -> bool:
-        """True once the holder can no longer rely on the lock or lease, which includes the time after its release."""
+        """True once the holder can no longer rely on the lock or lease, which includes the time
+        after its release."""
         return self._thread.is_inherited or self._inner.is_lost
 
     def wait_lost(self, timeout: float | None = None) -> bool:
@@ -92,7 +95,8 @@ class Lock(_Renewed[aio.Lock]):
 
 
 class Watch(_Resource[aio.Watch], Iterator[Change]):
-    """Yields each change of a key or a range once, in order. After Unavailable, the iteration can be continued."""
+    """Yields each change of a key or a range once, in order. After Unavailable, the iteration can
+    be continued."""
 
     @property
     def position(self) -> str | None:
@@ -106,7 +110,8 @@ class Watch(_Resource[aio.Watch], Iterator[Change]):
             raise StopIteration from None
 
     def next_revision(self) -> list[Change]:
-        """Waits for the next revision, and returns its changes together. The list is empty if the watch is closed."""
+        """Waits for the next revision, and returns its changes together. The list is empty if the
+        watch is closed."""
         return self._thread.run(self._inner.next_revision)
 
 
@@ -124,12 +129,14 @@ class Mirror(_Resource[aio.Mirror]):
         return self._inner.get(key)
 
     def snapshot(self) -> dict[bytes, bytes]:
-        """Returns all keys and values in a new dictionary, which has each revision completely or not at all."""
+        """Returns all keys and values in a new dictionary, which has each revision completely or
+        not at all."""
         self._thread.check_process()
         return self._inner.snapshot()
 
     def snapshots(self) -> Iterator[dict[bytes, bytes]]:
-        """Yields a snapshot now and after changes, until the mirror is closed. A slow reader skips states."""
+        """Yields a snapshot now and after changes, until the mirror is closed. A slow reader skips
+        states."""
         snapshots = self._inner.snapshots()
         with contextlib.suppress(StopAsyncIteration):
             while True:
@@ -169,7 +176,8 @@ def _awaiting(
 def _wrapping(
     method: Callable[Concatenate[aio.Client, P], InnerT], wrap: Callable[["Client", InnerT], T]
 ) -> Callable[Concatenate["Client", P], T]:
-    """Returns a method with the same parameters that gives the resulting object a blocking interface."""
+    """Returns a method with the same parameters that gives the resulting object a blocking
+    interface."""
 
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return wrap(self, method(self._thread.client, *args, **kwargs))
@@ -179,7 +187,8 @@ def _wrapping(
 
 
 class Client:
-    """A client of one cluster, which all threads may share. The child of a fork() may continue to use it."""
+    """A client of one cluster, which all threads may share. The child of a fork() may continue to
+    use it."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -215,7 +224,8 @@ class Client:
     lock = _wrapping(aio.Client.lock, Lock)
 
     def transact(self, function: Callable[[Transaction], T]) -> T:
-        """Runs the function as a serializable transaction, again after each conflict, and returns its result."""
+        """Runs the function as a serializable transaction, again after each conflict, and returns
+        its result."""
         thread = self._thread
         runs = Runs(thread.client._transport)
         while True:
@@ -230,7 +240,8 @@ class Client:
                     return result
 
     def close(self) -> None:
-        """Ends all connections and the thread. Locks and leases that are still held count as lost, and expire."""
+        """Ends all connections and the thread. Locks and leases that are still held count as lost,
+        and expire."""
         self._thread.close()
 
     def __enter__(self) -> Self:

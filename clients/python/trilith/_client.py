@@ -22,7 +22,8 @@ class Client(Store):
         self.settings = settings
 
     async def transact(self, function: Callable[[Transaction], Awaitable[T]]) -> T:
-        """Runs the function as a serializable transaction, again after each conflict, and returns its result."""
+        """Runs the function as a serializable transaction, again after each conflict, and returns
+        its result."""
         runs = Runs(self._transport)
         while True:
             try:
@@ -65,15 +66,18 @@ class Client(Store):
         return Mirror(self._transport, prefix=prefix, start=start, end=end)
 
     def lease(self, ttl: int = 10, *, tag: Key | None = None) -> Lease:
-        """Grants a lease that renews itself. With shards it needs a tag, and its keys must contain `{tag}`."""
+        """Grants a lease that renews itself. With shards it needs a tag, and its keys must contain
+        `{tag}`."""
         return Lease(self._transport, ttl, tag)
 
     def lock(self, key: Key, *, ttl: int = 10, wait: float | None = None) -> Lock:
-        """Acquires a lock that renews itself. Raises Conflict if the lock is not free within `wait` seconds."""
+        """Acquires a lock that renews itself. Raises Conflict if the lock is not free within `wait`
+        seconds."""
         return Lock(self._transport, key, ttl, wait)
 
     async def close(self) -> None:
-        """Ends all connections and tasks. Locks and leases that are still held count as lost, and expire."""
+        """Ends all connections and tasks. Locks and leases that are still held count as lost, and
+        expire."""
         await self._transport.close()
 
     async def __aenter__(self) -> Self:
@@ -94,10 +98,11 @@ def connect(
     timeout: float = 10,
     routing: bool = True
 ) -> Client:
-    """Returns a client for the nodes at "HOST:PORT,HOST:PORT". It opens connections when it needs them.
+    """Returns a client for the nodes at "HOST:PORT,HOST:PORT". It opens connections when it needs
+    them.
 
-    The defaults come from TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_CLIENT_CERT and
-    TRILITH_CLIENT_KEY. `timeout` limits each request with all its retries, in seconds.
+    The defaults come from TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_CLIENT_CERT
+    and TRILITH_CLIENT_KEY. `timeout` limits each request with all its retries, in seconds.
     """
     return Client(
         make_settings(endpoints, token, token_file, ca, client_cert, client_key, timeout, routing)

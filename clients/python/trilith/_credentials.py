@@ -51,7 +51,8 @@ def _tls_context(files: Files) -> ssl.SSLContext:
 
 
 def _contents(*paths: pathlib.Path | None) -> list[bytes] | None:
-    """Returns the contents of the files, or None if any of them cannot be read repeatedly, such as a pipe."""
+    """Returns the contents of the files, or None if any of them cannot be read repeatedly, such as
+    a pipe."""
     with contextlib.suppress(OSError):
         if all(path.is_file() for path in paths if path):
             return [path.read_bytes() for path in paths if path]
@@ -82,9 +83,9 @@ class Credentials:
         self._grace_end = math.inf
 
     def may_retry(self, is_tls_failure: bool) -> bool:
-        """Reads the files after a 401 response or a TLS failure, and returns whether to retry. The files and the nodes
-        do not change at the same moment, so credentials that are new or have worked get a grace period.
-        """
+        """Reads the files after a 401 response or a TLS failure, and returns whether to retry. The
+        files and the nodes do not change at the same moment, so credentials that are new or have
+        worked get a grace period."""
         if not (self._files.cert or (self._files.ca if is_tls_failure else self._files.token)):
             return False
         self._reload()
@@ -92,7 +93,8 @@ class Credentials:
         return now() < self._grace_end
 
     def _reload(self) -> None:
-        """Adopts the changes of the files. A missing or invalid file is probably being replaced, and is ignored."""
+        """Adopts the changes of the files. A missing or invalid file is probably being replaced,
+        and is ignored."""
         files, before, self._checked_at = self._files, (self.token, self.tls), now()
         with contextlib.suppress(OSError, ValueError):
             if files.token and files.token.is_file():

@@ -12,13 +12,15 @@ Value: TypeAlias = str | bytes | bytearray | memoryview | int
 Json: TypeAlias = dict[str, Any]
 
 _MARKERS = {"key": "key_encoding", "value": "encoding", "next": "next_encoding"}
-# Proxies may resolve empty segments and dots, decode twice, or refuse control characters and bytes that are not UTF-8.
+# Proxies may resolve empty segments and dots, decode twice, or refuse control characters and bytes
+# that are not UTF-8.
 _UNSAFE_IN_PATH = re.compile(r"(^|/)\.{0,2}(/|$)|[\x00-\x1f\x7f#%;?\\\udc80-\udcff]")
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A key with its value and metadata. `ttl` has the seconds that are left. A folder has only a key."""
+    """A key with its value and metadata. `ttl` has the seconds that are left. A folder has only a
+    key."""
 
     key: bytes
     value: bytes
@@ -72,7 +74,8 @@ def _parameter(name: str, value: Value) -> str:
 
 
 def target(path: str, key: bytes = b"", /, **parameters: Value | None) -> str:
-    """Returns the path, followed by the key and by a query with the parameters that are not None or False."""
+    """Returns the path, followed by the key and by a query with the parameters that are not None or
+    False."""
     query = [
         _parameter(name, value)
         for name, value in parameters.items()
@@ -97,7 +100,8 @@ def encode(name: str, data: bytes) -> Json:
 
 
 def decode(name: str, members: Json) -> bytes:
-    """Returns the bytes that a JSON object has under this name. They are empty if the member is missing."""
+    """Returns the bytes that a JSON object has under this name. They are empty if the member is
+    missing."""
     text: str = members.get(name, "")
     return (
         base64.b64decode(text, validate=True)
@@ -119,9 +123,8 @@ def item_of_json(key: bytes, members: Json) -> Item:
 
 
 def item_of_response(key: bytes, headers: Mapping[str, str], body: bytes) -> Item:
-    [revision] = re.findall(
-        r'^(?:W/)?"(\d+)(?:-\w+)?"$', headers["ETag"]
-    )  # Proxies that compress change the tag.
+    # Proxies that compress change the tag.
+    [revision] = re.findall(r'^(?:W/)?"(\d+)(?:-\w+)?"$', headers["ETag"])
     ttl = int(headers["Trilith-TTL"]) if "Trilith-TTL" in headers else None
     return Item(
         key, body, int(revision), headers.get("Content-Type"), ttl, headers.get("Trilith-Lease")

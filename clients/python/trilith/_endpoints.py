@@ -23,7 +23,8 @@ class Endpoint(NamedTuple):
 
 
 class Name:
-    """The cached addresses of an origin. They stay in use during a lookup, and after a lookup that has failed."""
+    """The cached addresses of an origin. They stay in use during a lookup, and after a lookup that
+    has failed."""
 
     def __init__(self, origin: str) -> None:
         self.endpoints = [Endpoint(origin)]
@@ -36,7 +37,8 @@ class Name:
             self._is_literal = bool(ipaddress.ip_address(self._host))
 
     async def resolve(self, endpoint: Endpoint, deadline: float) -> Endpoint:
-        """Returns the endpoint, or the name's first address if the endpoint has none. Raises Unavailable on failure."""
+        """Returns the endpoint, or the name's first address if the endpoint has none. Raises
+        Unavailable on failure."""
         if self._is_literal:
             return endpoint
         self.refresh(_FRESH_SECONDS if self.endpoints[0].ip else 0)
@@ -106,7 +108,8 @@ class Endpoints:
         )
 
     async def resolve(self, endpoint: Endpoint, deadline: float) -> Endpoint:
-        """Completes an endpoint, or the origin of a leader, with an address. Raises Unavailable on failure."""
+        """Completes an endpoint, or the origin of a leader, with an address. Raises Unavailable on
+        failure."""
         if not (name := self._names.get(endpoint.origin) or self._leaders.get(endpoint.origin)):
             if len(self._leaders) >= _ADDRESSES_MAX:
                 self._leaders.clear()
@@ -114,7 +117,8 @@ class Endpoints:
         return await name.resolve(endpoint, deadline)
 
     def avoid(self, endpoint: Endpoint) -> None:
-        """Makes later requests begin elsewhere after a failure of the endpoint, and resolves its name again."""
+        """Makes later requests begin elsewhere after a failure of the endpoint, and resolves its
+        name again."""
         if self.preferred == endpoint:
             self._preferred = self.after(endpoint)
         if (leader := self._leaders.get(endpoint.origin)) and leader.endpoints[0] == endpoint:

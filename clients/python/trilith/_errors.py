@@ -8,7 +8,8 @@ MALFORMED = (ValueError, LookupError, TypeError, AttributeError, OverflowError, 
 
 
 class TrilithError(Exception):
-    """A call has failed. `code` names the reason, and `status` is the HTTP status, or 0 without a response."""
+    """A call has failed. `code` names the reason, and `status` is the HTTP status, or 0 without a
+    response."""
 
     outcome: Literal["not_executed", "unknown"] = "not_executed"
 
@@ -39,13 +40,15 @@ class NotFound(TrilithError):
 
 
 class ConditionFailed(TrilithError):
-    """A condition does not hold. For a single write, `revision` is that of the key, or 0 if the key is absent."""
+    """A condition does not hold. For a single write, `revision` is that of the key, or 0 if the key
+    is absent."""
 
     revision: int | None = None
 
 
 class Conflict(TrilithError):
-    """Other clients have kept changing the keys of a transaction, or have kept a lock, for too long."""
+    """Other clients have kept changing the keys of a transaction, or have kept a lock, for too
+    long."""
 
 
 class Compacted(TrilithError):
@@ -81,18 +84,13 @@ def error_of(status: int, body: bytes) -> TrilithError:
     """Returns the error that one response reports."""
     try:
         fields = json.loads(body)["error"]
-        code, message, is_unknown = (
-            str(fields["code"]),
-            str(fields["message"]),
-            fields["outcome"] != "not_executed",
-        )
+        code, message = str(fields["code"]), str(fields["message"])
+        is_unknown = fields["outcome"] != "not_executed"
     except MALFORMED:
-        # A proxy may have passed the request on. Its page is not quoted, because the page could repeat the token.
-        fields, code, message = (
-            {},
-            "bad_response",
-            f"the response with status {status} is not in Trilith's format",
-        )
+        # A proxy may have passed the request on. Its page is not quoted, because the page could
+        # repeat the token.
+        fields, code = {}, "bad_response"
+        message = f"the response with status {status} is not in Trilith's format"
         is_unknown = not 300 <= status < 500
     kind = (
         OutcomeUnknown if is_unknown else _BY_CODE.get(code, _BY_STATUS.get(status, TrilithError))

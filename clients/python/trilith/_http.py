@@ -31,7 +31,8 @@ class Response(NamedTuple):
 
 
 class _Resolver(aiohttp.abc.AbstractResolver):
-    """Directs a connection to one address of its host. The certificate is still checked against the host."""
+    """Directs a connection to one address of its host. The certificate is still checked against the
+    host."""
 
     def __init__(self, ip: str | None) -> None:
         self._ip = ip
@@ -53,8 +54,9 @@ class _Resolver(aiohttp.abc.AbstractResolver):
 
 
 class _Connector(aiohttp.TCPConnector):
-    """A connector that never replaces its socket. Otherwise aiohttp would reconnect and resend requests unnoticed,
-    which would hide an unknown outcome, and bypass the check of a leader's cluster id."""
+    """A connector that never replaces its socket. Otherwise aiohttp would reconnect and resend
+    requests unnoticed, which would hide an unknown outcome, and bypass the check of a leader's
+    cluster id."""
 
     socket: asyncio.Transport | None = None
     has_sent = False
@@ -77,8 +79,8 @@ class Connection:
         self.endpoint, self.origin = endpoint, endpoint.origin
         self._credentials, self._tls = credentials, credentials.tls
         if self._tls is not None:
-            # gevent replaces the class with a subclass, possibly after the context was created. aiohttp would then
-            # ignore the context, and verify no certificate.
+            # gevent replaces the class with a subclass, possibly after the context was created.
+            # aiohttp would then ignore the context, and verify no certificate.
             self._tls.__class__ = ssl.SSLContext
         self.is_verified = False  # true if the node is known to be in the endpoints' cluster
         headers = {"Accept-Encoding": "identity", "Trilith-Tie-Positions": "true"}
@@ -132,7 +134,8 @@ class Connection:
         seconds: float,
         is_stream: bool = False,
     ) -> Response:
-        """Sends a request once. Without a response it raises Unavailable if nothing was sent, or OutcomeUnknown."""
+        """Sends a request once. Without a response it raises Unavailable if nothing was sent, or
+        OutcomeUnknown."""
         self._connector.has_sent = False
         if token := self._credentials.token:
             headers = {**headers, "Authorization": f"Bearer {token}"}
@@ -157,7 +160,8 @@ class Connection:
         raise error  # The exceptions of aiohttp may contain the token, so they are not chained.
 
     async def next_line(self, seconds: float) -> bytes | None:
-        """Returns the next line of a stream, or None if the stream has ended or has been silent for this time."""
+        """Returns the next line of a stream, or None if the stream has ended or has been silent for
+        this time."""
         with contextlib.suppress(*_FAILURES):
             return await self._read_line(seconds)
         return None
@@ -205,14 +209,15 @@ class Connection:
         if self._timeout is not None and not self._timeout.expired():
             self._timeout.reschedule(0)  # This also interrupts a request that has no socket yet.
         if self._connector.socket is not None:
-            # An orderly end of TLS would wait for a silent node. Some versions of asyncio raise AttributeError
-            # for a TLS socket that is closed already.
+            # An orderly end of TLS would wait for a silent node. Some versions of asyncio raise
+            # AttributeError for a TLS socket that is closed already.
             with contextlib.suppress(AttributeError):
                 self._connector.socket.abort()
         if self._response is not None:
             self._response.close()
         await self._session.close()
-        # Tracebacks keep this object until a garbage collection, and a TLS socket has a buffer of 256 KiB.
+        # Tracebacks keep this object until a garbage collection, and a TLS socket has a buffer of
+        # 256 KiB.
         self._connector.socket = None
 
 

@@ -30,12 +30,14 @@ T = TypeVar("T")
 
 
 def _lock_value() -> bytes:
-    """Returns a value that names this process, and by which a lock can recognize its key after a lost response."""
+    """Returns a value that names this process, and by which a lock can recognize its key after a
+    lost response."""
     return f"{socket.gethostname()} {os.getpid()} {os.urandom(16).hex()}".encode()
 
 
 class Renewed(Resource):
-    """Something that the cluster keeps for `ttl` seconds after the last successful request for it was first sent."""
+    """Something that the cluster keeps for `ttl` seconds after the last successful request for it
+    was first sent."""
 
     def __init__(self, transport: Transport, ttl: int, tablet: int) -> None:
         if type(ttl) is not int or ttl < 1:
@@ -59,7 +61,8 @@ class Renewed(Resource):
 
     @property
     def is_lost(self) -> bool:
-        """True once the holder can no longer rely on the lock or lease, which includes the time after its release."""
+        """True once the holder can no longer rely on the lock or lease, which includes the time
+        after its release."""
         renewer = self._renewer
         return renewer is None or renewer.done() or now() >= self._renewed_at + self._ttl
 
@@ -70,7 +73,8 @@ class Renewed(Resource):
         return self.is_lost
 
     async def close(self) -> None:
-        """Releases the lock, or revokes the lease. If the cluster is unavailable, either is left to expire."""
+        """Releases the lock, or revokes the lease. If the cluster is unavailable, either is left to
+        expire."""
         if self._renewer is None:
             return
         self._was_lost = self.is_lost
@@ -126,9 +130,8 @@ class Renewed(Resource):
                 return
             except TrilithError:
                 continue
-            if (
-                not self.is_lost
-            ):  # A late response must not revoke a loss that the holder may have seen.
+            # A late response must not revoke a loss that the holder may have seen.
+            if not self.is_lost:
                 self._renewed_at = sent_at
 
 
@@ -218,7 +221,8 @@ class Lock(Renewed):
         return self._renewer is not None
 
     async def _grant(self) -> None:
-        # The value is chosen only now, so that copies of a waiting process cannot adopt each other's key.
+        # The value is chosen only now, so that copies of a waiting process cannot adopt each
+        # other's key.
         if not self._may_exist:
             self._value = _lock_value()
         try:

@@ -1,7 +1,7 @@
 """Threads of the operating system, also in a program whose standard library gevent has patched.
 
-asyncio allows one running event loop in each such thread. A loop in a greenlet would also stop while another greenlet
-computes, and would continue in the child of a fork().
+asyncio allows one running event loop in each such thread. A loop in a greenlet would also stop
+while another greenlet computes, and would continue in the child of a fork().
 """
 
 import asyncio
@@ -31,7 +31,8 @@ def original(module: ModuleType, name: str) -> Any:
 
 
 def new_mutex() -> contextlib.AbstractContextManager[bool]:
-    """Returns a reentrant lock between threads. A greenlet must not yield while it holds the lock."""
+    """Returns a reentrant lock between threads. A greenlet must not yield while it holds the
+    lock."""
     mutex: contextlib.AbstractContextManager[bool] = sys.modules["_thread"].RLock()
     return mutex
 
@@ -39,7 +40,8 @@ def new_mutex() -> contextlib.AbstractContextManager[bool]:
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Returns an event loop for the calling thread that never switches to gevent's hub.
 
-    An exiting interpreter ends daemon threads with pthread_exit(), which crashes the process on the stack of a greenlet.
+    An exiting interpreter ends daemon threads with pthread_exit(), which crashes the process on the
+    stack of a greenlet.
     """
     if not _gevent() or sys.platform == "win32":
         return asyncio.new_event_loop()
@@ -51,7 +53,8 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def start_thread(function: Callable[[], None], name: str) -> Callable[[], None]:
-    """Starts a daemon thread, and returns a function that waits for its end. Raises RuntimeError on failure."""
+    """Starts a daemon thread, and returns a function that waits for its end. Raises RuntimeError on
+    failure."""
     if not (gevent := _gevent()):
         thread = threading.Thread(target=function, name=name, daemon=True)
         thread.start()

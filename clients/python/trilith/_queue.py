@@ -1,6 +1,8 @@
-"""The queue in which the waiters of a lock take turns, together with those of the other libraries (docs/watches.md).
+"""The queue in which the waiters of a lock take turns, together with those of the other libraries
+(docs/watches.md).
 
-The queue only decides who tries to create the lock's key next, so no failure in this module can break mutual exclusion.
+The queue only decides who tries to create the lock's key next, so no failure in this module can
+break mutual exclusion.
 """
 
 import asyncio
@@ -21,7 +23,8 @@ _LEAVE_SECONDS = 2.0  # the time for which a caller waits for the removal of its
 
 
 def queue_prefix(key: bytes, has_shards: bool) -> bytes | None:
-    """Returns the prefix of a lock's entries, which are in the tablet of its key, or None if the key allows none."""
+    """Returns the prefix of a lock's entries, which are in the tablet of its key, or None if the
+    key allows none."""
     prefix, tablet = key + b"~waiter~", tablet_of(key)
     if has_shards and not tag_of(key):
         tagged = (b"%b{%d}" % (prefix, number) for number in range(_TAGS_COUNT))
@@ -30,15 +33,12 @@ def queue_prefix(key: bytes, has_shards: bool) -> bytes | None:
 
 
 class Waiter:
-    """A place in the queue of a lock. A call that has failed can be repeated without a loss of the place."""
+    """A place in the queue of a lock. A call that has failed can be repeated without a loss of the
+    place."""
 
     def __init__(self, transport: Transport, key: bytes, ttl: int, value: bytes) -> None:
-        self._transport, self._store, self._key, self._value = (
-            transport,
-            Store(transport),
-            key,
-            value,
-        )
+        self._transport, self._store = transport, Store(transport)
+        self._key, self._value = key, value
         self._ttl = min(max(ttl, _TTL_MIN), _TTL_MAX)
         self._prefix: bytes | None = None  # None if the waiters have no order
         self._group: int | None = None  # the lock's tablet; None without shards
@@ -86,7 +86,8 @@ class Waiter:
             await asyncio.wait([self._revoker], timeout=_LEAVE_SECONDS)
 
     def _handle_refusal(self, error: TrilithError) -> None:
-        """Continues without order if the cluster does not support this queue, and raises any other error."""
+        """Continues without order if the cluster does not support this queue, and raises any other
+        error."""
         if not self._prefix or error.code not in (
             "sharded",
             "no_group",
@@ -98,7 +99,8 @@ class Waiter:
         self._prefix = None
 
     async def _entries(self, prefix: bytes) -> list[bytes]:
-        """Returns the keys of the entries in their order. Other keys do not end with the id of their own lease."""
+        """Returns the keys of the entries in their order. Other keys do not end with the id of
+        their own lease."""
         scan = Scan(self._transport, None, prefix=prefix, keys_only=True, group=self._group)
         items = [
             item async for item in scan if item.lease and item.key == prefix + item.lease.encode()
@@ -106,7 +108,8 @@ class Waiter:
         return [item.key for item in sorted(items, key=lambda item: item.revision)]
 
     async def _find_predecessor(self, prefix: bytes) -> bytes | None:
-        """Joins the queue if necessary, and returns the preceding entry. Raises NotFound if the place is lost."""
+        """Joins the queue if necessary, and returns the preceding entry. Raises NotFound if the
+        place is lost."""
         if self._lease is None:
             self._lease = await self._transport.call(
                 lease_grant(self._ttl, tag_of(prefix) if self._group else None)
@@ -115,9 +118,8 @@ class Waiter:
             self._renewer = self._transport.tasks.start(self._renew_until_expired(self._lease))
         own = prefix + self._lease.encode()
         if not self._has_entry:
-            with contextlib.suppress(
-                ConditionFailed
-            ):  # The response to an earlier request may have been lost.
+            # The response to an earlier request may have been lost.
+            with contextlib.suppress(ConditionFailed):
                 await self._store.put(
                     own, self._value, lease=self._lease, content_type="text/plain", if_exists=False
                 )
@@ -139,7 +141,8 @@ class Waiter:
         return False
 
     async def _renew_until_expired(self, lease: str) -> None:
-        """Renews the lease until the cluster reports its end. Leases do not expire during an outage."""
+        """Renews the lease until the cluster reports its end. Leases do not expire during an
+        outage."""
         pause = self._ttl / 3
         while True:
             await asyncio.sleep(pause)

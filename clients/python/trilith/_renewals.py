@@ -8,7 +8,8 @@ import itertools
 from collections.abc import AsyncIterator
 
 RENEWALS_MAX = 64
-# The renewals that each tablet may always have, so that a tablet without a quorum cannot block the others.
+# The renewals that each tablet may always have, so that a tablet without a quorum cannot block the
+# others.
 RESERVED_PER_TABLET = 2
 
 
@@ -17,9 +18,8 @@ class Renewals:
 
     def __init__(self) -> None:
         self._running: collections.Counter[int] = collections.Counter()  # by tablet
-        self._waiting: dict[
-            int, list[tuple[float, int, asyncio.Future[None]]]
-        ] = {}  # a heap for each tablet
+        # a heap for each tablet
+        self._waiting: dict[int, list[tuple[float, int, asyncio.Future[None]]]] = {}
         self._arrivals = itertools.count()
 
     @contextlib.asynccontextmanager

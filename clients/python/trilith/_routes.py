@@ -28,7 +28,8 @@ class Routes:
         self._has_reached_any = False
 
     def find(self, key: bytes) -> str | None:
-        """Returns the origin of the key's leader, or None if the request should go to an endpoint."""
+        """Returns the origin of the key's leader, or None if the request should go to an
+        endpoint."""
         if self._hops_count < HOPS_MIN:
             return None
         leader = self._leaders.get(tablet_of(key))
@@ -50,7 +51,8 @@ class Routes:
         self._has_reached_any = True
 
     def record_failure(self, leader: str, lost_seconds: float) -> None:
-        """Avoids the leader for so long that its failures cost about a thousandth of the client's time."""
+        """Avoids the leader for so long that its failures cost about a thousandth of the client's
+        time."""
         self._avoided_until[leader] = now() + min(max(1000 * lost_seconds, 1), 600)
         self._leaders = {
             tablet: origin for tablet, origin in self._leaders.items() if origin != leader

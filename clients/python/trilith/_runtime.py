@@ -1,4 +1,5 @@
-"""The clock, pauses between retries, and the life cycle of background tasks and of objects that must be closed."""
+"""The clock, pauses between retries, and the life cycle of background tasks and of objects that
+must be closed."""
 
 import abc
 import asyncio
@@ -14,14 +15,16 @@ T = TypeVar("T")
 
 
 def now() -> float:
-    """Returns the seconds of a monotonic clock. On Linux the clock includes the time of a suspension."""
+    """Returns the seconds of a monotonic clock. On Linux the clock includes the time of a
+    suspension."""
     if sys.platform == "linux":
         return time.clock_gettime(time.CLOCK_BOOTTIME)
     return time.monotonic()
 
 
 def pauses() -> Iterator[float]:
-    """Yields growing pauses in seconds. They are random, so that competing clients do not retry together."""
+    """Yields growing pauses in seconds. They are random, so that competing clients do not retry
+    together."""
     limit = 0.02
     while True:
         yield random.uniform(0, limit)
@@ -29,7 +32,8 @@ def pauses() -> Iterator[float]:
 
 
 class Tasks:
-    """The background tasks of a client, which belong to the event loop that has first used the client."""
+    """The background tasks of a client, which belong to the event loop that has first used the
+    client."""
 
     def __init__(self) -> None:
         self._loop: asyncio.AbstractEventLoop | None = None

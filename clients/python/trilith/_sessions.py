@@ -1,7 +1,8 @@
 """Sessions, which make it safe to retry a write.
 
-Copies of a process, as restored from one snapshot, must not continue the same session: the cluster would take their
-equal writes for retries. A copy loses its connections, so all sessions are abandoned when a connection is lost.
+Copies of a process, as restored from one snapshot, must not continue the same session: the cluster
+would take their equal writes for retries. A copy loses its connections, so all sessions are
+abandoned when a connection is lost.
 """
 
 import secrets
@@ -26,13 +27,15 @@ class Sessions:
         self._epoch = 0
 
     def begin_write(self, previous: WriteId | None) -> WriteId:
-        """Returns the id for a write that has certainly not been executed. `previous` is the id of its last attempt."""
+        """Returns the id for a write that has certainly not been executed. `previous` is the id of
+        its last attempt."""
         if previous and previous.epoch == self._epoch:
             return previous
         return self._idle.pop() if self._idle else WriteId(secrets.token_hex(16), 1, self._epoch)
 
     def end_write(self, write: WriteId, code: str | None = None) -> None:
-        """Makes the session available again, unless the code of the error shows that another process uses its key."""
+        """Makes the session available again, unless the code of the error shows that another
+        process uses its key."""
         if write.epoch == self._epoch and code not in ("stale_sequence", "idempotency_key_reused"):
             self._idle.append(WriteId(write.key, write.sequence + 1, write.epoch))
 

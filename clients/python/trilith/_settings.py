@@ -30,7 +30,8 @@ class Settings:
 
 
 def is_address(text: str) -> bool:
-    """Returns whether the text is HOST:PORT, without characters that could change the meaning of a URL."""
+    """Returns whether the text is HOST:PORT, without characters that could change the meaning of a
+    URL."""
     match = _ADDRESS.fullmatch(text)
     if match and match[1]:
         try:

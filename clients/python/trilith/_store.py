@@ -1,4 +1,5 @@
-"""The requests of the data API. Transactions with a function, watches and locks are built on them."""
+"""The requests of the data API. Transactions with a function, watches and locks are built on
+them."""
 
 import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
@@ -81,13 +82,15 @@ class Scan(AsyncIterator[Item]):
 
 
 class Store:
-    """A write with `if_revision` or `if_exists` raises ConditionFailed unless the key is in that state."""
+    """A write with `if_revision` or `if_exists` raises ConditionFailed unless the key is in that
+    state."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
 
     async def get(self, key: Key, *, at: str | None = None, local: bool = False) -> bytes | None:
-        """Returns the value, or None if the key is absent. A `local` read needs no quorum, but may be stale."""
+        """Returns the value, or None if the key is absent. A `local` read needs no quorum, but may
+        be stale."""
         item = await self.get_item(key, at=at, local=local)
         return item.value if item else None
 
@@ -231,8 +234,8 @@ class Store:
         local: bool = False,
         delimiter: Key | None = None,
     ) -> Scan:
-        """Iterates over a range in the order of its keys. With `keys_only` the values are empty. With a `delimiter`,
-        each folder below the prefix is one item."""
+        """Iterates over a range in the order of its keys. With `keys_only` the values are empty.
+        With a `delimiter`, each folder below the prefix is one item."""
         return Scan(
             self._transport,
             limit,
@@ -278,7 +281,8 @@ class Store:
         """Deletes the keys of a range, not necessarily in one step, and returns their number."""
         if bool(prefix or start or end) == all_keys:
             raise ValueError(
-                "delete_range needs either a prefix, start or end that is not empty, or all_keys=True"
+                "delete_range needs either a prefix, start or end that is not empty, "
+                "or all_keys=True"
             )
         url = target("/v1/kv", prefix=prefix, start=start, end=end, all=all_keys)
         return await self._transport.call(
@@ -286,7 +290,8 @@ class Store:
         )
 
     async def checkpoint(self) -> str:
-        """Returns the position of the present moment, for use as `at` in reads and as `since` in watches."""
+        """Returns the position of the present moment, for use as `at` in reads and as `since` in
+        watches."""
         return await self._transport.call(
             Request("read", "POST", "/v1/checkpoints", member("position", str))
         )

@@ -24,9 +24,8 @@ class ClientThread:
         self._mutex = new_mutex()  # reentrant, because a signal handler may call close()
         self._is_closed = False
         self._calls: dict[object, asyncio.Future[Any]] = {}
-        self._join: Callable[
-            [], None
-        ] | None = None  # None if there is no thread, and the callers run the loop
+        # None if there is no thread, and the callers run the loop
+        self._join: Callable[[], None] | None = None
         created: queue.SimpleQueue[asyncio.AbstractEventLoop | Exception] = original(
             queue, "SimpleQueue"
         )()
@@ -42,7 +41,8 @@ class ClientThread:
 
     @property
     def is_inherited(self) -> bool:
-        """True in the child of a fork(), where the thread does not exist, and the sockets are the parent's."""
+        """True in the child of a fork(), where the thread does not exist, and the sockets are the
+        parent's."""
         return self._pid != os.getpid()
 
     def check_process(self) -> None:
@@ -52,7 +52,8 @@ class ClientThread:
             )
 
     def run(self, begin: Callable[[], Awaitable[T]]) -> T:
-        """Awaits begin() in the event loop, and returns the result. An interruption, as by Ctrl-C, cancels the call."""
+        """Awaits begin() in the event loop, and returns the result. An interruption, as by Ctrl-C,
+        cancels the call."""
         self.check_process()
         done: Mailbox[asyncio.Future[T]] = Mailbox()
 
@@ -98,9 +99,8 @@ class ClientThread:
 
     def _run_loop(self, report: Callable[[asyncio.AbstractEventLoop | Exception], None]) -> None:
         try:
-            loop = (
-                new_event_loop()
-            )  # Under gevent, a loop works only in the thread that has created it.
+            # Under gevent, a loop works only in the thread that has created it.
+            loop = new_event_loop()
         except Exception as error:
             report(error)
             return

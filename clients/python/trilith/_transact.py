@@ -1,4 +1,5 @@
-"""Optimistic transactions: a function reads keys, and its writes are committed if these keys have not changed."""
+"""Optimistic transactions: a function reads keys, and its writes are committed if these keys have
+not changed."""
 
 import asyncio
 import inspect
@@ -29,11 +30,13 @@ def _add(value: bytes | None, by: int) -> bytes:
 
 
 def check_finished(result: object) -> None:
-    """Raises TypeError if a transaction's function has returned code that has not run, whose writes would be lost."""
+    """Raises TypeError if a transaction's function has returned code that has not run, whose writes
+    would be lost."""
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError(
-            "the transaction's function has returned a coroutine; async code needs trilith.aio and await"
+            "the transaction's function has returned a coroutine; "
+            "async code needs trilith.aio and await"
         )
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError("the transaction's function has returned a generator; use a loop or a list")
@@ -42,8 +45,9 @@ def check_finished(result: object) -> None:
 class Draft:
     """What one run of a transaction's function has read, written and required.
 
-    Values from different moments can make a correct function loop for ever. Without shards a run therefore reads at a
-    checkpoint. With shards a checkpoint delays all writes, so the reads of a long run are checked instead.
+    Values from different moments can make a correct function loop for ever. Without shards a run
+    therefore reads at a checkpoint. With shards a checkpoint delays all writes, so the reads of a
+    long run are checked instead.
     """
 
     def __init__(self, transport: Transport, deadline: float) -> None:
@@ -77,9 +81,8 @@ class Draft:
         if name in self.reads or (write and write.json["op"] != "incr") or self.failure:
             await asyncio.sleep(0)  # A loop over cached values must not block other tasks.
         else:
-            self.reads.setdefault(
-                name, await self._read(name)
-            )  # A concurrent read may finish first.
+            # A concurrent read may finish first.
+            self.reads.setdefault(name, await self._read(name))
         await self._check_run()
         if write and write.json["op"] != "incr":
             return decode("value", write.json) if write.json["op"] == "put" else None
@@ -101,7 +104,8 @@ class Draft:
             return await self.store.get_item(key)
 
     async def _check_run(self) -> None:
-        """Raises Conflict if the timeout has passed, or if a check is due and finds a changed key."""
+        """Raises Conflict if the timeout has passed, or if a check is due and finds a changed
+        key."""
         self._transport.tasks.check_usable()
         if now() >= self._deadline:
             self.failure = Conflict("timeout", "the transaction has not ended within the timeout")
@@ -153,7 +157,8 @@ class Draft:
 
 
 class Runs:
-    """Decides how often a transaction's function runs. The caller runs the function, in its own thread or task."""
+    """Decides how often a transaction's function runs. The caller runs the function, in its own
+    thread or task."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -161,7 +166,8 @@ class Runs:
         self.draft = Draft(transport, self._deadline)
 
     async def finish(self, has_raised: bool) -> bool:
-        """Returns whether the function's result or exception stands. Otherwise it prepares the next run."""
+        """Returns whether the function's result or exception stands. Otherwise it prepares the next
+        run."""
         self.draft.has_ended = True
         if not self.draft.failure and await (
             self.draft.is_consistent() if has_raised else self.draft.commit()
@@ -177,7 +183,8 @@ class Runs:
 
 
 class Writer:
-    """The methods of a transaction that send no request, and are therefore the same in both interfaces."""
+    """The methods of a transaction that send no request, and are therefore the same in both
+    interfaces."""
 
     def __init__(self, draft: Draft) -> None:
         self._draft = draft
@@ -201,7 +208,8 @@ class Writer:
         return self
 
     def incr(self, key: Key, by: int = 1) -> Self:
-        """Adds to an integer value at the commit. The key is not read, so other increments cause no conflict."""
+        """Adds to an integer value at the commit. The key is not read, so other increments cause no
+        conflict."""
         by = operator.index(by)
         earlier = self._draft.writes.get(key_bytes(key), txn.incr(key, 0)).json
         if earlier["op"] == "incr":

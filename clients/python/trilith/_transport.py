@@ -1,4 +1,5 @@
-"""Sends a request until it has a final response: first to its key's leader, and then to each endpoint in turn."""
+"""Sends a request until it has a final response: first to its key's leader, and then to each
+endpoint in turn."""
 
 import asyncio
 import json
@@ -57,7 +58,8 @@ def _is_transient(error: TrilithError) -> bool:
 
 
 def _fallback_target(target: str, error: TrilithError) -> str | None:
-    """Returns the target with its key in the path, if the error shows that the node is too old for a key in the query."""
+    """Returns the target with its key in the path, if the error shows that the node is too old for
+    a key in the query."""
     rest = target.removeprefix("/v1/kv/?key=")
     if (
         rest != target
@@ -96,7 +98,8 @@ class Transport:
         self._has_shards = None
 
     async def renew(self, request: Request[int], ttl: int, tablet: int, deadline: float) -> float:
-        """Renews something that expires at the deadline, and returns the time at which the request was first sent."""
+        """Renews something that expires at the deadline, and returns the time at which the request
+        was first sent."""
         request.attempt_seconds = min(max(ttl / 6, _RENEWAL_SECONDS_MIN), ATTEMPT_SECONDS)
         async with self._renewals.turn(tablet, deadline):
             sent_at = now()
@@ -104,7 +107,8 @@ class Transport:
         return sent_at
 
     async def call(self, request: Request[T]) -> T:
-        """Returns the decoded response, after as many attempts as are needed and fit into the timeout."""
+        """Returns the decoded response, after as many attempts as are needed and fit into the
+        timeout."""
         self.tasks.check_usable()
         # A node may close the connection during the upload, which would leave the outcome unknown.
         if request.body and len(request.body) > _REQUEST_BYTES_MAX:
@@ -181,7 +185,8 @@ class Transport:
         raise error_of(response.status, response.body)
 
     async def _verify(self, connection: Connection, deadline: float) -> None:
-        """Checks that a leader's address leads to the endpoints' cluster, which it may not in the client's network."""
+        """Checks that a leader's address leads to the endpoints' cluster, which it may not in the
+        client's network."""
         try:
             if not (expected := self._cluster_id):
                 own = self.take_connection(
@@ -261,7 +266,8 @@ class _Call(Generic[T]):
                 routes.record_success()
                 return result
             except TrilithError as error:
-                # A leader may not know a new token yet, or the name by which the client has reached it.
+                # A leader may not know a new token yet, or the name by which the client has reached
+                # it.
                 if not (
                     _is_transient(error) or isinstance(error, AccessDenied) or error.status == 421
                 ):
@@ -278,9 +284,8 @@ class _Call(Generic[T]):
         seconds = self._request.attempt_seconds or min(ATTEMPT_SECONDS, timeout / 3)
         endpoint, tried, backoff = endpoints.preferred, 0, pauses()
         codes: dict[Endpoint, str] = {}  # the latest error of each endpoint
-        reason: TrilithError | None = (
-            None  # the latest error that says more than that a node is down
-        )
+        # the latest error that says more than that a node is down
+        reason: TrilithError | None = None
         while True:
             began = now()
             tried += 1
@@ -307,7 +312,8 @@ class _Call(Generic[T]):
                     raise (reason or error) from None
 
     def _may_retry(self, error: TrilithError, codes: dict[Endpoint, str]) -> bool:
-        """Returns whether another attempt may succeed. `codes` has the latest error of each endpoint."""
+        """Returns whether another attempt may succeed. `codes` has the latest error of each
+        endpoint."""
         is_tls_failure = error.code == "tls_failed"
         if (
             is_tls_failure or error.status == 401
@@ -318,7 +324,8 @@ class _Call(Generic[T]):
         endpoints = self._transport.endpoints.all()
         if not is_tls_failure:
             return any(endpoint not in codes for endpoint in endpoints)
-        # A node that is down may still have a valid certificate, but a name may have addresses that no node uses.
+        # A node that is down may still have a valid certificate, but a name may have addresses that
+        # no node uses.
         refused = {endpoint.origin for endpoint, code in codes.items() if code == "tls_failed"}
         return not all(
             endpoint.origin in refused

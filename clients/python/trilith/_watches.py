@@ -31,7 +31,8 @@ def _decode_line(line: bytes) -> _Line:
 
 
 def has_reached(position: str, goal: str) -> bool:
-    """Returns whether the position is in the cluster of the goal, and at or after the goal in every tablet."""
+    """Returns whether the position is in the cluster of the goal, and at or after the goal in every
+    tablet."""
 
     def parse(text: str) -> tuple[list[int], str]:
         revisions, _, cluster = text.partition("@")
@@ -62,7 +63,8 @@ def _discard_soon(loop: asyncio.AbstractEventLoop, pool: Pool, connection: Conne
 
 
 class Watch(Resource, AsyncIterator[Change]):
-    """Yields each change of a key or a range once, in order. After Unavailable, the iteration can be continued."""
+    """Yields each change of a key or a range once, in order. After Unavailable, the iteration can
+    be continued."""
 
     def __init__(
         self,
@@ -75,9 +77,8 @@ class Watch(Resource, AsyncIterator[Change]):
         self._transport, self._parameters = transport, parameters
         self._silence = self._silence_max = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
         self._before_line = self._after_line = since
-        self._unread: collections.deque[
-            Change
-        ] = collections.deque()  # the remainder of the latest line
+        # the remainder of the latest line
+        self._unread: collections.deque[Change] = collections.deque()
         self._connection: Connection | None = None
         self._discard_connection: Callable[[], object] = lambda: None
         self._reading = asyncio.Lock()
@@ -94,11 +95,13 @@ class Watch(Resource, AsyncIterator[Change]):
         return self._unread.popleft()
 
     async def next_revision(self) -> list[Change]:
-        """Waits for the next revision, and returns its changes together. The list is empty if the watch is closed."""
+        """Waits for the next revision, and returns its changes together. The list is empty if the
+        watch is closed."""
         return await self._next_revision_before(None)
 
     async def _next_revision_before(self, goal: str | None) -> list[Change]:
-        """Returns the changes of the next revision, or an empty list once the watch has reached the goal."""
+        """Returns the changes of the next revision, or an empty list once the watch has reached the
+        goal."""
         return (
             [self._unread.popleft() for _ in range(len(self._unread))]
             if await self._fill(goal)
@@ -144,7 +147,8 @@ class Watch(Resource, AsyncIterator[Change]):
         self._unread.extend(changes)
 
     async def _fill(self, goal: str | None = None) -> bool:
-        """Waits until there is an unread change or the goal is reached. Returns False if the watch is closed first."""
+        """Waits until there is an unread change or the goal is reached. Returns False if the watch
+        is closed first."""
         backoff, compacted_count = pauses(), 0
         async with self._reading:
             while not self._unread and not self._is_closed:
@@ -163,7 +167,8 @@ class Watch(Resource, AsyncIterator[Change]):
                 self._disconnect()
                 self._transport.sessions.abandon()
                 self._transport.endpoints.avoid(connection.endpoint)
-                # Other lasting errors recur as the response to the next request, but this one may follow a first line.
+                # Other lasting errors recur as the response to the next request, but this one may
+                # follow a first line.
                 if isinstance(error := error_of(200, line), Compacted):
                     compacted_count += 1
                     if compacted_count >= len(self._transport.endpoints.all()):
@@ -173,14 +178,14 @@ class Watch(Resource, AsyncIterator[Change]):
 
 
 class Mirror(Resource):
-    """A local copy of a range that stays current. Its reads send no request, and any thread may make them."""
+    """A local copy of a range that stays current. Its reads send no request, and any thread may
+    make them."""
 
     def __init__(self, transport: Transport, **bounds: Key | None) -> None:
         self._transport, self._bounds = transport, bounds
         self._values: dict[bytes, bytes] = {}
-        self._watch: Watch | None = (
-            None  # the source of the changes after the copy; None during a load
-        )
+        # the source of the changes after the copy; None during a load
+        self._watch: Watch | None = None
         self._mutex = new_mutex()
         self._changed = asyncio.Event()  # replaced after each change
         self._follower: asyncio.Task[None] | None = None
@@ -200,12 +205,14 @@ class Mirror(Resource):
             return self._checked_values().get(key_bytes(key))
 
     def snapshot(self) -> dict[bytes, bytes]:
-        """Returns all keys and values in a new dictionary, which has each revision completely or not at all."""
+        """Returns all keys and values in a new dictionary, which has each revision completely or
+        not at all."""
         with self._mutex:
             return dict(self._checked_values())
 
     async def snapshots(self) -> AsyncIterator[dict[bytes, bytes]]:
-        """Yields a snapshot now and after changes, until the mirror is closed. A slow reader skips states."""
+        """Yields a snapshot now and after changes, until the mirror is closed. A slow reader skips
+        states."""
         while True:
             changed = self._changed
             yield self.snapshot()
@@ -231,7 +238,8 @@ class Mirror(Resource):
         self._follower.add_done_callback(self._end)
 
     async def _load(self) -> Watch:
-        """Replaces the copy, and returns its watch. Unlike a checkpoint, a watch's position delays no writes."""
+        """Replaces the copy, and returns its watch. Unlike a checkpoint, a watch's position delays
+        no writes."""
         watch = await Watch(self._transport, None, **self._bounds)
         try:
             try:
@@ -254,9 +262,11 @@ class Mirror(Resource):
         }
 
     async def _scan_present(self, watch: Watch) -> dict[bytes, bytes]:
-        """Advances the watch, and returns the range at its new position, without depending on the history.
+        """Advances the watch, and returns the range at its new position, without depending on the
+        history.
 
-        The pages come from different moments. The watch's changes make them consistent once it has passed them all.
+        The pages come from different moments. The watch's changes make them consistent once it has
+        passed them all.
         """
         latest: dict[bytes, Change] = {}
 
@@ -267,7 +277,8 @@ class Mirror(Resource):
         reader = self._transport.tasks.start(buffer(None))
         try:
             values = await self._scan(None)
-            # With shards a page does not name its revisions, but a new watch begins at or after them.
+            # With shards a page does not name its revisions, but a new watch begins at or after
+            # them.
             async with Watch(self._transport, None, **self._bounds) as later:
                 goal = later.position
         finally:

@@ -1,4 +1,5 @@
-"""The interface for asyncio. The errors and the types of data are those of the package `trilith`."""
+"""The interface for asyncio. The errors and the types of data are those of the package
+`trilith`."""
 
 from ._client import Client, connect
 from ._leases import Lease, Lock

@@ -41,14 +41,16 @@ class Condition(_Clause):
 
 
 class Operation(_Clause):
-    """A read or a write of a key. A branch may write each key only once, and its reads do not see its writes."""
+    """A read or a write of a key. A branch may write each key only once, and its reads do not see
+    its writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class OperationResult:
     key: bytes
     existed: bool  # true if the key existed before the transaction
-    value: bytes | int | None  # the value from a get, the sum from an incr, or the length from an append
+    # the value from a get, the sum from an incr, or the length from an append
+    value: bytes | int | None
     revision: int | None
     version: int | None
 
@@ -71,9 +73,8 @@ class Result:
 
     succeeded: bool
     revision: int  # 0 for a transaction across tablets
-    results: list[
-        OperationResult
-    ] | None  # None if the cluster has not kept them, as after some retries
+    # None if the cluster has not kept them, as after some retries
+    results: list[OperationResult] | None
 
     def __bool__(self) -> bool:
         return self.succeeded
