@@ -21,6 +21,8 @@ search -i "(^|[^a-z])(un)?($terms)([^a-z]|\$)" | grep -vF "$allowed" |
 # These words are banned only in the names of structs and functions, because "best effort" is a standard term.
 search 'struct (effort|glance)|(effort|glance)s?[_(]|_(effort|glance)' |
     report 'nonstandard name; see "Terms" in docs/style.md'
+# The verb "take" does not say whether a function parses, allocates, appends or dequeues.
+search '(^|[^a-zA-Z0-9_])take_[a-z0-9_]+\(' | report 'name begins with take_; use a verb that says what the function does'
 # Find comments that begin like a fragment. After # or // at the start of a line, only a capitalized word counts,
 # because the line may continue a sentence.
 search '(/\* |"""|[^ ] +(#|//) )([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]|(#|//) (Of|Likewise|As of)[^a-z]' |
