@@ -171,8 +171,16 @@ const char *cli_json_text(const json_t *object, const char *name)
 
 int cli_flush(int code)
 {
-    if (fflush(stdout) == 0) return code;
-    (void)fprintf(stderr, "trilith: standard output: %s\n", strerror(errno));
+    if (fflush(stdout) != 0) {
+        (void)fprintf(stderr, "trilith: standard output: %s\n", strerror(errno));
+        return TRILITH_ERROR;
+    }
+
+    /* A failed write leaves nothing in the buffer, so the flush does not reveal it. A verb that has
+     * failed has reported its own error. */
+    if (ferror(stdout) == 0 || code != TRILITH_OK) return code;
+    (void)fprintf(stderr,
+                  "trilith: standard output: a write has failed; the output is incomplete\n");
     return TRILITH_ERROR;
 }
 
