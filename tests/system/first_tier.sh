@@ -12,7 +12,4 @@ set --
 for name in ${SYSTEM_TESTS:-}; do set -- "$@" "$directory"/*/"test_$name.py"; done
 [ $# -gt 0 ] || set -- "$directory" --tier 1
 
-results=$(mktemp)
-trap 'rm -f "$results"' EXIT
-PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 -m pytest -p no:cacheprovider -n auto --results="$results" "$@"
-if sed -n 's/^SKIP /first_tier: skipped: /p' "$results" | grep .; then exit 77; fi
+PYTHONDONTWRITEBYTECODE=1 exec /usr/bin/python3 -m pytest -p no:cacheprovider -n auto --no-skips "$@"

@@ -51,7 +51,7 @@ system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 # The system's Python runs the tests, because the first one in PATH may not see the modules of packages.
 pytest = $(system_test_environment) /usr/bin/python3 -m pytest
 # $(run_system)NAME.py runs one file of tests, and shows its output.
-run_system = $(pytest) -s -v $(abs_srcdir)/tests/system/*/test_
+run_system = $(pytest) -s -v --no-skips $(abs_srcdir)/tests/system/*/test_
 
 # ---- the system tests of `make check` and `make check-system` ----
 TESTS += tests/system/first_tier.sh

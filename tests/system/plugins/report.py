@@ -9,6 +9,7 @@ import pytest
 from plugins.environment import WORKSPACE
 
 LOG_LINES = 30
+SKIPPED = 77  # the exit code that Automake and tests/run count as a skip
 FIGURE = re.compile(r"(?m)^(?:[a-z][a-z0-9_]+|beyond the limit of a quiet machine): .*")
 
 
@@ -16,6 +17,7 @@ def pytest_addoption(parser):
     parser.addoption(
         "--results", metavar="FILE", help="append a line for each test, as tests/run does"
     )
+    parser.addoption("--no-skips", action="store_true", help="exit with 77 if a test is skipped")
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -32,6 +34,13 @@ def pytest_runtest_makereport(item):
 
     if "seed" in item.fixturenames:
         report.sections.append(("seed", f"Repeat with --seed {item.config.getoption('seed')}"))
+
+
+def pytest_sessionfinish(session):
+    """Keeps a make target, and thus a release, from passing without its tests."""
+    if session.config.getoption("no_skips") and session.exitstatus == pytest.ExitCode.OK:
+        if session.config.pluginmanager.get_plugin("terminalreporter").stats.get("skipped"):
+            session.exitstatus = SKIPPED
 
 
 def pytest_terminal_summary(terminalreporter, config):
