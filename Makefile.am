@@ -114,7 +114,7 @@ analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
 .PHONY: analyze shellcheck
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench tests/system/sync_shim.so
 	tests/unit/test_view_threads
-	$(run_system)basic.py
+	$(run_system)basic*.py
 check-sim-sample: trilith-sim
 	./trilith-sim --seed 1001 --seeds 20
 # The two batches take equally long with `make -j2`.

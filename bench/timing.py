@@ -25,13 +25,13 @@ PROGRAMS = ("links", "scale_cost")
 
 # The tests to measure, with arguments that make them run long enough for meaningful percentiles.
 MEASURING = (
-    ("basic",),
+    ("basic_failures", "-k", "restarted_follower"),
     ("benchmark-distant",),
     ("failover", "--set", "tries=20"),
     ("handover", "--set", "tries=20"),
-    ("hostile", "--seconds", "10"),
+    ("hostile", "--set", "seconds=10"),
     ("security_hostile", "-k", "floods or unread_responses"),
-    ("loop_latency", "--seconds", "20"),
+    ("loop_latency", "--set", "seconds=20"),
     ("large_restart", "--set", "rows=1000000"),
     ("snapshot", "--set", "rows=400000", "--set", "kills=0"),
     ("slow_flush", "--tier", "all", "--set", "seconds=30"),

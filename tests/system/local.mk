@@ -70,18 +70,18 @@ LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hos
 long-backup: OPTIONS = --set rows=1000000 -k shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
 long-client_python: OPTIONS = --only long faults --rounds 20
-long-clocks: OPTIONS = --seeds 50
+long-clocks: OPTIONS = --set seeds=50
 long-crash: OPTIONS = --set rounds=100
 long-disk_damage: OPTIONS = -k random_damage --set rounds=200
 long-failover: OPTIONS = --set tries=20
 long-handover: OPTIONS = --tier all --set tries=20 --set rounds=5
-long-folders: OPTIONS = --keys 10000
-long-hostile: OPTIONS = --seconds 10
+long-folders: OPTIONS = --tier 2,3
+long-hostile: OPTIONS = --set seconds=10
 long-large_restart: OPTIONS = --set rows=1000000
 long-log_archive: OPTIONS = --tier all --set rounds=10 --set restores=20
 long-log_verify: OPTIONS = --set entries=1000000 --set log_retain=1GiB
-long-long_keys: OPTIONS = --only memory --watches 100000
-long-loop_latency: OPTIONS = --seconds 20
+long-long_keys: OPTIONS = -k memory --set watches=100000
+long-loop_latency: OPTIONS = --set seconds=20
 long-members: OPTIONS = --set rounds=5
 long-power_cut: OPTIONS = -k random_cuts --set cuts=300
 long-repair: OPTIONS = --set flips=200
@@ -90,7 +90,7 @@ long-slow_flush: OPTIONS = --tier all --set seconds=300
 long-snapshot: OPTIONS = --set rows=1000000 --set kills=10
 long-soak: OPTIONS = --tier 3 --set minutes=10
 long-tentative: OPTIONS = --rounds 30
-long-transactions: OPTIONS = --only bank --faults 40 --backups 50
+long-transactions: OPTIONS = -k bank --set faults=40 --set backups=50
 long-undelete: OPTIONS = --keys 50000 --only large_deletion
 long-upgrade: OPTIONS = --rounds 5
 
@@ -118,7 +118,7 @@ check-scale: $(system_test_needs)
 	$(run_scale)scale.py --measure -k lost_zone --set shards=24 --set spares=0 --set idle=30 --set replace_after=10
 	$(run_scale)scale.py --measure --tier 3
 	$(run_system)healing.py --tier all
-	$(run_scale)contention.py --measure --tier all
+	$(run_scale)contention.py --measure --tier 3
 	$(run_scale)distant_zones.py --measure --tier 3
 	$(in_memory) $(run_bench)scale_cost.py
 .PHONY: check-scale

@@ -20,6 +20,9 @@
  * TL_SHIM_PAGE_FULL=1 fails every flush of a table as if LMDB could not split a page, so that each
  * flush builds a new table. `page_full` fails the commits of the log in that way.
  *
+ * TL_SHIM_STOP_AT=TEXT stops the process with SIGSTOP when it first opens a path that contains the
+ * text, so that a test can act at exactly that point.
+ *
  * TL_SHIM_PLANT=40 opens tables, =41 the log with a flag of LMDB that must never be set: planted
  * bugs (docs/testing/planted-bugs.md) in the program as it ships.
  */
@@ -88,6 +91,14 @@ static void remember(const char *path, int flags, int fd)
     }
 }
 
+static void maybe_stop(const char *path)
+{
+    static atomic_flag has_stopped = ATOMIC_FLAG_INIT;
+    const char *text = getenv("TL_SHIM_STOP_AT");
+    if (text == NULL || strstr(path, text) == NULL) return;
+    if (!atomic_flag_test_and_set(&has_stopped)) (void)raise(SIGSTOP);
+}
+
 int open(const char *path, int flags, ...)
 {
     int (*real_open)(const char *, int, ...) =
@@ -96,6 +107,7 @@ int open(const char *path, int flags, ...)
     va_start(args, flags);
     mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
     va_end(args);
+    maybe_stop(path);
     int fd = real_open(path, flags, mode);
     remember(path, flags, fd);
     return fd;

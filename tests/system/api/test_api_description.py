@@ -1,12 +1,13 @@
-"""Checks that docs/api_description.yml is valid OpenAPI 3.0, and describes the responses of running nodes.
+"""Checks that docs/api_description.yml is valid OpenAPI 3.0, and describes the responses of running
+nodes.
 
-The test causes each status of each operation in the file, using the table in operations() below. The status, the media
-type, the headers and all fields of every response have to be in the file; every field, header and parameter of the file
-has to be seen at least once; every route of the server has to be in the file. STATUSES_NOT_TRIED and FIELDS_NOT_SEEN
-list what the test cannot cause, with the reason. Each operation is also sent without a token, without TLS, and with a
-foreign Host; the file has to list exactly the resulting denials.
+The test causes each status of each operation in the file, using the table in operations() below.
+The status, the media type, the headers and all fields of every response have to be in the file;
+every field, header and parameter of the file has to be seen at least once; every route of the
+server has to be in the file. STATUSES_NOT_TRIED and FIELDS_NOT_SEEN list what the test cannot
+cause, with the reason. Each operation is also sent without a token, without TLS, and with a foreign
+Host; the file has to list exactly the resulting denials.
 """
-# This script runs with Debian's python3, for which scripts/install-packages installs these modules.
 
 import collections
 import copy
@@ -15,20 +16,24 @@ import json
 import os
 import re
 import signal
-import sys
 import time
 import types
 import urllib.parse
 
-import jsonschema
-import yaml
+import pytest
 
 from lib.cluster import ROOT, Response, Cluster, Node, free_ports, wait_for
+from lib.needs import optional_module
+
+jsonschema, yaml = optional_module("jsonschema"), optional_module("yaml")
 
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.yaml"
+
+pytestmark = pytest.mark.needs("py:jsonschema", "py:yaml", OPENAPI_SCHEMA)
+
 METHODS = ("get", "head", "put", "post", "delete")
-# The OpenAPI file describes Trilith's common headers once, instead of listing them for each response.
-# A response that denies access lacks these headers.
+# The OpenAPI file describes Trilith's common headers once, instead of listing them for each
+# response. A response that denies access lacks these headers.
 POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
 # HTTP headers that any response may include or omit.
@@ -44,6 +49,11 @@ HTTP_HEADERS = {
 
 FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
+CLUSTER_CHANGES = (
+    "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
+    "put /v1/cluster/members/{address}, post /v1/cluster/reshard, "
+    "post /v1/cluster/pause-replacement, post /v1/cluster/upgrade"
+)
 RESTORE_STEPS = ", ".join(
     f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end")
 )
@@ -67,15 +77,14 @@ STATUSES_NOT_TRIED = (
     (
         "429",
         "thousands of requests would have to wait at the node at this moment",
-        "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, post /v1/checkpoints, get /v1/leases/{lease}, "
-        "get /keys/{key}, get /key-value-store/{key}, get /kvs, "
-        "get /kvs/get_number_of_keys, put /kvs/view_update, get /key-value-store-shard/shard-id-key-count/{id}, "
-        "put /key-value-store-view, delete /key-value-store-view, "
-        "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/raw, get /v1/log/verify, get /v1/debug/{name}, "
-        "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
-        "put /v1/cluster/members/{address}, "
-        "post /v1/cluster/reshard, post /v1/cluster/pause-replacement, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, "
-        f"{RESTORE_STEPS}, {TOKEN_CHANGES}, {SCHEDULE_CHANGES}",
+        "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, post /v1/checkpoints, "
+        "get /v1/leases/{lease}, get /keys/{key}, get /key-value-store/{key}, get /kvs, "
+        "get /kvs/get_number_of_keys, put /kvs/view_update, "
+        "get /key-value-store-shard/shard-id-key-count/{id}, put /key-value-store-view, "
+        "delete /key-value-store-view, put /key-value-store-shard/reshard, get /v1/log, "
+        "get /v1/log/raw, get /v1/log/verify, get /v1/debug/{name}, "
+        "get /v1/snapshots/{id}/{number}, "
+        f"{CLUSTER_CHANGES}, {RESTORE_STEPS}, {TOKEN_CHANGES}, {SCHEDULE_CHANGES}",
     ),
     (
         "429",
@@ -88,7 +97,7 @@ STATUSES_NOT_TRIED = (
     ),
     (
         "200",
-        "another member would have to end, as it does in overview.py",
+        "another member would have to end, as it does in test_overview.py",
         "post /v1/faults/fail-process",
     ),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
@@ -100,7 +109,8 @@ STATUSES_NOT_TRIED = (
     (
         "503",
         "the node would have to lose its quorum, for which this request waits up to its deadline",
-        "get /key-value-store-shard/shard-id-key-count/{id}, put /key-value-store-shard/add-member/{id}",
+        "get /key-value-store-shard/shard-id-key-count/{id}, "
+        "put /key-value-store-shard/add-member/{id}",
     ),
     (
         "200",
@@ -110,9 +120,7 @@ STATUSES_NOT_TRIED = (
     (
         "504",
         "the leader would have to be lost between two steps of the request",
-        "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
-        "put /v1/cluster/members/{address}, "
-        f"post /v1/cluster/reshard, post /v1/cluster/pause-replacement, post /v1/cluster/upgrade, {RESTORE_STEPS}, {TOKEN_CHANGES}, {SCHEDULE_CHANGES}",
+        f"{CLUSTER_CHANGES}, {RESTORE_STEPS}, {TOKEN_CHANGES}, {SCHEDULE_CHANGES}",
     ),
     (
         "503",
@@ -121,7 +129,7 @@ STATUSES_NOT_TRIED = (
     ),
     (
         "409",
-        "the cluster would need 16 schedules, as in schedules.py",
+        "the cluster would need 16 schedules, as in test_schedules.py",
         "post /v1/schedule/claim, post /v1/schedule/record, post /v1/schedule/archived",
     ),
     ("507", "the node with the full disk would need a schedule", "post /v1/schedule/forget"),
@@ -152,14 +160,14 @@ STATUSES_NOT_TRIED = (
     ),
     (
         "202",
-        "a removal would have to wait, as it does in moves.py",
+        "a removal would have to wait, as it does in test_moves.py",
         "put /v1/cluster/members/{address}",
     ),
 )
 # Patterns of documented fields that the test cannot make a node send, each with the reason.
 FIELDS_NOT_SEEN = {
     "Transfer.*": "a snapshot is on its way for some milliseconds",
-    "get /v1/cluster 200.waiting_for.*": "a move would have to wait, as it does in moves.py",
+    "get /v1/cluster 200.waiting_for.*": "a move would have to wait, as it does in test_moves.py",
     "*.differs_at": "replicas do not differ",
     "*.differing": "replicas do not differ",
     "*.outgoing": "voters are exchanged within milliseconds",
@@ -169,7 +177,7 @@ FIELDS_NOT_SEEN = {
     "LogOperation.format_version": "only a cluster that an older version has formed gets a mark",
     "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
     "get /v1/leases/{lease} 200.next_encoding": "the lease would need more than 1,000 keys",
-    "Error.error.tablet": "a key would have to stay locked, as it does in transactions.py",
+    "Error.error.tablet": "a key would have to stay locked, as it does in test_transactions.py",
     "Error.error.index": "of a damaged log",
     "get /v1/log/verify 200.broken_at": "of a damaged log",
     "get /v1/log/verify 200.file": "of a damaged log",
@@ -180,26 +188,26 @@ Request = collections.namedtuple("Request", "status path body headers node")
 
 
 def ask(status, path, body=None, at=None, **headers):
-    """Returns a request together with its expected status. `at` is the target node, by default the first node."""
+    """Returns a request together with its expected status. `at` is the target node, by default the
+    first node."""
     if isinstance(body, (dict, list)):
         body = json.dumps(body)
-    return Request(
-        str(status),
-        path,
-        body,
-        {name.replace("_", "-"): value for name, value in headers.items()},
-        at,
-    )
+    headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    return Request(str(status), path, body, headers, at)
+
+
+def ask_twice(*arguments, **headers):
+    return 2 * [ask(*arguments, **headers)]
 
 
 def operations(cluster, secured, isolated):
-    """Returns the test requests for each API operation, in sending order. A list may contain callbacks, which run when
-    they are reached and may return a request."""
+    """Returns the test requests for each API operation, in sending order. A list may contain
+    callbacks, which run when they are reached and may return a request."""
     one, joining, unformed, small, full, slow, empty, sharded, _ = cluster.nodes
     js = "application/json"
     long_key, large = "k" * 4097, "x" * (VALUE_BYTES_MAX + 1)
 
-    def unable(path, body=None, **headers):
+    def failing(path, body=None, **headers):
         """Returns requests that make a write fail with 409, 429, 503, 504 and 507."""
         return [
             ask(409, path, body, Idempotency_Key="of another request", **headers),
@@ -258,20 +266,20 @@ def operations(cluster, secured, isolated):
             ),
             ask(201, "/v1/kv/stone", "granite", small, Idempotency_Key="the one that it remembers"),
             ask(200, "/v1/kv/stone", "slate", If_Match="*", Trilith_Causal_Token="1"),
-            *2 * [ask(200, "/v1/kv/stone", "slate", Idempotency_Key="twice")],
+            *ask_twice(200, "/v1/kv/stone", "slate", Idempotency_Key="twice"),
             ask(201, "/v1/kv/%FF1", b"\xff", If_None_Match="*"),
             ask(201, "/v1/kv/%FF2", b"\xff"),
             ask(201, "/v1/kv/list", '["cat"]', Content_Type=js),
             ask(201, "/v1/kv/binary", b"\xff"),
             ask(400, "/v1/kv/stone", "{", Content_Type=js),
-            *2 * [ask(412, "/v1/kv/stone", "", If_None_Match="*", Idempotency_Key="twice refused")],
+            *ask_twice(412, "/v1/kv/stone", "", If_None_Match="*", Idempotency_Key="twice refused"),
             ask(413, "/v1/kv/stone", large),
             ask(414, "/v1/kv/" + long_key, ""),
             ask(415, "/v1/kv/stone", "", Content_Type="none"),
             ask(201, f"/v1/kv/%FF4?lease={lease}", ""),
             ask(201, "/v1/kv/brief?ttl=1", ""),
             *timed("/v1/kv/other?", ""),
-            *unable("/v1/kv/other", ""),
+            *failing("/v1/kv/other", ""),
         ],
         "get /v1/kv/{key}": [
             *read("/v1/kv/stone"),
@@ -296,17 +304,17 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/kv/list?op=touch&ttl=1000"),
             ask(200, f"/v1/kv/%FF4?op=touch&lease={lease}"),
             *timed("/v1/kv/more?op=touch&"),
-            *unable("/v1/kv/number?op=incr"),
+            *failing("/v1/kv/number?op=incr"),
         ],
         "delete /v1/kv/{key}": [
             ask(200, "/v1/kv/%FF3"),
-            *2 * [ask(200, "/v1/kv/more", Idempotency_Key="twice deleted")],
+            *ask_twice(200, "/v1/kv/more", Idempotency_Key="twice deleted"),
             ask(400, "/v1/kv/more?op=incr"),
-            *2 * [ask(404, "/v1/kv/more", Idempotency_Key="twice not there")],
+            *ask_twice(404, "/v1/kv/more", Idempotency_Key="twice not there"),
             ask(412, "/v1/kv/stone", If_None_Match="*"),
             ask(414, "/v1/kv/" + long_key),
             ask(415, "/v1/kv/stone", Content_Encoding="gzip"),
-            *unable("/v1/kv/stone"),
+            *failing("/v1/kv/stone"),
         ],
         "get /v1/kv": [
             ask(200, "/v1/kv?prefix=s&start=a&end=z&after=a&limit=10&reverse=true"),
@@ -330,7 +338,7 @@ def operations(cluster, secured, isolated):
             ask(400, "/v1/kv"),
             ask(414, "/v1/kv?prefix=" + long_key),
             ask(415, "/v1/kv?prefix=none", Content_Encoding="gzip"),
-            *unable("/v1/kv?prefix=none"),
+            *failing("/v1/kv?prefix=none"),
         ],
         "get /v1/watch": [
             lambda: wait_for(lambda: one.get("brief").status == 404, 20, "a key to expire", one),
@@ -355,7 +363,7 @@ def operations(cluster, secured, isolated):
             ask(400, "/v1/leases"),
             ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"),
             ask(201, "/v1/leases?ttl=1&tag=a", at=sharded),
-            *unable("/v1/leases?ttl=1"),
+            *failing("/v1/leases?ttl=1"),
         ],
         "get /v1/leases/{lease}": [
             ask(200, f"/v1/leases/{lease}?after=a"),
@@ -368,7 +376,7 @@ def operations(cluster, secured, isolated):
             ask(200, f"/v1/leases/{lease}", Idempotency_Key="a renewal"),
             ask(404, "/v1/leases/1"),
             *use_lease("/v1/leases/1"),
-            *unable("/v1/leases/1"),
+            *failing("/v1/leases/1"),
         ],
         "post /v1/txn": [
             ask(
@@ -417,54 +425,45 @@ def operations(cluster, secured, isolated):
                 },
                 Trilith_Causal_Token="1",
             ),
-            *2
-            * [
-                ask(
-                    200,
-                    "/v1/txn",
-                    {
-                        "if": [{"key": "stone", "exists": False}],
-                        "else": [{"op": "get", "key": "stone"}],
-                    },
-                    Idempotency_Key="twice in one",
-                    Trilith_Sequence="1",
-                )
-            ],
+            *ask_twice(
+                200,
+                "/v1/txn",
+                {
+                    "if": [{"key": "stone", "exists": False}],
+                    "else": [{"op": "get", "key": "stone"}],
+                },
+                Idempotency_Key="twice in one",
+                Trilith_Sequence="1",
+            ),
             ask(400, "/v1/txn", "["),
             ask(409, "/v1/txn", {"then": [{"op": "incr", "key": "stone"}]}),
-            *2
-            * [
-                ask(
-                    200,
-                    "/v1/txn",
-                    {"then": [{"op": "incr", "key": key} for key in ("{a}", "{b}", "{c}")]},
-                    sharded,
-                    Idempotency_Key="across tablets",
-                )
-            ],
+            *ask_twice(
+                200,
+                "/v1/txn",
+                {"then": [{"op": "incr", "key": key} for key in ("{a}", "{b}", "{c}")]},
+                sharded,
+                Idempotency_Key="across tablets",
+            ),
             ask(413, "/v1/txn", {"then": [{"op": "put", "key": "stone", "value": large}]}),
             ask(415, "/v1/txn", {}, Content_Encoding="gzip"),
-            *unable("/v1/txn", {"then": [{"op": "put", "key": "stone", "value": ""}]}),
+            *failing("/v1/txn", {"then": [{"op": "put", "key": "stone", "value": ""}]}),
         ],
         "delete /v1/leases/{lease}": [
             ask(200, f"/v1/leases/{lease}", Idempotency_Key="a revocation", Trilith_Sequence="1"),
             ask(404, "/v1/leases/1"),
             *use_lease("/v1/leases/1"),
-            *unable("/v1/leases/1"),
+            *failing("/v1/leases/1"),
         ],
         "post /keys/{key}": [
             ask(204, "/keys/animals", {"type": "PUT", "value": ["cat", "dog"]}, Content_Type=js),
-            *2
-            * [
-                ask(
-                    204,
-                    "/keys/animals",
-                    {"type": "APPEND", "value": "emu"},
-                    Content_Type=js,
-                    Idempotency_Key="twice appended",
-                    Trilith_Sequence="1",
-                )
-            ],
+            *ask_twice(
+                204,
+                "/keys/animals",
+                {"type": "APPEND", "value": "emu"},
+                Content_Type=js,
+                Idempotency_Key="twice appended",
+                Trilith_Sequence="1",
+            ),
             ask(400, "/keys/animals", "{}"),
             ask(400, "/keys/animals", "{}", Content_Type=js),
             ask(400, "/keys/animals", {"type": "PUT"}, Content_Type=js),
@@ -477,10 +476,10 @@ def operations(cluster, secured, isolated):
             ),
             ask(413, "/keys/animals", {"type": "PUT", "value": [large]}, Content_Type=js),
             ask(414, "/keys/" + long_key, {"type": "PUT", "value": []}, Content_Type=js),
-            *unable("/keys/animals", {"type": "PUT", "value": []}, Content_Type=js),
+            *failing("/keys/animals", {"type": "PUT", "value": []}, Content_Type=js),
         ],
         "get /keys/{key}": [*read("/keys/animals"), ask(400, "/keys/stone")],
-        **key_value_store(unable, one, unformed, small),
+        **key_value_store(failing, one, unformed, small),
         "get /livez": [
             ask(200, "/livez"),
             ask(200, "/livez?verbose="),
@@ -496,7 +495,7 @@ def operations(cluster, secured, isolated):
         ],
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=unformed)],
         # As a side effect, the /kvs requests add the node `joining` to the cluster.
-        **kvs(unable, joining, unformed, small),
+        **kvs(failing, joining, unformed, small),
         **maintenance(unformed, full),
         **snapshots(one, sharded, unformed),
         **schedule(sharded, unformed, full),
@@ -586,22 +585,23 @@ def operations(cluster, secured, isolated):
             ask(400, "/v1/cluster/members", {}),
             ask(409, "/v1/cluster/members", {"address": small.address}),
             ask(503, "/v1/cluster/members", {"address": one.address}, unformed),
-            # The node `unformed` joins a cluster last, because the other tests need a node without a cluster.
+            # The node `unformed` joins a cluster last, because the other tests need a node without
+            # a cluster.
             ask(202, "/v1/cluster/members", {"address": unformed.address}),
         ],
     }
 
 
 def no_504(requests):
-    """Returns the test requests with an expected status of 504 changed to 503, because /kvs and /key-value-store never
-    send 504."""
+    """Returns the test requests with an expected status of 504 changed to 503, because /kvs and
+    /key-value-store never send 504."""
     return [
         request._replace(status="503") if request.status == "504" else request
         for request in requests
     ]
 
 
-def key_value_store(unable, one, unformed, small):
+def key_value_store(failing, one, unformed, small):
     path, shard = "/key-value-store/granite", "/key-value-store-shard/"
     long_key, large = "/key-value-store/" + "k" * 51, '{"value":"%s"}' % ("x" * 3 * VALUE_BYTES_MAX)
     binary = "/key-value-store/binary"  # a key with a binary value, written through /v1
@@ -611,16 +611,13 @@ def key_value_store(unable, one, unformed, small):
             ask(201, path, {"value": {"hard": True}}),
             ask(201, path, {"value": []}, small),
             ask(200, path, {"value": 1, "causal-metadata": "1"}, If_Match="*"),
-            *2
-            * [
-                ask(
-                    200, path, {"value": 1, "causal-metadata": None}, Idempotency_Key="twice stored"
-                )
-            ],
+            *ask_twice(
+                200, path, {"value": 1, "causal-metadata": None}, Idempotency_Key="twice stored"
+            ),
             ask(400, path, {}),
             ask(412, path, {"value": 1}, If_None_Match="*"),
             ask(413, path, large),
-            *no_504(unable(path, {"value": 1})),
+            *no_504(failing(path, {"value": 1})),
         ],
         "get /key-value-store/{key}": [
             ask(200, path),
@@ -633,11 +630,11 @@ def key_value_store(unable, one, unformed, small):
         ],
         "delete /key-value-store/{key}": [
             ask(412, path, If_None_Match="*"),
-            *2 * [ask(200, path, Idempotency_Key="twice deleted there")],
+            *ask_twice(200, path, Idempotency_Key="twice deleted there"),
             ask(400, long_key),
-            *2 * [ask(404, path, Idempotency_Key="twice not there either")],
+            *ask_twice(404, path, Idempotency_Key="twice not there either"),
             ask(413, path, large),
-            *no_504(unable(path)),
+            *no_504(failing(path)),
         ],
         "get /key-value-store-shard/shard-ids": [
             *(ask(200, shard + "shard-ids", at=node) for node in (one, small)),
@@ -675,8 +672,8 @@ def key_value_store(unable, one, unformed, small):
 
 
 def key_value_store_view(one, joining, unformed, small):
-    """Returns the requests for /key-value-store-view. They remove the member `joining` and add it again with an empty
-    directory."""
+    """Returns the requests for /key-value-store-view. They remove the member `joining` and add it
+    again with an empty directory."""
     path = "/key-value-store-view"
 
     def change(node):
@@ -691,7 +688,7 @@ def key_value_store_view(one, joining, unformed, small):
             ask(413, path, "x" * 3 * VALUE_BYTES_MAX),
             ask(503, path, change(one), unformed),
             ask(200, path, change(joining)),
-            lambda: start_anew(joining),
+            lambda: restart_empty(joining),
         ],
         "put /key-value-store-view": [
             ask(400, path, "{"),
@@ -704,16 +701,16 @@ def key_value_store_view(one, joining, unformed, small):
     }
 
 
-def kvs(unable, joining, unformed, small):
+def kvs(failing, joining, unformed, small):
     written, key = "key=granite&value=hard", "/kvs?key=granite"
     change = "/kvs/view_update"
     return {
         "put /kvs": [
             ask(201, "/kvs", written),
-            *2 * [ask(200, "/kvs", written + "&causal_payload=", Idempotency_Key="twice in /kvs")],
+            *ask_twice(200, "/kvs", written + "&causal_payload=", Idempotency_Key="twice in /kvs"),
             ask(400, "/kvs", "key=granite"),
             ask(412, "/kvs", written, If_None_Match="*"),
-            *no_504(unable("/kvs", written)),
+            *no_504(failing("/kvs", written)),
         ],
         "get /kvs": [
             ask(200, key),
@@ -725,10 +722,10 @@ def kvs(unable, joining, unformed, small):
         ],
         "delete /kvs": [
             ask(412, key, If_None_Match="*"),
-            *2 * [ask(200, key, Idempotency_Key="twice deleted in /kvs")],
+            *ask_twice(200, key, Idempotency_Key="twice deleted in /kvs"),
             ask(400, "/kvs"),
-            *2 * [ask(404, key, Idempotency_Key="twice not in /kvs")],
-            *no_504(unable(key)),
+            *ask_twice(404, key, Idempotency_Key="twice not in /kvs"),
+            *no_504(failing(key)),
         ],
         "get /kvs/get_partition_id": [
             ask(200, "/kvs/get_partition_id"),
@@ -775,17 +772,19 @@ def write_as_etcd(node):
         ("compaction", {"revision": 1}),
     ):
         response = node.request("POST", "/v3/kv/" + path, body=json.dumps(body))
-        assert response.status == 200, response
+        assert response.status == 200
 
 
 def maintenance(unformed, full):
     upgrade, scrub, defrag = "/v1/cluster/upgrade", "/v1/scrub", "/v1/defrag"
     return {
-        "post "
-        + upgrade: [ask(200, upgrade), ask(400, upgrade, []), ask(503, upgrade, at=unformed)],
-        "post " + scrub: [ask(202, scrub), ask(400, scrub, []), ask(503, scrub, at=unformed)],
-        "post "
-        + defrag: [
+        f"post {upgrade}": [
+            ask(200, upgrade),
+            ask(400, upgrade, []),
+            ask(503, upgrade, at=unformed),
+        ],
+        f"post {scrub}": [ask(202, scrub), ask(400, scrub, []), ask(503, scrub, at=unformed)],
+        f"post {defrag}": [
             ask(202, defrag, {"group": 1}),
             ask(400, defrag, {}),
             ask(404, defrag, {"group": 0}),
@@ -796,14 +795,15 @@ def maintenance(unformed, full):
 
 
 def snapshots(one, sharded, unformed):
-    """Returns the test requests for /v1/snapshots. They create two snapshots, a node's maximum, and read the second."""
+    """Returns the test requests for /v1/snapshots. They create two snapshots, a node's maximum, and
+    read the second."""
     path, unknown, held = "/v1/snapshots", "/v1/snapshots/" + 16 * "0", []
 
     def create():
         response = send(one, "post", ask(201, path, {"group": 1}))
         held.append(f"{path}/{response.json()['id']}")
 
-    def take_checkpoint():
+    def create_for_checkpoint():
         response = send(sharded, "post", ask(201, path, {"group": 1, "checkpoint": 16 * "7"}))
         return ask(200, f"{path}/{response.json()['id']}", at=sharded)
 
@@ -827,7 +827,7 @@ def snapshots(one, sharded, unformed):
             ask(404, unknown),
         ],
         "post /v1/snapshots/{id}": [
-            take_checkpoint,
+            create_for_checkpoint,
             ask(400, unknown + "?limit=1"),
             ask(404, unknown),
         ],
@@ -840,24 +840,23 @@ def snapshots(one, sharded, unformed):
 
 
 def restore(empty, unformed):
-    """Returns the requests for /v1/restore, which restore one row into the empty cluster `empty`."""
+    """Returns the requests for /v1/restore, which restore one row into the empty cluster
+    `empty`."""
     begin, end = "/v1/restore/begin", "/v1/restore/end"
     rows, seal = "/v1/restore/rows?group=1", "/v1/restore/seal?group=1"
     backup, wrong_sums = {"backup": 64 * "0"}, {"rows": 2, "digest": 32 * "0", "revision": 42}
     # These bytes are the row from the example of snapshot_chunk in src/wire/FORMAT.md.
-    item = (
-        bytes.fromhex(
-            "02006d000000726b 01000a000300000000401e18240a0600 01020304050607080200000000000000"
-            "2a000000000000000300000000000000 0000000000000000ee541c118a8a5442 00000000000000000000000000000000"
-            "00000000000000007aeba6cfb4dbadc7"
-        )
-        + b"text/plaincat"
+    header = bytes.fromhex(
+        "02006d000000726b 01000a000300000000401e18240a0600 01020304050607080200000000000000"
+        "2a000000000000000300000000000000 0000000000000000ee541c118a8a5442"
+        "00000000000000000000000000000000 00000000000000007aeba6cfb4dbadc7"
     )
+    item = header + b"text/plaincat"
 
     # The URL and body of a request that restores an access token without permissions.
     token, token_row = "/v1/restore/token?name=shop", bytes([1, 0, 0, *range(32)])
 
-    def unable(path, body=None):
+    def failing(path, body=None):
         return [ask(503, path, body, unformed), *on_full_disk(ask(507, path, body, empty))]
 
     def right_seal():
@@ -868,31 +867,31 @@ def restore(empty, unformed):
         "post /v1/restore/begin": [
             ask(400, begin, {}),
             ask(409, begin, backup),
-            *unable(begin, backup),
+            *failing(begin, backup),
             ask(200, begin, backup, empty),
         ],
         "post /v1/restore/rows": [
             ask(400, rows, item[:-1]),
             ask(409, rows, item),
-            *unable(rows, item),
+            *failing(rows, item),
             ask(200, rows, item, empty),
         ],
         "post /v1/restore/seal": [
             ask(400, seal, {}),
             ask(409, seal, wrong_sums, empty),
-            *unable(seal, wrong_sums),
+            *failing(seal, wrong_sums),
             right_seal,
         ],
         "post /v1/restore/token": [
             ask(400, token, token_row[:-1]),
             ask(409, token, token_row),
-            *unable(token, token_row),
+            *failing(token, token_row),
             ask(200, token, token_row, empty),
         ],
         "post /v1/restore/end": [
             ask(400, end, []),
             ask(409, end),
-            *unable(end),
+            *failing(end),
             ask(200, end, at=empty),
         ],
     }
@@ -912,10 +911,8 @@ def schedule(sharded, unformed, full):
         }
 
     forget, retired = "/v1/schedule/forget", {"name": "retired", "archive": True}
-    assert (
-        sharded.request("POST", "/v1/schedule/claim", json.dumps({**retired, "holder": "a"})).status
-        == 200
-    )
+    claim = json.dumps({**retired, "holder": "a"})
+    assert sharded.request("POST", "/v1/schedule/claim", claim).status == 200
     return {
         **requests("claim", {"holder": "a", "ttl": 3600, "interval": 60}, {"holder": "b"}),
         **requests(
@@ -934,10 +931,8 @@ def schedule(sharded, unformed, full):
 
 def on_full_disk(request):
     def set_full(is_full):
-        assert (
-            request.node.request("POST", "/v1/faults/full-disk", json.dumps({"on": is_full})).status
-            == 200
-        )
+        body = json.dumps({"on": is_full})
+        assert request.node.request("POST", "/v1/faults/full-disk", body).status == 200
 
     return [lambda: set_full(True), request, lambda: set_full(False)]
 
@@ -984,8 +979,8 @@ def tokens(secured, isolated):
 
 
 def faults(one, unformed, small):
-    """Returns the test requests for /v1/faults. `one` is a node without --enable-fault-injection, and `unformed` is a
-    node that waits for two absent peers."""
+    """Returns the test requests for /v1/faults. `one` is a node without --enable-fault-injection,
+    and `unformed` is a node that waits for two absent peers."""
     there = unformed.view.split(",")[1]
 
     def fault(name, argument, right, wrong):
@@ -1012,7 +1007,7 @@ def faults(one, unformed, small):
         "post /v1/faults/pause": fault("pause", "ms", [0], -1),
         "post /v1/faults/slow-disk": fault("slow-disk", "ms", [1, 0], 5001),
         "post /v1/faults/full-disk": fault("full-disk", "on", [True, False], "on"),
-        # A successful fail-process request kills the node, so faults.py tests that case.
+        # A successful fail-process request kills the node, so test_faults.py tests that case.
         "post /v1/faults/fail-process": [
             ask(400, "/v1/faults/fail-process", {}, unformed),
             ask(404, "/v1/faults/fail-process?node=nowhere:1", at=unformed),
@@ -1039,8 +1034,8 @@ def faults(one, unformed, small):
 
 
 def c_table(file, name):
-    """Parses an array of struct literals from a C file in src/http, and returns each row as a list of unquoted
-    strings."""
+    """Parses an array of struct literals from a C file in src/http, and returns each row as a list
+    of unquoted strings."""
     with open(os.path.join(ROOT, "src", "http", file)) as source:
         text = source.read()
     rows = re.search(rf"\b{name}\[\] = {{\n(.*?)\n}};", text, re.DOTALL)[1]
@@ -1059,7 +1054,8 @@ NAMES_BELOW = (
 
 
 def routes():
-    """Yields the path of each route in the server's source code, and whether the path is a prefix."""
+    """Yields the path of each route in the server's source code, and whether the path is a
+    prefix."""
     names = {}
     for folder in ("admin", "kv", "status"):
         with open(os.path.join(ROOT, "src", "http", folder, f"{folder}.h")) as header:
@@ -1074,30 +1070,27 @@ def routes():
 # ---- parsing the OpenAPI file ----
 
 
-class Loader(yaml.SafeLoader):
-    """A YAML loader that rejects duplicate keys in a mapping instead of silently dropping a value."""
+def load_yaml(file):
+    """Parses YAML, and rejects duplicate keys in a mapping instead of silently dropping a value."""
 
-    def construct_mapping(self, node, deep=False):
-        mapping = super().construct_mapping(node, deep)
-        if len(mapping) < len(node.value):
-            raise yaml.constructor.ConstructorError(
-                None, None, "a key occurs twice", node.start_mark
-            )
-        return mapping
+    class Loader(yaml.SafeLoader):
+        def construct_mapping(self, node, deep=False):
+            mapping = super().construct_mapping(node, deep)
+            assert len(mapping) == len(node.value), f"a key occurs twice {node.start_mark}"
+            return mapping
+
+    return yaml.load(file, Loader)
 
 
 def children(node):
-    return (
-        list(node.items())
-        if isinstance(node, dict)
-        else list(enumerate(node))
-        if isinstance(node, list)
-        else []
-    )
+    if isinstance(node, dict):
+        return list(node.items())
+    return list(enumerate(node)) if isinstance(node, list) else []
 
 
 def put_references(node, document):
-    """Replaces each $ref in the document with the object that it refers to, without copying the object."""
+    """Replaces each $ref in the document with the object that it refers to, without copying the
+    object."""
     for key, child in children(node):
         if isinstance(child, dict) and "$ref" in child:
             target = document
@@ -1109,7 +1102,8 @@ def put_references(node, document):
 
 
 def make_strict(node, done):
-    """Converts OpenAPI schemas to JSON Schema, and makes them reject fields that they do not list."""
+    """Converts OpenAPI schemas to JSON Schema, and makes them reject fields that they do not
+    list."""
     if id(node) in done:
         return
     done.add(id(node))
@@ -1127,17 +1121,19 @@ def is_valid(schema, value):
 
 
 class Description:
-    """The parsed OpenAPI file, with a record of which of its fields, headers and parameters the test has seen."""
+    """The parsed OpenAPI file, with a record of which of its fields, headers and parameters the
+    test has seen."""
 
     def __init__(self, path):
         with open(path) as file:
-            self.document = yaml.load(file, Loader)
+            self.document = load_yaml(file)
         with open(OPENAPI_SCHEMA) as file:
             errors = list(
                 jsonschema.Draft4Validator(yaml.safe_load(file)).iter_errors(self.document)
             )
         self.problems = [self.describe(error) for error in errors]
-        # The OpenAPI fields, headers and parameters that the test must cover: full names by (parent id, name).
+        # The OpenAPI fields, headers and parameters that the test must cover: full names by (parent
+        # id, name).
         self.parts = {}
         self.seen = set()
         self.operations = {}
@@ -1205,7 +1201,8 @@ class Description:
         for inner in value if isinstance(value, list) else ():
             self.see_fields(schema.get("items", {}), inner)
 
-    # The following methods yield the differences between the OpenAPI file and a successful request or a response.
+    # The following methods yield the differences between the OpenAPI file and a successful request
+    # or a response.
 
     def check_request(self, operation, request):
         query = urllib.parse.parse_qs(
@@ -1229,7 +1226,7 @@ class Description:
             schema = parameter["schema"]
             value = json.loads(text) if schema["type"] in ("integer", "boolean") else text
             if not is_valid(schema, value):
-                yield f"its parameter {parameter['name']} is none by the file"
+                yield f"its parameter {parameter['name']} does not match the file"
         for _, name in given:
             yield f"the file has no parameter {name}"
         for media_type, content in operation.get("requestBody", {"content": {}})["content"].items():
@@ -1240,7 +1237,7 @@ class Description:
             if media_type in parse and not is_valid(
                 content["schema"], parse[media_type](request.body)
             ):
-                yield "its body is none by the file"
+                yield "its body does not match the file"
 
     def check_response(self, described, response):
         headers = {name.lower(): header for name, header in described.get("headers", {}).items()}
@@ -1290,21 +1287,23 @@ class Description:
 
 
 def read_watch(node, request):
-    """Opens a watch, and returns its output up to the revision that was current when the watch began."""
+    """Opens a watch, and returns its output up to the revision that was current when the watch
+    began."""
     connection = node.connection(30)
     connection.request("GET", request.path, headers=request.headers)
     with connection.getresponse() as response:
         lines = [response.readline()]
-        while response.status == 200 and int(
-            json.loads(lines[-1])["position"].split("@")[0].split(".")[0]
-        ) < int(response.headers["Trilith-Revision"]):
+        while response.status == 200:
+            revision = json.loads(lines[-1])["position"].split("@")[0].split(".")[0]
+            if int(revision) >= int(response.headers["Trilith-Revision"]):
+                break
             lines.append(response.readline())
         return Response(response.status, response.headers, b"".join(lines))
 
 
 def send(node, method, request):
-    """Sends a request and returns the response. Retries after an unexpected 503, because a busy machine may cause an
-    election."""
+    """Sends a request and returns the response. Retries after an unexpected 503, because a busy
+    machine may cause an election."""
     deadline = time.monotonic() + 20
     while True:
         if request.path.startswith("/v1/watch") and request.status == "200":
@@ -1319,7 +1318,8 @@ def send(node, method, request):
 
 
 def try_operation(description, name, request, node):
-    """Sends a request, checks the exchange against the OpenAPI file, and returns the HTTP status."""
+    """Sends a request, checks the exchange against the OpenAPI file, and returns the HTTP
+    status."""
     method, template = name.split()
     path = urllib.parse.urlsplit(request.path).path
     assert re.fullmatch(re.sub(r"{\w+}", ".+", template), path), (name, request)
@@ -1354,8 +1354,8 @@ def as_client(node, tls):
 
 
 def add_denials(description, table, open_node, secured):
-    """Adds requests that the nodes must deny. An operation that is documented as public must instead work without a
-    token."""
+    """Adds requests that the nodes must deny. An operation that is documented as public must
+    instead work without a token."""
     anonymous, plain = as_client(secured, secured.cluster.tls), as_client(secured, None)
     for name, requests in table.items():
         method, template = name.split()
@@ -1374,7 +1374,8 @@ def add_denials(description, table, open_node, secured):
 
 
 def check_operations(description, table, node):
-    """Sends all requests, and reports the documented operations and statuses that no request has covered."""
+    """Sends all requests, and reports the documented operations and statuses that no request has
+    covered."""
     tried = set()
     for name, requests in table.items():
         if name not in description.operations:
@@ -1399,13 +1400,13 @@ def check_operations(description, table, node):
         )
     for name, status in sorted(excused - documented | excused & tried):
         description.problems.append(
-            f"{name} {status}: STATUSES_NOT_TRIED has it, but the file lacks it or it was had"
+            f"{name} {status}: STATUSES_NOT_TRIED has it, but the file lacks it or a request got it"
         )
 
 
 def check_methods(description, table, node):
-    """Checks that each path is documented with the methods that the server allows. HEAD is documented once for all
-    paths."""
+    """Checks that each path is documented with the methods that the server allows. HEAD is
+    documented once for all paths."""
     paths = {name.split()[1]: first_request(requests).path for name, requests in table.items()}
     for template, path in paths.items():
         methods = {
@@ -1419,17 +1420,9 @@ def check_methods(description, table, node):
             )
 
 
-def check_routes(description):
-    paths = list(description.document["paths"])
-    for route, is_prefix in routes():
-        if route in ETCD_ROUTES:
-            continue
-        if not any(path.startswith(route) if is_prefix else path == route for path in paths):
-            description.problems.append(f"{route}: the server has it, the file lacks it")
-
-
 def check_parts(description):
-    """Checks that each field, header and parameter in the OpenAPI file has occurred in a request or response."""
+    """Checks that each field, header and parameter in the OpenAPI file has occurred in a request or
+    response."""
     used = set()
     for key, name in description.parts.items():
         reasons = {pattern for pattern in FIELDS_NOT_SEEN if fnmatch.fnmatchcase(name, pattern)}
@@ -1453,8 +1446,8 @@ class OwnNode(Node):
 
 
 class Nodes(Cluster):
-    """Nine nodes in the states needed to cause every response in the OpenAPI file. The last two form a sharded
-    cluster."""
+    """Nine nodes in the states needed to cause every response in the OpenAPI file. The last two
+    form a sharded cluster."""
 
     def make_nodes(self, count):
         *ports, absent = free_ports(count + 1)
@@ -1472,13 +1465,14 @@ class Nodes(Cluster):
             "TRILITH_LIST_FORMAT": "string",
         }
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
-        # Requests to a node without a cluster wait for the whole request timeout, so keep that timeout short.
+        # Requests to a node without a cluster wait for the whole request timeout, so keep that
+        # timeout short.
         unformed.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}
         for node in (unformed, small, full, slow, empty):
             node.env["TRILITH_ENABLE_FAULT_INJECTION"] = "yes"
         return nodes
 
-    def __enter__(self):
+    def start_nodes(self):
         one, joining, unformed, small, full, slow, empty, *sharded = self.nodes
         for node in self.nodes:
             node.start()
@@ -1487,7 +1481,6 @@ class Nodes(Cluster):
         wait_serving(unformed)
         assert full.request("POST", "/v1/faults/full-disk", '{"on":true}').status == 200
         assert slow.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
-        return self
 
 
 def wait_serving(node):
@@ -1503,16 +1496,16 @@ def wait_serving(node):
 
 
 def isolate(cluster):
-    """Stops all nodes and restarts only the first, which then has no quorum to confirm that its access tokens are
-    current."""
+    """Stops all nodes and restarts only the first, which then has no quorum to confirm that its
+    access tokens are current."""
     for node in cluster.nodes:
         node.kill()
     return cluster.nodes[0].start(["--request-timeout", "200ms"])
 
 
 def status_without_secret_file(node):
-    """Deletes the cluster's secret file, waits until the node reports a failed reload, and returns a request for its
-    status."""
+    """Deletes the cluster's secret file, waits until the node reports a failed reload, and returns
+    a request for its status."""
     os.remove(node.cluster.keys.secret_file)
     wait_for(
         lambda: node.request("GET", "/v1/status").json()["security"]["reload_failed"],
@@ -1532,7 +1525,7 @@ def wait_unconfirmed(node):
     )
 
 
-def start_anew(node):
+def restart_empty(node):
     node.kill()
     node.empty()
     node.start()
@@ -1540,8 +1533,8 @@ def start_anew(node):
 
 
 def compact(node):
-    """Makes a node compact its Raft log: a clean restart flushes the applied entries, and new writes trigger their
-    deletion."""
+    """Makes a node compact its Raft log: a clean restart flushes the applied entries, and new
+    writes trigger their deletion."""
     node.kill(signal.SIGTERM)
     node.start()
     node.cluster.wait_ready([node])
@@ -1554,30 +1547,49 @@ def compact(node):
     )
 
 
-def main():
-    began = time.monotonic()
-    description = Description(os.path.join(ROOT, "docs", "api_description.yml"))
-    if not description.problems:
-        with Cluster(2, secured=True) as pair, Cluster(
-            1, ["--enable-fault-injection", "--shards", "1"], secured=True
-        ) as single, Nodes(
-            9, options=["--max-value-size", str(VALUE_BYTES_MAX)], start=False
-        ) as cluster:
-            [secured] = single.nodes
-            table = operations(cluster, secured, isolate(pair))
-            add_denials(description, table, cluster.nodes[0], secured)
-            check_methods(description, table, secured)
-            check_operations(description, table, cluster.nodes[0])
-        check_routes(description)
-        check_parts(description)
-    for problem in dict.fromkeys(description.problems):
-        print(problem)
+# ---- the tests ----
+
+
+@pytest.fixture(scope="module")
+def description():
+    return Description(os.path.join(ROOT, "docs", "api_description.yml"))
+
+
+def check_no_problems(description):
+    if description.problems:
+        pytest.fail("\n".join(dict.fromkeys(description.problems)))
+
+
+def test_the_file_is_valid_openapi(description):
+    check_no_problems(description)
+
+
+def test_the_file_has_every_route_of_the_server(description):
+    paths = list(description.document["paths"])
+    missing = [
+        route
+        for route, is_prefix in routes()
+        if route not in ETCD_ROUTES
+        and not any(path.startswith(route) if is_prefix else path == route for path in paths)
+    ]
+    assert missing == []
+
+
+def test_the_file_describes_the_responses_and_nothing_else(description, new_cluster):
+    check_no_problems(description)
+    pair = new_cluster(2, secured=True)
+    [secured] = new_cluster(1, ["--enable-fault-injection", "--shards", "1"], secured=True).nodes
+
+    with Nodes(9, ["--max-value-size", str(VALUE_BYTES_MAX)], start=False) as cluster:
+        cluster.start_nodes()
+        table = operations(cluster, secured, isolate(pair))
+        add_denials(description, table, cluster.nodes[0], secured)
+        check_methods(description, table, secured)
+        check_operations(description, table, cluster.nodes[0])
+
+    check_parts(description)
+    check_no_problems(description)
     print(
-        f"api_description: {len(description.operations)} operations, {len(description.parts)} fields, headers and "
-        f"parameters, {len(description.problems)} problems, {time.monotonic() - began:.1f} s"
+        f"api_description: {len(description.operations)} operations, "
+        f"{len(description.parts)} fields, headers and parameters"
     )
-    sys.exit(1 if description.problems else 0)
-
-
-if __name__ == "__main__":
-    main()

@@ -4,11 +4,32 @@ import itertools
 import json
 import random
 import threading
-import time
 from urllib.parse import quote
+
+import pytest
 
 from lib.cluster import Cluster, run_trilith
 from lib.watches import MIB, Watch, write
+
+
+@pytest.fixture(scope="module", params=[False, True], ids=["unsharded", "with_shards"])
+def has_shards(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def cluster(has_shards, seed):
+    """Three nodes, or with shards two nodes, each of which stores half of the tablets."""
+    random.seed(seed)
+    count, options = (2, ["--replicas", "1"]) if has_shards else (3, [])
+    with Cluster(count, [*options, "--history", "16MiB"]) as cluster:
+        yield cluster
+
+
+def checkpoint(cluster):
+    done = run_trilith([random.choice(cluster.nodes)], "checkpoint")
+    assert done.returncode == 0 and b"@" in done.stdout, done.stderr
+    return done.stdout.decode().strip()
 
 
 def get(node, path):
@@ -39,8 +60,8 @@ def first_position(node, query):
 
 
 def change(cluster, state, count):
-    """Writes and deletes random keys, in the cluster and in `state`. Some values are large, so that a sharded scan has
-    to fetch them in a second pass."""
+    """Writes and deletes random keys, in the cluster and in `state`. Some values are large, so that
+    a sharded scan has to fetch them in a second pass."""
     for _ in range(count):
         key = f"{random.choice('ab')}/{random.randrange(60):02}"
         if key in state and random.random() < 0.4:
@@ -65,13 +86,15 @@ def check_state(node, position, state, present):
         assert get(node, f"/v1/kv?{query}&count_only").json()["count"] == len(expected), query
     for key in {*state, *present}:
         response = node.request("GET", f"/v1/kv/{key}?at={position}")
-        assert (
-            response.status == 404 if key not in state else response.body.decode() == state[key]
-        ), (key, response)
+        if key in state:
+            assert response.body.decode() == state[key], key
+        else:
+            assert response.status == 404, key
 
 
 def check_copy(node, position, state, present):
-    """Checks that applying the watch events since a position to the state at that position yields the current state."""
+    """Checks that applying the watch events since a position to the state at that position yields
+    the current state."""
     copy = dict(state)
     with Watch(node, f"since={position}") as watch:
         while copy != present:
@@ -95,73 +118,45 @@ def check_errors(node, position):
             f"{revisions}@abc",
             f"{revisions}&consistency=local",
         ):
-            assert error_of(node, f"{path}at={malformed}") == (400, "bad_request"), (
-                path,
-                malformed,
-            )
-        assert error_of(node, f"{path}at={ahead}") == (400, "position_ahead"), path
-        assert error_of(node, f"{path}at={revisions}@0123456789abcdef") == (
-            410,
-            "wrong_cluster",
-        ), path
+            assert error_of(node, f"{path}at={malformed}") == (400, "bad_request")
+        assert error_of(node, f"{path}at={ahead}") == (400, "position_ahead")
+        assert error_of(node, f"{path}at={revisions}@0123456789abcdef") == (410, "wrong_cluster")
 
 
-def check_reads(cluster, take_position):
+def check_tablets(node, position, key):
+    """Checks that one revision is a position for a key, but not for a range across tablets."""
+    own = get(node, f"/v1/kv/{key}?at={position}")
+    revision = own.headers["Trilith-Revision"]
+    assert get(node, f"/v1/kv/{key}?at={revision}").body == own.body
+    assert first_position(node, f"key={key}&since={position}").split("@")[0] == revision
+    assert error_of(node, f"/v1/kv?at={revision}") == (400, "bad_request")
+
+    tablets = [scan(node, f"group={group}&at={position}") for group in range(1, 25)]
+    assert sorted(itertools.chain(*tablets)) == scan(node, f"at={position}")
+
+
+def test_reads_and_watches_at_a_checkpoint(cluster, has_shards):
+    """This test scans all keys, so it precedes the other tests that write to the cluster."""
     state = {}
     change(cluster, state, 120)
-    position, present = take_position(), dict(state)
+    position, present = checkpoint(cluster), dict(state)
     change(cluster, present, 120)
+
     for node in cluster.nodes:
         check_state(node, position, state, present)
         check_errors(node, position)
     check_copy(cluster.nodes[-1], position, state, present)
+
     key = next(key for key in state if present.get(key) != state[key])
     assert run_trilith(cluster.nodes, "get", key, "--at", position).stdout.decode() == state[key]
     listed = run_trilith(cluster.nodes, "scan", "--at", position).stdout.decode()
     assert listed == "".join(f"{key}\t{value}\n" for key, value in sorted(state.items()))
-    return position, key
+    if has_shards:
+        check_tablets(cluster.nodes[0], position, key)
 
 
-def check_large_values(cluster, take_position):
-    """Tests reads at a past position when the later changes exceed first the memory limit of a read, and then the
-    retained history. An unchanged range stays readable."""
-    keys = [f"{{large}}{number}" for number in range(5)]
-    for key in keys:
-        write(cluster, "PUT", f"/v1/kv/{key}", key[-1] * 400000)
-    write(cluster, "PUT", "/v1/kv/quiet/{large}", "same")
-    position = take_position()
-    write(cluster, "DELETE", "/v1/kv?prefix={large}")
-    for node in cluster.nodes:
-        assert scan(node, f"prefix={{large}}&reverse&at={position}") == [
-            (key, key[-1] * 400000) for key in keys[::-1]
-        ]
-    for _ in range(10):
-        write(cluster, "PUT", "/v1/kv/{large}", "x" * MIB)
-    for node in cluster.nodes:
-        get(node, "/v1/kv/{large}")
-    for node, path in itertools.product(
-        cluster.nodes, (f"/v1/kv/{keys[0]}?", "/v1/kv?reverse&", "/v1/kv?count_only&")
-    ):
-        assert error_of(node, f"{path}at={position}") == (410, "compacted"), path
-    for node in cluster.nodes:
-        assert scan(node, f"prefix=quiet/&at={position}") == [("quiet/{large}", "same")]
-        assert (
-            node.request("GET", f"/v1/kv?prefix=quiet/&count_only&at={position}").json()["count"]
-            == 1
-        )
-    done = run_trilith(cluster.nodes, "export", "--prefix", "quiet/", "--at", position, "-")
-    assert done.returncode == 0 and b"same" in done.stdout, done
-
-
-def checkpoint(cluster):
-    done = run_trilith([random.choice(cluster.nodes)], "checkpoint")
-    assert done.returncode == 0 and b"@" in done.stdout, done
-    return done.stdout.decode().strip()
-
-
-def check_transfers(cluster):
-    """Checks that every scan at a checkpoint sees the same total balance, although transfers commit between its
-    pages."""
+def test_scans_at_checkpoints_see_a_constant_sum(cluster):
+    """Transfers commit between the pages of each scan."""
     accounts, is_done = [f"account/{number}" for number in range(10)], threading.Event()
 
     def transfer():
@@ -179,7 +174,7 @@ def check_transfers(cluster):
         while len(positions) < 20:
             assert thread.is_alive()
             response = random.choice(cluster.nodes).request("POST", "/v1/checkpoints")
-            assert response.status == 201, response
+            assert response.status == 201
             position = response.json()["position"]
             positions.add(position)
             rows = scan(random.choice(cluster.nodes), f"prefix=account/&limit=1&at={position}")
@@ -189,38 +184,32 @@ def check_transfers(cluster):
         thread.join()
 
 
-def without_shards():
-    with Cluster(3, ["--history", "16MiB"]) as cluster:
-        check_reads(cluster, lambda: checkpoint(cluster))
-        check_transfers(cluster)
-        check_large_values(cluster, lambda: checkpoint(cluster))
+def test_reads_at_a_position_after_large_changes(cluster, has_shards):
+    """The later changes exceed first the memory limit of a read, and then the retained history. An
+    unchanged range stays readable."""
+    keys = [f"{{large}}{number}" for number in range(5)]
+    for key in keys:
+        write(cluster, "PUT", f"/v1/kv/{key}", key[-1] * 400000)
+    write(cluster, "PUT", "/v1/kv/quiet/{large}", "same")
+    position = first_position(cluster.nodes[0], "prefix=") if has_shards else checkpoint(cluster)
 
+    write(cluster, "DELETE", "/v1/kv?prefix={large}")
+    for node in cluster.nodes:
+        assert scan(node, f"prefix={{large}}&reverse&at={position}") == [
+            (key, key[-1] * 400000) for key in keys[::-1]
+        ]
 
-def with_shards():
-    """Tests checkpoints on a sharded cluster of two nodes, each of which stores half of the tablets."""
-    with Cluster(2, ["--replicas", "1", "--history", "16MiB"]) as cluster:
-        node = cluster.nodes[0]
-        position, key = check_reads(cluster, lambda: checkpoint(cluster))
-        check_transfers(cluster)
-        own = get(node, f"/v1/kv/{key}?at={position}")
-        revision = own.headers["Trilith-Revision"]
-        assert get(node, f"/v1/kv/{key}?at={revision}").body == own.body
-        assert first_position(node, f"key={key}&since={position}").split("@")[0] == revision
-        assert error_of(node, f"/v1/kv?at={revision}") == (400, "bad_request")
-        tablets = [scan(node, f"group={group}&at={position}") for group in range(1, 25)]
-        assert sorted(itertools.chain(*tablets)) == scan(node, f"at={position}")
-        check_large_values(cluster, lambda: first_position(node, "prefix="))
+    for _ in range(10):
+        write(cluster, "PUT", "/v1/kv/{large}", "x" * MIB)
+    for node in cluster.nodes:
+        get(node, "/v1/kv/{large}")
+    for node, path in itertools.product(
+        cluster.nodes, (f"/v1/kv/{keys[0]}?", "/v1/kv?reverse&", "/v1/kv?count_only&")
+    ):
+        assert error_of(node, f"{path}at={position}") == (410, "compacted"), path
 
-
-def main():
-    seed = int(time.time())
-    random.seed(seed)
-    print(f"checkpoints: seed {seed}", flush=True)
-    for part in (without_shards, with_shards):
-        began = time.monotonic()
-        part()
-        print(f"checkpoints: {part.__name__} ({time.monotonic() - began:.0f} s)", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+    for node in cluster.nodes:
+        assert scan(node, f"prefix=quiet/&at={position}") == [("quiet/{large}", "same")]
+        assert get(node, f"/v1/kv?prefix=quiet/&count_only&at={position}").json()["count"] == 1
+    done = run_trilith(cluster.nodes, "export", "--prefix", "quiet/", "--at", position, "-")
+    assert done.returncode == 0 and b"same" in done.stdout, done.stderr

@@ -1,21 +1,33 @@
-"""Tests listing by folder and keys in the query, on secured clusters with and without shards.
+"""Tests listing by folder and keys in the query, on secured clusters with and without shards."""
 
-folders.py [--seed S] [--keys N]
-
-With --keys, the test also compares the time for listing 100 folders of N keys each with that for listing 100 keys.
-"""
-
-import argparse
 import base64
-import os
 import random
 import statistics
 import time
 from urllib.parse import urlencode
 
-from lib.cluster import Cluster, run_trilith
+import pytest
+
+from lib.cluster import run_trilith
 from lib.limits import at_most
 from lib.secured import Session, add_token, ask, bearer, expect
+
+
+class Settings:
+    keys = 10000  # the keys in each of the 100 folders whose listing is measured
+
+
+@pytest.fixture(params=[(1, []), (2, ["--replicas", "1"])], ids=["unsharded", "with_shards"])
+def cluster(request, new_cluster, monkeypatch):
+    cluster = new_cluster(*request.param, secured=True)
+    monkeypatch.setenv("TRILITH_SECRET_FILE", cluster.keys.secret_file)
+    return cluster
+
+
+@pytest.fixture
+def session(cluster):
+    with Session(cluster.nodes[0], cluster.tls, cluster.headers) as session:
+        yield session
 
 
 def target(**parameters):
@@ -40,10 +52,8 @@ def change(session, state, count):
             expect(session.request("DELETE", target(key=key)), 200)
         else:
             state[key := random_key(1, 5)] = str(random.random()) * random.choice((1, 100))
-            assert (
-                decode(session.request("PUT", target(key=key), state[key].encode()).json(), "key")
-                == key
-            )
+            response = session.request("PUT", target(key=key), state[key].encode())
+            assert decode(response.json(), "key") == key
 
 
 def listing(session, **parameters):
@@ -81,24 +91,32 @@ def check_listings(session, state, **more):
             content_types=1,
             **more,
         )
-        assert listing(session, **query) == sorted(
-            expected.items(), reverse=query["reverse"]
-        ), query
+        rows = sorted(expected.items(), reverse=query["reverse"])
+        assert listing(session, **query) == rows, query
 
 
-def check_interfaces(cluster, session):
+def test_random_listings_match_a_model(session, seed):
+    random.seed(seed)
+    past = {}
+    change(session, past, 200)
+    position = expect(session.request("POST", "/v1/checkpoints"), 201).json()["position"]
+    present = dict(past)
+    change(session, present, 60)
+
+    check_listings(session, present)
+    check_listings(session, past, at=position)
+
+
+def test_folders_and_keys_in_the_query_work_with_commands_and_tokens(cluster, session):
     node = cluster.nodes[0]
     for key in ("top/key", "top/sub//one", "top/sub/two"):
         assert run_trilith([node], "incr", key, "--by", "2").returncode == 0
-    assert (
-        session.request("GET", "/v1/kv/top/sub//one").body
-        == session.request("GET", "/v1/kv/?key=top/sub//one").body
-        == b"2"
-    )
-    assert run_trilith([node], "ls", "top/", "--delimiter", "/").stdout == b"top/key\t2\ntop/sub/\n"
-    assert (
-        b"top/sub/ " in run_trilith([node], "-o", "table", "ls", "top/", "--delimiter", "/").stdout
-    )
+    assert session.request("GET", "/v1/kv/top/sub//one").body == b"2"
+    assert session.request("GET", "/v1/kv/?key=top/sub//one").body == b"2"
+    ls = ["ls", "top/", "--delimiter", "/"]
+    assert run_trilith([node], *ls).stdout == b"top/key\t2\ntop/sub/\n"
+    assert b"top/sub/ " in run_trilith([node], "-o", "table", *ls).stdout
+
     expect(session.request("PUT", "/v1/kv?ttl=100&key=large", b"x" * 500000), 201)
     for method, path in (
         ("DELETE", "?key="),
@@ -108,6 +126,7 @@ def check_interfaces(cluster, session):
         ("GET", "?delimiter=" + "/" * 17),
     ):
         expect(session.request(method, "/v1/kv" + path), 400)
+
     token = bearer(add_token(node, "top", read=["top/"]))
     for path, status in (
         ("prefix=top/&delimiter=/", 200),
@@ -118,20 +137,18 @@ def check_interfaces(cluster, session):
         expect(ask(node, token, "GET", "/v1/kv?" + path), status)
 
 
-def measure(cluster, name, count):
+@pytest.mark.tier(3)
+def test_large_folders_are_listed_about_as_fast_as_keys(cluster, settings):
+    name, count = "with shards" if cluster.options else "without shards", settings.keys
     lines = (
         f'{{"key":"many/{folder}/{number}","value":"1"}}\n'
         for folder in range(100)
         for number in range(count)
     )
-    done = run_trilith(
-        cluster.nodes,
-        "import",
-        "-",
-        input=("".join(lines) + f'{{"keys":{100 * count}}}\n').encode(),
-        timeout=1200,
-    )
-    assert done.returncode == 0, done
+    text = "".join(lines) + f'{{"keys":{100 * count}}}\n'
+    done = run_trilith(cluster.nodes, "import", "-", input=text.encode(), timeout=1200)
+    assert done.returncode == 0, done.stderr
+
     times = {"prefix=many/&delimiter=/": [], "prefix=many/1/": []}
     # The node would close a connection that is idle during the import.
     with Session(cluster.nodes[0], cluster.tls, cluster.headers) as session:
@@ -141,42 +158,5 @@ def measure(cluster, name, count):
                 expect(session.request("GET", "/v1/kv?" + query), 200)
                 samples.append(1000 * (time.monotonic() - began))
     folders_ms, keys_ms = map(statistics.median, times.values())
-    print(
-        f"folders: {name}: 100 folders in {folders_ms:.2f} ms, 100 keys in {keys_ms:.2f} ms",
-        flush=True,
-    )
+    print(f"folders: {name}: 100 folders in {folders_ms:.2f} ms, 100 keys in {keys_ms:.2f} ms")
     at_most(f"folders: {name}: 100 folders against 100 keys", folders_ms / keys_ms, 5)
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--keys", type=int)
-    args = parser.parse_args()
-    random.seed(args.seed)
-    print(f"folders: seed {args.seed}", flush=True)
-    for name, count, options in (
-        ("without shards", 1, []),
-        ("with shards", 2, ["--replicas", "1"]),
-    ):
-        with Cluster(count, options, secured=True) as cluster, Session(
-            cluster.nodes[0], cluster.tls, cluster.headers
-        ) as session:
-            os.environ["TRILITH_SECRET_FILE"] = cluster.keys.secret_file
-            past = {}
-            change(session, past, 200)
-            position, present = expect(session.request("POST", "/v1/checkpoints"), 201).json()[
-                "position"
-            ], dict(past)
-            change(session, present, 60)
-            check_listings(session, present)
-            check_listings(session, past, at=position)
-            check_interfaces(cluster, session)
-            if args.keys:
-                measure(cluster, name, args.keys)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,46 +1,26 @@
-"""Runs a series of attacks on three nodes, and measures their effect on other clients.
+"""Attacks nodes, and measures the effect on other clients.
 
-hostile.py [--seconds N] [--only ATTACK[,ATTACK...]] [--seed S]
-
-uploads     bodies of 1 MiB whose last byte never comes
-responses     a hundred requests for 1 MB each on every connection, and nothing is read
-escapes     pages, transactions and values in JSON that are six times as large as the stored value, and nothing is read
-gone        thousands of requests on a connection that is reset at once
-heads       more connections than a node accepts, each with a request whose head does not end
-ambiguous   requests that two parsers may read differently, and media types that are headers
-bodies      endless bodies for resources that take none
-frames      HTTP/2 frames that are expensive to parse: settings for many streams, headers, HPACK references, resets and pings
-
-Each attack lasts for --seconds, and until the other clients have their responses. No node exits, nothing that was
-acknowledged is lost, and a node's anonymous memory grows by no more than --client-memory and what malloc() keeps. How
-long others wait is compared with a control run, in which the same attack goes on against another cluster: the attackers
-take CPU time from everything on this machine. Only `make check-timing` enforces that limit. The attack `escapes` is
-repeated against a cluster with shards, where pages are merged and rows are fetched from other nodes.
-
-The remaining attacks come from strangers, who have no token for a secured leader. A client with a token must not notice them.
-
-floods      the frames above, with and without TLS: no long event loop iteration, and no election
-blocks      2,000 connections, each with an unfinished header block: the node grows by at most --client-memory
-unfinished  1,500 connections with 45 unfinished requests each, replaced every second; then all three attacks together
-reconnect   no attack: 2,000 clients with tokens connect at once, and all are served
+Each attack lasts for Settings.seconds, and until the other clients have their responses. No node
+exits, nothing that was acknowledged is lost, and a node's anonymous memory grows by no more than
+--client-memory and what malloc() keeps. How long others wait is compared with a control run, in
+which the same attack goes on against another cluster: the attackers take CPU time from everything
+on this machine. Only `make check-timing` enforces that limit.
 """
-# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
-import argparse
 import asyncio
 import contextlib
 import itertools
 import json
 import multiprocessing
-import resource
 import selectors
 import socket
 import ssl
 import struct
 import subprocess
-import sys
 import threading
 import time
+
+import pytest
 
 from lib.cluster import Cluster, program, wait_for
 from lib.etcd_api import Grpc
@@ -64,26 +44,34 @@ from lib.linear import Load
 from lib.load import Caller
 from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_nodes
 
+pytestmark = [
+    pytest.mark.alone,
+    pytest.mark.needs("py:hpack"),
+    pytest.mark.usefixtures("many_files"),
+]
+
+FORK = multiprocessing.get_context("fork")
 MIB = 1 << 20
 CLIENT_MEMORY = 32 * MIB  # each node's --client-memory, which the attacks exceed several times
-MALLOC_KEEPS = (
-    64 * MIB
-)  # an allowance for freed memory that malloc() retains, and for the test's rows and log
+# An allowance for freed memory that malloc() retains, and for the test's rows and log.
+MALLOC_KEEPS = 64 * MIB
 # The extra memory that a node of a sharded cluster may use for its send queues to three peers.
 PEER_QUEUES = 3 * 32 * MIB
 FILES = 640  # a node's limit of open files, which allows 384 client connections
 SERVED = 50  # the minimum number of legitimate requests to serve during each attack
-P99_TIMES_MAX = (
-    5  # the largest factor by which an attack may raise the p99 latency on a quiet machine
-)
+# The largest factor by which an attack may raise the p99 latency on a quiet machine.
+P99_TIMES_MAX = 5
 TURN_MS_MAX = 20  # the CPU time limit for one iteration of the event loop on a quiet machine
 LONG_TURN_MS = 200  # the CPU time limit for one iteration of the event loop on any machine
-STALLED_S = (
-    10  # the time after which a node with many pending TLS handshakes closes a stalled handshake
-)
+# The time after which a node with many pending TLS handshakes closes a stalled handshake.
+STALLED_S = 10
 STRANGER = "127.0.0.2"
 ESTABLISHED = 1
 IP_BIND_ADDRESS_NO_PORT = 24
+
+
+class Settings:
+    seconds = 2.0  # the least duration of each attack
 
 
 # ---- the attackers, in a process of their own ----
@@ -101,10 +89,10 @@ def is_open(s):
     return s.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == ESTABLISHED
 
 
-def crowd(stop, ports, count, *texts):
-    """Keeps `count` connections open that each send one of the payloads in `texts` and then stall. Reopens those that
-    the server closes."""
-    selector, members, turns = selectors.DefaultSelector(), {}, itertools.cycle(texts)
+def keep_stalling(stop, ports, count, *texts):
+    """Keeps `count` connections open that each send one of the payloads in `texts` and then stall.
+    Reopens those that the server closes."""
+    selector, members, payloads = selectors.DefaultSelector(), {}, itertools.cycle(texts)
 
     def join(port):
         try:
@@ -112,7 +100,7 @@ def crowd(stop, ports, count, *texts):
         except OSError:  # Connecting fails when the node's listen queue is full.
             return
         s.setblocking(False)
-        members[s] = [port, memoryview(next(turns))]
+        members[s] = [port, memoryview(next(payloads))]
         selector.register(s, selectors.EVENT_WRITE)
 
     def leave(s):
@@ -142,23 +130,20 @@ def crowd(stop, ports, count, *texts):
 
 
 def uploads(stop, ports):
-    crowd(
-        stop,
-        ports,
-        600,
-        f"PUT /v1/kv/stalled HTTP/1.1\r\nHost: t\r\nContent-Length: {MIB}\r\n\r\n".encode()
-        + bytes(MIB - 1),
-    )
+    """Sends bodies of 1 MiB whose last byte never comes."""
+    start = f"PUT /v1/kv/stalled HTTP/1.1\r\nHost: t\r\nContent-Length: {MIB}\r\n\r\n"
+    keep_stalling(stop, ports, 600, start.encode() + bytes(MIB - 1))
 
 
 def responses(stop, ports):
-    crowd(stop, ports, 600, b"GET /v1/kv/large HTTP/1.1\r\nHost: t\r\n\r\n" * 100)
+    """Sends a hundred requests for 1 MB each on every connection, and reads nothing."""
+    keep_stalling(stop, ports, 600, b"GET /v1/kv/large HTTP/1.1\r\nHost: t\r\n\r\n" * 100)
 
 
 def escapes(stop, ports):
-    """Attacks the nodes by requesting values that grow sixfold when escaped in JSON, and never reading the responses.
-    Five kinds of request rotate, so that each kind reaches every node of a cluster of three or four.
-    """
+    """Attacks the nodes by requesting values that grow sixfold when escaped in JSON, and never
+    reading the responses. Five kinds of request rotate, so that each kind reaches every node of a
+    cluster of three or four."""
     txn = '{"then":[{"op":"get","key":"control"}]}'
     texts = [
         f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n"
@@ -170,26 +155,22 @@ def escapes(stop, ports):
         )
     ]
     texts.append(f"POST /v1/txn HTTP/1.1\r\nHost: t\r\nContent-Length: {len(txn)}\r\n\r\n{txn}")
-    crowd(stop, ports, 600, *(text.encode() for text in texts))
+    keep_stalling(stop, ports, 600, *(text.encode() for text in texts))
 
 
 def heads(stop, ports):
-    crowd(stop, ports, 3 * FILES, b"GET /livez HTTP/1.1\r\nHost: t\r\nX-More: ")
+    """Opens more connections than a node accepts, each with a request whose head does not end."""
+    keep_stalling(stop, ports, 3 * FILES, b"GET /livez HTTP/1.1\r\nHost: t\r\nX-More: ")
 
 
 def bodies(stop, ports):
-    crowd(
-        stop,
-        ports,
-        60,
-        b"POST /v1/cluster/members HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n"
-        + b"100000\r\n"
-        + bytes(MIB)
-        + b"\r\n",
-    )
+    """Sends endless bodies to a resource that accepts only small ones."""
+    start = b"POST /v1/cluster/members HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n"
+    keep_stalling(stop, ports, 60, start + b"100000\r\n" + bytes(MIB) + b"\r\n")
 
 
-def gone(stop, ports):
+def resets(stop, ports):
+    """Sends thousands of requests on connections that are reset at once."""
     text = b"GET /v1/kv/large HTTP/1.1\r\nHost: t\r\n\r\n" * 2000
     for i in range(1 << 30):
         if stop.is_set():
@@ -224,6 +205,7 @@ AMBIGUOUS = (
 
 
 def ambiguous(stop, ports):
+    """Sends requests that two parsers may read differently, and media types that are headers."""
     for i in range(1 << 30):
         if stop.is_set():
             return
@@ -249,8 +231,8 @@ def streams(count, make):
 
 
 def window_changes(fields):
-    """Returns frames that open many streams and then keep changing the initial window size, for which nghttp2 visits
-    every stream."""
+    """Returns frames that open many streams and then keep changing the initial window size, for
+    which nghttp2 visits every stream."""
     changes = b"".join(
         frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, 1000 + i))
         for i in range(2200)
@@ -265,33 +247,28 @@ def window_changes(fields):
 def cheap_frames():
     # A 4,000-byte header that gets index 62 in HPACK's dynamic table.
     large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000
+
+    def complete(stream, more=b""):
+        return frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ + more)
+
+    def with_references(stream):
+        return complete(stream, large_field if stream == 1 else b"\xbe" * 30)
+
+    def canceled(stream):
+        reset = frame(RST_STREAM, 0, stream, u32(CANCEL))
+        return frame(HEADERS, END_HEADERS, stream, GET_LIVEZ) + reset
+
     return [
-        OPENING
-        + streams(
-            10000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ)
-        ),
-        OPENING
-        + streams(
-            5000,
-            lambda stream: frame(
-                HEADERS,
-                END_HEADERS | END_STREAM,
-                stream,
-                GET_LIVEZ + (large_field if stream == 1 else b"\xbe" * 30),
-            ),
-        ),
-        OPENING
-        + streams(
-            9000,
-            lambda stream: frame(HEADERS, END_HEADERS, stream, GET_LIVEZ)
-            + frame(RST_STREAM, 0, stream, u32(CANCEL)),
-        ),
+        OPENING + streams(10000, complete),
+        OPENING + streams(5000, with_references),
+        OPENING + streams(9000, canceled),
         OPENING + frame(PING, payload=bytes(8)) * 9000,
     ]
 
 
 def send_once(port, text, tls):
-    """Connects to `port` and sends as much of `text` as the kernel accepts. Returns the socket, or None on failure."""
+    """Connects to `port` and sends as much of `text` as the kernel accepts. Returns the socket, or
+    None on failure."""
     s = socket.socket()
     s.settimeout(2)
     try:
@@ -308,7 +285,8 @@ def send_once(port, text, tls):
 
 
 def waves(stop, port, count, texts, tls=None):
-    """Opens `count` connections that each send one of the payloads in `texts`, and replaces them every second."""
+    """Opens `count` connections that each send one of the payloads in `texts`, and replaces them
+    every second."""
     while not stop.is_set():
         end = time.monotonic() + 1
         sockets = [
@@ -322,16 +300,18 @@ def waves(stop, port, count, texts, tls=None):
 
 
 def frames(stop, ports):
-    crowd(stop, ports, 100, window_changes(PUT_KEY), *cheap_frames())
+    """Sends HTTP/2 frames that are expensive to parse: settings for many streams, headers, HPACK
+    references, resets and pings."""
+    keep_stalling(stop, ports, 100, window_changes(PUT_KEY), *cheap_frames())
 
 
-ATTACKS = (uploads, responses, escapes, gone, heads, ambiguous, bodies, frames)
+ATTACKS = (uploads, responses, escapes, resets, heads, ambiguous, bodies, frames)
 
 
 # ---- the legitimate clients ----
 
 
-class Neighbour(Caller):
+class Bystander(Caller):
     """A legitimate client that puts and gets small values, and records each latency."""
 
     def __init__(self, cluster, number, seed):
@@ -343,14 +323,14 @@ class Neighbour(Caller):
             method = "PUT" if self.random.random() < 0.5 else "GET"
             began = time.monotonic()
             response = self.request(
-                method, f"/v1/kv/neighbour{self.number}", "v" if method == "PUT" else None, {}
+                method, f"/v1/kv/bystander{self.number}", "v" if method == "PUT" else None, {}
             )
             if response.status in (200, 201, 404):
                 self.times.append(time.monotonic() - began)
 
 
 class Memory(threading.Thread):
-    """A thread that records the peak anonymous memory of each node."""
+    """A thread that records the peak anonymous memory of each node during a `with` block."""
 
     def __init__(self, cluster):
         super().__init__(daemon=True)
@@ -361,48 +341,51 @@ class Memory(threading.Thread):
         while not self.stop_now.wait(0.05):
             self.largest = [max(m, node.rss_anon()) for m, node in zip(self.largest, self.nodes)]
 
-    def so_far(self):
+    def growth(self):
         return max(after - before for before, after in zip(self.before, self.largest))
 
-    def growth(self):
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *_):
         self.stop_now.set()
         self.join()
-        return self.so_far()
 
 
 def measure(cluster, seconds, seed):
-    """Measures the 99th percentile of the latency of legitimate clients, over at least SERVED responses."""
-    neighbours = [Neighbour(cluster, i, seed) for i in range(4)]
-    for neighbour in neighbours:
-        neighbour.start()
+    """Measures the 99th percentile of the latency of legitimate clients, over at least SERVED
+    responses."""
+    bystanders = [Bystander(cluster, i, seed) for i in range(4)]
+    for bystander in bystanders:
+        bystander.start()
     try:
         time.sleep(seconds)
         wait_for(
-            lambda: sum(len(n.times) for n in neighbours) >= SERVED,
+            lambda: sum(len(n.times) for n in bystanders) >= SERVED,
             30,
             "other clients to be served",
         )
     finally:
-        for neighbour in neighbours:
-            neighbour.stop_now.set()
-    for neighbour in neighbours:
-        neighbour.join(30)
-    times = sorted(t for n in neighbours for t in n.times)
+        for bystander in bystanders:
+            bystander.stop_now.set()
+    for bystander in bystanders:
+        bystander.join(30)
+    times = sorted(t for n in bystanders for t in n.times)
     return len(times), times[len(times) * 99 // 100]
 
 
-def measure_beside(function, attacked, cluster, args):
-    """Measures the latency of `cluster` while `function` attacks `attacked`, which may be the same cluster."""
-    stop = multiprocessing.Event()
+def measure_beside(function, attacked, cluster, seconds, seed):
+    """Measures the latency of `cluster` while `function` attacks `attacked`, which may be the same
+    cluster."""
+    stop = FORK.Event()
     ports = [node.port for node in attacked.nodes]
-    attacker = multiprocessing.Process(target=function, args=(stop, ports), daemon=True)
+    attacker = FORK.Process(target=function, args=(stop, ports), daemon=True)
     attacker.start()
     try:
-        measured = measure(cluster, args.seconds, args.seed)
+        measured = measure(cluster, seconds, seed)
         cluster.wait_ready(timeout=20)  # A node under attack must still serve new connections.
-        assert (
-            attacker.exitcode is None
-        ), f"{function.__name__}: the attacker ended with {attacker.exitcode}"
+        assert attacker.exitcode is None
         return measured
     finally:
         stop.set()
@@ -417,61 +400,74 @@ def judging_turns(name, cluster):
     longest = max(
         1000 * quantile(earlier, turns(node), 1) for earlier, node in zip(before, cluster.nodes)
     )
-    print(f"hostile: {name}: the longest turn took at most {longest:g} ms of CPU time", flush=True)
+    print(f"hostile: {name}: the longest turn took at most {longest:g} ms of CPU time")
     assert longest < LONG_TURN_MS, f"{name}: a turn took up to {longest:g} ms of CPU time"
     at_most(f"{name}: CPU time of the longest turn", longest, TURN_MS_MAX, " ms")
     at_most(f"{name}: elections", elections_of(cluster.nodes) - elections, 0)
 
 
-def attack(function, cluster, other, args):
-    name = function.__name__
-    _, control = measure_beside(function, other, cluster, args)
-    memory = Memory(cluster)
-    memory.start()
-    with judging_turns(name, cluster) if function is frames else contextlib.nullcontext():
-        count, p99 = measure_beside(function, cluster, cluster, args)
-    growth = memory.growth()
-    ended = [node.address for node in cluster.nodes if not node.running]
-    aborted = sum(
-        node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes
-    )
-    print(
-        f"hostile: {name}: {count} responses to others, p99 {1000 * p99:.1f} ms, control {1000 * control:.1f} ms; memory "
-        f"grew by {growth / MIB:.0f} MiB; {aborted:.0f} connections given up so far",
-        flush=True,
-    )
-    assert not ended, f"{name}: {ended} ended"
-    assert growth <= CLIENT_MEMORY + MALLOC_KEEPS, f"{name}: memory grew by {growth / MIB:.0f} MiB"
-    at_most(f"{name}: p99 of other clients, against the control run", p99 / control, P99_TIMES_MAX)
+@contextlib.contextmanager
+def small_cluster(count=3, options=()):
+    """Yields a cluster whose nodes have few file descriptors and little memory for clients."""
+    with Cluster(count, ["--client-memory", str(CLIENT_MEMORY), *options], start=False) as cluster:
+        for node in cluster.nodes:
+            node.wrapper = ["prlimit", f"--nofile={FILES}:{FILES}"]
+            node.start()
+        cluster.wait_ready()
+        assert cluster.nodes[0].put("large", b"v" * 1000 * 1000).status == 201
+        assert cluster.nodes[0].put("control", b"\1" * MIB).status == 201
+        yield cluster
 
 
-def form(count=3, options=()):
-    """Returns a cluster, not yet started, whose nodes have few file descriptors and little memory for clients."""
-    cluster = Cluster(count, ["--client-memory", str(CLIENT_MEMORY), *options], start=False)
-    for node in cluster.nodes:
-        node.wrapper = ["prlimit", f"--nofile={FILES}:{FILES}"]
-    return cluster
+class TestOpenCluster:
+    @pytest.fixture(scope="class")
+    def cluster(self, seed):
+        """A cluster under a load, whose history is checked after the attacks."""
+        with small_cluster() as cluster, Load(cluster, clients=2, sharers=2, seed=seed) as load:
+            yield cluster
+            load.stop()
+            cluster.wait_ready()
+            load.check()
+            cluster.wait_equal()
+            print(f"hostile: {load.acked} writes acknowledged, none lost; {load.judged()}")
+
+    @pytest.fixture(scope="class")
+    def other(self):
+        """The target of the control runs."""
+        with small_cluster() as other:
+            yield other
+
+    @pytest.mark.parametrize("attack", ATTACKS)
+    def test_other_clients_are_served(self, cluster, other, settings, seed, attack):
+        name = attack.__name__
+        _, control = measure_beside(attack, other, cluster, settings.seconds, seed)
+        judging = judging_turns(name, cluster) if attack is frames else contextlib.nullcontext()
+        with Memory(cluster) as memory, judging:
+            count, p99 = measure_beside(attack, cluster, cluster, settings.seconds, seed)
+        assert [node.address for node in cluster.nodes if not node.running] == []
+
+        aborted = sum(
+            node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes
+        )
+        print(
+            f"hostile: {name}: {count} responses to others, p99 {1000 * p99:.1f} ms, control "
+            f"{1000 * control:.1f} ms; memory grew by {memory.growth() / MIB:.0f} MiB; "
+            f"{aborted:.0f} connections given up so far"
+        )
+        assert memory.growth() <= CLIENT_MEMORY + MALLOC_KEEPS
+        at_most(
+            f"{name}: p99 of other clients, against the control run", p99 / control, P99_TIMES_MAX
+        )
+        if attack is ambiguous:
+            assert cluster.leader().get("smuggled").status == 404
 
 
-def begin(cluster):
-    for node in cluster.nodes:
-        node.start()
-    cluster.wait_ready()
-    assert cluster.nodes[0].put("large", b"v" * 1000 * 1000).status == 201
-    assert cluster.nodes[0].put("control", b"\1" * MIB).status == 201
-
-
-def unread_responses_stay_within_client_memory_with_shards(args):
-    with form(4, ["--shards", "2"]) as cluster:
-        begin(cluster)
-        memory = Memory(cluster)
-        memory.start()
-        measure_beside(escapes, cluster, cluster, args)
-        growth = memory.growth()
-        print(f"hostile: escapes, with shards: memory grew by {growth / MIB:.0f} MiB", flush=True)
-        assert (
-            growth <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES
-        ), "escapes, with shards: memory grew too much"
+def test_escapes_stay_within_the_client_memory_with_shards(settings, seed):
+    """With shards, pages are merged and rows are fetched from other nodes."""
+    with small_cluster(4, ["--shards", "2"]) as cluster, Memory(cluster) as memory:
+        measure_beside(escapes, cluster, cluster, settings.seconds, seed)
+    print(f"hostile: escapes, with shards: memory grew by {memory.growth() / MIB:.0f} MiB")
+    assert memory.growth() <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES
 
 
 # ---- attacks by clients without a token ----
@@ -479,11 +475,11 @@ def unread_responses_stay_within_client_memory_with_shards(args):
 
 @contextlib.contextmanager
 def strangers(node, *attacks):
-    """Attacks the node during a `with` block. Each attack is a tuple of arguments for waves(), and runs in its own
-    process."""
-    stop = multiprocessing.Event()
+    """Attacks the node during a `with` block. Each attack is a tuple of arguments for waves(), and
+    runs in its own process."""
+    stop = FORK.Event()
     attackers = [
-        multiprocessing.Process(target=waves, args=(stop, node.port, *arguments), daemon=True)
+        FORK.Process(target=waves, args=(stop, node.port, *arguments), daemon=True)
         for arguments in attacks
     ]
     for attacker in attackers:
@@ -519,8 +515,8 @@ def unfinished_block():
 
 
 def unfinished_requests_of(cluster):
-    """Returns attacks with 45 unfinished requests per connection. They include health checks, which a node accepts even
-    without TLS."""
+    """Returns attacks with 45 unfinished requests per connection. They include health checks, which
+    a node accepts even without TLS."""
     texts = [
         OPENING + streams(45, lambda stream: frame(HEADERS, END_HEADERS, stream, fields))
         for fields in (PUT_KEY, GET_LIVEZ)
@@ -529,8 +525,8 @@ def unfinished_requests_of(cluster):
 
 
 def use_watches(client, watches, seconds):
-    """Checks for `seconds` that watches and large reads keep working, and that health checks on new connections
-    succeed."""
+    """Checks for `seconds` that watches and large reads keep working, and that health checks on new
+    connections succeed."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         revision = client.must("put", key=b"watched", value=bytes(50000))["header"]["revision"]
@@ -548,88 +544,85 @@ def use_watches(client, watches, seconds):
 
 
 def rate_of(node, seconds):
-    """Returns the node's request rate in the first benchmark run that completes a request. On a busy machine a new
-    connection can wait for seconds in a listen queue that attackers keep full, so each further run is twice as long.
-    """
+    """Returns the node's request rate in the first benchmark run that completes a request. On a
+    busy machine a new connection can wait for seconds in a listen queue that attackers keep full,
+    so each further run is twice as long."""
     keys, seconds = node.cluster.keys, max(round(seconds), 1)
+    command = [program("trilith-bench"), "--targets", node.address, "--mode", "mixed"]
+    command += ["--connections", "16", "--ca", keys.ca_file, "--token-file", keys.token_file]
     while True:
-        done = subprocess.run(
-            [
-                program("trilith-bench"),
-                "--targets",
-                node.address,
-                "--mode",
-                "mixed",
-                "--seconds",
-                str(seconds),
-                "--connections",
-                "16",
-                "--ca",
-                keys.ca_file,
-                "--token-file",
-                keys.token_file,
-            ],
-            check=False,
-            stdout=subprocess.PIPE,
-        )
+        done = subprocess.run([*command, "--seconds", str(seconds)], stdout=subprocess.PIPE)
         if rate := json.loads(done.stdout)["ops_per_s"]:
             return rate
         assert seconds < TIMEOUT, f"no request was completed in {seconds} s: {done.stdout}"
         seconds *= 2
 
 
-def floods(cluster, node, args):
-    with judging_turns("floods", cluster), strangers(node, *floods_of(cluster)):
-        time.sleep(args.seconds)
+@pytest.fixture(scope="module")
+def cluster():
+    """A secured cluster, whose clients with a token must not notice the attacks of strangers."""
+    with Cluster(3, ["--client-memory", str(CLIENT_MEMORY)], secured=True) as cluster:
+        expect(cluster.leader().put("large", b"v" * 1000 * 1000), 201)
+        yield cluster
+        stop_nodes(*cluster.nodes)
 
 
-def blocks(cluster, node, _):
-    memory, text = Memory(cluster), unfinished_block()
-    memory.start()
-    with contextlib.ExitStack() as stack:
+@pytest.fixture
+def node(cluster):
+    return cluster.leader()
+
+
+def test_unfinished_header_blocks_stay_within_the_client_memory(cluster, node):
+    text = unfinished_block()
+    with Memory(cluster) as memory, contextlib.ExitStack() as stack:
         sockets = [
             stack.enter_context(s)
             for tls in [None] * 2000 + [cluster.tls] * 200
             if (s := send_once(node.port, text, tls))
         ]
         wait_for(
-            lambda: memory.so_far() > CLIENT_MEMORY or sum(map(is_open, sockets)) < 1000,
+            lambda: memory.growth() > CLIENT_MEMORY or sum(map(is_open, sockets)) < 1000,
             60,
             "most strangers to be evicted",
             node,
         )
         status = ask(node, cluster.headers, "GET", "/metrics").status
     growth = memory.growth()
-    print(f"hostile: blocks: memory grew by {growth / MIB:.0f} MiB", flush=True)
-    assert (
-        growth <= CLIENT_MEMORY and status == 200
-    ), f"blocks: memory grew by {growth / MIB:.0f} MiB, and /metrics got {status}"
+    print(f"hostile: blocks: memory grew by {growth / MIB:.0f} MiB")
+    assert growth <= CLIENT_MEMORY and status == 200
 
 
-def unfinished(cluster, node, args):
+def test_floods_of_frames_cause_no_long_turn_and_no_election(cluster, node, settings):
+    with judging_turns("floods", cluster), strangers(node, *floods_of(cluster)):
+        time.sleep(settings.seconds)
+
+
+def test_unfinished_requests_do_not_disturb_a_client_with_a_token(cluster, node, settings):
+    """The unfinished requests come alone at first, and then with header blocks and floods."""
     attacks = unfinished_requests_of(cluster)
     with Grpc(node, cluster.keys.root) as client:
         watches = [client.watch(key=b"watched") for _ in range(20)]
         with strangers(node, *attacks):
-            use_watches(client, watches, args.seconds)
+            use_watches(client, watches, settings.seconds)
+
         attacks += [(2000, [unfinished_block()]), *floods_of(cluster)[:2]]
-        # Measure the leader's baseline rate while a follower is attacked, so that the attackers use as much CPU time as
-        # when they attack the leader.
+        # Measure the leader's baseline rate while a follower is attacked, so that the attackers use
+        # as much CPU time as when they attack the leader.
         with strangers(next(other for other in cluster.nodes if other is not node), *attacks):
-            control = rate_of(node, args.seconds)
+            control = rate_of(node, settings.seconds)
         with judging_turns("all attacks", cluster), strangers(node, *attacks):
-            rate = rate_of(node, args.seconds)
-            use_watches(client, watches, args.seconds / 2)
-    print(f"hostile: all attacks: {rate} requests a second, control {control}", flush=True)
+            rate = rate_of(node, settings.seconds)
+            use_watches(client, watches, settings.seconds / 2)
+    print(f"hostile: all attacks: {rate} requests a second, control {control}")
     at_least(
         "all attacks: rate of a client with a token, against the control run", rate / control, 0.5
     )
 
 
-def reconnect(cluster, node, _):
+def test_2000_clients_with_tokens_connect_at_once(cluster, node):
     async def request():
-        """Sends a request on a new TLS connection. Reconnects if this process stalled the handshake for so long that
-        the node closed it."""
+        """Sends a request on a new TLS connection. Reconnects if this process stalled the handshake
+        for so long that the node closed it."""
         while True:
             connected = time.monotonic()
             with contextlib.suppress(OSError):
@@ -659,63 +652,5 @@ def reconnect(cluster, node, _):
     began, evicted = time.monotonic(), []
     lines = asyncio.run(request_all())
     at_most("reconnect: clients that had to connect again", len(evicted), 0)
-    print(
-        f"hostile: reconnect: {len(lines)} clients in {time.monotonic() - began:.1f} s", flush=True
-    )
+    print(f"hostile: reconnect: {len(lines)} clients in {time.monotonic() - began:.1f} s")
     assert all(line.startswith((b"HTTP/1.1 404", b"HTTP/1.1 503")) for line in lines), set(lines)
-
-
-def attack_as_strangers(args):
-    chosen = [
-        case
-        for case in (blocks, floods, unfinished, reconnect)
-        if args.only is None or case.__name__ in args.only
-    ]
-    if not chosen:
-        return
-    with Cluster(3, ["--client-memory", str(CLIENT_MEMORY)], secured=True) as cluster:
-        expect(cluster.leader().put("large", b"v" * 1000 * 1000), 201)
-        for case in chosen:
-            case(cluster, cluster.leader(), args)
-        stop_nodes(*cluster.nodes)
-
-
-def attack_open_cluster(args):
-    chosen = [
-        function for function in ATTACKS if args.only is None or function.__name__ in args.only
-    ]
-    if not chosen:
-        return
-    with form() as cluster:
-        begin(cluster)
-        with form() as other, Load(cluster, clients=2, sharers=2, seed=args.seed) as load:
-            begin(other)
-            for function in chosen:
-                attack(function, cluster, other, args)
-            load.stop()
-            cluster.wait_ready()
-            load.check()
-        assert cluster.leader().get("smuggled").status == 404, "an ambiguous request was executed"
-        cluster.wait_equal()
-        print(f"hostile: {load.acked} writes acknowledged, none lost; {load.judged()}")
-    if escapes in chosen:
-        unread_responses_stay_within_client_memory_with_shards(args)
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--seconds", type=float, default=2)
-    parser.add_argument("--only", type=lambda text: text.split(","))
-    parser.add_argument("--seed", type=int, default=int(time.time()))
-    args = parser.parse_args()
-    print(f"hostile: seed {args.seed}", flush=True)
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    attack_open_cluster(args)
-    attack_as_strangers(args)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,32 +1,22 @@
-"""Tests keys of up to 4,096 bytes in the APIs and tools, with and without shards.
+"""Tests keys of up to 4,096 bytes in the APIs and tools, with and without shards."""
 
-long_keys.py [--only PART] [--watches N]
-
-The part `memory` prints the memory of a watch of a short key, which must not depend on the limit of keys.
-"""
-
-import argparse
 import base64
 import contextlib
 import json
 import os
-
 from urllib.parse import quote
 
-from lib.backups import (
-    back_up_directory,
-    decode,
-    expect,
-    flush,
-    new_cluster,
-    rows_of_file,
-    rows_of_node,
-)
+import pytest
+
+from lib.backups import back_up_directory, decode, expect, flush, rows_of_file, rows_of_node
+from lib.backups import new_cluster as awaiting_restore
 from lib.cluster import Cluster, run_trilith, trusting
 from lib.etcd_api import Gateway, Grpc, prefix
 from lib.http2 import Client, fields_of
 from lib.limits import at_most
 from lib.watches import Watch, write
+
+pytestmark = pytest.mark.needs("py:hpack")
 
 KEY_BYTES = 4096
 STEM = b"\xfe" * (KEY_BYTES - 1)  # Each of these bytes needs an escape in a URL.
@@ -43,6 +33,21 @@ LARGEST_SCAN = "/v1/kv?" + "&".join(
     for name, last in (("prefix", b""), ("start", b"\0"), ("after", b""), ("end", b"\xff"))
 )
 WATCH_BYTES_MAX = 9000
+
+
+class Settings:
+    watches = 3000  # the number of watches whose memory is measured
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def node(cluster):
+    return cluster.nodes[0]
 
 
 def keys_of(items):
@@ -78,9 +83,8 @@ def check_watches(cluster):
     with contextlib.ExitStack() as stack:
         watches = {key: stack.enter_context(Watch(node, "key=" + quote(key))) for key in KEYS}
         below = stack.enter_context(Watch(node, "prefix=" + quote(STEM)))
-        put_together(
-            cluster, KEYS, "v" * 2000
-        )  # A scan of tablets needs a second pass for values of this size.
+        # A scan of tablets needs a second pass for values of this size.
+        put_together(cluster, KEYS, "v" * 2000)
         for key, watch in watches.items():
             assert keys_of(watch.events()) == [key]
         seen = []
@@ -92,10 +96,8 @@ def check_watches(cluster):
 def check_reads(node):
     assert scan_in_pages(node, "") == KEYS and scan_in_pages(node, "&reverse") == KEYS[::-1]
     assert all(node.get(quote(key)).body == b"v" * 2000 for key in KEYS)
-    assert keys_of(node.request("GET", LARGEST_SCAN).json()["items"]) == [
-        STEM + b"\0",
-        STEM + b"\xfe",
-    ]
+    page = node.request("GET", LARGEST_SCAN).json()
+    assert keys_of(page["items"]) == [STEM + b"\0", STEM + b"\xfe"]
 
 
 def check_http2(node):
@@ -129,7 +131,7 @@ def check_backup(cluster, *options):
     expect(0, "Saved", cluster.nodes, "backup", path)
     assert sorted(row[0] for row in rows_of_file(path)) == KEYS
     check_reads(cluster.nodes[-1])  # The backup has flushed the keys to tables.
-    with new_cluster(1, *options) as other:
+    with awaiting_restore(1, *options) as other:
         expect(0, f"Restored {len(KEYS)} keys", other.nodes, "restore", path)
         check_reads(other.nodes[0])
         assert write(other, "DELETE", "/v1/kv?all")["deleted"] == len(KEYS)
@@ -150,7 +152,18 @@ def check_api(cluster, *restore_options):
     assert scan_in_pages(cluster.nodes[0], "&at=" + quote(position)) == KEYS
 
 
-def check_large_deletion(cluster):
+def test_the_api_and_backups_without_shards(cluster):
+    """This test scans all keys, so it precedes the other tests that write to the cluster."""
+    check_api(cluster, "--shards", "1")
+
+
+def test_the_api_and_backups_with_shards(new_cluster):
+    cluster = new_cluster(4, ["--shards", "2"])
+    cluster.wait_preferred_leaders()
+    check_api(cluster)
+
+
+def test_a_large_deletion_is_executed_once(cluster):
     """Deletes keys whose lengths end the first step early, and repeats the request."""
     node, keys = cluster.nodes[0], [b"d" * (KEY_BYTES - 4) + b"%04d" % i for i in range(1000)]
     for at in range(0, len(keys), 100):
@@ -158,26 +171,28 @@ def check_large_deletion(cluster):
     flush(node, 1)
     with Watch(node, "prefix=d&previous") as watch:
         for _ in range(2):
-            assert node.request(
-                "DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"}
-            ).json() == {"deleted": len(keys)}
+            response = node.request("DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"})
+            assert response.json() == {"deleted": len(keys)}
         first = keys_of(watch.events())
-        assert (
-            len(first) == (4 << 20) // (1000 + KEY_BYTES - 480)
-            and first + keys_of(watch.events()) == keys
-        )
+        assert len(first) == (4 << 20) // (1000 + KEY_BYTES - 480)
+        assert first + keys_of(watch.events()) == keys
     expect(0, "1000", cluster.nodes, "-o", "json", "history", "--prefix", "d")
 
 
-def check_effect(node):
-    """Checks that long keys count against the 4 MiB of a transaction, and that short keys do not."""
+def test_only_long_keys_count_against_the_size_of_a_transaction(node):
     assert node.put("large", bytes(1 << 20)).status == 201
     for length, status in ((480, 200), (481, 413)):
         ops = [{"op": "get", "key": "large"}] * 4 + [{"op": "delete", "key": "k" * length}]
         assert node.request("POST", "/v1/txn", json.dumps({"then": ops})).status == status
 
 
-def check_etcd(client):
+@pytest.fixture(params=[Grpc, Gateway])
+def client(request, node):
+    with contextlib.closing(request.param(node)) as client:
+        yield client
+
+
+def test_the_api_of_etcd(client):
     short, long = b"e" * 480, b"e" * KEY_BYTES
     watch, lease = client.watch(key=long), client.must("grant", TTL=600)["ID"]
     for key in (short, long):
@@ -193,58 +208,37 @@ def check_etcd(client):
     assert result["responses"][0]["response_delete_range"]["prev_kvs"][0]["key"] == long
 
 
-def single():
-    with Cluster(1) as cluster:
-        node = cluster.nodes[0]
-        check_api(cluster, "--shards", "1")
-        check_large_deletion(cluster)
-        check_effect(node)
-        for kind in (Grpc, Gateway):
-            with contextlib.closing(kind(node)) as client:
-                check_etcd(client)
-        key = "c" * KEY_BYTES
-        expect(0, "", [node], "lock", key, "--", "true")
-        expect(0, "", [node], "put", key, "by the tool")
-        expect(0, "by the tool", [node], "get", key)
-        assert (
-            node.request(
-                "POST",
-                "/keys/" + "k" * 481,
-                '{"type":"PUT","value":[]}',
-                {"Content-Type": "application/json"},
-            ).status
-            == 414
-        )
-        keys = [row[0] for row in rows_of_node(node)]
-        node.kill()
-        expect(0, "", [node], "inspect", node.dir)
-        assert [row[0] for row in rows_of_file(back_up_directory(node))] == keys
+def test_lists_keep_their_shorter_limit(node):
+    body, headers = '{"type":"PUT","value":[]}', {"Content-Type": "application/json"}
+    assert node.request("POST", "/keys/" + "k" * 481, body, headers).status == 414
 
 
-def sharded():
-    with Cluster(4, ["--shards", "2"]) as cluster:
-        cluster.wait_preferred_leaders()
-        check_api(cluster)
+def test_commands_on_a_running_and_on_a_stopped_node(cluster, node):
+    key = "c" * KEY_BYTES
+    expect(0, "", [node], "lock", key, "--", "true")
+    expect(0, "", [node], "put", key, "by the tool")
+    expect(0, "by the tool", [node], "get", key)
+
+    keys = [row[0] for row in rows_of_node(node)]
+    node.kill()
+    expect(0, "", [node], "inspect", node.dir)
+    assert [row[0] for row in rows_of_file(back_up_directory(node))] == keys
+    cluster.wait_ready([node.start()])
 
 
-def strangers():
-    """Checks that a long path needs a token, which may come with the same request."""
-    with Cluster(1, secured=True) as cluster:
-        context = trusting(cluster.keys.ca_file)
-        context.set_alpn_protocols(["h2"])
-        with Client(cluster.nodes[0], context) as client:
-            assert client.request("GET", LARGEST_SCAN).status == 400
-            assert (
-                client.request(
-                    "GET", LARGEST_SCAN, None, ("authorization", f"Bearer {cluster.keys.root}")
-                ).status
-                == 200
-            )
+def test_a_long_path_needs_a_token_which_the_same_request_may_have(new_cluster):
+    cluster = new_cluster(1, secured=True)
+    context = trusting(cluster.keys.ca_file)
+    context.set_alpn_protocols(["h2"])
+    with Client(cluster.nodes[0], context) as client:
+        assert client.request("GET", LARGEST_SCAN).status == 400
+        token = ("authorization", f"Bearer {cluster.keys.root}")
+        assert client.request("GET", LARGEST_SCAN, None, token).status == 200
 
 
-def memory(count):
-    with Cluster(1, ["--client-memory", "2GiB"]) as cluster, contextlib.ExitStack() as stack:
-        node = cluster.nodes[0]
+def test_the_memory_of_a_watch_does_not_depend_on_the_limit_of_keys(new_cluster, settings):
+    [node], count = new_cluster(1, ["--client-memory", "2GiB"]).nodes, settings.watches
+    with contextlib.ExitStack() as stack:
         before = node.rss_anon()
         for first in range(0, count, 1000):
             client = stack.enter_context(Client(node))
@@ -254,29 +248,7 @@ def memory(count):
             ]
             for watch in watches:
                 client.read_until(lambda: watch.status != 0)
-                assert watch.status == 200, watch
+                assert watch.status == 200
         each = (node.rss_anon() - before) / count
         print(f"long_keys: {count} watches need {each:.0f} bytes each")
         at_most("memory of a watch", each, WATCH_BYTES_MAX, " bytes")
-
-
-def main():
-    parts = {
-        "single": single,
-        "sharded": sharded,
-        "strangers": strangers,
-        "memory": lambda: memory(args.watches),
-    }
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--only", choices=parts)
-    parser.add_argument("--watches", type=int, default=3000)
-    args = parser.parse_args()
-    for name in [args.only] if args.only else parts:
-        parts[name]()
-        print(f"long_keys: {name}: ok", flush=True)
-
-
-if __name__ == "__main__":
-    main()

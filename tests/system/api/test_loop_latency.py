@@ -1,19 +1,11 @@
-"""Measures the CPU time of a turn (one iteration) of a node's event loop under large requests, and checks that they
-cause no election.
+"""Measures the CPU time of a turn (one iteration) of a node's event loop under large requests, and
+checks that they cause no election.
 
-loop_latency.py [--seconds N] [--only LOAD] [--connections N]
-
-txn    250 connections with transactions of nothing but three gets of 1 MB
-put    16 connections with puts of 1 MiB
-get    64 connections with gets of 1 MB, at all three nodes
-mixed  64 connections with small puts and gets
-
-Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of the
-CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most CPU_MS_MAX on every node, or TXN_CPU_MS_MAX
-for transactions.
+Under each load every response must be correct. On a quiet machine there is no election, and the
+99.9th percentile of the CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most
+CPU_MS_MAX on every node, or TXN_CPU_MS_MAX for transactions.
 """
 
-import argparse
 import json
 import os
 import selectors
@@ -21,14 +13,33 @@ import socket
 import subprocess
 import time
 
+import pytest
+
 from lib.cluster import Cluster, program
 from lib.limits import at_most, quantile, turns
 
 MB = 1000 * 1000
-# The CPU time limit per event loop iteration, which must be a bucket boundary of the node's histogram.
+# The CPU time limit per event loop iteration, which must be a bucket boundary of the node's
+# histogram.
 CPU_MS_MAX = 5.12
-# The CPU time limit per event loop iteration for large transactions, which are applied in one iteration.
+# The CPU time limit per event loop iteration for large transactions, which are applied in one
+# iteration.
 TXN_CPU_MS_MAX = 7.168
+
+
+class Settings:
+    seconds = 4  # the duration of each load
+    connections = 250  # the connections of the load `txn`
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    # Raise --client-memory, because the responses of the `txn` load exceed the default.
+    with Cluster(3, ["--client-memory", "1GiB"]) as cluster:
+        for i in range(3):
+            response = cluster.nodes[0].put(f"large{i}", b"v" * MB, {"Content-Type": "text/plain"})
+            assert response.status == 201
+        yield cluster
 
 
 class Connection:
@@ -53,7 +64,8 @@ class Connection:
             pass
 
     def receive(self, buffer):
-        """Reads the available bytes. Returns the HTTP status once a response is complete, and otherwise None."""
+        """Reads the available bytes. Returns the HTTP status once a response is complete, and
+        otherwise None."""
         try:
             count = self.socket.recv_into(buffer)
         except BlockingIOError:
@@ -76,8 +88,8 @@ class Connection:
 
 
 def drive(connections, seconds):
-    """Sends requests on the connections for `seconds`, and returns the number of responses by status. Waits up to a
-    minute longer for the first response."""
+    """Sends requests on the connections for `seconds`, and returns the number of responses by
+    status. Waits up to a minute longer for the first response."""
     buffer = bytearray(MB)
     statuses = {}
     with selectors.DefaultSelector() as selector:
@@ -106,7 +118,7 @@ def request(method, path, body=b"", media_type="application/json"):
     ).encode() + body
 
 
-def raw(cluster, count, requests, seconds):
+def send_repeatedly(cluster, count, requests, seconds):
     ports = [node.port for node in cluster.nodes]
     return drive(
         [Connection(ports[i % len(ports)], requests[i % len(requests)]) for i in range(count)],
@@ -114,29 +126,35 @@ def raw(cluster, count, requests, seconds):
     )
 
 
-def txn(cluster, args):
+def txn(cluster, settings):
+    """Sends transactions of nothing but three gets of 1 MB."""
     gets = [{"op": "get", "key": f"large{i}"} for i in range(3)]
     body = json.dumps({"then": gets}).encode()
-    return raw(cluster, args.connections, [request("POST", "/v1/txn", body)], args.seconds)
+    return send_repeatedly(
+        cluster, settings.connections, [request("POST", "/v1/txn", body)], settings.seconds
+    )
 
 
-def put(cluster, args):
+def put(cluster, settings):
+    """Sends puts of 1 MiB."""
     value = os.urandom(1024 * 1024)
     requests = [
         request("PUT", f"/v1/kv/put{i}", value, "application/octet-stream") for i in range(16)
     ]
-    return raw(cluster, 16, requests, args.seconds)
+    return send_repeatedly(cluster, 16, requests, settings.seconds)
 
 
-def get(cluster, args):
+def get(cluster, settings):
+    """Sends gets of 1 MB."""
     requests = [request("GET", f"/v1/kv/large{i}") for i in range(3)]
-    return raw(cluster, 64, requests, args.seconds)
+    return send_repeatedly(cluster, 64, requests, settings.seconds)
 
 
-def mixed(cluster, args):
+def mixed(cluster, settings):
+    """Sends small puts and gets on 64 connections."""
     targets = ",".join(node.address for node in cluster.nodes)
     done = subprocess.run(
-        [program("trilith-bench"), "-t", targets, "-m", "mixed", "-s", str(args.seconds)],
+        [program("trilith-bench"), "-t", targets, "-m", "mixed", "-s", str(settings.seconds)],
         capture_output=True,
         text=True,
         check=True,
@@ -148,51 +166,26 @@ def terms(cluster):
     return [cluster.data_group(node)["term"] for node in cluster.nodes]
 
 
-def run(cluster, name, load, args):
-    leader = cluster.leader()
+@pytest.mark.parametrize("load", [txn, put, get, mixed])
+def test_turns_stay_short_under_load(cluster, settings, load):
+    name, leader = load.__name__, cluster.leader()
     before, terms_before = [turns(node) for node in cluster.nodes], terms(cluster)
-    statuses = load(cluster, args)
+    statuses = load(cluster, settings)
     after = [turns(node) for node in cluster.nodes]
+
     elections = max(terms(cluster)) - max(terms_before)
     slow = [1000 * quantile(b, a, 0.999) for b, a in zip(before, after)]
     count = sum(a[-1][1] - b[-1][1] for b, a in zip(before, after))
     at = cluster.nodes.index(leader)
+    responses = ", ".join(f"{n} x {s}" for s, n in sorted(statuses.items()))
+    others = " ".join(f"{s:.2f}" for i, s in enumerate(slow) if i != at)
     print(
-        f"loop_latency: {name}: "
-        + ", ".join(f"{n} x {s}" for s, n in sorted(statuses.items()))
-        + f"; {elections} elections; CPU time of {count:.0f} turns, p99.9: leader {slow[at]:.2f} ms, others "
-        + " ".join(f"{s:.2f}" for i, s in enumerate(slow) if i != at)
-        + " ms",
-        flush=True,
+        f"loop_latency: {name}: {responses}; {elections} elections; CPU time of {count:.0f} turns, "
+        f"p99.9: leader {slow[at]:.2f} ms, others {others} ms"
     )
-    assert statuses and set(statuses) <= {200, 201, 429, 503, 504}, statuses
+
+    assert statuses and set(statuses) <= {200, 201, 429, 503, 504}
     at_most(f"requests of kind {name}: elections", elections, 0)
-    at_most(
-        f"requests of kind {name}: CPU time of a turn, p99.9",
-        max(slow),
-        TXN_CPU_MS_MAX if name == "txn" else CPU_MS_MAX,
-        " ms",
-    )
-
-
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
-    )
-    parser.add_argument("--seconds", type=int, default=4)
-    parser.add_argument("--connections", type=int, default=250, help="of the load txn")
-    parser.add_argument("--only")
-    args = parser.parse_args()
-    # Raise --client-memory, because the responses of the `txn` load exceed the default.
-    with Cluster(3, ["--client-memory", "1GiB"]) as cluster:
-        for i in range(3):
-            response = cluster.nodes[0].put(f"large{i}", b"v" * MB, {"Content-Type": "text/plain"})
-            assert response.status == 201, response
-        for name, load in (("txn", txn), ("put", put), ("get", get), ("mixed", mixed)):
-            if args.only in (None, name):
-                run(cluster, name, load, args)
-                cluster.wait_ready()
-
-
-if __name__ == "__main__":
-    main()
+    limit = TXN_CPU_MS_MAX if load is txn else CPU_MS_MAX
+    at_most(f"requests of kind {name}: CPU time of a turn, p99.9", max(slow), limit, " ms")
+    cluster.wait_ready()

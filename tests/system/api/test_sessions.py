@@ -1,17 +1,32 @@
 """Tests sessions (Trilith-Sequence) and the limit of idempotency records, with and without shards.
 
-- A session executes each sequence once, on any node, for every kind of write, and also after kill -9 of all nodes.
-- A flood of plain keys is refused, which the metrics, the log and the events show, while sessions continue.
-- A restore into the same kind of cluster keeps the records, and a restore into the other kind succeeds without them.
+A cluster has few records to spare, so the tests share the session `s`, with rising sequences.
 """
 
 import json
 import os
 
+import pytest
+
 from lib.cluster import Cluster, run_trilith, wait_for
+
+pytestmark = pytest.mark.tier(1)
 
 RECORDS = 128
 SHARDS = ["--shards", "1"]
+LAST_SEQUENCE = 1000
+STALE = (409, "stale_sequence", "unknown")
+
+
+@pytest.fixture(scope="module", params=[False, True], ids=["unsharded", "with_shards"])
+def has_shards(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def cluster(has_shards):
+    with Cluster(3, ["--idempotency-records", str(RECORDS), *SHARDS * has_shards]) as cluster:
+        yield cluster
 
 
 def write(node, key, sequence, method="POST", path="/v1/kv/count?op=incr", body=None):
@@ -25,114 +40,113 @@ def error_of(response):
     return response.status, response.json()["error"]["code"], response.json()["error"]["outcome"]
 
 
-def check_sequences(cluster):
+def put_plain(node, number):
+    """Writes with an Idempotency-Key that has no sequence."""
+    return write(node, f"plain-{number}", None, "PUT", "/v1/kv/count", "10")
+
+
+def test_a_sequence_is_executed_once_on_any_node(cluster):
     a, b, c = cluster.nodes
     first = write(a, "s", 1)
     assert (first.json()["value"], first.headers["Trilith-Format-Version"]) == (1, "6"), first
     assert write(b, "s", 2).json()["value"] == 2
     assert write(c, "s", 2).json()["value"] == 2
-    assert error_of(write(a, "s", 1)) == (409, "stale_sequence", "unknown")
-    assert error_of(write(a, "s", None)) == (409, "idempotency_key_reused", "not_executed")
-    assert (
-        error_of(write(a, "s", 2, path="/v1/kv/count?op=incr&by=2"))[1] == "idempotency_key_reused"
-    )
-    for key, sequence in (
-        ("s", 0),
-        ("s", -1),
-        ("s", "x"),
-        ("s", ""),
-        ("s", 2**63),
-        ("s", 2**64 + 3),
-        (None, 1),
-    ):
-        assert error_of(write(a, key, sequence)) == (400, "bad_request", "not_executed"), sequence
 
+    assert error_of(write(a, "s", 1)) == STALE
+    assert error_of(write(a, "s", None)) == (409, "idempotency_key_reused", "not_executed")
+    different = write(a, "s", 2, path="/v1/kv/count?op=incr&by=2")
+    assert error_of(different)[1] == "idempotency_key_reused"
+
+
+@pytest.mark.parametrize(
+    "key, sequence",
+    [("s", 0), ("s", -1), ("s", "x"), ("s", ""), ("s", 2**63), ("s", 2**64 + 3), (None, 1)],
+)
+def test_an_invalid_sequence_is_refused(cluster, key, sequence):
+    assert error_of(write(cluster.nodes[0], key, sequence)) == (400, "bad_request", "not_executed")
+
+
+def test_transactions_and_range_deletions_are_executed_once(cluster):
+    a, b, c = cluster.nodes
     txn = json.dumps({"then": [{"op": "incr", "key": "range/a"}]})
     for sequence, value in ((1, 1), (1, 1), (2, 2)):
-        assert (
-            write(b, "t", sequence, path="/v1/txn", body=txn).json()["results"][0]["value"] == value
-        )
-    assert error_of(write(b, "t", 1, path="/v1/txn", body=txn)) == (
-        409,
-        "stale_sequence",
-        "unknown",
-    )
-    for sequence, count in ((3, 1), (3, 1), (4, 1)):
-        assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json() == {
-            "deleted": count
-        }
+        response = write(b, "t", sequence, path="/v1/txn", body=txn)
+        assert response.json()["results"][0]["value"] == value
+    assert error_of(write(b, "t", 1, path="/v1/txn", body=txn)) == STALE
+
+    for sequence in (3, 3, 4):
+        assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json() == {"deleted": 1}
         a.put("range/a", "1")
-    for number in range(
-        8
-    ):  # Eight keys are enough to reach several Raft groups of a sharded cluster.
+
+
+def test_a_stale_range_deletion_deletes_nothing(cluster):
+    a, b, _ = cluster.nodes
+    # Eight keys are enough to reach several Raft groups of a sharded cluster.
+    for number in range(8):
         assert write(a, f"r{number}", 2, "PUT", f"/v1/kv/late/{number}", "new").status == 201
-        assert (
-            error_of(write(b, f"r{number}", 1, "DELETE", f"/v1/kv?prefix=late/{number}"))[1]
-            == "stale_sequence"
-        )
+        late = write(b, f"r{number}", 1, "DELETE", f"/v1/kv?prefix=late/{number}")
+        assert error_of(late)[1] == "stale_sequence"
         assert a.get(f"late/{number}").body == b"new"
 
 
-def check_restart(cluster):
+def test_a_session_survives_sigkill_of_all_nodes(cluster):
+    assert write(cluster.nodes[1], "s", 3).status == 200
     for node in cluster.nodes:
         node.kill()
     for node in cluster.nodes:
         node.start()
     cluster.wait_ready()
-    assert write(cluster.nodes[0], "s", 2).headers["Trilith-Replayed"] == "true"
+
+    assert write(cluster.nodes[0], "s", 3).headers["Trilith-Replayed"] == "true"
     run_trilith(cluster.nodes, "scrub", check=True)
 
 
-def check_flood(cluster):
-    node = cluster.nodes[0]
-    responses = [
-        write(node, f"plain-{i}", None, "PUT", "/v1/kv/count", "10") for i in range(RECORDS)
-    ]
-    assert [r.status for r in responses].count(429) == RECORDS // 8
-    assert error_of(responses[-1]) == (429, "too_many_idempotency_keys", "not_executed")
-    assert responses[-1].headers["Trilith-Format-Version"] == "6"
+@pytest.fixture(scope="module")
+def flood(cluster):
+    """The responses to as many plain keys as the cluster has records."""
+    assert write(cluster.nodes[0], "s", 4).status == 200
+    return [put_plain(cluster.nodes[0], number) for number in range(RECORDS)]
+
+
+def test_a_flood_of_plain_keys_is_refused_while_sessions_continue(cluster, flood):
+    node, other, _ = cluster.nodes
+    assert [response.status for response in flood].count(429) == RECORDS // 8
+    assert error_of(flood[-1]) == (429, "too_many_idempotency_keys", "not_executed")
+    assert flood[-1].headers["Trilith-Format-Version"] == "6"
+
     assert write(node, "new", 1).json()["value"] == 11
-    for sequence in range(3, 3 + RECORDS):
+    for sequence in range(5, 5 + RECORDS):
         assert write(node, "s", sequence).status == 200
+
+    # The read waits until this node has applied the writes.
+    assert node.get("count").status == 200
     metrics = node.metrics()
     assert metrics["trilith_idempotency_refusals_total"] == RECORDS // 8
-    assert (
-        max(v for k, v in metrics.items() if k.startswith("trilith_idempotency_records"))
-        > RECORDS * 7 // 8
-    )
+    records = [v for k, v in metrics.items() if k.startswith("trilith_idempotency_records")]
+    assert max(records) > RECORDS * 7 // 8
     wait_for(
-        lambda: b"idempotency_limit" in cluster.nodes[1].request("GET", "/v1/events").body,
-        20,
-        "the event",
+        lambda: b"idempotency_limit" in other.request("GET", "/v1/events").body, 20, "the event"
     )
-    assert "event=idempotency_limit" in node.log_text()
+    wait_for(lambda: "event=idempotency_limit" in node.log_text(), 20, "the line in the log")
 
 
-def check_restore(backup, options, keeps_records):
-    with Cluster(1 if not options else 2, options) as cluster:
-        node = cluster.nodes[0]
-        run_trilith(cluster.nodes, "restore", backup, check=True)
-        value = int(node.get("count").body)
-        retry = write(node, "s", 2 + RECORDS)
-        assert retry.json()["value"] == (value if keeps_records else value + 1), retry
-        assert (
-            "Trilith-Replayed" in write(node, "plain-0", None, "PUT", "/v1/kv/count", "10").headers
-        ) == keeps_records
-        run_trilith(cluster.nodes, "scrub", check=True)
+@pytest.fixture(scope="module")
+def backup(cluster, flood):
+    assert write(cluster.nodes[0], "s", LAST_SEQUENCE).status == 200
+    path = os.path.join(cluster.dir, "backup")
+    run_trilith(cluster.nodes, "backup", path, check=True)
+    return path
 
 
-def main():
-    for options, other in (([], SHARDS), (SHARDS, [])):
-        with Cluster(3, ["--idempotency-records", str(RECORDS), *options]) as cluster:
-            check_sequences(cluster)
-            check_restart(cluster)
-            check_flood(cluster)
-            backup = os.path.join(cluster.dir, "backup")
-            run_trilith(cluster.nodes, "backup", backup, check=True)
-            check_restore(backup, options, True)
-            check_restore(backup, other, False)
-    print("sessions: ok")
+@pytest.mark.parametrize("is_same_kind", [True, False], ids=["same_kind", "other_kind"])
+def test_a_restore_keeps_the_records_only_in_the_same_kind_of_cluster(
+    new_cluster, has_shards, backup, is_same_kind
+):
+    target = new_cluster(2, SHARDS) if has_shards == is_same_kind else new_cluster(1)
+    node = target.nodes[0]
+    run_trilith(target.nodes, "restore", backup, check=True)
 
-
-if __name__ == "__main__":
-    main()
+    value = int(node.get("count").body)
+    assert write(node, "s", LAST_SEQUENCE).json()["value"] == (value if is_same_kind else value + 1)
+    assert ("Trilith-Replayed" in put_plain(node, 0).headers) == is_same_kind
+    run_trilith(target.nodes, "scrub", check=True)

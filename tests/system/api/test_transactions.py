@@ -1,18 +1,5 @@
-"""Tests transactions across tablets on six real nodes with two shards.
+"""Tests transactions across tablets on six real nodes with two shards."""
 
-transactions.py [--seed S] [--faults N] [--backups N] [--only PART] [--throughput SECONDS]
-
-responses    Random transactions get the same responses as from a cluster without shards, apart from revisions.
-contention   64 clients transfer among 4 accounts, and a plain writer increments one of them. All make progress.
-locked       A transaction whose home has no quorum keeps its keys locked, and nothing else.
-bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off, and the
-             cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in restored
-             backups. Each acknowledged transfer is executed once, and none that was refused.
-
-With --throughput, the test measures transfers and checkpoints instead.
-"""
-
-import argparse
 import itertools
 import json
 import os
@@ -22,6 +9,8 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
+
+import pytest
 
 from lib.bench import run_bench
 from lib.cluster import Cluster, program, run_trilith, wait_for
@@ -46,6 +35,18 @@ from lib.transactions import (
 
 SHARDS = ["--shards", "2", "--enable-fault-injection"]
 RENAMERS = 8
+
+
+class Settings:
+    faults = 4  # the least number of faults during the bank's transfers
+    backups = 2  # the number of backups during those transfers
+    seconds = 3  # the duration of each measurement of the throughput
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(6, SHARDS) as cluster:
+        yield cluster
 
 
 # ---- comparing responses with those of an unsharded cluster ----
@@ -88,17 +89,17 @@ def without_revisions(response):
     )
 
 
-def responses(cluster, args):
-    chooser = random.Random(args.seed)
-    with Cluster(1) as control:
-        for number in range(300):
-            body, headers = random_transaction(chooser), {"Idempotency-Key": f"random-{number}"}
-            expected = without_revisions(control.nodes[0].request("POST", "/v1/txn", body))
-            for _ in range(chooser.choice((1, 2))):
-                response = Worker(cluster, number, args.seed).insist(
-                    "POST", "/v1/txn", body, headers
-                )
-                assert without_revisions(response) == expected, (body, response.body, expected)
+def test_random_transactions_get_the_same_responses_as_without_shards(cluster, new_cluster, seed):
+    chooser, control = random.Random(seed), new_cluster(1)
+    for number in range(300):
+        body, headers = random_transaction(chooser), {"Idempotency-Key": f"random-{number}"}
+        expected = without_revisions(control.nodes[0].request("POST", "/v1/txn", body))
+        for _ in range(chooser.choice((1, 2))):
+            response = Worker(cluster, number, seed).insist("POST", "/v1/txn", body, headers)
+            assert without_revisions(response) == expected, body
+
+
+def test_only_the_results_have_revisions(cluster):
     node = cluster.nodes[0]
     written = node.request(
         "POST", "/v1/txn", increments(*((f"revision/{number}", 1) for number in range(8)))
@@ -127,51 +128,44 @@ class Contender(Worker):
         else:
             changes = dict(zip(self.random.sample(self.accounts, 2), (1, -1)))
             response = self.insist("POST", "/v1/txn", increments(*changes.items()), headers)
-        assert response.status == 200, response
+        assert response.status == 200
         self.balances.update(changes)
         return True
 
 
-def contention(cluster, args):
+def test_all_contending_clients_make_progress(cluster, seed):
+    """64 clients transfer among 4 accounts, and a plain writer increments one of them."""
     node = cluster.nodes[0]
     accounts = [f"hot/{name}" for name in "abcd"]
     assert len({tablet_of(node, key) for key in accounts}) == 4
-    clients = [Contender(cluster, number, args.seed, accounts) for number in range(65)]
+    clients = [Contender(cluster, number, seed, accounts) for number in range(65)]
     with Workers(clients) as workers:
         workers.wait_progress(5)
     for key in accounts:
-        assert int(node.get(key).body) == sum(client.balances[key] for client in clients), key
+        assert int(node.get(key).body) == sum(client.balances[key] for client in clients)
     counts = sorted(client.operations for client in clients[1:])
     print(
-        f"transactions: contention: {counts[0]} to {counts[-1]} transfers of each client, {clients[0].operations} plain writes; "
+        f"transactions: contention: {counts[0]} to {counts[-1]} transfers of each client, "
+        f"{clients[0].operations} plain writes; "
         f"{sum(client.failures for client in clients)} failed requests"
     )
-    for mode in ("transfer", "tagged-transfer"):
-        done = subprocess.run(
-            [
-                program("trilith-bench"),
-                "-t",
-                node.address,
-                "-m",
-                mode,
-                "-c",
-                "1",
-                "-s",
-                "1",
-                "-k",
-                "9",
-            ],
-            capture_output=True,
-        )
-        assert done.returncode == 0, done
-    assert "Transactions across tablets: " in run_trilith(cluster.nodes, "status").stdout.decode()
+
+    line = b"Transactions across tablets: "
+    wait_for(lambda: line in run_trilith(cluster.nodes, "status").stdout, 10, "a line of status")
     assert sum(each.metrics()["trilith_lock_waits_total"] for each in cluster.nodes) > 0
+
+
+@pytest.mark.parametrize("mode", ["transfer", "tagged-transfer"])
+def test_the_benchmark_makes_transfers(cluster, mode):
+    command = [program("trilith-bench"), "-t", cluster.nodes[0].address, "-m", mode]
+    assert subprocess.run([*command, "-c", "1", "-s", "1", "-k", "9"]).returncode == 0
 
 
 # ---- a transaction whose coordinating Raft group has no quorum ----
 
 
-def locked(cluster, _):
+def test_a_home_without_a_quorum_keeps_only_its_keys_locked(cluster):
+    cluster.wait_preferred_leaders()
     (key, participant), (home_key, home) = keys_on_two_nodes(cluster)
     shards = participant.request("GET", "/v1/cluster").json()["shards"]
     home_nodes = [
@@ -181,13 +175,11 @@ def locked(cluster, _):
         for n in cluster.nodes
         if n.address in shard["members"]
     ]
-    tablet, body, headers = (
-        tablet_of(participant, key),
-        increments((key, 1), (home_key, 1)),
-        {"Idempotency-Key": "locked"},
-    )
-    # Slow down the disks of the nodes that decide the transaction's outcome, so that they can be killed before the
-    # decision commits.
+    tablet = tablet_of(participant, key)
+    body, headers = increments((key, 1), (home_key, 1)), {"Idempotency-Key": "locked"}
+
+    # Slow down the disks of the nodes that decide the transaction's outcome, so that they can be
+    # killed before the decision commits.
     for node in home_nodes:
         assert node.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
     with ThreadPoolExecutor() as pool:
@@ -201,20 +193,17 @@ def locked(cluster, _):
         ]
         for request in requests:
             error = request.result().json()["error"]
-            assert (error["code"], error["outcome"], error["tablet"]) == (
-                "locked",
-                "not_executed",
-                tablet,
-            ), error
-        assert pending.result().status in (503, 504), pending.result()
+            assert (error["code"], error["outcome"]) == ("locked", "not_executed")
+            assert error["tablet"] == tablet
+        assert pending.result().status in (503, 504)
+
     assert participant.put(f"{{{key}}}other", "1").status == 201
     assert participant.request("GET", f"/v1/kv/{key}?consistency=local").status == 404
     assert participant.request_once("POST", "/v1/checkpoints", None, None, 60).status == 503
     assert participant.metrics()["trilith_intent_age_seconds"] > 1
-    assert (
-        f"The oldest intent has locked keys of tablet {tablet} "
-        in run_trilith([participant], "status").stdout.decode()
-    )
+    status = run_trilith([participant], "status", text=True).stdout
+    assert f"The oldest intent has locked keys of tablet {tablet} " in status
+
     for node in home_nodes:
         node.start()
     cluster.wait_ready()
@@ -235,9 +224,8 @@ class Auditor(Worker):
         )
         response = self.request("POST", "/v1/txn", body, {})
         if response.status == 200:
-            assert (
-                sum(int(result.get("value", 0)) for result in response.json()["results"]) == 0
-            ), response.body
+            balances = [int(result.get("value", 0)) for result in response.json()["results"]]
+            assert sum(balances) == 0, response.body
         time.sleep(0.3)
         return response.status == 200
 
@@ -247,12 +235,10 @@ class Scanner(Worker):
         position = self.insist("POST", "/v1/checkpoints").json()["position"]
         rows, after = {}, ""
         while after is not None:
-            response = self.insist(
-                "GET",
-                f"/v1/kv?prefix=bank/&end=bank/receipt&limit=400&at={position}&after={quote(after)}",
-            )
-            # A replica that was recently moved or restarted may lack the history for a scan at a past position, and
-            # responds with 410.
+            query = f"prefix=bank/&end=bank/receipt&limit=400&at={position}&after={quote(after)}"
+            response = self.insist("GET", f"/v1/kv?{query}")
+            # A replica that was recently moved or restarted may lack the history for a scan at a
+            # past position, and responds with 410.
             if response.status == 410:
                 return False
             rows.update((item["key"], int(item["value"])) for item in response.json()["items"])
@@ -267,7 +253,7 @@ def check_moment(rows):
         sum(rows.get(account(bank, number), 0) for number in range(ACCOUNTS))
         for bank in range(BANKS)
     ]
-    assert sums == [0] * BANKS, sums
+    assert sums == [0] * BANKS
     items = {key.split("/")[2] for key in rows if key.startswith("bank/item/")}
     assert len(items) == RENAMERS * ITEMS, f"{RENAMERS * ITEMS - len(items)} items are missing"
 
@@ -282,7 +268,7 @@ def restored_rows(path):
             node,
         )
         done = run_trilith([node], "restore", path)
-        assert done.returncode == 0, done
+        assert done.returncode == 0, done.stderr
         return read_rows(node)
 
 
@@ -319,12 +305,8 @@ def cut_off(cluster, victim):
     for action in ("fail-link", "fix-link"):
         for other in cluster.nodes:
             if other is not victim:
-                assert (
-                    victim.request(
-                        "POST", f"/v1/faults/{action}", json.dumps({"to": other.address})
-                    ).status
-                    == 200
-                )
+                body = json.dumps({"to": other.address})
+                assert victim.request("POST", f"/v1/faults/{action}", body).status == 200
         if action == "fail-link":
             yield
 
@@ -334,29 +316,32 @@ def reshard(cluster, victim):
     response = Worker(cluster, 0, 0).insist(
         "PUT", "/key-value-store-shard/reshard", json.dumps({"shard-count": count})
     )
-    assert response.status == 200, response
+    assert response.status == 200
     yield
 
 
-def bank(cluster, args):
-    node, chooser = cluster.nodes[0], random.Random(args.seed)
-    tellers = [Teller(cluster, number, args.seed) for number in range(8)]
-    renamers = [Renamer(cluster, number, args.seed) for number in range(RENAMERS)]
+def test_a_bank_keeps_its_sums_under_faults(cluster, settings, seed):
+    """Clients transfer among 1,000 accounts, and others rename items, while nodes are killed,
+    paused and cut off, and the cluster is resharded. The sums are constant in read-only
+    transactions, in scans at checkpoints and in restored backups. Each acknowledged transfer is
+    executed once, and none that was refused."""
+    node, chooser = cluster.nodes[0], random.Random(seed)
+    tellers = [Teller(cluster, number, seed) for number in range(8)]
+    renamers = [Renamer(cluster, number, seed) for number in range(RENAMERS)]
     for renamer in renamers:
         renamer.create_items()
-    auditor, scanner, saver = (
-        Auditor(cluster, 0, args.seed),
-        Scanner(cluster, 0, args.seed),
-        Saver(cluster, args.seed, args.backups),
-    )
+    auditor, scanner = Auditor(cluster, 0, seed), Scanner(cluster, 0, seed)
+    saver = Saver(cluster, seed, settings.backups)
+
     faults, faults_count = itertools.cycle((kill, pause, cut_off, reshard)), 0
     with Workers([*tellers, *renamers, auditor, scanner, saver]) as workers:
-        while faults_count < args.faults or len(saver.paths) < args.backups:
+        while faults_count < settings.faults or len(saver.paths) < settings.backups:
             for _ in next(faults)(cluster, chooser.choice(cluster.nodes)):
                 Workers(tellers).wait_progress(10)
             faults_count += 1
             cluster.wait_ready()
             workers.wait_progress(1)
+
     wait_without_attempts(cluster)
     wait_equal(cluster)
     rows = read_rows(node)
@@ -366,36 +351,40 @@ def bank(cluster, args):
         rows = restored_rows(path)
         check_moment(rows)
         check_receipts(rows, tellers, False)
+
     outcomes = Counter(
         tuple(sorted(possible)) for teller in tellers for _, possible in teller.transfers.values()
     )
     print(
-        f"transactions: bank: {faults_count} faults; {outcomes[1,]} transfers acknowledged, {outcomes[0,]} refused and "
-        f"{outcomes[0, 1]} unknown; {auditor.operations} read-only transactions, {scanner.operations} scans, {len(saver.paths)} backups"
+        f"transactions: bank: {faults_count} faults; {outcomes[1,]} transfers acknowledged, "
+        f"{outcomes[0,]} refused and {outcomes[0, 1]} unknown; {auditor.operations} read-only "
+        f"transactions, {scanner.operations} scans, {len(saver.paths)} backups"
     )
 
 
 # ---- measuring throughput ----
 
 
-def measure(cluster, seconds):
+@pytest.mark.tier(3)
+def test_throughput_of_transfers_and_checkpoints(new_cluster, settings):
+    cluster, seconds = new_cluster(6, SHARDS), settings.seconds
     cluster.wait_preferred_leaders()
     print("| clients | mode | requests/s | median | 99th percentile |\n|---|---|---|---|---|")
     for clients, mode in itertools.product((1, 64, 512), ("tagged-transfer", "transfer")):
         r = run_bench(cluster, "--mode", mode, "--connections", clients, "--seconds", seconds)
         print(
-            f"| {clients} | {mode} | {r['ops_per_s']:.0f} | {r['p50_us'] / 1000:.1f} ms | {r['p99_us'] / 1000:.1f} ms |",
-            flush=True,
+            f"| {clients} | {mode} | {r['ops_per_s']:.0f} | {r['p50_us'] / 1000:.1f} ms "
+            f"| {r['p99_us'] / 1000:.1f} ms |"
         )
+
+    def sums():
+        metrics = [node.metrics() for node in cluster.nodes]
+        return [
+            sum(each[f"trilith_checkpoints_{name}"] for each in metrics)
+            for name in ("seconds_total", 'total{outcome="ok"}')
+        ]
+
     for mode in ("put", "transfer"):
-
-        def sums():
-            metrics = [node.metrics() for node in cluster.nodes]
-            return [
-                sum(each[f"trilith_checkpoints_{name}"] for each in metrics)
-                for name in ("seconds_total", 'total{outcome="ok"}')
-            ]
-
         before = sums()
         with ThreadPoolExecutor() as pool:
             load = pool.submit(
@@ -407,31 +396,6 @@ def measure(cluster, seconds):
             load.result()
         held, count = (after - first for after, first in zip(sums(), before))
         print(
-            f"{count:.0f} checkpoints beside 16 clients in the mode {mode}: {1000 * held / count:.1f} ms each"
+            f"{count:.0f} checkpoints beside 16 clients in the mode {mode}: "
+            f"{1000 * held / count:.1f} ms each"
         )
-
-
-def main():
-    parts = {part.__name__: part for part in (responses, contention, locked, bank)}
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--faults", type=int, default=4)
-    parser.add_argument("--backups", type=int, default=2)
-    parser.add_argument("--only", choices=parts)
-    parser.add_argument("--throughput", type=int, metavar="SECONDS", help="of each measurement")
-    args = parser.parse_args()
-    print(f"transactions: seed {args.seed}", flush=True)
-    with Cluster(6, SHARDS) as cluster:
-        if args.throughput:
-            measure(cluster, args.throughput)
-            return
-        for name in [args.only] if args.only else parts:
-            began = time.monotonic()
-            parts[name](cluster, args)
-            print(f"transactions: {name} ({time.monotonic() - began:.0f} s)", flush=True)
-
-
-if __name__ == "__main__":
-    main()

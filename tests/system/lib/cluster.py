@@ -1,7 +1,7 @@
 """A cluster of real trilithd processes on loopback, for the system tests.
 
-It ends every process that it starts, by pid, and uses free ports of 127.0.0.1. The data is in a private directory,
-which is removed unless TRILITH_TEST_KEEP is set.
+It ends every process that it starts, by pid, and uses free ports of 127.0.0.1. The data is in a
+private directory, which is removed unless TRILITH_TEST_KEEP is set.
 """
 
 import hmac
@@ -20,7 +20,6 @@ import sys
 import tempfile
 import threading
 import time
-
 from urllib.parse import quote
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
@@ -47,7 +46,8 @@ def program(name):
 
 
 def h2o_directory():
-    """Returns the directory of the private libh2o that this build uses, or None if it uses the system's."""
+    """Returns the directory of the private libh2o that this build uses, or None if it uses the
+    system's."""
     with open(os.path.join(BUILD, "Makefile")) as file:
         [value] = [line.split("=", 1)[1].strip() for line in file if line.startswith("H2O_DIR =")]
     return None if value == "system" else value
@@ -55,18 +55,14 @@ def h2o_directory():
 
 def run_trilith(nodes, *words, timeout=120, **options):
     """Runs trilith with these nodes as its endpoints, and returns the CompletedProcess."""
-    return subprocess.run(
-        [program("trilith"), "-e", ",".join(n.address for n in nodes), *words],
-        capture_output=True,
-        timeout=timeout,
-        **options,
-    )
+    command = [program("trilith"), "-e", ",".join(n.address for n in nodes), *words]
+    return subprocess.run(command, capture_output=True, timeout=timeout, **options)
 
 
 def wait_output(nodes, words, code, *texts, absent=()):
-    """Repeats a command until it exits with `code` and prints all `texts` and none of `absent`, and returns the output.
-    A command asks the nodes in turn, so a single run can miss a leader that is being transferred.
-    """
+    """Repeats a command until it exits with `code` and prints all `texts` and none of `absent`, and
+    returns the output. A command asks the nodes in turn, so a single run can miss a leader that is
+    being transferred."""
     got = output = None
 
     def is_expected():
@@ -90,7 +86,8 @@ def base_directory():
 
 
 def run_on_terminal(command, timeout=120):
-    """Runs a command with a terminal as its standard error. Returns the CompletedProcess and the terminal's output."""
+    """Runs a command with a terminal as its standard error. Returns the CompletedProcess and the
+    terminal's output."""
     ours, theirs = pty.openpty()
     shown = []
 
@@ -113,7 +110,8 @@ def run_on_terminal(command, timeout=120):
 
 
 def names_dashboard(output):
-    """Returns whether the output has a line `Dashboard: URL`, and a node serves a page at that URL."""
+    """Returns whether the output has a line `Dashboard: URL`, and a node serves a page at that
+    URL."""
     found = re.search(r"^Dashboard: http://(127\.0\.0\.1:\d+)(/\S*)", output, re.MULTILINE)
     if not found:
         return False
@@ -143,8 +141,9 @@ _reservations = []
 
 
 def reserve_port(port):
-    """Reserves a port, or raises OSError if any test has already reserved it. The reservation is an abstract socket, so
-    it ends with the process and, like the port, belongs to one network namespace."""
+    """Reserves a port, or raises OSError if any test has already reserved it. The reservation is an
+    abstract socket, so it ends with the process and, like the port, belongs to one network
+    namespace."""
     with socket.socket(socket.AF_UNIX) as reservation:
         reservation.bind(f"\0trilith-test-port-{port}")
         _reservations.append(reservation.detach())
@@ -157,8 +156,8 @@ def release_ports():
 
 
 def free_ports(count):
-    """Reserves and returns free ports whose peer ports (port + 10000) are free too. They are below the kernel's
-    ephemeral range, so they stay free while their node is down."""
+    """Reserves and returns free ports whose peer ports (port + 10000) are free too. They are below
+    the kernel's ephemeral range, so they stay free while their node is down."""
     found, first = [], 12000 + os.getpid() % 1000 * 10
     for port in (*range(first, 22000), *range(12000, first)):
         if len(found) == count:
@@ -176,8 +175,8 @@ def free_ports(count):
 
 
 class Keys:
-    """The credentials that `trilith init` creates. The secret's id and the root token are derived here independently of
-    the server."""
+    """The credentials that `trilith init` creates. The secret's id and the root token are derived
+    here independently of the server."""
 
     def __init__(self, path):
         subprocess.run(
@@ -194,7 +193,8 @@ class Keys:
 
 
 def trusting(*ca_files):
-    """Returns the TLS context of a client that verifies certificates and names against only these CAs."""
+    """Returns the TLS context of a client that verifies certificates and names against only these
+    CAs."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for path in ca_files:
         context.load_verify_locations(path)
@@ -214,8 +214,8 @@ class Response:
 
     @property
     def is_not_executed(self):
-        """Returns whether the request was certainly not executed, which /v1 states in the body and the older APIs in a
-        header."""
+        """Returns whether the request was certainly not executed, which /v1 states in the body and
+        the older APIs in a header."""
         return (
             b'"outcome":"not_executed"' in self.body
             or self.headers.get("Trilith-Outcome") == "not_executed"
@@ -245,17 +245,8 @@ class Node:
         where = (
             ["--join", self.join.address] if self.join else ["--view", view or self.cluster.view]
         )
-        command = [
-            *self.wrapper,
-            self.program,
-            "--address",
-            self.address,
-            *where,
-            "--data-dir",
-            self.dir,
-            *self.cluster.options,
-            *options,
-        ]
+        command = [*self.wrapper, self.program, "--address", self.address, *where]
+        command += ["--data-dir", self.dir, *self.cluster.options, *options]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
                 command,
@@ -285,8 +276,8 @@ class Node:
         return self.process is not None and self.process.poll() is None
 
     def request(self, method, path, body=None, headers=None, timeout=10, repeats=True):
-        """Sends a request and returns the response. A 503 that was not executed is retried for `patience` seconds,
-        unless `repeats` is false."""
+        """Sends a request and returns the response. A 503 that was not executed is retried for
+        `patience` seconds, unless `repeats` is false."""
         end = time.monotonic() + self.patience * repeats
         while True:
             response = self.request_once(method, path, body, headers, timeout)
@@ -316,8 +307,8 @@ class Node:
         return self.request("GET", f"/v1/kv/{key}", **kw)
 
     def members(self):
-        """Returns what this node knows about the membership: the members' addresses and roles, each group's voters,
-        learners and outgoing voters, and the placement's epoch."""
+        """Returns what this node knows about the membership: the members' addresses and roles, each
+        group's voters, learners and outgoing voters, and the placement's epoch."""
         cluster = self.request("GET", "/v1/cluster", timeout=2).json()
         roles = [(m["address"], m["role"]) for m in cluster["members"]]
         confs = [
@@ -336,14 +327,13 @@ class Node:
         """Yields all rows whose keys have the prefix, reading as many pages as necessary."""
         after = ""
         while after is not None:
-            page = self.request(
-                "GET", f"/v1/kv?prefix={prefix}{after and '&after=' + quote(after)}"
-            ).json()
+            path = f"/v1/kv?prefix={prefix}{after and '&after=' + quote(after)}"
+            page = self.request("GET", path).json()
             yield from page["items"]
             after = page["next"]
 
     def status(self):
-        return self.request("GET", "/admin/status", timeout=2).json()
+        return self.request("GET", "/admin/status", timeout=10 if self.patience else 2).json()
 
     def metrics(self, timeout=10):
         values = {}
@@ -373,8 +363,8 @@ class Node:
 
 
 class Fake:
-    """A fake node, for responses that are hard to get from a real cluster. respond(node, method, path, body) returns a
-    JSON document, (status, document), or None to drop the response."""
+    """A fake node, for responses that are hard to get from a real cluster. respond(node, method,
+    path, body) returns a JSON document, (status, document), or None to drop the response."""
 
     def __init__(self, respond):
         node, self.asked = self, []
@@ -410,14 +400,11 @@ class Fake:
 
 
 class Cluster:
-    """A context manager that starts a cluster and waits until it is ready. Requests to a secured cluster use TLS and
-    the root token."""
+    """A context manager that starts a cluster and waits until it is ready. Requests to a secured
+    cluster use TLS and the root token."""
 
-    keys, tls, headers = (
-        None,
-        None,
-        {},
-    )  # the cluster's credentials, and the TLS context and headers for requests
+    # The cluster's credentials, and the TLS context and headers for requests.
+    keys, tls, headers = None, None, {}
 
     def __init__(self, count=3, options=(), env=None, start=True, secured=False):
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
@@ -425,9 +412,8 @@ class Cluster:
         if secured:
             self.keys = Keys(os.path.join(self.dir, "keys"))
             self.env = {"TRILITH_SECRET_FILE": self.keys.secret_file, **self.env}
-            self.tls, self.headers = trusting(self.keys.ca_file), {
-                "Authorization": f"Bearer {self.keys.root}"
-            }
+            self.tls = trusting(self.keys.ca_file)
+            self.headers = {"Authorization": f"Bearer {self.keys.root}"}
         self.nodes = self.make_nodes(count)
         self.view = ",".join(n.address for n in self.nodes)
         self.removed = []
@@ -436,20 +422,23 @@ class Cluster:
         return [Node(self, port) for port in free_ports(count)]
 
     def spread_over(self, *zones):
-        """Assigns the zones to the nodes round-robin, effective from each node's next start. Returns the cluster."""
+        """Assigns the zones to the nodes round-robin, effective from each node's next start.
+        Returns the cluster."""
         for i, node in enumerate(self.nodes):
             node.env["TRILITH_ZONE"] = zones[i % len(zones)]
         return self
 
     def add(self, join):
-        """Returns a new node that will join the cluster through the node `join`, without starting it."""
+        """Returns a new node that will join the cluster through the node `join`, without starting
+        it."""
         node = Node(self, free_ports(1)[0])
         node.join = join
         self.nodes.append(node)
         return node
 
     def add_again(self, node, join):
-        """Empties a removed node's directory and prepares the node to rejoin through `join`, without starting it."""
+        """Empties a removed node's directory and prepares the node to rejoin through `join`,
+        without starting it."""
         node.empty()
         node.join = join
         self.removed.remove(node)
@@ -457,14 +446,15 @@ class Cluster:
         return node
 
     def drop(self, node):
-        """Records that a node has left the cluster. The node gets no more requests, but is still stopped during
-        cleanup."""
+        """Records that a node has left the cluster. The node gets no more requests, but is still
+        stopped during cleanup."""
         self.nodes.remove(node)
         self.removed.append(node)
 
     def wait_members(self, nodes, timeout=60):
-        """Waits until each given node reports exactly these nodes as the members of every Raft group, the same version
-        (epoch) of the replica placement, and no membership change in progress."""
+        """Waits until each given node reports exactly these nodes as the members of every Raft
+        group, the same version (epoch) of the replica placement, and no membership change in
+        progress."""
         wanted = sorted(n.address for n in nodes)
         seen = []
 
@@ -504,9 +494,8 @@ class Cluster:
                     node.start()
                 self.wait_ready()
             except BaseException as error:
-                self.__exit__(
-                    type(error), error, None
-                )  # Python does not call __exit__() when __enter__() fails.
+                # Python does not call __exit__() when __enter__() fails.
+                self.__exit__(type(error), error, None)
                 raise
         return self
 
@@ -518,13 +507,14 @@ class Cluster:
                 if os.path.exists(node.log):
                     print(f"--- {node.log}")
                     print("".join(open(node.log, errors="replace").readlines()[-30:]))
-            sys.stdout.flush()  # Flush, so that the nodes' logs appear before the failed test's traceback.
+            # Flush, so that the nodes' logs appear before the failed test's traceback.
+            sys.stdout.flush()
         if "TRILITH_TEST_KEEP" not in os.environ:
             shutil.rmtree(self.dir, ignore_errors=True)
 
     def wait_ready(self, nodes=None, timeout=60):
-        """Waits until the nodes are ready. Fails at once if a node exits, because the others may be waiting for that
-        node."""
+        """Waits until the nodes are ready. Fails at once if a node exits, because the others may be
+        waiting for that node."""
         nodes = nodes or self.nodes
         for i, node in enumerate(nodes):
             wait_for(node.ready, timeout, f"{node.address} to be ready", *nodes[i:])
@@ -549,25 +539,25 @@ class Cluster:
         return found[0]
 
     def wait_preferred_leaders(self, timeout=60):
-        """Waits until every node reports that each shard's first member leads all of that shard's tablets (Raft
-        groups)."""
+        """Waits until every node reports that each shard's first member leads all of that shard's
+        tablets (Raft groups)."""
 
-        def has_them(node):
+        def reports_preferred(node):
             shards = node.request("GET", "/v1/cluster").json()["shards"]
             return all(
                 s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}]
                 for s in shards
             )
 
-        def have_them():
+        def all_report_preferred():
             time.sleep(0.2)  # Polling is slowed down, because /v1/cluster costs the nodes CPU time.
-            return all(map(has_them, self.nodes))
+            return all(map(reports_preferred, self.nodes))
 
-        wait_for(have_them, timeout, "the preferred leaders")
+        wait_for(all_report_preferred, timeout, "the preferred leaders")
 
     def wait_flushed(self, timeout=60):
-        """Waits until every node has flushed all applied writes to its key/value tables, which happens up to 30 s after
-        the last write."""
+        """Waits until every node has flushed all applied writes to its key/value tables, which
+        happens up to 30 s after the last write."""
 
         def is_flushed():
             time.sleep(0.5)
@@ -587,7 +577,9 @@ class Cluster:
         return next(g for g in status["groups"] if g["group"] == 1)
 
     def wait_equal(self, timeout=30):
-        """Waits until all running nodes have the same applied index and digests, and returns the digest."""
+        """Waits until all running nodes have the same applied index and digests, and returns the
+        digest."""
+        fields = ("applied", "commit", "rows", "rows_digest", "records_digest")
         seen = []
 
         def equal():
@@ -595,15 +587,7 @@ class Cluster:
             for node in self.nodes:
                 if node.running:
                     g = self.data_group(node)
-                    seen.append(
-                        (
-                            g["applied"],
-                            g["commit"],
-                            g["rows"],
-                            g["rows_digest"],
-                            g["records_digest"],
-                        )
-                    )
+                    seen.append(tuple(g[field] for field in fields))
             return len({(s[0], *s[2:]) for s in seen}) == 1 and all(s[0] == s[1] for s in seen)
 
         try:
@@ -614,8 +598,8 @@ class Cluster:
 
 
 def wait_for(condition, timeout, what, *nodes):
-    """Polls until the condition holds. Fails after three times `timeout`, to allow for a busy machine, or at once if
-    one of the `nodes` exits."""
+    """Polls until the condition holds. Fails after three times `timeout`, to allow for a busy
+    machine, or at once if one of the `nodes` exits."""
     __tracebackhide__ = True  # pytest then shows the caller as the place of the failure.
     timeout *= 3
     deadline = time.monotonic() + timeout

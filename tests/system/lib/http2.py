@@ -1,4 +1,5 @@
-"""An HTTP/2 client that works with single frames, and checks of the memory that a node holds for its clients."""
+"""An HTTP/2 client that works with single frames, and checks of the memory that a node holds for
+its clients."""
 
 import collections
 import os
@@ -6,15 +7,14 @@ import ssl
 import struct
 
 from lib.cluster import Cluster, wait_for
-from lib.secured import MIB, connect, stop
 from lib.needs import optional_module
+from lib.secured import MIB, connect, stop
 
 hpack = optional_module("hpack")
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(
-    10
-)
+DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS = range(5)
+PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(6, 10)
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
 NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 7, 8, 11
 MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
@@ -23,7 +23,8 @@ LARGEST = 2**31 - 1  # the largest flow-control window and the largest stream id
 CLIENT_MEMORY = 32 * MIB
 MALLOC_KEEPS = 32 * MIB  # an allowance for freed memory that malloc() does not return to the system
 HELD = "trilith_http_held_bytes"
-# An allowance for the /metrics response itself, when a test checks how much memory a node holds for its clients.
+# An allowance for the /metrics response itself, when a test checks how much memory a node holds for
+# its clients.
 METRICS_BYTES = 128 * 1024
 VALUE = os.urandom(MIB)
 
@@ -48,13 +49,8 @@ def fields_of(method, path, *more):
 
 class Response:
     def __init__(self):
-        self.headers, self.body, self.has_ended, self.reset, self.frames = (
-            {},
-            bytearray(),
-            False,
-            None,
-            [],
-        )
+        self.headers, self.body, self.frames = {}, bytearray(), []
+        self.has_ended, self.reset = False, None
 
     @property
     def status(self):
@@ -65,8 +61,8 @@ class Response:
 
 
 class Client:
-    """An HTTP/2 connection. `window` is the flow-control window of each stream; the connection's window is the
-    maximum."""
+    """An HTTP/2 connection. `window` is the flow-control window of each stream; the connection's
+    window is the maximum."""
 
     def __init__(self, node, tls=None, window=LARGEST, preface=PREFACE):
         self.sock = connect(node, tls)
@@ -110,7 +106,8 @@ class Client:
         )
 
     def begin(self, fields, body=None, is_complete=True):
-        """Starts a request and returns its stream id. The body must fit into the node's flow-control window."""
+        """Starts a request and returns its stream id. The body must fit into the node's
+        flow-control window."""
         stream, data = self.head(fields, END_STREAM if body is None and is_complete else 0)
         if body is not None:
             data += b"".join(
@@ -125,7 +122,7 @@ class Client:
         self.send(data)
         return stream
 
-    def take(self, kind, flags, stream, payload):
+    def on_frame(self, kind, flags, stream, payload):
         response = self.responses[stream]
         response.frames.append(kind)
         if kind == HEADERS:
@@ -159,7 +156,7 @@ class Client:
             self.is_closed = not data
             self.input += data
             while len(self.input) >= 9 + (length := int.from_bytes(self.input[:3], "big")):
-                self.take(
+                self.on_frame(
                     *struct.unpack(">BBI", self.input[3:9]), bytes(self.input[9 : 9 + length])
                 )
                 del self.input[: 9 + length]
@@ -172,7 +169,8 @@ class Client:
         self.read_until(lambda: self.is_closed)
 
     def sync(self):
-        """Sends a PING and waits for its acknowledgment, which shows that the node has read all earlier frames."""
+        """Sends a PING and waits for its acknowledgment, which shows that the node has read all
+        earlier frames."""
         count = self.pings_count
         self.send(frame(PING, payload=bytes(8)))
         self.read_until(lambda: self.pings_count > count or self.is_closed)
@@ -186,7 +184,8 @@ def single(*options, **more):
 
 
 def finish(node):
-    """Checks that the node frees the memory of disconnected clients, and then exits without a leak report."""
+    """Checks that the node frees the memory of disconnected clients, and then exits without a leak
+    report."""
     wait_for(
         lambda: node.metrics()[HELD] <= METRICS_BYTES, 20, "the memory of clients to be freed", node
     )

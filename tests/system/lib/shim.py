@@ -61,6 +61,13 @@ def failing_splits():
     }
 
 
+def stopping_at(text):
+    """Returns the environment of a node that stops with SIGSTOP when it first opens a path that
+    contains the text."""
+    shim = program("tests/system/sync_shim.so")
+    return {"LD_PRELOAD": shim, "TL_SHIM_STOP_AT": text, **ALLOW_PRELOAD}
+
+
 def read_clocks():
     """Returns the wall clock in microseconds, and the time since the boot in nanoseconds."""
     return int(time.time() * 1e6), time.clock_gettime_ns(time.CLOCK_BOOTTIME)

@@ -26,8 +26,8 @@ def tablet_of(node, key):
 
 
 def keys_on_two_nodes(cluster):
-    """Returns two (key, leader) pairs in different shards for a distributed transaction: one in a participating Raft
-    group, and one in the group that decides the outcome."""
+    """Returns two (key, leader) pairs in different shards for a distributed transaction: one in a
+    participating Raft group, and one in the group that decides the outcome."""
     node = cluster.nodes[0]
     tablets = {
         each["tablet"]: each for each in node.request("GET", "/v1/tablets").json()["tablets"]
@@ -77,14 +77,10 @@ class Worker(Caller):
 
     def insist(self, method, path, body=None, headers=None):
         """Retries an idempotent request until its outcome is known, and returns the response."""
-        while (response := self.request(method, path, body, headers or {})).status in (
-            None,
-            429,
-            503,
-            504,
-        ):
-            pass
-        return response
+        while True:
+            response = self.request(method, path, body, headers or {})
+            if response.status not in (None, 429, 503, 504):
+                return response
 
 
 class Workers:
@@ -126,12 +122,8 @@ class Transferrer(Worker):
     KEYS = [f"transfer/{number}" for number in range(100)]
 
     def step(self):
-        return (
-            self.request(
-                "POST", "/v1/txn", increments(*zip(self.random.sample(self.KEYS, 2), (1, -1))), {}
-            ).status
-            == 200
-        )
+        body = increments(*zip(self.random.sample(self.KEYS, 2), (1, -1)))
+        return self.request("POST", "/v1/txn", body, {}).status == 200
 
 
 def account(bank, number):
@@ -139,19 +131,19 @@ def account(bank, number):
 
 
 class Teller(Worker):
-    """A client that transfers amounts between accounts, and increments a unique receipt key in each transfer. Every
-    second client sends no Idempotency-Key and does not retry."""
+    """A client that transfers amounts between accounts, and increments a unique receipt key in each
+    transfer. Every second client sends no Idempotency-Key and does not retry."""
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        # For each transfer, by the key that counts its executions: its balance changes, and the permitted counts.
+        # For each transfer, by the key that counts its executions: its balance changes, and the
+        # permitted counts.
         self.transfers = {}
         self.times = {}  # the wall clock before and after each transfer, by the same key
 
     def step(self):
-        receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(
-            BANKS
-        )
+        receipt = f"bank/receipt/{self.number}/{len(self.transfers)}"
+        bank = self.random.randrange(BANKS)
         amount = self.random.randrange(1, 100)
         changes = {
             account(bank, number): by
@@ -164,9 +156,8 @@ class Teller(Worker):
             response = self.request("POST", "/v1/txn", body, {})
         assert response.status in (200, None, 429, 503, 504), response
         is_refused = response is NOT_SENT or b'"outcome":"not_executed"' in response.body
-        self.transfers[receipt] = changes, {1} if response.status == 200 else {
-            0
-        } if is_refused else {0, 1}
+        counts = {1} if response.status == 200 else {0} if is_refused else {0, 1}
+        self.transfers[receipt] = changes, counts
         self.times[receipt] = began, time.time()
         time.sleep(0.02)  # The pause leaves CPU time for the other clients.
         return response.status == 200
@@ -179,12 +170,8 @@ class Renamer(Worker):
         return f"bank/item/{self.number}-{item}/{name}"
 
     def create_items(self):
-        assert (
-            self.insist(
-                "POST", "/v1/txn", increments(*((self.key(item, 0), 0) for item in range(ITEMS)))
-            ).status
-            == 200
-        )
+        body = increments(*((self.key(item, 0), 0) for item in range(ITEMS)))
+        assert self.insist("POST", "/v1/txn", body).status == 200
 
     def step(self):
         name, item = divmod(self.operations, ITEMS)
@@ -199,7 +186,8 @@ def read_rows(node):
 
 
 def check_receipts(rows, tellers, is_final):
-    """Checks that each account's balance is the sum of exactly those transfers whose receipt key exists."""
+    """Checks that each account's balance is the sum of exactly those transfers whose receipt key
+    exists."""
     balances = Counter()
     for teller in tellers:
         for receipt, (changes, possible) in teller.transfers.items():
@@ -215,7 +203,8 @@ def check_receipts(rows, tellers, is_final):
 
 
 class Bank(Workers):
-    """Clients that transfer money and rename items, and can afterwards check a restored state of any moment."""
+    """Clients that transfer money and rename items, and can afterwards check a restored state of
+    any moment."""
 
     def __init__(self, cluster, seed):
         self.tellers, self.renamers = (
@@ -226,8 +215,9 @@ class Bank(Workers):
             renamer.create_items()
 
     def check_state(self, rows, earliest, latest):
-        """Checks that the rows have the right balances, every item, every transfer that was acknowledged before the time
-        `earliest`, and no transfer that began after the time `latest`."""
+        """Checks that the rows have the right balances, every item, every transfer that was
+        acknowledged before the time `earliest`, and no transfer that began after the time
+        `latest`."""
         rows = {key: int(value) for key, value in rows.items() if key.startswith("bank/")}
         check_receipts(rows, self.tellers, False)
         items = {key.split("/")[2] for key in rows if key.startswith("bank/item/")}
@@ -237,6 +227,4 @@ class Bank(Workers):
                 if receipt in rows:
                     assert began <= latest, f"{receipt} began {began - latest:.3f} s after {latest}"
                 elif teller.transfers[receipt][1] == {1}:
-                    assert (
-                        ended >= earliest
-                    ), f"{receipt} is missing, but was acknowledged {earliest - ended:.3f} s before {earliest}"
+                    assert ended >= earliest, f"{receipt} is missing, but was acknowledged"

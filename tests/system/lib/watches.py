@@ -30,7 +30,8 @@ class Watch:
         return json.loads(line)
 
     def events(self):
-        """Returns the events of the next revision, or the code of the error that ends the stream."""
+        """Returns the events of the next revision, or the code of the error that ends the
+        stream."""
         while True:
             line = self.line()
             if "error" in line or line["events"]:
@@ -45,7 +46,8 @@ class Watch:
 
 
 def write(cluster, method, path, body=None):
-    """Sends a write with an Idempotency-Key to random nodes until it succeeds, and returns the parsed response."""
+    """Sends a write with an Idempotency-Key to random nodes until it succeeds, and returns the
+    parsed response."""
     headers, deadline = {"Idempotency-Key": uuid.uuid4().hex}, time.monotonic() + 120
     while True:
         try:

@@ -2,6 +2,7 @@
 
 import contextlib
 import fcntl
+import resource
 import tempfile
 import time
 from pathlib import Path
@@ -79,6 +80,15 @@ def cluster(new_cluster):
 def tmp_path():
     """An empty directory. Unlike pytest's own, it is on the file system of the nodes' data."""
     return Path(tempfile.mkdtemp(dir=base_directory()))
+
+
+@pytest.fixture
+def many_files():
+    """Raises the limit of open files as far as possible."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 @pytest.fixture(scope="module")
