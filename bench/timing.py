@@ -26,7 +26,7 @@ PROGRAMS = ("links", "scale_cost")
 # The tests to measure, with arguments that make them run long enough for meaningful percentiles.
 MEASURING = (
     ("basic_failures", "-k", "restarted_follower"),
-    ("benchmark-distant",),
+    ("benchmark", "--tier", "3"),
     ("failover", "--set", "tries=20"),
     ("handover", "--set", "tries=20"),
     ("hostile", "--set", "seconds=10"),
@@ -37,10 +37,10 @@ MEASURING = (
     ("slow_flush", "--tier", "all", "--set", "seconds=30"),
     ("log_verify", "--set", "entries=200000", "--set", "log_retain=1GiB"),
     ("log_archive", "--tier", "3", "-k", "speed"),
-    ("compat_causal", "--rounds", "5", "--seconds", "2"),
+    ("compat_causal", "-k", "not strict", "--set", "rounds=5", "--set", "seconds=2"),
     ("dns_names",),
-    ("compat_kvs",),
-    ("compat_key_value_store",),
+    ("compat_kvs", "-k", "not strict"),
+    ("compat_key_value_store", "-k", "not strict"),
     ("shards",),
     ("resharding_older_apis",),
     ("resharding", "--set=kills=15"),

@@ -1,4 +1,4 @@
-/* client_service.c - the service that client_soak.py describes, written with libtrilith. */
+/* client_service.c - the service that test_client_soak.py describes, written with libtrilith. */
 
 #include <inttypes.h>
 #include <jansson.h>

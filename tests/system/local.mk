@@ -66,10 +66,10 @@ system: $(system_test_needs) libtrilith.so.1
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
 LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart log_verify long_keys loop_latency members \
-    folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
+    folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_examples client_scenarios
 long-backup: OPTIONS = --set rows=1000000 -k shapes
-long-client_javascript: OPTIONS = --only long faults --rounds 20
-long-client_python: OPTIONS = --only long faults --rounds 20
+long-client_examples: OPTIONS = -k faults --set rounds=20
+long-client_scenarios: OPTIONS = --tier 3
 long-clocks: OPTIONS = --set seeds=50
 long-crash: OPTIONS = --set rounds=100
 long-disk_damage: OPTIONS = -k random_damage --set rounds=200
@@ -89,9 +89,9 @@ long-resharding: OPTIONS = --tier 3
 long-slow_flush: OPTIONS = --tier all --set seconds=300
 long-snapshot: OPTIONS = --set rows=1000000 --set kills=10
 long-soak: OPTIONS = --tier 3 --set minutes=10
-long-tentative: OPTIONS = --rounds 30
+long-tentative: OPTIONS = --set rounds=30
 long-transactions: OPTIONS = -k bank --set faults=40 --set backups=50
-long-undelete: OPTIONS = --keys 50000 --only large_deletion
+long-undelete: OPTIONS = -k large_deletion --set keys=50000
 long-upgrade: OPTIONS = --rounds 5
 
 long_targets = $(LONG_TESTS:%=long-%) long-links check-scale
@@ -104,10 +104,10 @@ $(LONG_TESTS:%=long-%): $(system_test_needs)
 .PHONY: check-long list-long $(LONG_TESTS:%=long-%)
 
 check-soak: trilithd trilith tests/system/client_service
-	$(run_system) client_soak $(OPTIONS)
+	$(run_system)client_soak.py --tier 3 $(OPTIONS)
 check-workers: trilithd trilith
 	$(install_packages) python3-celery python3-gevent python3-gunicorn
-	$(run_system) client_python --only workers
+	$(run_system)client_python.py --tier 3 -k workers
 .PHONY: check-soak check-workers
 
 # ---- large clusters ----

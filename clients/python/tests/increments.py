@@ -1,5 +1,4 @@
-"""Increments a counter concurrently, and prints each value. See
-tests/system/lib/client_programs.py."""
+"""Increments a counter concurrently, and prints each value, for test_client_examples.py."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor

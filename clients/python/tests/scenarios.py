@@ -1,4 +1,4 @@
-"""The programs that tests/system/lib/client_scenarios.py describes and runs."""
+"""The programs that tests/system/clients/test_client_scenarios.py describes and runs."""
 
 import asyncio
 import sys

@@ -1,12 +1,16 @@
-"""Checks what the command line reports about a cluster with problems: members can-stop, the identity of endpoints and
-members, endpoints outside the cluster's network, broken links, full disks, and the exit codes of status and --dry-run."""
+"""Checks what the command line reports about a cluster with problems: members can-stop, the
+identity of endpoints and members, endpoints outside the cluster's network, broken links, full
+disks, and the exit codes of status and --dry-run."""
 
 import json
 import subprocess
 
+import pytest
+
 from lib.cluster import Cluster, Fake, program, run_trilith, wait_for, wait_output
 
 FAULTS = ["--enable-fault-injection"]
+SHARDED = [*FAULTS, "--shards", "2"]
 
 
 def trilith(nodes, *words, **options):
@@ -22,12 +26,29 @@ def fault(node, *words):
     assert trilith([node], "fault", *words)[0] == 0
 
 
+@pytest.fixture(scope="module")
+def unsharded():
+    with Cluster(3, FAULTS) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def sharded():
+    with Cluster(6, SHARDED) as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=["unsharded", "sharded"])
+def cluster(request):
+    return request.getfixturevalue(request.param)
+
+
 # ---- tests with fake nodes, for states that are too brief in a real cluster ----
 
 
-def judge_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
-    """Runs `members can-stop` for node 0, the leader of five fake nodes. `peer` and `status` override what is reported
-    about node 1."""
+def can_stop_with_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
+    """Runs `members can-stop` for node 0, the leader of five fake nodes. `peer` and `status`
+    override what is reported about node 1."""
 
     def respond(node, _, path, __):
         number = nodes.index(node)
@@ -72,30 +93,33 @@ def judge_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
             node.close()
 
 
-def can_stop_counts_only_complete_voters_in_both_halves():
-    assert judge_fakes((0, 1, 2))[0] == 0
-    assert judge_fakes((0, 2, 3), outgoing=(0, 1, 2))[0] == 0
-    for settings, text in (
-        ({"voters": (0, 1, 2), "peer": {"match": 3}}, "it lags behind the leader"),
-        ({"voters": (0, 1, 2), "status": {"ready": False}}, "it is not ready"),
-        ({"voters": (0, 1, 2), "status": {"store_id": "new"}}, "it has another store"),
-        ({"voters": (0, 2), "learners": (1,)}, "lose their quorum: 0 1"),
-        (
-            {"voters": (0, 2, 3), "outgoing": (0, 1, 2), "peer": {"active": False}},
-            "does not reach it",
-        ),
-        ({"voters": (0,), "learners": (1,)}, "lose their last complete copy: 0 1"),
-    ):
-        code, output = judge_fakes(**settings)
-        assert code == 4 and text in output, (settings, code, output)
+def test_can_stop_accepts_a_quorum_in_both_halves():
+    assert can_stop_with_fakes((0, 1, 2))[0] == 0
+    assert can_stop_with_fakes((0, 2, 3), outgoing=(0, 1, 2))[0] == 0
+
+
+REFUSALS = {
+    "it lags behind the leader": {"voters": (0, 1, 2), "peer": {"match": 3}},
+    "it is not ready": {"voters": (0, 1, 2), "status": {"ready": False}},
+    "it has another store": {"voters": (0, 1, 2), "status": {"store_id": "new"}},
+    "lose their quorum: 0 1": {"voters": (0, 2), "learners": (1,)},
+    "does not reach it": {"voters": (0, 2, 3), "outgoing": (0, 1, 2), "peer": {"active": False}},
+    "lose their last complete copy: 0 1": {"voters": (0,), "learners": (1,)},
+}
+
+
+@pytest.mark.parametrize("reason", REFUSALS)
+def test_can_stop_counts_only_complete_voters(reason):
+    code, output = can_stop_with_fakes(**REFUSALS[reason])
+    assert code == 4 and reason in output, output
 
 
 # ---- checks with and without shards ----
 
 
-def commands_match_endpoints_to_members_by_id(cluster):
-    """Checks that `trilith` commands recognize members by id when the members' host names do not resolve, as on the
-    host of a container network."""
+def test_commands_match_endpoints_to_members_by_id(cluster):
+    """Checks that `trilith` commands recognize members by id when the members' host names do not
+    resolve, as on the host of a container network."""
     names = {node.address: f"node{i}.invalid:8080" for i, node in enumerate(cluster.nodes)}
 
     def proxy(node):
@@ -126,7 +150,7 @@ def commands_match_endpoints_to_members_by_id(cluster):
         node.close()
 
 
-def status_fails_while_disks_are_full(cluster):
+def test_status_fails_while_disks_are_full(cluster):
     for node in cluster.nodes:
         fault(node, "fullDisk", "on")
     wait_output(cluster.nodes[:1], ["status"], 5, "new data is refused", absent=["No quorum"])
@@ -136,7 +160,7 @@ def status_fails_while_disks_are_full(cluster):
     wait_output(cluster.nodes[:1], ["status"], 0, "Can lose 1 more node.")
 
 
-def refused_dry_run_fails(cluster):
+def test_refused_dry_run_fails(cluster):
     for words in (
         ("reshard", "7"),
         ("members", "add", "127.0.0.1:9"),
@@ -149,9 +173,9 @@ def refused_dry_run_fails(cluster):
 # ---- tests of a cluster without shards ----
 
 
-def status_fails_if_the_endpoint_is_cut_off(cluster):
-    alone = cluster.followers()[0]
-    others = [node for node in cluster.nodes if node is not alone]
+def test_status_fails_if_the_endpoint_is_cut_off(unsharded):
+    alone = unsharded.followers()[0]
+    others = [node for node in unsharded.nodes if node is not alone]
     for node in others:
         fault(alone, "failLink", node.address)
     wait_output(
@@ -166,8 +190,8 @@ def status_fails_if_the_endpoint_is_cut_off(cluster):
         fault(alone, "fixLink", node.address)
 
 
-def can_stop_refuses_the_second_of_three(cluster):
-    a, b, c = cluster.nodes
+def test_can_stop_refuses_the_second_of_three(new_cluster):
+    a, b, c = new_cluster(3).nodes
     wait_output([a], can_stop(b), 0, f"{b.address} can be stopped.")
     wait_output([a], ["members", "can-stop", "127.0.0.1:9"], 3, "no member has the address")
     c.kill()
@@ -189,8 +213,8 @@ def can_stop_refuses_the_second_of_three(cluster):
     wait_output([a], ["status"], 0, "Cannot lose another node.", absent=["is broken"])
 
 
-def can_stop_counts_broken_links_and_full_disks(cluster):
-    a, b, c = cluster.nodes
+def test_can_stop_counts_broken_links_and_full_disks(unsharded):
+    a, b, c = unsharded.nodes
     wait_output([a], can_stop(a), 0)
     fault(b, "failLink", c.address)
     wait_output([a], can_stop(a), 4)
@@ -199,16 +223,17 @@ def can_stop_counts_broken_links_and_full_disks(cluster):
     fault(b, "fullDisk", "on")
     wait_output([a], can_stop(c), 4, f"{b.address} does not count: it has no free space")
     fault(a, "fullDisk", "on")
-    # `trilith members can-stop` allows stopping a node although full disks block writes, because a restart may be the
-    # remedy.
+    # `trilith members can-stop` allows stopping a node although full disks block writes, because a
+    # restart may be the remedy.
     wait_output([a], can_stop(c), 0)
     for node in a, b:
         fault(node, "fullDisk", "off")
 
 
-def status_and_can_stop_fail_without_a_quorum(cluster):
-    a, b, _ = cluster.nodes
+def test_status_and_can_stop_fail_without_a_quorum(new_cluster):
+    a, b, c = new_cluster(3).nodes
     b.kill()
+    c.kill()
     wait_output([a], ["status"], 5, "No quorum", 'see "After a lost majority" in')
     wait_output([a], can_stop(a), 5, "unknown, because no leader responds: 0 1\n")
 
@@ -223,15 +248,16 @@ def split_shards(cluster):
     ]
 
 
-def status_shows_a_broken_link_and_no_lost_quorum(cluster):
-    (asked, *_), (far, *_) = split_shards(cluster)
+def test_status_shows_a_broken_link_and_no_lost_quorum(sharded):
+    sharded.wait_preferred_leaders()
+    (asked, *_), (far, *_) = split_shards(sharded)
     fault(asked, "failLink", far.address)
     wait_for(
         lambda: asked.request("GET", "/v1/cluster").json()["shards"][1]["without_leader"],
         10,
         "a silent leader",
     )
-    first, second = (node.address for node in cluster.nodes if node in (asked, far))
+    first, second = (node.address for node in sharded.nodes if node in (asked, far))
     output = wait_output([asked], ["status"], 0, "is broken", absent=["has no", "down"])
     assert output.count("is broken") == 1 and (
         f"between {first} and {second}" in output or f"between {second} and {first}" in output
@@ -240,7 +266,10 @@ def status_shows_a_broken_link_and_no_lost_quorum(cluster):
     wait_output([asked], ["status"], 0, absent=["is broken"])
 
 
-def can_stop_names_the_tablets_of_the_weak_shard(cluster):
+def test_can_stop_names_the_tablets_of_the_weak_shard(new_cluster):
+    cluster = new_cluster(6, SHARDED)
+    wait_output(cluster.nodes[:1], ["status"], 0, "Can lose 1 more node.")
+
     first, second = split_shards(cluster)
     second[0].kill()
     tablets = " ".join(
@@ -257,109 +286,71 @@ def can_stop_names_the_tablets_of_the_weak_shard(cluster):
 # ---- tests with endpoints of several clusters ----
 
 
-def endpoints_of_different_clusters_are_refused():
-    with Cluster(3, start=False) as cluster:
-        a, b, c = nodes = cluster.nodes
-        for node in nodes:
-            node.start(view=node.address)
-        cluster.wait_ready()
-        for words in (
-            ["status"],
-            ["members"],
-            ["shards"],
-            can_stop(a),
-            ["members", "remove", a.address],
-            ["reshard", "1"],
-            ["members", "add", "127.0.0.1:9"],
-            ["leader", "transfer"],
-            ["export", "-"],
-            ["import", "-"],
-            ["log", "verify", "--cluster"],
-            ["bench"],
-            ["shell"],
-        ):
-            code, output = trilith(nodes, *words, input="")
-            assert code == 1 and "different clusters" in output and c.address in output, (
-                words,
-                code,
-                output,
-            )
-        key_commands_do_not_fail_over_into_another_cluster(nodes)
-        a.start()  # A node must warn if its --view option lists nodes of other clusters.
-        wait_output(
-            [a], ["status"], 0, f"{a.address} warns: --view names nodes that are not members"
-        )
+def test_endpoints_of_different_clusters_are_refused(new_cluster):
+    cluster = new_cluster(3, start=False)
+    a, b, c = nodes = cluster.nodes
+    for node in nodes:
+        node.start(view=node.address)
+    cluster.wait_ready()
+    for words in (
+        ["status"],
+        ["members"],
+        ["shards"],
+        can_stop(a),
+        ["members", "remove", a.address],
+        ["reshard", "1"],
+        ["members", "add", "127.0.0.1:9"],
+        ["leader", "transfer"],
+        ["export", "-"],
+        ["import", "-"],
+        ["log", "verify", "--cluster"],
+        ["bench"],
+        ["shell"],
+    ):
+        code, output = trilith(nodes, *words, input="")
+        assert code == 1 and "different clusters" in output and c.address in output, (words, output)
+    check_no_failover_into_another_cluster(nodes)
+    a.start()  # A node must warn if its --view option lists nodes of other clusters.
+    wait_output([a], ["status"], 0, f"{a.address} warns: --view names nodes that are not members")
 
 
-def key_commands_do_not_fail_over_into_another_cluster(nodes):
+def check_no_failover_into_another_cluster(nodes):
     nodes[0].kill()
     code, output = trilith(nodes, "put", "stone", "granite")
     assert code == 1 and "different clusters" in output, (code, output)
     assert [node.get("stone").status for node in nodes[1:]] == [404, 404]
 
 
-def emptied_founder_is_not_taken_for_the_member():
-    with Cluster(1) as cluster:
-        founder = cluster.nodes[0]
-        others = [cluster.add(founder).start() for _ in range(2)]
-        cluster.wait_members(cluster.nodes)
-        with subprocess.Popen(
-            [program("trilith"), "-e", others[0].address, "shell"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        ) as shell:
-            print("put 'stone' 1", file=shell.stdin, flush=True)
-            assert shell.stdout.readline() == "success\n"
-            founder.kill()
-            founder.empty()
-            founder.start()
-            for words in ["status"], ["members"], ["shards"], can_stop(others[0]):
-                wait_output(
-                    others[:1],
-                    words,
-                    1,
-                    "different clusters",
-                    f"the member {founder.address} has the store",
-                )
+def test_emptied_founder_is_not_taken_for_the_member(new_cluster):
+    cluster = new_cluster(1)
+    founder = cluster.nodes[0]
+    others = [cluster.add(founder).start() for _ in range(2)]
+    cluster.wait_members(cluster.nodes)
+    with subprocess.Popen(
+        [program("trilith"), "-e", others[0].address, "shell"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as shell:
+        print("put 'stone' 1", file=shell.stdin, flush=True)
+        assert shell.stdout.readline() == "success\n"
+        founder.kill()
+        founder.empty()
+        founder.start()
+        for words in ["status"], ["members"], ["shards"], can_stop(others[0]):
             wait_output(
-                others, ["members", "remove", founder.address, "--dry-run"], 0, "would be removed"
+                others[:1],
+                words,
+                1,
+                "different clusters",
+                f"the member {founder.address} has the store",
             )
-            for node in others:
-                node.kill()
-            _, errors = shell.communicate("put 'stone' 2\n")
-        assert shell.returncode != 0 and "different clusters" in errors, errors
-        assert founder.get("stone?consistency=local").status != 200
-
-
-def main():
-    can_stop_counts_only_complete_voters_in_both_halves()
-    endpoints_of_different_clusters_are_refused()
-    emptied_founder_is_not_taken_for_the_member()
-    common = (
-        commands_match_endpoints_to_members_by_id,
-        status_fails_while_disks_are_full,
-        refused_dry_run_fails,
-    )
-    with Cluster(3, options=FAULTS) as cluster:
-        for check in (
-            *common,
-            status_fails_if_the_endpoint_is_cut_off,
-            can_stop_counts_broken_links_and_full_disks,
-            can_stop_refuses_the_second_of_three,
-            status_and_can_stop_fail_without_a_quorum,
-        ):
-            check(cluster)
-    with Cluster(6, options=[*FAULTS, "--shards", "2"]) as cluster:
-        for check in (
-            *common,
-            status_shows_a_broken_link_and_no_lost_quorum,
-            can_stop_names_the_tablets_of_the_weak_shard,
-        ):
-            check(cluster)
-    print("admin_commands: ok")
-
-
-if __name__ == "__main__":
-    main()
+        wait_output(
+            others, ["members", "remove", founder.address, "--dry-run"], 0, "would be removed"
+        )
+        for node in others:
+            node.kill()
+        _, errors = shell.communicate("put 'stone' 2\n")
+    assert shell.returncode != 0 and "different clusters" in errors, errors
+    assert founder.get("stone?consistency=local").status != 200

@@ -1,8 +1,11 @@
-"""Tests the command line through a load balancer, which chooses a node for each connection or for each request. Every
-result must come from the member that it names, whether or not the members' own addresses can be reached."""
+"""Tests the command line through a load balancer, which chooses a node for each connection or for
+each request. Every result must come from the member that it names, whether or not the members' own
+addresses can be reached."""
 
 import json
 import os
+
+import pytest
 
 from lib import command_line
 from lib.balancer import Balancer
@@ -12,8 +15,8 @@ SHARDS = ["--shards", "2"]
 
 
 class HiddenNode(Node):
-    """A node whose advertised address serves only its peer port. Clients must connect to 127.0.0.1, as the load
-    balancer does."""
+    """A node whose advertised address serves only its peer port. Clients must connect to 127.0.0.1,
+    as the load balancer does."""
 
     def __init__(self, cluster, port):
         super().__init__(cluster, port)
@@ -46,27 +49,13 @@ def jobs(cluster):
     return [(s["scrub"]["completed"], (s.get("defrag") or {}).get("number", 0)) for s in statuses]
 
 
-def nodes_refuse_requests_for_others(cluster):
-    node, other = cluster.nodes[:2]
-    response = node.put("misdirected", "v", {"Trilith-Intended-Node": other.address})
-    assert response.status == 421 and response.headers["Trilith-Node"] == node.address, response
-    assert (
-        response.json()["error"]["code"] == "wrong_node"
-        and response.json()["error"]["outcome"] == "not_executed"
-    )
-    assert node.get("misdirected", headers={"Trilith-Intended-Node": node.address}).status == 404
-
-
-def each_member_is_served_once(cluster, balancer):
+def check_each_member_is_served_once(cluster, balancer):
     addresses = sorted(node.address for node in cluster.nodes)
     before = jobs(cluster)
     for words in ["scrub"], ["defrag"]:
         results = json.loads(trilith(cluster, balancer, "-o", "json", *words))
         assert sorted(r["address"] for r in results) == addresses, results
-    assert jobs(cluster) == [(scrubs + 1, rewrites + 1) for scrubs, rewrites in before], (
-        before,
-        jobs(cluster),
-    )
+    assert jobs(cluster) == [(scrubs + 1, rewrites + 1) for scrubs, rewrites in before]
     assert "the chains of 3 nodes are intact" in trilith(
         cluster, balancer, "-o", "table", "log", "verify", "--cluster"
     )
@@ -81,65 +70,149 @@ def each_member_is_served_once(cluster, balancer):
     )
 
 
-def own_addresses_are_preferred(cluster, balancer):
-    balancer.requests.clear()
-    each_member_is_served_once(cluster, balancer)
+# ---- members whose own addresses can be reached ----
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, ["--enable-fault-injection"]) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def balancer(cluster):
+    """A load balancer that the checks of lib/command_line.py can use like a node."""
+    with Balancer(cluster.nodes, per_request=True) as balancer:
+        balancer.put, balancer.get = cluster.nodes[0].put, cluster.nodes[0].get
+        yield balancer
+
+
+def test_nodes_refuse_requests_for_others(cluster):
+    node, other = cluster.nodes[:2]
+    response = node.put("misdirected", "v", {"Trilith-Intended-Node": other.address})
+    assert response.status == 421 and response.headers["Trilith-Node"] == node.address, response
+    assert response.json()["error"]["code"] == "wrong_node"
+    assert response.json()["error"]["outcome"] == "not_executed"
+    assert node.get("misdirected", headers={"Trilith-Intended-Node": node.address}).status == 404
+
+
+def test_own_addresses_are_preferred(cluster, balancer):
+    check_each_member_is_served_once(cluster, balancer)
     assert {target for *_, target in balancer.requests} == {
         "/v1/status",
         "/v1/cluster",
     }, balancer.requests
 
 
-def log_is_shown_from_one_node(cluster, balancer):
-    first = len(balancer.connections)
-    trilith(cluster, balancer, "log", "show")
+@pytest.mark.parametrize(
+    "check", [command_line.check_get, command_line.check_scan_prefix, command_line.check_delete_all]
+)
+def test_key_commands_behave_as_on_a_node(balancer, check):
+    check(balancer)
+
+
+def test_output_formats_are_those_of_a_node(cluster, balancer):
+    command_line.check_formats(balancer, cluster.leader().address)
+
+
+# ---- members that only the load balancer reaches ----
+
+
+@pytest.fixture(scope="module")
+def hidden():
+    with HiddenCluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def gateway(hidden):
+    """The load balancer of the hidden cluster."""
+    with Balancer(hidden.nodes, per_request=True) as balancer:
+        yield balancer
+
+
+def test_each_member_is_reached_with_tls():
+    with HiddenCluster(3, secured=True) as cluster, Balancer(cluster.nodes) as balancer:
+        check_each_member_is_served_once(cluster, balancer)
+        trilith(cluster, balancer, "backup", os.path.join(cluster.dir, "backup"))
+        trilith(cluster, balancer, "secret", "wait", cluster.keys.secret_file, "--timeout", "30s")
+
+
+def test_each_member_is_served_once(hidden, gateway):
+    check_each_member_is_served_once(hidden, gateway)
+
+
+def test_log_is_shown_from_one_node(hidden, gateway):
+    trilith(hidden, gateway, "log", "show")
     assert (
-        f"Trilith-Intended-Node: {balancer.requests[-1][0].address}".encode()
-        in balancer.connections[first].sent
+        f"Trilith-Intended-Node: {gateway.requests[-1][0].address}".encode()
+        in gateway.connections[0].sent
     )
 
 
-def missing_member_is_reported(cluster, balancer):
-    missing = cluster.nodes[2]
-    balancer.nodes = cluster.nodes[:2]
-    before = jobs(cluster)
+def test_missing_member_is_reported(hidden, gateway):
+    missing = hidden.nodes[2]
+    gateway.nodes = hidden.nodes[:2]
+    before = jobs(hidden)
     assert f"{missing.address}: not checked" in trilith(
-        cluster, balancer, "-o", "table", "scrub", code=1
+        hidden, gateway, "-o", "table", "scrub", code=1
     )
-    assert f"{missing.address}: failed" in trilith(
-        cluster, balancer, "-o", "table", "defrag", code=1
-    )
+    assert f"{missing.address}: failed" in trilith(hidden, gateway, "-o", "table", "defrag", code=1)
     assert f"{missing.address} does not respond" in trilith(
-        cluster, balancer, "-o", "table", "log", "verify", "--cluster", code=5
+        hidden, gateway, "-o", "table", "log", "verify", "--cluster", code=5
     )
-    assert jobs(cluster) == [(s + 1, r + 1) for s, r in before[:2]] + before[2:]
-    balancer.nodes = cluster.nodes
+    assert jobs(hidden) == [(s + 1, r + 1) for s, r in before[:2]] + before[2:]
 
 
-def member_that_leaves_the_balancer_is_reported(cluster):
-    """Checks that `trilith scrub` reports a member that the load balancer drops after the command has discovered it."""
+def test_member_that_leaves_the_balancer_is_reported(hidden):
+    """Checks that `trilith scrub` reports a member that the load balancer drops after the command
+    has discovered it."""
 
     class Dropping(Balancer):
         def _begin_request(self, connection, head):
             if head.startswith(b"POST"):
-                self.nodes = cluster.nodes[:2]
+                self.nodes = hidden.nodes[:2]
             return super()._begin_request(connection, head)
 
-    before = jobs(cluster)
-    with Dropping(cluster.nodes, per_request=True) as balancer:
-        output = trilith(cluster, balancer, "-o", "table", "scrub", "--timeout", "1s", code=1)
+    before = jobs(hidden)
+    with Dropping(hidden.nodes, per_request=True) as balancer:
+        output = trilith(hidden, balancer, "-o", "table", "scrub", "--timeout", "1s", code=1)
     assert (
-        f"{cluster.nodes[2].address}: not checked" in output and output.count("no damage") == 2
+        f"{hidden.nodes[2].address}: not checked" in output and output.count("no damage") == 2
     ), output
-    assert jobs(cluster) == [(s + 1, r) for s, r in before[:2]] + before[2:]
+    assert jobs(hidden) == [(s + 1, r) for s, r in before[:2]] + before[2:]
 
 
 def exported(cluster, balancer, *options):
     return sorted(trilith(cluster, balancer, "export", "-", *options).splitlines())
 
 
-def data_is_copied(source, target):
-    """Tests import, backup, restore and export through load balancers that send each request to another node."""
+def is_awaiting_restore(node):
+    try:
+        return b"restor" in node.request("GET", "/readyz").body
+    except OSError:
+        return False
+
+
+@pytest.fixture
+def source():
+    with HiddenCluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def target():
+    """A sharded cluster that waits for a restore."""
+    with HiddenCluster(4, [*SHARDS, "--await-restore"], start=False) as cluster:
+        for node in cluster.nodes:
+            node.start()
+        wait_for(lambda: all(map(is_awaiting_restore, cluster.nodes)), 60, "the new cluster")
+        yield cluster
+
+
+def test_data_is_copied(source, target):
+    """Tests import, backup, restore and export through load balancers that send each request to
+    another node."""
     rows = [json.dumps({"key": f"k{i}", "value": str(i) * 4000}) for i in range(200)]
     path = os.path.join(source.dir, "backup")
     with Balancer(source.nodes, per_request=True) as old, Balancer(
@@ -166,53 +239,3 @@ def data_is_copied(source, target):
         source.nodes[0].kill()
         source.nodes[1].kill()
         assert exported(source, old, "--consistency", "local", "--timeout", "1s") == expected
-
-
-def is_awaiting_restore(node):
-    try:
-        return b"restor" in node.request("GET", "/readyz").body
-    except OSError:
-        return False
-
-
-def main():
-    with Cluster(3, ["--enable-fault-injection"]) as cluster, Balancer(
-        cluster.nodes, per_request=True
-    ) as balancer:
-        nodes_refuse_requests_for_others(cluster)
-        own_addresses_are_preferred(cluster, balancer)
-        balancer.put, balancer.get = cluster.nodes[0].put, cluster.nodes[0].get
-        for test in (
-            command_line.test_get,
-            command_line.test_scan_prefix,
-            command_line.test_delete_all,
-        ):
-            test(balancer)
-        command_line.test_formats(balancer, cluster.leader().address)
-    with HiddenCluster(3, secured=True) as cluster, Balancer(cluster.nodes) as balancer:
-        each_member_is_served_once(cluster, balancer)
-        trilith(cluster, balancer, "backup", os.path.join(cluster.dir, "backup"))
-        trilith(cluster, balancer, "secret", "wait", cluster.keys.secret_file, "--timeout", "30s")
-    with HiddenCluster(3) as cluster:
-        with Balancer(cluster.nodes, per_request=True) as balancer:
-            for test in (
-                each_member_is_served_once,
-                log_is_shown_from_one_node,
-                missing_member_is_reported,
-            ):
-                test(cluster, balancer)
-        member_that_leaves_the_balancer_is_reported(cluster)
-        with HiddenCluster(4, [*SHARDS, "--await-restore"], start=False) as target:
-            for node in target.nodes:
-                node.start()
-            wait_for(
-                lambda: all(is_awaiting_restore(node) for node in target.nodes),
-                60,
-                "the new cluster",
-            )
-            data_is_copied(cluster, target)
-    print("balancer_cli: ok")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,14 +1,14 @@
 """Runs bench/compare.py briefly, and checks its loads with a fixed rate.
 
-benchmark.py [--round-trip MS]
-
-With a round trip between the nodes, the test also measures the latency of gets in round trips (limits.py).
+With a round trip between the nodes, the test also measures the latency of gets in round trips
+(limits.py).
 """
 
-import argparse
 import re
 import subprocess
 import sys
+
+import pytest
 
 from lib.cluster import ROOT
 from lib.limits import at_most
@@ -16,33 +16,20 @@ from lib.limits import at_most
 RATE = 200
 LOADS = ("follower-get1", f"get64@{RATE}", f"follower-get64@{RATE}")
 OVERLOAD = "get1@1000000"
+DISTANT = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("namespaces", "tun"),
+]
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--round-trip", type=int, default=0)
-    round_trip = parser.parse_args().round_trip
-    output = subprocess.check_output(
-        [
-            sys.executable,
-            f"{ROOT}/bench/compare.py",
-            "--round-trip",
-            str(round_trip),
-            "--rounds",
-            "1",
-            "--seconds",
-            "2",
-            "--keys",
-            "64",
-            "--loads",
-            ",".join([*LOADS, OVERLOAD]),
-            "trilith",
-        ],
-        text=True,
-        timeout=600,
-    )
+@pytest.mark.parametrize("round_trip", [0, pytest.param(40, marks=DISTANT)], ids="{}ms".format)
+def test_loads_keep_their_rate_and_count_waiting_time(round_trip):
+    command = [sys.executable, f"{ROOT}/bench/compare.py", "--round-trip", str(round_trip)]
+    command += ["--rounds", "1", "--seconds", "2", "--keys", "64"]
+    command += ["--loads", ",".join([*LOADS, OVERLOAD]), "trilith"]
+    output = subprocess.check_output(command, text=True, timeout=600)
+
     *rows, (_, overload_ms) = [
         (int(rate), int(us) / 1000)
         for rate, us in re.findall(r"^\| trilith \| (\d+) \| 1.00 \| (\d+)", output, re.MULTILINE)
@@ -56,7 +43,3 @@ def main():
         if round_trip:
             assert ms >= round_trip, "the gets have not waited for another node"
             at_most(f"{load} at a distance", ms / round_trip, 1.2, " round trips")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,12 +1,18 @@
-"""Checks that export and import preserve every key, value and content type, with and without shards.
+"""Checks that export and import preserve every key, value and content type, with and without
+shards.
 
-- A cluster without shards is exported into one with shards, and that one into a third without: the first and the last
-  file are the same. The data includes values written by every API and by the shell, and values of the maximum size.
-- An import is killed and repeated; a repeat writes nothing that is equal. Each refused line is reported.
-- The output of etcdctl and of Consul is imported. The real etcdctl is used if it is installed.
-- Both commands continue after an outage. Nodes with prepared responses show that, and the choice of a replica.
-- An export during writes contains each key that exists throughout exactly once, with a value from that period.
-- Without their quorum, a cluster and a shard are exported from the replicas that are left, also during a move.
+- A cluster without shards is exported into one with shards, and that one into a third without: the
+  first and the last file are the same. The data includes values written by every API and by the
+  shell, and values of the maximum size.
+- An import is killed and repeated; a repeat writes nothing that is equal. Each refused line is
+  reported.
+- The output of etcdctl and of Consul is imported.
+- Both commands continue after an outage. Nodes with prepared responses show that, and the choice of
+  a replica.
+- An export during writes contains each key that exists throughout exactly once, with a value from
+  that period.
+- Without their quorum, a cluster and a shard are exported from the replicas that are left, also
+  during a move.
 """
 
 import base64
@@ -14,20 +20,20 @@ import glob
 import json
 import os
 import re
-import shutil
-import signal
 import subprocess
 import threading
 import time
 from urllib.parse import parse_qs, quote, urlsplit
 
+import pytest
+
 from lib import shards
 from lib.cluster import Cluster, Fake, free_ports, program, run_on_terminal, run_trilith, wait_for
 
 ROWS = 6000
-ROWS_BEFORE_KILL = (
-    4500  # enough rows that the import commits a transaction in each tablet before it is killed
-)
+KEYS = ROWS + 20  # the number of keys that fill() writes
+# With so many rows, an import commits a transaction in each tablet before it is killed.
+ROWS_BEFORE_KILL = 4500
 MOVING = 30  # the number of keys that are written while an export runs
 VALUE_BYTES_MAX = 1536 * 1024  # the largest value that /kvs accepts, regardless of --max-value-size
 KVS_LONGEST = "\0&+%é".encode() * (VALUE_BYTES_MAX // 6)
@@ -50,7 +56,8 @@ def export(cluster, name, *options, nodes=None, code=0):
 
 
 def expect_lines(found, wanted):
-    """Checks that two exports have the same lines. The order is ignored, because it depends on the tablets."""
+    """Checks that two exports have the same lines. The order is ignored, because it depends on the
+    tablets."""
     missing, wrong = set(wanted) - set(found), set(found) - set(wanted)
     assert not missing and not wrong and len(found) == len(wanted), (
         [line[:200] for line in list(missing)[:5]],
@@ -99,7 +106,7 @@ def values():
 
 
 def fill(node):
-    """Writes the test data through /v1, the older APIs and the shell, and returns the number of keys."""
+    """Writes the test data through /v1, the older APIs and the shell."""
     lines = []
     for key, (content_type, value) in values().items():
         if key.startswith(b"row/"):
@@ -120,37 +127,26 @@ def fill(node):
         assert (
             node.request("POST", "/v1/txn", json.dumps({"then": lines[i : i + 128]})).status == 200
         )
-    assert (
-        node.request(
-            "POST",
-            "/keys/animals",
-            '{"type":"PUT","value":["cat"]}',
-            {"Content-Type": "application/json"},
-        ).status
-        == 204
-    )
+
+    body, headers = '{"type":"PUT","value":["cat"]}', {"Content-Type": "application/json"}
+    assert node.request("POST", "/keys/animals", body, headers).status == 204
     assert node.request("PUT", "/key-value-store/quarry", '{"value":{"a":[1]}}').status == 201
-    assert (
-        node.request(
-            "PUT",
-            "/kvs",
-            b"key=longest&value=" + quote(KVS_LONGEST).encode(),
-            {"Content-Type": "application/x-www-form-urlencoded"},
-        ).status
-        == 201
-    )
+    body = b"key=longest&value=" + quote(KVS_LONGEST).encode()
+    headers = {"Content-Type": "application/x-www-form-urlencoded"}
+    assert node.request("PUT", "/kvs", body, headers).status == 201
     assert node.request("PUT", "/kvs?key=" + "k" * 250 + "&value=").status == 201
     assert node.request("PUT", "/key-value-store/deep", '{"value":%s}' % DEEPEST).status == 201
     assert node.request("PUT", "/key-value-store/odd", '{"value":["\\u0000",1e999]}').status == 201
     assert node.request("POST", "/v1/kv/number?op=incr&by=-7").status == 200
     trilith([node], "shell", text=b"put {'a': 1} (1, 2)\n")
-    return len(values()) + 8
 
 
 def check_values(node):
     for key, (content_type, value) in values().items():
         if key == b"large/bytes" or (key.startswith(b"row/") and not key.endswith(b"00")):
-            continue  # Skip the large random value and most small rows, which the comparison of exported files covers.
+            # Skip the large random value and most small rows, which the comparison of exported
+            # files covers.
+            continue
         response = node.get(quote(key, safe=""))
         assert (response.status, response.body) == (200, value), (key, response)
         assert response.headers["Content-Type"] == (content_type or "application/octet-stream"), (
@@ -164,49 +160,77 @@ def check_values(node):
     assert node.request("POST", "/v1/kv/number?op=incr&by=-7").json()["value"] == -7
 
 
-def there_and_back(first, sharded):
-    keys_count = fill(first.nodes[0])
-    path, lines = export(first, "first")
-    assert json.loads(lines[-1]) == {"keys": keys_count} and len(lines) == keys_count + 1, lines[-1]
+@pytest.fixture(scope="module")
+def cluster():
+    """A node with the test data, and with the path and the lines of its export in `original`. Tests
+    may add keys."""
+    with Cluster(1) as cluster:
+        fill(cluster.nodes[0])
+        cluster.original = export(cluster, "first")
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def sharded(cluster):
+    """A sharded cluster with exactly the test data. Its first import was killed after some keys,
+    and `imported` has the counts of the second."""
+    path, lines = cluster.original
+    with Cluster(4, ["--shards", "2"]) as sharded:
+
+        def has_keys():
+            return sharded.nodes[1].request("GET", "/v1/kv?count_only=1").json()["count"] >= 128
+
+        command = [program("trilith"), "-e", sharded.nodes[0].address, "import", "-"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+            process.stdin.write(b"".join(lines[:ROWS_BEFORE_KILL]))
+            process.stdin.flush()
+            wait_for(has_keys, 30, "the first keys")
+            process.kill()
+        sharded.imported = import_counts(sharded, path)
+        yield sharded
+
+
+def test_export_writes_one_private_file_with_all_keys(cluster):
+    path, lines = cluster.original
+    assert json.loads(lines[-1]) == {"keys": KEYS} and len(lines) == KEYS + 1
     assert glob.glob(path + "*") == [path] and os.stat(path).st_mode & 0o777 == 0o600
-    # Kill an import after it has written some keys, and then import the whole file again.
-    half = b"".join(lines[:ROWS_BEFORE_KILL])
-    command = [program("trilith"), "-e", sharded.nodes[0].address, "import", "-"]
-    killed = subprocess.Popen(command, stdin=subprocess.PIPE)
-    killed.stdin.write(half)
-    killed.stdin.flush()
-    node = sharded.nodes[1]
-    wait_for(
-        lambda: node.request("GET", "/v1/kv?count_only=1").json()["count"] >= 128,
-        30,
-        "the first keys",
-    )
-    killed.send_signal(signal.SIGKILL)
-    killed.wait()
-    killed.stdin.close()
-    done = import_counts(sharded, path)
-    assert done == counts(keys_count, created=done["created"], equal=done["equal"]), done
-    assert done["created"] > 0 and done["equal"] >= 128, done
+    print(f"export: {KEYS} keys, {os.path.getsize(path) >> 20} MiB")
+
+
+def test_second_import_completes_a_killed_one(sharded):
+    done = sharded.imported
+    assert done == counts(KEYS, created=done["created"], equal=done["equal"])
+    assert done["created"] > 0 and done["equal"] >= 128
     for node in sharded.nodes:
         check_values(node)
-    revision = node.get("row/00000").revision
-    assert import_counts(sharded, path) == counts(keys_count, equal=keys_count)
-    assert node.get("row/00000").revision == revision, "a repeat writes nothing"
-    back, other_lines = export(sharded, "back")
-    expect_lines(other_lines, lines)
-    print(
-        f"export: {keys_count} keys, {os.path.getsize(path) >> 20} MiB, into a cluster with shards",
-        flush=True,
-    )
-    return lines, back
 
 
-def existing_keys(cluster):
+def test_repeated_import_writes_nothing(cluster, sharded):
+    path, _ = cluster.original
+    revision = sharded.nodes[-1].get("row/00000").revision
+    assert import_counts(sharded, path) == counts(KEYS, equal=KEYS)
+    assert sharded.nodes[-1].get("row/00000").revision == revision
+
+
+def test_round_trip_through_shards_gives_the_same_file(cluster, sharded, new_cluster):
+    _, lines = cluster.original
+    path, sharded_lines = export(sharded, "back")
+    expect_lines(sharded_lines, lines)
+
+    last = new_cluster(1)
+    assert import_counts(last, path) == counts(KEYS, created=KEYS)
+    _, last_lines = export(last, "last")
+    expect_lines(last_lines, lines)
+    assert last_lines == lines
+
+
+def test_import_replaces_values_unless_told_otherwise(cluster):
     """Checks that an import replaces existing values, unless --if-absent is given."""
     node, path = cluster.nodes[0], os.path.join(cluster.dir, "three")
     with open(path, "w") as file:
         file.write(
-            '{"key":"e/1","value":"new"}\n{"key":"e/2","value":"new"}\n{"key":"e/3","value":"new"}\n{"keys":3}'
+            '{"key":"e/1","value":"new"}\n{"key":"e/2","value":"new"}\n'
+            '{"key":"e/3","value":"new"}\n{"keys":3}'
         )
     assert node.put("e/1", "old").status == 201 and node.put("e/2", "new").status == 201
     assert import_counts(cluster, path, "--if-absent") == counts(3, created=1, equal=1, kept=1)
@@ -215,7 +239,7 @@ def existing_keys(cluster):
     assert node.get("e/1").body == b"new"
 
 
-def refused_lines(cluster):
+def test_import_reports_each_invalid_line(cluster):
     """Checks that an import reports each invalid line, and still imports the valid lines."""
     cases = (
         ("}", "it is not a JSON object"),
@@ -250,7 +274,7 @@ def refused_lines(cluster):
     assert cluster.nodes[0].request("GET", "/v1/kv?prefix=good/").json()["count"] == good_count
 
 
-def damaged_files(cluster):
+def test_import_of_an_incomplete_file_fails(cluster):
     """Checks that importing an incomplete file fails, but imports the complete lines."""
     row, end = '{"key":"damaged/%d","value":"v"}\n', '{"keys":2}\n'
     cases = (
@@ -264,6 +288,9 @@ def damaged_files(cluster):
         done = trilith(cluster.nodes, "import", "-", code=1, text=text.encode())
         assert message in done.stderr.decode(), (message, done.stderr)
         assert node.request("DELETE", "/v1/kv/damaged/1").status == 200, message
+
+
+def test_file_errors_are_reported(cluster):
     assert b"Is a directory" in trilith(cluster.nodes, "import", cluster.dir, code=1).stderr
     assert b"it is a directory" in trilith(cluster.nodes, "export", cluster.dir, code=1).stderr
     done = trilith(cluster.nodes, "import", os.path.join(cluster.dir, "nothing"), code=1)
@@ -273,8 +300,8 @@ def damaged_files(cluster):
 
 
 class Writer(threading.Thread):
-    """A thread that sets a group of keys to 1, 2, 3 and so on during an export, and keeps creating and deleting one
-    more key."""
+    """A thread that sets a group of keys to 1, 2, 3 and so on during an export, and keeps creating
+    and deleting one more key."""
 
     def __init__(self, node):
         super().__init__(daemon=True)
@@ -292,14 +319,24 @@ class Writer(threading.Thread):
             self.error = error
 
 
-def under_writes(cluster, lines):
-    writer = Writer(cluster.nodes[0])
+@pytest.fixture
+def writer(sharded):
+    writer = Writer(sharded.nodes[0])
     writer.start()
+    yield writer
+    writer.is_over = True
+    writer.join()
+    for i in range(MOVING):
+        assert sharded.nodes[0].request("DELETE", f"/v1/kv/moving/{i}").status == 200
+
+
+def test_export_during_writes_has_each_key_once(cluster, sharded, writer):
+    _, lines = cluster.original
     for i in range(3):
         wait_for(lambda: writer.round > i + 1 or writer.error, 60, "a round of writes")
         # The writer's last complete round, which is a lower bound for every exported value.
         first = writer.round - 1
-        _, seen = export(cluster, f"moving{i}", nodes=cluster.nodes[1:])
+        _, seen = export(sharded, f"moving{i}", nodes=sharded.nodes[1:])
         last = writer.round
         assert writer.error is None, writer.error
         rows = [json.loads(line) for line in seen[:-1]]
@@ -317,18 +354,17 @@ def under_writes(cluster, lines):
             {(row["key"], row.get("key_encoding")) for row in rows}
         ), "a key is there twice"
         assert json.loads(seen[-1]) == {"keys": len(rows)}
-    writer.is_over = True
-    writer.join()
 
 
-def check_progress(cluster, path):
-    for words in (("export", os.path.join(cluster.dir, "shown")), ("import", path)):
-        done, shown = run_on_terminal([program("trilith"), "-e", cluster.nodes[0].address, *words])
+def test_progress_is_shown_only_on_a_terminal(cluster, sharded):
+    path, _ = cluster.original
+    for words in (("export", os.path.join(sharded.dir, "shown")), ("import", path)):
+        done, shown = run_on_terminal([program("trilith"), "-e", sharded.nodes[0].address, *words])
         assert done.returncode == 0 and (done.stdout == b"") == (words[0] == "export"), done
         assert re.match(rf"\r{words[0]} +\[#* *\] +\d+ %", shown), shown
         assert re.search(r"\r\033\[K(Exported \d+ keys.\r\n)?$", shown), shown
         assert (
-            b"\r" not in trilith(cluster.nodes, *words).stderr
+            b"\r" not in trilith(sharded.nodes, *words).stderr
         ), "there is no bar without a terminal"
 
 
@@ -344,41 +380,47 @@ def wait_lost(node, tablets_count):
     )
 
 
-def lost_majority():
+def test_export_reads_the_only_surviving_node(new_cluster):
     """Checks that the committed data can be exported from the only surviving node of three."""
-    with Cluster(3) as cluster:
-        a, b, c = cluster.nodes
-        for i in range(50):
-            assert a.put(f"key{i}", str(i)).status == 201
-        cluster.wait_equal()
-        a.kill()
-        b.kill()
-        wait_lost(c, 1)
-        trilith([c], "--timeout", "2", "export", os.path.join(cluster.dir, "none"), code=5)
-        assert not glob.glob(os.path.join(cluster.dir, "none*")), "it is not complete"
-        path, lines = export(cluster, "rescued", "--consistency", "local", nodes=[c])
-        assert len(lines) == 51
-        with Cluster(1) as other:
-            assert import_counts(other, path) == counts(50, created=50)
-            assert other.nodes[0].get("key49").body == b"49"
+    cluster = new_cluster(3)
+    a, b, c = cluster.nodes
+    for i in range(50):
+        assert a.put(f"key{i}", str(i)).status == 201
+    cluster.wait_equal()
+    a.kill()
+    b.kill()
+    wait_lost(c, 1)
+    trilith([c], "--timeout", "2", "export", os.path.join(cluster.dir, "none"), code=5)
+    assert not glob.glob(os.path.join(cluster.dir, "none*")), "it is not complete"
+    path, lines = export(cluster, "rescued", "--consistency", "local", nodes=[c])
+    assert len(lines) == 51
+    with Cluster(1) as other:
+        assert import_counts(other, path) == counts(50, created=50)
+        assert other.nodes[0].get("key49").body == b"49"
 
 
-def lost_shard(cluster, lines):
-    """Tests an export after both members of a shard are lost, which leaves one replica of its tablets on other nodes,
-    and again after some of those replicas are lost."""
-    # Wait until all replicas are equal, so that no committed write exists only on the nodes about to be killed.
-    shards.wait_equal(cluster)
-    shard = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"][1]
-    lost = [n for n in cluster.nodes if n.address in shard["members"]]
-    left = [n for n in cluster.nodes if n not in lost]
+def test_export_after_a_lost_shard_names_missing_tablets(cluster, new_cluster):
+    """Tests an export after both members of a shard are lost, which leaves one replica of its
+    tablets on other nodes, and again after some of those replicas are lost."""
+    path, lines = cluster.original
+    sharded = new_cluster(4, ["--shards", "2"])
+    sharded.wait_preferred_leaders()
+    assert import_counts(sharded, path) == counts(KEYS, created=KEYS)
+
+    # Wait until all replicas are equal, so that no committed write exists only on the nodes about
+    # to be killed.
+    shards.wait_equal(sharded)
+    shard = sharded.nodes[0].request("GET", "/v1/cluster").json()["shards"][1]
+    lost = [n for n in sharded.nodes if n.address in shard["members"]]
+    left = [n for n in sharded.nodes if n not in lost]
     for node in lost:
         node.kill()
     wait_lost(left[0], 12)
-    complete, seen = export(cluster, "guests", "--consistency", "local", nodes=left)
+    complete, seen = export(sharded, "guests", "--consistency", "local", nodes=left)
     expect_lines(seen, lines)
     left[0].kill()
     wait_lost(left[1], 24)
-    path, seen = export(cluster, "part", "--consistency", "local", nodes=left[1:], code=1)
+    path, seen = export(sharded, "part", "--consistency", "local", nodes=left[1:], code=1)
     end = json.loads(seen[-1])
     assert end["keys"] == len(seen) - 1 < len(lines) - 1 and end["missing_tablets"], end
     assert set(seen[:-1]) < set(lines)
@@ -393,61 +435,61 @@ def lost_shard(cluster, lines):
         re.search(r"does not replace .*; it is in (.*)", done.stderr.decode())[1], "rb"
     ) as file:
         assert file.readlines() == seen
-    return path, end
+
+    done = trilith(new_cluster(1).nodes, "import", path)
+    assert f"missing from the export: {len(end['missing_tablets'])}" in done.stderr.decode()
 
 
-def lost_during_move():
-    """Tests an export after three of four nodes are lost during a reshard. Slow disks keep the reshard from finishing
-    first."""
-    with Cluster(4, options=["--shards", "1", "--enable-fault-injection"]) as cluster:
-        left = cluster.nodes[0]
-        rows = "".join(f'{{"key":"{key}","value":"v"}}\n' for key in shards.PROBES)
-        trilith([left], "import", "-", text=f'{rows}{{"keys":{len(shards.PROBES)}}}'.encode())
-        shards.wait_equal(cluster, 4)
-        keys = {
-            group: {
-                item["key"] for item in left.request("GET", f"/v1/kv?group={group}").json()["items"]
-            }
-            for group in range(1, shards.TABLETS + 1)
+def test_export_reads_what_is_left_of_a_reshard(new_cluster):
+    """Tests an export after three of four nodes are lost during a reshard. Slow disks keep the
+    reshard from finishing first."""
+    cluster = new_cluster(4, ["--shards", "1", "--enable-fault-injection"])
+    left = cluster.nodes[0]
+    rows = "".join(f'{{"key":"{key}","value":"v"}}\n' for key in shards.PROBES)
+    trilith([left], "import", "-", text=f'{rows}{{"keys":{len(shards.PROBES)}}}'.encode())
+    shards.wait_equal(cluster, 4)
+    keys = {
+        group: {
+            item["key"] for item in left.request("GET", f"/v1/kv?group={group}").json()["items"]
         }
-        for node in cluster.nodes:
-            trilith([node], "fault", "slowDisk", "200")
-        reshard = subprocess.Popen(
-            [program("trilith"), "-e", left.address, "reshard", "2"],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
+        for group in range(1, shards.TABLETS + 1)
+    }
+    for node in cluster.nodes:
+        trilith([node], "fault", "slowDisk", "200")
+    reshard = subprocess.Popen(
+        [program("trilith"), "-e", left.address, "reshard", "2"],
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    )
+    try:
+        wait_for(
+            lambda: len(left.request("GET", "/v1/cluster").json()["shards"]) == 2,
+            30,
+            "the move to begin",
         )
-        try:
-            wait_for(
-                lambda: len(left.request("GET", "/v1/cluster").json()["shards"]) == 2,
-                30,
-                "the move to begin",
-            )
-            for node in cluster.nodes[1:]:
-                node.kill()
-        finally:
-            reshard.kill()
-            reshard.wait()
-        wait_lost(left, shards.TABLETS)
-        kept = {group["group"] for group in left.request("GET", "/v1/cluster").json()["groups"]} - {
-            0
-        }
-        _, lines = export(
-            cluster,
-            "moving",
-            "--consistency",
-            "local",
-            nodes=[left],
-            code=int(len(kept) < shards.TABLETS),
-        )
-        assert {json.loads(line)["key"] for line in lines[:-1]} == set().union(
-            *(keys[group] for group in kept)
-        ), kept
+        for node in cluster.nodes[1:]:
+            node.kill()
+    finally:
+        reshard.kill()
+        reshard.wait()
+    wait_lost(left, shards.TABLETS)
+    kept = {group["group"] for group in left.request("GET", "/v1/cluster").json()["groups"]} - {0}
+    _, lines = export(
+        cluster,
+        "moving",
+        "--consistency",
+        "local",
+        nodes=[left],
+        code=int(len(kept) < shards.TABLETS),
+    )
+    assert {json.loads(line)["key"] for line in lines[:-1]} == set().union(
+        *(keys[group] for group in kept)
+    ), kept
 
 
 def outage(fallback):
-    """Returns a fake node that fails its second and third requests for keys with no_quorum, slowly enough that
-    libtrilith does not retry."""
+    """Returns a fake node that fails its second and third requests for keys with no_quorum, slowly
+    enough that libtrilith does not retry."""
 
     def respond(node, method, path, body):
         if path.startswith(("/v1/kv", "/v1/txn")):
@@ -476,7 +518,7 @@ def exported_keys(done):
     return "".join(json.loads(line).get("key", "") for line in done.stdout.splitlines())
 
 
-def resumption():
+def test_export_and_import_continue_after_an_outage():
     cluster = {"mode": "unsharded", "shards": [{"tablets": [1]}]}
     node = outage(
         lambda _, method, path, body: page_of(path) if path.startswith("/v1/kv") else cluster
@@ -490,13 +532,13 @@ def resumption():
     written = [
         json.loads(body)["then"][0]["value"] for _, path, body in node.asked if path == "/v1/txn"
     ]
-    assert written == ["1", "2", "2", "2"], (written, done)
+    assert written == ["1", "2", "2", "2"], done
     node.close()
 
 
-def choice_of_replica():
-    """Checks that an export skips an incomplete replica, and continues from another replica when its source fails after
-    one page."""
+def test_export_chooses_a_complete_replica():
+    """Checks that an export skips an incomplete replica, and continues from another replica when
+    its source fails after one page."""
 
     def replica(applied, is_filled, pages_count):
         def respond(node, method, path, body):
@@ -528,20 +570,9 @@ def choice_of_replica():
 def run_etcdctl(cluster, rows):
     """Returns what etcdctl prints for a new etcd with these rows."""
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-    server = subprocess.Popen(
-        [
-            "etcd",
-            "--data-dir",
-            os.path.join(cluster.dir, "etcd"),
-            "--listen-client-urls",
-            client,
-            "--advertise-client-urls",
-            client,
-            "--listen-peer-urls",
-            peer,
-        ],
-        stderr=subprocess.DEVNULL,
-    )
+    command = ["etcd", "--data-dir", os.path.join(cluster.dir, "etcd"), "--listen-peer-urls", peer]
+    command += ["--listen-client-urls", client, "--advertise-client-urls", client]
+    server = subprocess.Popen(command, stderr=subprocess.DEVNULL)
 
     def etcdctl(*words, **options):
         return subprocess.run(
@@ -558,29 +589,38 @@ def run_etcdctl(cluster, rows):
         server.wait()
 
 
-def other_stores(cluster):
-    """Tests importing the output of etcdctl and Consul. Without an installed etcd, the unit test of import_input.c
-    still covers etcdctl's format."""
+def encode(data):
+    return base64.b64encode(data).decode()
 
-    def encode(data):
-        return base64.b64encode(data).decode()
+
+def imitate_etcdctl(_, rows):
+    kvs = [
+        {"key": encode(key), **({"value": encode(value)} if value else {})}
+        for key, value in rows.items()
+    ]
+    return json.dumps(
+        {"header": {"cluster_id": 2**64 - 1}, "kvs": kvs, "count": len(kvs)}
+    ).encode()
+
+
+def expect_rows(cluster, rows):
+    for key, value in rows.items():
+        response = cluster.nodes[0].get(quote(key))
+        assert (response.status, response.body) == (200, value), key
+
+
+@pytest.mark.parametrize(
+    "dump", [imitate_etcdctl, pytest.param(run_etcdctl, marks=pytest.mark.needs("etcd", "etcdctl"))]
+)
+def test_output_of_etcdctl_is_imported(new_cluster, dump):
+    cluster = new_cluster(1)
 
     rows = {
         b"etcd/\xff": bytes(range(256)),
         b"etcd/empty": b"",
         b"etcd/large": os.urandom(1024 * 1024),
     }
-    if shutil.which("etcd") and shutil.which("etcdctl"):
-        text = run_etcdctl(cluster, rows)
-    else:
-        kvs = [
-            {"key": encode(key), **({"value": encode(value)} if value else {})}
-            for key, value in rows.items()
-        ]
-        text = json.dumps(
-            {"header": {"cluster_id": 2**64 - 1}, "kvs": kvs, "count": len(kvs)}
-        ).encode()
-    done = trilith(cluster.nodes, "import", "-", text=text)
+    done = trilith(cluster.nodes, "import", "-", text=dump(cluster, rows))
     assert b"3 created" in done.stdout and b"backup --etcd" in done.stderr, done
     keys_only = json.dumps(
         {"header": {}, "kvs": [{"key": encode(key)} for key in rows], "count": 3}
@@ -589,6 +629,10 @@ def other_stores(cluster):
         trilith(cluster.nodes, "import", "-", text=keys_only, code=1).stderr.count(b"--keys-only")
         == 2
     )
+    expect_rows(cluster, rows)
+
+
+def test_output_of_consul_is_imported(cluster):
     consul = {b"consul/": b"", b"k" * 4097: b"v", "consul/é".encode(): bytes(range(256))}
     entries = [
         {"key": key.decode(), "flags": len(value), "value": encode(value)}
@@ -601,78 +645,37 @@ def other_stores(cluster):
         b"entry 2: the key is longer" in done.stderr and b"flags are not imported: 1" in done.stderr
     ), done
     del consul[b"k" * 4097]
-    for key, value in {**rows, **consul}.items():
-        response = cluster.nodes[0].get(quote(key))
-        assert (response.status, response.body) == (200, value), key
+    expect_rows(cluster, consul)
 
 
-def small_limit():
-    """Checks that a text value above --max-value-size is imported through /kvs, even if it is small enough for a
-    transaction."""
-    with Cluster(1, options=["--max-value-size", "1024"]) as cluster:
-        for value, outcome in (
-            ("a" * 2000, b"1 created"),
-            ("b" * 2000, b"1 replaced"),
-            ("b" * 2000, b"1 unchanged"),
-        ):
-            row = json.dumps(
-                {"key": "k", "value": value, "content_type": "text/plain; charset=utf-8"}
-            )
-            assert (
-                outcome
-                in trilith(
-                    cluster.nodes, "import", "-", text=f'{row}\n{{"keys":1}}'.encode()
-                ).stdout
-            )
-            assert cluster.nodes[0].get("k").body == value.encode()
+def test_text_above_the_value_limit_is_imported(new_cluster):
+    """Checks that a text value above --max-value-size is imported through /kvs, even if it is small
+    enough for a transaction."""
+    cluster = new_cluster(1, ["--max-value-size", "1024"])
+    for value, outcome in (
+        ("a" * 2000, b"1 created"),
+        ("b" * 2000, b"1 replaced"),
+        ("b" * 2000, b"1 unchanged"),
+    ):
+        row = json.dumps({"key": "k", "value": value, "content_type": "text/plain; charset=utf-8"})
+        assert (
+            outcome
+            in trilith(cluster.nodes, "import", "-", text=f'{row}\n{{"keys":1}}'.encode()).stdout
+        )
+        assert cluster.nodes[0].get("k").body == value.encode()
 
 
-def long_lease():
-    """Checks the export and import of a key whose etcd lease is longer than the maximum TTL of a key."""
-    with Cluster(1) as cluster:
-        for path, body in (
-            ("lease/grant", {"TTL": 9000000000, "ID": 7}),
-            ("kv/put", {"key": "aw==", "lease": 7}),
-        ):
-            assert (
-                cluster.nodes[0].request("POST", f"/v3/{path}", json.dumps(body).encode()).status
-                == 200
-            )
-        done = trilith(cluster.nodes, "export", "-")
-        assert b"instead of their lease: 1" in done.stderr, done
-        assert b"1 replaced" in trilith(cluster.nodes, "import", "-", text=done.stdout).stdout
-
-
-def main():
-    with Cluster(1) as first, Cluster(4, options=["--shards", "2"]) as sharded:
-        lines, back = there_and_back(first, sharded)
-        with Cluster(1) as last:
-            keys_count = len(lines) - 1
-            assert import_counts(last, back) == counts(keys_count, created=keys_count)
-            _, last_lines = export(last, "last")
-            assert last_lines == lines, "they are not the same"
-            existing_keys(last)
-            refused_lines(last)
-            damaged_files(last)
-            other_stores(last)
-        check_progress(sharded, back)
-        under_writes(sharded, lines)
-        for i in range(MOVING):
-            assert sharded.nodes[0].request("DELETE", f"/v1/kv/moving/{i}").status == 200
-        part, end = lost_shard(sharded, lines)
-        with Cluster(1) as rescued:
-            done = trilith(rescued.nodes, "import", part)
-            assert (
-                f"missing from the export: {len(end['missing_tablets'])}" in done.stderr.decode()
-            ), done
-    lost_majority()
-    lost_during_move()
-    small_limit()
-    long_lease()
-    resumption()
-    choice_of_replica()
-    print("export: ok")
-
-
-if __name__ == "__main__":
-    main()
+def test_key_with_a_very_long_lease_is_copied(new_cluster):
+    """Checks the export and import of a key whose etcd lease is longer than the maximum TTL of a
+    key."""
+    cluster = new_cluster(1)
+    for path, body in (
+        ("lease/grant", {"TTL": 9000000000, "ID": 7}),
+        ("kv/put", {"key": "aw==", "lease": 7}),
+    ):
+        assert (
+            cluster.nodes[0].request("POST", f"/v3/{path}", json.dumps(body).encode()).status == 200
+        )
+    done = trilith(cluster.nodes, "export", "-")
+    assert b"instead of their lease: 1" in done.stderr, done
+    assert b"1 replaced" in trilith(cluster.nodes, "import", "-", text=done.stdout).stdout

@@ -1,4 +1,5 @@
-"""Tests how `trilith` without endpoints uses /etc/trilith/trilith.conf. The test has a private /etc and network."""
+"""Tests how `trilith` without endpoints uses /etc/trilith/trilith.conf. The test has a private /etc
+and network."""
 
 import json
 import os
@@ -6,9 +7,14 @@ import shutil
 import signal
 import subprocess
 
+import pytest
+
 from lib.cluster import BUILD, Cluster, Fake, trusting, wait_for
-from lib.namespaces import enter, run
+from lib.namespaces import run
+from lib.needs import succeeds
 from lib.secured import Certificate, replace
+
+pytestmark = [pytest.mark.private_network, pytest.mark.needs("openssl")]
 
 CONFIG, SECRET = "/etc/trilith/trilith.conf", "/etc/trilith/secret"
 INSTANCES = "/etc/trilith/nodes"
@@ -18,7 +24,8 @@ UNPRIVILEGED = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
 
 
 def trilith(*words, code=0, env=None, wrapper=(), input=""):
-    """Runs trilith, checks its exit code, and returns its standard output and standard error together."""
+    """Runs trilith, checks its exit code, and returns its standard output and standard error
+    together."""
     done = subprocess.run(
         [*wrapper, "./trilith", *words],
         cwd=BUILD,
@@ -47,7 +54,33 @@ def settings_of(cluster):
     )
 
 
-def test_default_endpoint():
+@pytest.fixture(scope="module")
+def cluster():
+    run("ip", "link", "set", "lo", "up")
+    with Cluster(3, secured=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def external_ca(cluster):
+    """A CA and two of its certificates. They are created before /etc is hidden from openssl."""
+    authority = Certificate(cluster.dir, "authority")
+    return authority, [Certificate(cluster.dir, name, authority) for name in "ab"]
+
+
+@pytest.fixture(autouse=True)
+def private_etc(cluster, monkeypatch):
+    """Gives each test an /etc that contains only the cluster's secret."""
+    for name in ("ENDPOINTS", "CA", "TOKEN_FILE", "SECRET_FILE"):
+        monkeypatch.delenv(f"TRILITH_{name}", raising=False)
+    run("mount", "-t", "tmpfs", "-o", "mode=755", "etc", "/etc")
+    os.mkdir("/etc/trilith")
+    shutil.copy(cluster.keys.secret_file, SECRET)
+    yield
+    run("umount", "/etc")
+
+
+def test_default_endpoint_is_used_without_an_address():
     """Checks that trilith uses 127.0.0.1:8081 if trilith.conf is missing or has no address."""
     assert "127.0.0.1:8081" in trilith("get", "k", code=5)
     configure(SECURED)
@@ -60,33 +93,42 @@ def test_default_endpoint():
     assert "127.0.0.1:8081" in trilith("get", "k", code=5, wrapper=UNPRIVILEGED)
 
 
-def test_mistakes():
-    for lines, reason in (
-        (["address = http://a:1", SECURED], "is not the HOST:PORT"),
-        (["address = a:1", "view = a:1,"], "view"),
-        (["address = a:1", "address = b:1"], "line 4"),
-        (["address = a:1", "log-level = info", f" {SECURED}"], "line 5"),
-        (["address = a:1", "listen = x"], "listen"),
-        (["address = a:1", "secret-file = secret"], "absolute"),
-        (["address = a:1", "secret-file = /etc/absent"], "No such file"),
-        (["view = " + "a:1," * 9999], "too long"),
-    ):
-        configure(*lines)
-        assert reason in trilith("status", code=2), lines
-    # Offline commands and commands with explicit endpoints do not read trilith.conf.
+MISTAKES = {
+    "is not the HOST:PORT": ["address = http://a:1", SECURED],
+    "view": ["address = a:1", "view = a:1,"],
+    "line 4": ["address = a:1", "address = b:1"],
+    "line 5": ["address = a:1", "log-level = info", f" {SECURED}"],
+    "listen": ["address = a:1", "listen = x"],
+    "absolute": ["address = a:1", "secret-file = secret"],
+    "No such file": ["address = a:1", "secret-file = /etc/absent"],
+    "too long": ["view = " + "a:1," * 9999],
+}
+
+
+@pytest.mark.parametrize("reason", MISTAKES)
+def test_invalid_file_is_refused(reason):
+    configure(*MISTAKES[reason])
+    assert reason in trilith("status", code=2)
+
+
+def test_file_is_not_read_offline_or_with_endpoints():
+    configure(*MISTAKES["too long"])
     trilith("init", "/etc/keys")
     trilith("inspect", "/etc/keys", code=3)
     trilith("-e", "127.0.0.1:1", "get", "k", code=5)
     assert "exclude each other" in trilith("-e", "a:1", "--config", CONFIG, "status", code=2)
+
+
+def test_file_that_others_can_change_must_be_named():
     configure("address = 127.0.0.1:1")
     os.chmod(CONFIG, 0o664)
     assert "another user can change" in trilith("status", code=2)
     trilith("--config", CONFIG, "status", code=5)
 
 
-def test_instances(cluster):
-    """Checks that trilith falls back to the configuration files in /etc/trilith/nodes if trilith.conf has no address,
-    but only if they all describe one cluster."""
+def test_files_of_instances_must_describe_one_cluster(cluster):
+    """Checks that trilith falls back to the configuration files in /etc/trilith/nodes if
+    trilith.conf has no address, but only if they all describe one cluster."""
 
     def instance(name, *lines, mode=0o644):
         replace(f"{INSTANCES}/{name}", *lines)
@@ -107,10 +149,9 @@ def test_instances(cluster):
     assert "0.conf: another user can change" in trilith("status", code=2)
     configure(*settings_of(cluster))
     trilith("status")
-    shutil.rmtree(INSTANCES)
 
 
-def test_verbs(cluster):
+def test_verbs_reach_the_nodes_that_the_file_names(cluster):
     a, b, c = cluster.nodes
     configure(*settings_of(cluster))
     assert "Secrets of every node" in trilith("status")
@@ -119,14 +160,9 @@ def test_verbs(cluster):
     assert "KEY_DOES_NOT_EXIST" in trilith(
         "demo", "--nodes", "1", input="get stone\n", code=3, env={"TMPDIR": cluster.dir}
     )
-    wait_for(
-        lambda: subprocess.run(
-            [f"{BUILD}/trilith", "members", "can-stop", a.address], capture_output=True
-        ).returncode
-        == 0,
-        20,
-        "a node that can stop",
-    )
+    can_stop = [f"{BUILD}/trilith", "members", "can-stop", a.address]
+    wait_for(lambda: succeeds(*can_stop), 20, "a node that can stop")
+
     a.kill(signal.SIGTERM)
     trilith("backup", os.path.join(cluster.dir, "backup"))
     trilith("members", "can-stop", b.address, code=4)
@@ -142,9 +178,10 @@ def test_verbs(cluster):
     cluster.wait_ready()
 
 
-def test_other_endpoints(cluster):
-    """Checks that the credentials from trilith.conf are never sent to an explicitly given endpoint, even if the file
-    names the same node."""
+def test_credentials_reach_no_other_endpoint(cluster):
+    """Checks that the credentials from trilith.conf are never sent to an explicitly given endpoint,
+    even if the file names the same node."""
+    assert cluster.nodes[0].put("stone", "granite").status in (200, 201)
     configure(*settings_of(cluster))
     node = cluster.nodes[0]
     assert "only over TLS" in trilith("-e", f"http://{node.address}", "get", "stone", code=1)
@@ -158,7 +195,8 @@ def test_other_endpoints(cluster):
         == "granite"
     )
     trilith("get", "stone", code=2, env={"TRILITH_ENDPOINTS": ""})
-    # A server that listens on the configured address but lacks the cluster's secret must not receive any request.
+    # A server that listens on the configured address but lacks the cluster's secret must not
+    # receive any request.
     impostor = Fake(lambda *_: {})
     configure(f"address = {impostor.address}", SECURED)
     trilith("--timeout", "500ms", "get", "stone", code=5)
@@ -166,7 +204,7 @@ def test_other_endpoints(cluster):
     assert not impostor.asked
 
 
-def test_ordinary_user(cluster):
+def test_ordinary_user_needs_a_token(cluster):
     configure(*settings_of(cluster))
     token = os.path.join(cluster.dir, "shop.token")
     replace(token, trilith("token", "add", "shop", "--write", "shop/").split()[0])
@@ -181,12 +219,16 @@ def test_ordinary_user(cluster):
         "status", code=2, wrapper=UNPRIVILEGED
     )
     trilith(*credentials, "put", "shop/stone", "slate", wrapper=UNPRIVILEGED)
-    os.chmod(SECRET, 0o600)
 
 
-def test_own_certificates(cluster, authority, certificates):
-    """Tests trilith.conf with a cluster in which two nodes use certificates from an external CA, and the third uses the
-    cluster's own CA."""
+def test_configured_certificate_is_trusted(new_cluster, external_ca):
+    """Tests trilith.conf with a cluster in which two nodes use certificates from an external CA,
+    and the third uses the cluster's own CA."""
+    authority, certificates = external_ca
+    cluster = new_cluster(3, secured=True)
+    shutil.copy(cluster.keys.secret_file, SECRET)
+    assert cluster.nodes[0].put("stone", "granite").status == 201
+
     cluster.tls = trusting(authority.file, cluster.keys.ca_file)
     for node, certificate in zip(cluster.nodes, certificates):
         node.kill(signal.SIGTERM)
@@ -208,40 +250,11 @@ def test_own_certificates(cluster, authority, certificates):
     assert "warning" in trilith("get", "stone")
 
 
-def test_open_node(secret):
-    """Checks that trilith reaches a node without TLS while the secret file still has the line `open`, as during the
-    change to a secured cluster."""
-    with Cluster(1) as cluster:
-        replace(SECRET, "open", secret)
-        for lines in ([], [SECURED]):
-            configure(f"address = {cluster.view}", *lines)
-            assert "The cluster is open" in trilith("status")
-
-
-def main():
-    enter()
-    run("ip", "link", "set", "lo", "up")
-    for name in ("ENDPOINTS", "CA", "TOKEN_FILE", "SECRET_FILE"):
-        os.environ.pop(f"TRILITH_{name}", None)
-    with Cluster(3, secured=True) as cluster:
-        authority = Certificate(cluster.dir, "authority")
-        certificates = [Certificate(cluster.dir, name, authority) for name in "ab"]
-        run("mount", "-t", "tmpfs", "-o", "mode=755", "etc", "/etc")
-        try:
-            os.mkdir("/etc/trilith")
-            shutil.copy(cluster.keys.secret_file, SECRET)
-            test_default_endpoint()
-            test_mistakes()
-            for test in (test_instances, test_verbs, test_other_endpoints, test_ordinary_user):
-                test(cluster)
-            test_own_certificates(cluster, authority, certificates)
-            test_open_node(cluster.keys.secret)
-        finally:
-            run("umount", "/etc")
-    print(
-        "node_config: the command line uses the node's file, and sends its token only to the file's nodes"
-    )
-
-
-if __name__ == "__main__":
-    main()
+def test_open_node_is_reached_without_tls(cluster, new_cluster):
+    """Checks that trilith reaches a node without TLS while the secret file still has the line
+    `open`, as during the change to a secured cluster."""
+    [node] = new_cluster(1).nodes
+    replace(SECRET, "open", cluster.keys.secret)
+    for lines in ([], [SECURED]):
+        configure(f"address = {node.address}", *lines)
+        assert "The cluster is open" in trilith("status")

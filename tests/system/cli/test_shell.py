@@ -1,9 +1,9 @@
-"""Tests `trilith shell` on a real cluster: literals, node failures, use together with /v1, and a terminal.
+"""Tests `trilith shell` on a real cluster: literals, node failures, use together with /v1, and a
+terminal.
 
 Python is the reference: the shell must parse and print literals like ast.literal_eval() and repr().
 """
 
-import argparse
 import ast
 import json
 import os
@@ -14,23 +14,40 @@ import subprocess
 import threading
 import urllib.parse
 
-from lib.cluster import Cluster, program, run_trilith
+import pytest
+
+from lib.cluster import Cluster, program, run_trilith, wait_for
+from lib.command_line import LONG_TIMEOUT
 from lib.terminal import Terminal
 
-SEED = 20240607
+pytestmark = pytest.mark.tier(1)
+
+
+class Settings:
+    seed = 20240607  # the seed of the random literals
+    literals = 300  # the number of random keys, and of random values
+    requests = 500  # the least number of puts, and of appends, while leaders are killed
+    kills = 3  # the least number of killed leaders
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3) as cluster:
+        yield cluster
 
 
 def shell(cluster, lines, node=None, expect=0, **options):
     """Pipes the lines into `trilith shell`, and returns its output lines and its error messages."""
     ended = run_trilith(
         [node or cluster.nodes[0]],
+        *LONG_TIMEOUT,
         "shell",
         input="".join(f"{line}\n" for line in lines).encode(),
         timeout=300,
         **options,
     )
     messages = ended.stderr.decode()
-    assert ended.returncode == expect, (ended.returncode, messages)
+    assert ended.returncode == expect, messages
     return ended.stdout.decode().splitlines(), messages
 
 
@@ -40,71 +57,14 @@ def shell(cluster, lines, node=None, expect=0, **options):
 class Literals:
     """Generates random Python literals in the various spellings that a user might type."""
 
-    FLOATS = [
-        "1e22",
-        "0.1",
-        "5e-324",
-        "-0.0",
-        "1e16",
-        "123456789012345680.0",
-        "1.7976931348623157e308",
-        "2.2250738585072014e-308",
-        "7.120236347223045e-307",
-        ".5",
-        "5.",
-        "1_0.2_5e-0_3",
-        "0.0001",
-        "1e-5",
-    ]
-    INTEGERS = [
-        "0",
-        "-0",
-        "00",
-        "1_000",
-        "0xdead_BEEF",
-        "0o777",
-        "-0b1011",
-        "0x" + "f" * 300,
-        "9" * 1000,
-    ]
-    CHARACTERS = [
-        "a",
-        "Z",
-        "0",
-        " ",
-        "'",
-        '"',
-        "é",
-        "ß",
-        "Ω",
-        "中",
-        "\u200b",
-        "\U0001f600",
-        "\u0301",
-        "\xa0",
-        "\\\\",
-        "\\n",
-        "\\t",
-        "\\r",
-        "\\'",
-        '\\"',
-        "\\x00",
-        "\\x41",
-        "\\x7f",
-        "\\x9f",
-        "\\101",
-        "\\0",
-        "\\u00e9",
-        "\\u2028",
-        "\\ud800",
-        "\\udc00",
-        "\\U0001F600",
-        "\\U000e0001",
-        "\\a",
-        "\\b",
-        "\\f",
-        "\\v",
-    ]
+    FLOATS = ["1e22", "0.1", "5e-324", "-0.0", "1e16", "123456789012345680.0"]
+    FLOATS += ["1.7976931348623157e308", "2.2250738585072014e-308", "7.120236347223045e-307"]
+    FLOATS += [".5", "5.", "1_0.2_5e-0_3", "0.0001", "1e-5"]
+    INTEGERS = ["0", "-0", "00", "1_000", "0xdead_BEEF", "0o777", "-0b1011"]
+    INTEGERS += ["0x" + "f" * 300, "9" * 1000]
+    CHARACTERS = list("aZ0 '\"éßΩ中\u200b\U0001f600\u0301\xa0")
+    CHARACTERS += r"\\ \n \t \r \' \" \x00 \x41 \x7f \x9f \101 \0 \u00e9 \u2028 \ud800".split()
+    CHARACTERS += r"\udc00 \U0001F600 \U000e0001 \a \b \f \v".split()
 
     def __init__(self, seed):
         self.random = random.Random(seed)
@@ -180,17 +140,17 @@ def has_set(value):
 
 
 def check_literal(printed, literal):
-    """Checks that `trilith shell` has printed a Python literal's value as repr() would, ignoring the order within
-    sets."""
+    """Checks that `trilith shell` has printed a Python literal's value as repr() would, ignoring
+    the order within sets."""
     wanted = ast.literal_eval(literal)
     assert ast.literal_eval(printed) == wanted, (literal, printed)
     if not has_set(wanted):
-        assert printed == repr(wanted), (literal, printed, repr(wanted))
+        assert printed == repr(wanted), literal
 
 
 def identity(literal):
-    """Returns a canonical form of a Python literal. In `trilith shell`, two literals must name the same key exactly if
-    their canonical forms are equal."""
+    """Returns a canonical form of a Python literal. In `trilith shell`, two literals must name the
+    same key exactly if their canonical forms are equal."""
     value = ast.literal_eval(literal)
 
     def name(v):
@@ -205,9 +165,11 @@ def identity(literal):
     return name(value)
 
 
-def test_values(cluster, seed, count):
-    literals = Literals(seed)
-    values = [literals.any() for _ in range(count)] + Literals.FLOATS + Literals.INTEGERS
+def test_values_are_printed_like_repr(cluster, settings):
+    literals = Literals(settings.seed)
+    values = (
+        [literals.any() for _ in range(settings.literals)] + Literals.FLOATS + Literals.INTEGERS
+    )
     responses, _ = shell(
         cluster,
         [
@@ -216,36 +178,20 @@ def test_values(cluster, seed, count):
             for line in (f"put 'value{i}' {value}", f"get 'value{i}'")
         ],
     )
-    assert len(responses) == 2 * len(values), len(responses)
+    assert len(responses) == 2 * len(values)
     for value, put, got in zip(values, responses[::2], responses[1::2]):
-        assert put == "success", (value, put)
+        assert put == "success", value
         check_literal(got, value)
-    print(f"{len(values)} values came back")
 
 
-def test_keys(cluster, seed, count):
-    """Checks that different Python literals name different keys in `trilith shell`, by writing all of them before
-    reading any."""
-    literals = Literals(seed + 1)
+def test_different_literals_are_different_keys(cluster, settings):
+    """Checks that different Python literals name different keys in `trilith shell`, by writing all
+    of them before reading any."""
+    literals = Literals(settings.seed + 1)
     keys = {}
-    for key in [
-        "1",
-        "'1'",
-        "1.0",
-        "True",
-        "b'1'",
-        "(1,)",
-        "[1]",
-        "{1}",
-        "0.0",
-        "-0.0",
-        "''",
-        "'a'",
-        "['a']",
-        "{'a': 1, 'b': 2}",
-        "{'b': 2, 'a': 1}",
-        *(literals.any() for _ in range(count)),
-    ]:
+    similar = "1 '1' 1.0 True b'1' (1,) [1] {1} 0.0 -0.0 '' 'a' ['a']".split()
+    similar += ["{'a': 1, 'b': 2}", "{'b': 2, 'a': 1}"]
+    for key in [*similar, *(literals.any() for _ in range(settings.literals))]:
         if len(repr(ast.literal_eval(key)).encode(errors="replace")) < 400:
             keys.setdefault(identity(key), key)
     keys = list(keys.values())
@@ -260,10 +206,9 @@ def test_keys(cluster, seed, count):
     responses, _ = shell(cluster, ["scan"])
     missing = {identity(key) for key in keys} - {identity(response) for response in responses}
     assert not missing, missing
-    print(f"{len(keys)} keys are different ones")
 
 
-def test_v1(cluster):
+def test_values_are_shared_with_the_http_apis(cluster):
     """Checks that the HTTP APIs can read the values that `trilith shell` writes, and vice versa."""
     shell(
         cluster,
@@ -302,10 +247,10 @@ def test_v1(cluster):
         "'plain'",
         "b'\\xff\\x00'",
         "{'a': [1.5, None, '\U0001f600']}",
-    ], responses
+    ]
 
 
-def test_responses(cluster):
+def test_each_line_gets_its_response(cluster):
     responses, messages = shell(
         cluster,
         [
@@ -337,7 +282,7 @@ def test_responses(cluster):
         "success",
         "KEY_DOES_NOT_EXIST",
         "Invalid command.",
-    ], responses
+    ]
     assert "\n  get [1, oops]\n          ^\n" in messages, messages
     shell(cluster, ["get 'absent'", "get 'k'"], expect=3)
     large = "é" * (512 * 1024)
@@ -359,7 +304,7 @@ def test_responses(cluster):
     shell(cluster, ["get 'k'", "exit", "get 'absent'"])
 
 
-def test_bare_words(cluster):
+def test_bare_words_need_no_quotes(cluster):
     responses, _ = shell(
         cluster,
         [
@@ -395,8 +340,12 @@ def test_bare_words(cluster):
         "'bare/json'",
         "'bare/ip'",
         "Deleted 4 keys.",
-    ], responses
-    for line in (
+    ]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
         "put foo --help",
         "put foo a b",
         "put foo 1 --type a/b",
@@ -412,13 +361,20 @@ def test_bare_words(cluster):
         "status -=",
         "scan --reverse=1",
         "inspect 'a\\0'",
-    ):
-        assert shell(cluster, [line, "get foo"], expect=2)[0] == ["Invalid command.", "'bar'"], line
+    ],
+)
+def test_invalid_line_changes_nothing(cluster, line):
+    responses, _ = shell(cluster, ["put foo bar", line, "get foo"], expect=2)
+    assert responses == ["success", "Invalid command.", "'bar'"]
+
+
+def test_misspelled_verb_gets_a_suggestion(cluster):
     assert 'did you mean "status"?' in shell(cluster, ["staus"], expect=2)[1]
 
 
-def test_options(cluster):
-    """Checks that commands such as put and get accept the same options in `trilith shell` as on the command line."""
+def test_options_are_those_of_the_command_line(cluster):
+    """Checks that commands such as put and get accept the same options in `trilith shell` as on the
+    command line."""
     for line in ("put c 1 --if-absent", "incr c --by=2", "get c --consistency causal"):
         shell(cluster, [line])
     for verb in ("put c 9", "incr c", "append c x", "delete c"):
@@ -430,19 +386,27 @@ def test_options(cluster):
     assert shell(cluster, ["get c", "del c", "ls c --count"])[0] == ["3", "success", "0"]
 
 
-def test_every_verb(cluster):
-    """Runs every command in `trilith shell`. The input is a file, whose read position the commands' child processes
-    must not disturb."""
+def run_file(cluster, lines):
+    """Runs the lines in `trilith shell`, and returns the CompletedProcess and the output of each
+    line. The input is a file, whose read position the commands' child processes must not
+    disturb."""
+    shell(cluster, ["put foo bar"])
+    with open(f"{cluster.dir}/lines", "w+") as file:
+        file.writelines(f"{line}\nget foo\n" for line in lines)
+        file.seek(0)
+        done = run_trilith(cluster.nodes[:1], *LONG_TIMEOUT, "shell", stdin=file, text=True)
+    *responses, rest = done.stdout.split("'bar'\n")
+    assert (len(responses), rest) == (len(lines), ""), done
+    return done, responses
+
+
+def test_every_verb_runs(cluster):
     base, address = cluster.dir, cluster.nodes[1].address
     with open(f"{base}/txn", "w") as file:
         file.write('{"then": [{"op": "put", "key": "from a file", "value": "1"}]}')
     lines = {
         "members": "ADDRESS",
         "members -o json": '"members"',
-        "shards": "SHARD",
-        "status --group 1": "ROLE",
-        "events --limit 50": "was elected",
-        f"members remove {address} --dry-run": "would be removed",
         "log show --limit 1": "KEY",
         "log verify": "RESULT",
         f"export '{base}/an export'": "",
@@ -453,39 +417,151 @@ def test_every_verb(cluster):
         'txn -o json {"if": []}': '"succeeded"',
         f"init {base}/keys": "ca.pem",
         "scrub": address,
-        "upgrade finish": "formats",
         "version": "trilith ",
-        "leader transfer --dry-run": "Group 1",
-        "bench --seconds 1 --keys 5 --connections 1": "RESPONSES/S",
         "help": "members add ADDRESS",
         "help incr": "incr KEY [N]",
         "backup --help": "--dir",
     }
-    with open(f"{base}/lines", "w+") as file:
-        file.writelines(f"{line}\nget foo\n" for line in lines)
-        file.seek(0)
-        done = run_trilith(cluster.nodes[:1], "shell", stdin=file, text=True)
-    *responses, rest = done.stdout.split("'bar'\n")
-    assert (done.returncode, len(responses), rest) == (0, len(lines), ""), done
+    done, responses = run_file(cluster, lines)
+    assert done.returncode == 0, done
     for (line, wanted), response in zip(lines.items(), responses):
         assert wanted in response, (line, response)
     shell(cluster, [f"inspect {base}/absent", "get foo"], expect=3)
+
+
+@pytest.mark.parametrize(
+    "line, wanted",
+    [
+        ("shards", "SHARD"),
+        ("status --group 1", "ROLE"),
+        ("events --limit 50", "was elected"),
+        ("members remove {address} --dry-run", "would be removed"),
+        ("upgrade finish", "formats"),
+        ("leader transfer --dry-run", "Group 1"),
+        ("bench --seconds 1 --keys 5 --connections 1", "RESPONSES/S"),
+    ],
+)
+def test_verb_that_needs_a_stable_leader_runs(cluster, line, wanted):
+    """These verbs report the state of one moment, so an election or a stall can make them fail."""
+
+    def succeeds():
+        done, [response] = run_file(cluster, [line.format(address=cluster.nodes[1].address)])
+        print(done)
+        return done.returncode == 0 and wanted in response
+
+    wait_for(succeeds, 30, wanted)
+
+
+# ---- `trilith shell` on a terminal ----
+
+
+def test_terminal_has_completion_interrupts_and_history(cluster):
+    history = os.path.join(cluster.dir, "history")
+    shell(cluster, ["put 'terminal key' 'seen'"])
+    words = "-e", cluster.nodes[0].address, *LONG_TIMEOUT, "shell"
+    terminal = Terminal(history, *words)
+    terminal.expect("trilith> ")
+    # Tab completion is checked through the command's result, because the echoed text depends on the
+    # terminal.
+    terminal.complete("ge\t'termi\t\n", r"'seen'\r\n")
+    terminal.expect("trilith> ")
+    terminal.type("put [1, 'ß1'] 'straße'\n")  # UTF-8 input must work even in the C locale.
+    terminal.expect("success")
+    terminal.expect("trilith> ")
+    terminal.complete("get [1, 'ß\t\n", r"'straße'\r\n")
+    terminal.expect("trilith> ")
+    terminal.complete("get termi\t\n", r"'seen'\r\n")
+    terminal.expect("trilith> ")
+    terminal.type("memb\tli\t\n")
+    terminal.expect("ADDRESS")
+    terminal.expect("trilith> ")
+    os.mkfifo(fifo := os.path.join(cluster.dir, "fifo"))
+    terminal.type(f"import {fifo}\n")
+    # Opening the FIFO blocks until the `import` command has opened it. Ctrl-C must then end that
+    # command, but not `trilith shell`.
+    with open(fifo, "w"):
+        terminal.type("\x03")
+        terminal.expect("trilith> ")
+    terminal.type("put 'given up' 1\x03")
+    terminal.expect("trilith> ")
+    terminal.type("get 'given up'\n")
+    terminal.expect("KEY_DOES_NOT_EXIST")
+    terminal.expect("trilith> ")
+    terminal.type("\x04")
+    assert terminal.wait() == 0, terminal.shown
+    assert os.stat(history).st_mode & 0o777 == 0o600
+
+    # A new `trilith shell` must load the command history of the previous session.
+    terminal = Terminal(history, *words)
+    terminal.expect("trilith> ")
+    # Look up the command's position in the history file, because retried tab completions may have
+    # added lines.
+    with open(history) as lines:
+        lines = [line for line in lines if line.strip()]
+    first = max(i for i, line in enumerate(lines) if line.startswith("get") and "terminal" in line)
+    terminal.type("\x10" * (len(lines) - first) + "\n")
+    terminal.expect(r"'seen'\r\n")
+    terminal.expect("trilith> ")
+    terminal.type("exit\n")
+    assert terminal.wait() == 0, terminal.shown
+
+
+def test_control_characters_do_not_reach_a_terminal(cluster):
+    """Checks that control characters in keys and values are not sent to a terminal, and that each
+    output ends with a newline."""
+    node = cluster.nodes[0]
+    key, value = "odd\u009b2J", "a\x1b[31m\x7f\u009b2Jz"
+    assert node.put(urllib.parse.quote(key), value.encode()).status == 201
+    read = json.dumps({"then": [{"op": "get", "key": key}]})
+    for words, has_value in (
+        (("get", key), True),
+        (("ls", key), True),
+        (("txn", read), True),
+        (("log", "show"), False),
+        (("put", key, value), False),
+    ):
+        for form, shown_key, shown_value in (
+            ("table", "odd..2J", "a.[31m...2Jz"),
+            ("json", r"odd\u009b2J", r"a\u001b[31m\u007f\u009b2Jz"),
+        ):
+            terminal = Terminal("", "-e", node.address, *LONG_TIMEOUT, "-o", form, *words)
+            assert terminal.wait() == 0, terminal.shown
+            shown = terminal.shown
+            assert not re.search("[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]", shown), (words, shown)
+            has_key = (words[0], form) != ("get", "table")
+            assert (shown_key in shown) == has_key and shown.endswith("\r\n"), (words, shown)
+            assert shown_value.lower() in shown.lower() or not has_value, (words, shown)
+
+
+@pytest.mark.parametrize("verb", ["status", "members"])
+def test_json_ends_with_a_newline_on_a_terminal(cluster, verb):
+    def succeeds():
+        terminal = Terminal("", "-e", cluster.nodes[0].address, "-o", "json", verb)
+        code = terminal.wait()
+        if code == 5:  # An election is in progress.
+            return False
+        assert code == 0 and terminal.shown.endswith("}\r\n"), terminal.shown
+        return True
+
+    wait_for(succeeds, 30, "a leader")
 
 
 # ---- `trilith shell` during node failures ----
 
 
 class Killer:
-    """Repeatedly kills the leader, and restarts it once another node has been elected."""
+    """Kills the node `first` and then one leader after another. Restarts each node once the others
+    have a leader."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, first):
+        self.first = first
         self.cluster, self.kills, self.error, self.is_over = cluster, 0, None, threading.Event()
         self.thread = threading.Thread(target=self.run)
 
     def run(self):
         try:
             while not self.is_over.wait(1):
-                leader = self.cluster.leader(30)
+                leader = self.cluster.leader(30) if self.kills else self.first
                 leader.kill()
                 self.kills += 1
                 self.cluster.leader(30)
@@ -503,32 +579,28 @@ class Killer:
         self.thread.join()
 
 
-def test_failures(cluster, count, kills):
-    """Checks that each append from `trilith shell` is applied exactly once while leaders are killed, beginning with the
-    node to which it is connected. Runs for at least `count` requests and `kills` kills."""
-    process = subprocess.Popen(
-        [program("trilith"), "-e", cluster.leader().address, "shell"],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    messages = []
-    reader = threading.Thread(target=lambda: messages.extend(process.stderr))
-    reader.start()
-    sent = 0
-    with Killer(cluster) as killer:
-        while killer.error is None and (sent < count or killer.kills < kills):
-            process.stdin.write(f"put 'put{sent}' {sent}\nappend 'tokens{sent % 7}' '{sent};'\n")
-            process.stdin.flush()
-            responses = process.stdout.readline(), process.stdout.readline()
-            assert responses == ("success\n", "success\n"), (sent, responses, messages)
-            sent += 1
-    process.stdin.close()
-    assert process.wait(60) == 0
-    reader.join()
-    process.stdout.close()
-    process.stderr.close()
+def test_each_append_is_applied_once_while_leaders_die(cluster, settings, tmp_path):
+    """Checks that each append from `trilith shell` is applied exactly once while leaders are
+    killed, beginning with the node to which it is connected."""
+    first, messages, sent = cluster.leader(), tmp_path / "messages", 0
+    command = [program("trilith"), "-e", first.address, *LONG_TIMEOUT, "shell"]
+    with open(messages, "w") as file:
+        process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file, text=True
+        )
+
+    def execute(line):
+        print(line, file=process.stdin, flush=True)
+        assert process.stdout.readline() == "success\n", (line, messages.read_text())
+
+    with process:
+        execute("put 'connected' 1")  # The shell must learn the members before its node dies.
+        with Killer(cluster, first) as killer:
+            while not killer.error and (sent < settings.requests or killer.kills < settings.kills):
+                execute(f"put 'put{sent}' {sent}")
+                execute(f"append 'tokens{sent % 7}' '{sent};'")
+                sent += 1
+    assert process.returncode == 0
     if killer.error is not None:
         raise killer.error
     responses, _ = shell(
@@ -537,113 +609,5 @@ def test_failures(cluster, count, kills):
     assert responses[:sent] == [str(i) for i in range(sent)]
     for i, tokens in enumerate(responses[sent:]):
         assert ast.literal_eval(tokens) == "".join(f"{k};" for k in range(i, sent, 7)), (i, tokens)
-    assert any("from now on" in message for message in messages), messages
-    print(f"{sent} puts and as many appends, each once, over the end of {killer.kills} leaders")
-
-
-# ---- `trilith shell` on a terminal ----
-
-
-def test_terminal(cluster):
-    history = os.path.join(cluster.dir, "history")
-    shell(cluster, ["put 'terminal key' 'seen'"])
-    words = "-e", cluster.nodes[0].address, "shell"
-    terminal = Terminal(history, *words)
-    terminal.expect("trilith> ")
-    # Tab completion is checked through the command's result, because the echoed text depends on the terminal.
-    terminal.complete("ge\t'termi\t\n", r"'seen'\r\n")
-    terminal.expect("trilith> ")
-    terminal.type("put [1, 'ß1'] 'straße'\n")  # UTF-8 input must work even in the C locale.
-    terminal.expect("success")
-    terminal.expect("trilith> ")
-    terminal.complete("get [1, 'ß\t\n", r"'straße'\r\n")
-    terminal.expect("trilith> ")
-    terminal.complete("get termi\t\n", r"'seen'\r\n")
-    terminal.expect("trilith> ")
-    terminal.type("memb\tli\t\n")
-    terminal.expect("ADDRESS")
-    terminal.expect("trilith> ")
-    os.mkfifo(fifo := os.path.join(cluster.dir, "fifo"))
-    terminal.type(f"import {fifo}\n")
-    # Opening the FIFO blocks until the `import` command has opened it. Ctrl-C must then end that command, but not
-    # `trilith shell`.
-    with open(fifo, "w"):
-        terminal.type("\x03")
-        terminal.expect("trilith> ")
-    terminal.type("put 'given up' 1\x03")
-    terminal.expect("trilith> ")
-    terminal.type("get 'given up'\n")
-    terminal.expect("KEY_DOES_NOT_EXIST")
-    terminal.expect("trilith> ")
-    terminal.type("\x04")
-    assert terminal.wait() == 0, terminal.shown
-    assert os.stat(history).st_mode & 0o777 == 0o600
-
-    terminal = Terminal(
-        history, *words
-    )  # A new `trilith shell` must load the command history of the previous session.
-    terminal.expect("trilith> ")
-    # Look up the command's position in the history file, because retried tab completions may have added lines.
-    with open(history) as lines:
-        lines = [line for line in lines if line.strip()]
-    first = max(i for i, line in enumerate(lines) if line.startswith("get") and "terminal" in line)
-    terminal.type("\x10" * (len(lines) - first) + "\n")
-    terminal.expect(r"'seen'\r\n")
-    terminal.expect("trilith> ")
-    terminal.type("exit\n")
-    assert terminal.wait() == 0, terminal.shown
-
-
-def test_control_characters(cluster):
-    """Checks that control characters in keys and values are not sent to a terminal, and that each output ends with a
-    newline."""
-    node = cluster.nodes[0]
-    key, value = "odd\u009b2J", "a\x1b[31m\x7f\u009b2Jz"
-    assert node.put(urllib.parse.quote(key), value.encode()).status == 201
-    read = json.dumps({"then": [{"op": "get", "key": key}]})
-    for words, has_value in (
-        (("get", key), True),
-        (("ls", key), True),
-        (("txn", read), True),
-        (("log", "show"), False),
-        (("put", key, value), False),
-    ):
-        for form, shown_key, shown_value in (
-            ("table", "odd..2J", "a.[31m...2Jz"),
-            ("json", r"odd\u009b2J", r"a\u001b[31m\u007f\u009b2Jz"),
-        ):
-            terminal = Terminal("", "-e", node.address, "-o", form, *words)
-            assert terminal.wait() == 0, terminal.shown
-            shown = terminal.shown
-            assert not re.search("[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]", shown), (words, shown)
-            has_key = (words[0], form) != ("get", "table")
-            assert (shown_key in shown) == has_key and shown.endswith("\r\n"), (words, shown)
-            assert shown_value.lower() in shown.lower() or not has_value, (words, shown)
-    for word in "status", "members":
-        terminal = Terminal("", "-e", node.address, "-o", "json", word)
-        assert terminal.wait() == 0 and terminal.shown.endswith("}\r\n"), (word, terminal.shown)
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=SEED)
-    parser.add_argument("--literals", type=int, default=300)
-    parser.add_argument("--requests", type=int, default=500, help="puts, and as many appends")
-    parser.add_argument("--kills", type=int, default=3)
-    options = parser.parse_args()
-    print(f"seed {options.seed}")
-    with Cluster(3) as cluster:
-        test_responses(cluster)
-        test_bare_words(cluster)
-        test_options(cluster)
-        test_every_verb(cluster)
-        test_v1(cluster)
-        test_values(cluster, options.seed, options.literals)
-        test_keys(cluster, options.seed, options.literals)
-        test_terminal(cluster)
-        test_control_characters(cluster)
-        test_failures(cluster, options.requests, options.kills)
-
-
-if __name__ == "__main__":
-    main()
+    assert "from now on" in messages.read_text()
+    print(f"shell: {sent} puts and as many appends, each once, with {killer.kills} killed leaders")

@@ -1,21 +1,31 @@
-"""Tests trilith history, export --at and export --backup, and follows docs/operations/undelete.md with and without shards."""
+"""Tests trilith history, export --at and export --backup, and follows docs/operations/undelete.md
+with and without shards."""
 
-import argparse
 import base64
 import contextlib
 import json
 import os
-import time
 
 from concurrent.futures import ThreadPoolExecutor
+
+import pytest
 
 from lib import transcripts
 from lib.backups import expect, flip, read
 from lib.balancer import Balancer
-from lib.cluster import ROOT, Cluster, wait_for
+from lib.cluster import BUILD, ROOT, wait_for
 from lib.secured import add_token, replace
 
 PAGE = os.path.join(ROOT, "docs", "operations", "undelete.md")
+
+
+class Settings:
+    keys = 2600  # the size of the large deletion; at least 2600
+
+
+@pytest.fixture(params=[[], ["--shards", "1"]], ids=["unsharded", "sharded"])
+def cluster(request, new_cluster):
+    return new_cluster(1, request.param)
 
 
 def json_lines(nodes, *words, **options):
@@ -27,7 +37,7 @@ def json_lines(nodes, *words, **options):
 
 def exported(nodes, *words, **options):
     *rows, end = json_lines(nodes, "export", *words, **options)
-    assert end == {"keys": len(rows)}, end
+    assert end == {"keys": len(rows)}
     return {row.pop("key"): row for row in rows}
 
 
@@ -45,8 +55,8 @@ def store(nodes, rows, *words):
 
 
 def follow_page(cluster):
-    """Runs the commands of docs/operations/undelete.md and checks the recovered keys. The remaining output depends on
-    sharding, and is checked by documents.py."""
+    """Runs the commands of docs/operations/undelete.md and checks the recovered keys. The remaining
+    output depends on sharding, and is checked by test_documents.py."""
     store(
         cluster.nodes,
         {
@@ -60,9 +70,8 @@ def follow_page(cluster):
     ]
     assert sum(command.endswith("| sort") for command, _ in commands) == 2
     for command, wanted in commands:
-        found = transcripts.run(
-            f"cd {cluster.dir}; export PATH={transcripts.BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}; {command}"
-        )
+        variables = f"PATH={BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}"
+        found = transcripts.run(f"cd {cluster.dir}; export {variables}; {command}")
         if command.startswith("trilith history --prefix"):
             assert "(3 keys)" in found[-1], found
         else:
@@ -93,7 +102,15 @@ def check_versions(nodes):
     expect(3, "no deletion in this range\n", nodes, "history", "--prefix", "absent/")
 
 
-def check_backup(cluster):
+def test_manual_recovers_deleted_keys(cluster):
+    follow_page(cluster)
+    check_versions(cluster.nodes)
+
+
+def test_export_reads_only_an_intact_backup(cluster):
+    store(cluster.nodes, {f"shop/{i}": {"value": str(i)} for i in range(5)})
+    expect(0, "", cluster.nodes, "delete", "shop/0")
+
     nodes, path, output = cluster.nodes, f"{cluster.dir}/kinds.backup", f"{cluster.dir}/kinds.jsonl"
     store(
         nodes,
@@ -118,13 +135,12 @@ def check_backup(cluster):
     expect(0, "Saved", nodes, "backup", path)
     data = read(path)
     for words, count in ([], 10), (["--prefix", "k"], 6), (["--start", "kind", "--end", "k{b}"], 3):
-        live, saved = exported(nodes, "-", *words), exported(
-            [], "--backup", "-", *words, input=data
-        )
+        live = exported(nodes, "-", *words)
+        saved = exported([], "--backup", "-", *words, input=data)
         assert all(
             abs(row.pop("ttl", 0) - saved[key].pop("ttl", 0)) < 900 for key, row in live.items()
         )
-        assert live == saved and len(saved) == count, (live, saved)
+        assert live == saved and len(saved) == count
     expect(0, "", nodes, "lease", "revoke", lease)
     position = json_lines(nodes, "history", "--prefix", "k{b}")[-1]["position"]
     assert exported(nodes, "-", "--prefix", "k{b}", "--at", position) == {
@@ -137,12 +153,8 @@ def check_backup(cluster):
         flip(data, len(data) - 1),
         flip(data, data.index(b"leased")),
     ):
-        assert (
-            b'{"keys"'
-            not in expect(
-                1, "standard input: ", [], "export", "--backup", "-", input=damaged
-            ).stdout
-        )
+        done = expect(1, "standard input: ", [], "export", "--backup", "-", input=damaged)
+        assert b'{"keys"' not in done.stdout
         expect(1, "standard input: ", [], "export", "--backup", "-", output, input=damaged)
         assert not os.path.exists(output)
     expect(1, "TMPDIR", [], "export", "--backup", path, env={**os.environ, "TMPDIR": "/nowhere"})
@@ -164,20 +176,11 @@ def check_backup(cluster):
     expect(2, "too many arguments", nodes, "export", path, output)
 
 
-def test_page(_):
-    for options in [], ["--shards", "1"]:
-        with Cluster(1, options) as cluster:
-            follow_page(cluster)
-            check_versions(cluster.nodes)
-            check_backup(cluster)
-
-
-def test_large_deletion(keys_count):
-    """Tests finding an accidental deletion that spans several revisions, and exporting its keys, with intended
-    deletions before and after it. Uses a load balancer and a read-only token."""
-    with Cluster(6, ["--shards", "2"], secured=True) as cluster, Balancer(
-        cluster.nodes
-    ) as balancer:
+def test_large_deletion_is_found_among_others(new_cluster, settings):
+    """Tests finding an accidental deletion that spans several revisions, and exporting its keys,
+    with intended deletions before and after it. Uses a load balancer and a read-only token."""
+    cluster, keys_count = new_cluster(6, ["--shards", "2"], secured=True), settings.keys
+    with Balancer(cluster.nodes) as balancer:
         nodes, root = cluster.nodes, ["--secret-file", cluster.keys.secret_file]
         replace(f"{cluster.dir}/token", add_token(nodes[0], "reader", read=["p/"]))
         reader = ["--ca", cluster.keys.ca_file, "--token-file", f"{cluster.dir}/token"]
@@ -209,9 +212,9 @@ def test_large_deletion(keys_count):
             [balancer], *reader, "history", "--prefix", "p/"
         )
         assert sum(deletion["keys"] for deletion in deletions) == keys_count + 21, deletions
+        assert largest["keys"] == keys_count
         assert (
-            largest["keys"] == keys_count
-            and exported([balancer], *reader, "-", "--prefix", "p/", "--at", largest["position"])
+            exported([balancer], *reader, "-", "--prefix", "p/", "--at", largest["position"])
             == rows
         )
         expect(0, "", [balancer], *reader, "get", "p/old/0", "--at", first["position"])
@@ -229,74 +232,44 @@ def overwriting(node, value):
         pool.shutdown(cancel_futures=True)
 
 
-def test_short_history(_):
-    with Cluster(1, ["--history", "16MiB"]) as cluster:
-        nodes, node, large = cluster.nodes, cluster.nodes[0], "x" * 500000
-        store(nodes, {key: {"value": "old"} for key in ("lost", "quiet", "recent")})
-        expect(0, "", nodes, "delete", "lost")
-        position = json_lines(nodes, "history", "--prefix", "lost")[-1]["position"]
-        for i in range(48):
-            assert node.put(f"large/{i}", large).status == 201
-        expect(0, "48", nodes, "delete", "--prefix", "large/")
-        done = expect(0, "may be too short", nodes, "-o", "json", "history", "--prefix", "large/")
-        deletion, *choices = map(json.loads, done.stdout.splitlines())
-        assert len(choices) == 3 and 8 < deletion["keys"] < 48, done
-        expect(3, "too short", nodes, "history", "--prefix", "lost")
-        expect(1, "compacted", nodes, "export", "--prefix", "lost", "--at", position, "-")
-        expect(0, "", nodes, "delete", "recent")
-        with overwriting(node, large[:20000]):
-            earlier, deleted = json_lines(nodes, "history", "recent")
-        (quiet,) = json_lines(nodes, "history", "quiet")
-        assert (earlier["change"], deleted["change"], quiet["change"]) == (
-            "earlier",
-            "delete",
-            "earlier",
-        )
-        for key, version in ("recent", earlier), ("quiet", quiet):
-            expect(0, "old", nodes, "get", key, "--at", version["position"])
-
-
-def test_compacted_while_reading(_):
-    """Tests `trilith history` when its watch ends with `compacted`, here because a transaction has deleted too many
-    large values."""
-    with Cluster(1) as cluster:
-        nodes, keys = cluster.nodes, [f"large/{i}" for i in range(9)]
-        for key in keys:
-            assert nodes[0].put(key, "x" * 1000000).status == 201
-        expect(
-            0,
-            "",
-            nodes,
-            "txn",
-            json.dumps({"then": [{"op": "delete", "key": key} for key in keys]}),
-        )
-        expect(1, "too short", nodes, "history", keys[-1])
-        for i in range(20):
-            nodes[0].put(keys[-1], str(i))
-        assert json_lines(nodes, "history", keys[-1])[-1]["value"] == "19"
-
-
-def main():
-    tests = {
-        name.removeprefix("test_"): test
-        for name, test in globals().items()
-        if name.startswith("test_")
-    }
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--keys",
-        type=int,
-        default=2600,
-        help="the number of keys in the test `large_deletion`; at least 2600",
+def test_short_history_is_reported(new_cluster):
+    cluster = new_cluster(1, ["--history", "16MiB"])
+    nodes, node, large = cluster.nodes, cluster.nodes[0], "x" * 500000
+    store(nodes, {key: {"value": "old"} for key in ("lost", "quiet", "recent")})
+    expect(0, "", nodes, "delete", "lost")
+    position = json_lines(nodes, "history", "--prefix", "lost")[-1]["position"]
+    for i in range(48):
+        assert node.put(f"large/{i}", large).status == 201
+    expect(0, "48", nodes, "delete", "--prefix", "large/")
+    done = expect(0, "may be too short", nodes, "-o", "json", "history", "--prefix", "large/")
+    deletion, *choices = map(json.loads, done.stdout.splitlines())
+    assert len(choices) == 3 and 8 < deletion["keys"] < 48, done
+    expect(3, "too short", nodes, "history", "--prefix", "lost")
+    expect(1, "compacted", nodes, "export", "--prefix", "lost", "--at", position, "-")
+    expect(0, "", nodes, "delete", "recent")
+    with overwriting(node, large[:20000]):
+        earlier, deleted = json_lines(nodes, "history", "recent")
+    (quiet,) = json_lines(nodes, "history", "quiet")
+    assert (earlier["change"], deleted["change"], quiet["change"]) == (
+        "earlier",
+        "delete",
+        "earlier",
     )
-    parser.add_argument("--only", choices=tests, help="run only this test")
-    arguments = parser.parse_args()
-    for name, test in tests.items():
-        if arguments.only in (None, name):
-            began = time.monotonic()
-            test(arguments.keys)
-            print(f"undelete: {name}: ok in {time.monotonic() - began:.1f} s", flush=True)
+    for key, version in ("recent", earlier), ("quiet", quiet):
+        expect(0, "old", nodes, "get", key, "--at", version["position"])
 
 
-if __name__ == "__main__":
-    main()
+def test_compaction_while_reading_is_reported(new_cluster):
+    """Tests `trilith history` when its watch ends with `compacted`, here because a transaction has
+    deleted too many large values."""
+    cluster = new_cluster(1)
+    nodes, keys = cluster.nodes, [f"large/{i}" for i in range(9)]
+    for key in keys:
+        assert nodes[0].put(key, "x" * 1000000).status == 201
+    expect(
+        0, "", nodes, "txn", json.dumps({"then": [{"op": "delete", "key": key} for key in keys]})
+    )
+    expect(1, "too short", nodes, "history", keys[-1])
+    for i in range(20):
+        nodes[0].put(keys[-1], str(i))
+    assert json_lines(nodes, "history", keys[-1])[-1]["value"] == "19"

@@ -1,15 +1,18 @@
-"""Checks that a client that is generated from docs/api_description.yml stores, appends and reads binary data."""
+"""Checks that a client that is generated from docs/api_description.yml stores, appends and reads
+binary data."""
 
-import os
-import pathlib
 import subprocess
-import tempfile
+
+import pytest
 
 from lib import npm
-from lib.cluster import ROOT, Cluster, base_directory
+from lib.cluster import ROOT
+
+pytestmark = pytest.mark.needs("npm")
 
 VALUE = bytes(range(256))
-# This program uses the generated client to store its input, append to the value, and print the result.
+# This program uses the generated client to store its input, append to the value, and print the
+# result.
 PROGRAM = """
 import { readFileSync } from "node:fs";
 import { getValue, putValue, updateValue } from "./generated";
@@ -25,44 +28,19 @@ main();
 """
 
 
-def main():
+def test_generated_client_stores_binary_data(new_cluster, tmp_path):
+    def run(*words, **options):
+        return subprocess.run(["node", *words], cwd=tmp_path, check=True, timeout=300, **options)
+
     modules = npm.install("@hey-api/openapi-ts@0.87.5", "typescript@5.9.3", "@types/node@20.19.43")
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+    description = f"{ROOT}/docs/api_description.yml"
+    run(modules / ".bin/openapi-ts", "--silent", "-i", description, "-o", "generated")
 
-        def run(*words, **options):
-            return subprocess.run(
-                ["node", *words], cwd=directory, check=True, timeout=300, **options
-            ).stdout
+    (tmp_path / "main.ts").write_text(PROGRAM)
+    flags = ["--strict", "--skipLibCheck", "--target", "es2022", "--module", "commonjs"]
+    flags += ["--typeRoots", modules / "@types", "--types", "node"]
+    run(modules / ".bin/tsc", *flags, "main.ts")
 
-        pathlib.Path(directory, "main.ts").write_text(PROGRAM)
-        run(
-            modules / ".bin/openapi-ts",
-            "--silent",
-            "-i",
-            os.path.abspath(f"{ROOT}/docs/api_description.yml"),
-            "-o",
-            "generated",
-        )
-        run(
-            modules / ".bin/tsc",
-            "--strict",
-            "--skipLibCheck",
-            "--target",
-            "es2022",
-            "--module",
-            "commonjs",
-            "--typeRoots",
-            modules / "@types",
-            "--types",
-            "node",
-            "main.ts",
-        )
-        with Cluster(1) as cluster:
-            [node] = cluster.nodes
-            printed = run("main.js", f"http://{node.address}", input=VALUE, stdout=subprocess.PIPE)
-            assert printed == node.get("a/b%20c").body == VALUE + b"hello", printed
-    print("client_generated: ok")
-
-
-if __name__ == "__main__":
-    main()
+    [node] = new_cluster(1).nodes
+    done = run("main.js", f"http://{node.address}", input=VALUE, stdout=subprocess.PIPE)
+    assert done.stdout == node.get("a/b%20c").body == VALUE + b"hello"

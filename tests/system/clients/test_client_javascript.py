@@ -1,21 +1,24 @@
-"""Tests the JavaScript library, installed from its built package: its types, its own tests, the examples of
-docs/javascript.md, and the example programs under failures."""
+"""Tests the installed library for JavaScript: its types, its own tests, and the code in
+docs/javascript.md."""
 
-import argparse
 import os
-import pathlib
-import random
 import re
 import subprocess
-import tempfile
-import time
 
-from lib import client_programs, client_scenarios, npm
-from lib.cluster import ROOT, Cluster, base_directory, program
-from lib.named_cluster import check_follower
+import pytest
+
+from lib import client_programs
+from lib.client_libraries import JavaScriptLibrary
+from lib.cluster import program
+from lib.named_cluster import check_addresses, check_rotation
 from lib.secured import Certificate, add_token
 
-SOURCE = pathlib.Path(ROOT)
+pytestmark = JavaScriptLibrary.NEEDS
+
+
+@pytest.fixture(scope="module")
+def library():
+    return JavaScriptLibrary()
 
 
 def run_node(project, *words, env=None):
@@ -36,95 +39,42 @@ def run_node(project, *words, env=None):
     return done.stdout
 
 
-def check_types(project, tools):
-    """Type-checks the JavaScript examples against the TypeScript declarations of the installed package."""
-    run_node(
-        project,
-        tools / "typescript/bin/tsc",
-        "--strict",
-        "--noEmit",
-        "--allowJs",
-        "--checkJs",
-        "--module",
-        "nodenext",
-        "--lib",
-        "es2022",
-        "--skipDefaultLibCheck",
-        "--typeRoots",
-        tools / "@types",
-        "--types",
-        "node",
-        *project.glob("*.mjs"),
-    )
+def test_examples_match_the_type_declarations(library):
+    flags = ["--strict", "--noEmit", "--allowJs", "--checkJs", "--module", "nodenext"]
+    flags += ["--lib", "es2022", "--skipDefaultLibCheck"]
+    flags += ["--typeRoots", library.tools / "@types", "--types", "node"]
+    sources = library.project.glob("*.mjs")
+    run_node(library.project, library.tools / "typescript/bin/tsc", *flags, *sources)
 
 
-def check_units(project):
-    for name in ("cases", "failures"):
-        run_node(project, f"{name}.test.js")
+@pytest.mark.parametrize("name", ["cases", "failures"])
+def test_prepared_responses_are_handled(library, name):
+    run_node(library.project, f"{name}.test.js")
 
 
-def check_api(project):
-    """Runs the tests that need a cluster, and the examples in docs/javascript.md. A comment after console.log states
-    the output."""
-    ca = Certificate(project, "ca")
-    app = Certificate(project, "app", ca)
-    expected = re.findall(r"console\.log.*// (.*)", (project / "page.mjs").read_text())
-    for options in ([], ["--shards", "1"]):
-        with Cluster(1, [*options, "--tls-client-ca", ca.file], secured=True) as cluster:
-            add_token(cluster.nodes[0], "app", certificate=True, write=["app/"])
-            env = client_programs.client_environment(cluster)
-            env.update(
-                TEST_TRILITH=os.path.abspath(program("trilith")),
-                TEST_CERT=app.file,
-                TEST_KEY=app.key_file,
-            )
-            lines = run_node(project, "page.mjs", env=env).splitlines()
-            assert lines and lines == expected, (lines, expected)
-            run_node(project, "cluster.test.js", env=env)
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["unsharded", "sharded"])
+def test_interface_and_documented_code_work(library, new_cluster, tmp_path, options):
+    ca = Certificate(tmp_path, "ca")
+    app = Certificate(tmp_path, "app", ca)
+    cluster = new_cluster(1, [*options, "--tls-client-ca", ca.file], secured=True)
+    add_token(cluster.nodes[0], "app", certificate=True, write=["app/"])
+    env = client_programs.client_environment(cluster)
+    env.update(TEST_TRILITH=program("trilith"), TEST_CERT=app.file, TEST_KEY=app.key_file)
+
+    # A comment after console.log states the output.
+    expected = re.findall(r"console\.log.*// (.*)", (library.project / "page.mjs").read_text())
+    lines = run_node(library.project, "page.mjs", env=env).splitlines()
+    assert lines and lines == expected
+
+    run_node(library.project, "cluster.test.js", env=env)
 
 
-def copy_programs(project):
-    npm.copy_files(npm.LIBRARY / "test", project, "*")
-    npm.copy_files(SOURCE / "clients", project, "cases.json")
-    npm.copy_files(SOURCE / "examples/javascript", project, "*.mjs")
-    blocks = re.findall(r"(?ms)^```js\n(.*?)^```", (SOURCE / "docs/javascript.md").read_text())
-    (project / "page.mjs").write_text("".join(blocks))
+@pytest.mark.needs("namespaces")
+def test_mirror_leaves_a_hanging_address_of_a_name(library):
+    check_addresses([*library.command("discovery"), "follow"])
 
 
-def main():
-    def command(name):
-        return ["node", project / f"{name}.mjs"]
-
-    cases = {
-        "types": lambda: check_types(project, tools),
-        "units": lambda: check_units(project),
-        "api": lambda: check_api(project),
-        "scenarios": lambda: client_scenarios.run(command),
-        "long": lambda: client_scenarios.run_long(command),
-        "name": lambda: check_follower([*command("discovery"), "follow"]),
-        "lost": lambda: client_programs.run_with_lost_responses(command, options.seed),
-        "balancer": lambda: client_programs.run_behind_balancer(command, options.seed),
-        "faults": lambda: client_programs.run_under_faults(command, options.seed, options.rounds),
-    }
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--only", nargs="+", choices=cases, default=[name for name in cases if name != "long"]
-    )
-    parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
-    parser.add_argument("--seed", type=int, default=random.getrandbits(32))
-    options = parser.parse_args()
-    print(f"seed {options.seed}", flush=True)
-    client_programs.check_examples(lambda name: SOURCE / f"examples/javascript/{name}.mjs")
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        project = pathlib.Path(directory).absolute()
-        tools = npm.install_library(project)
-        copy_programs(project)
-        for name in options.only:
-            began = time.monotonic()
-            cases[name]()
-            print(f"passed in {time.monotonic() - began:.0f} s: {name}", flush=True)
-    print("client_javascript: ok")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.needs("namespaces")
+def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
+    check_rotation([*library.command("discovery"), "follow"])

@@ -1,82 +1,26 @@
-"""Tests the client library for Python, as it is installed from the wheel that is built from its source archive.
+"""Tests the installed library for Python: its types, its own tests, and the code in the
+documents."""
 
-types      `mypy --strict` accepts the library, the examples, and the code in the documents.
-protocol   The tests with prepared responses pass, including those of clients/cases.json.
-cluster    The tests of the interface pass on a secured cluster with shards, and the code in the documents runs.
-scenarios  Transactions end, waiters keep their order, and mirrors load and notice a silent node.
-long       1,200 leases outlast a paused node, and waiters an outage of 30 s. This case runs only with --only.
-name       A mirror leaves a hanging address of a name, and outlasts a new token and a new secret.
-workers    The library works in the workers of gunicorn and Celery. This case runs only with --only.
-faults     The examples survive killed and paused leaders, and a reshard.
-balancer   The examples work through one balanced address.
-proxy      Each of 10,000 increments counts once, although responses are lost.
-"""
-
-import argparse
-import glob
 import os
-import random
 import re
-import shutil
-import subprocess
-import sys
-import tempfile
 
-from lib import client_programs, client_scenarios
-from lib.cluster import BUILD, ROOT, Cluster, base_directory
-from lib.named_cluster import check_follower
+import pytest
+
+from lib import client_programs
+from lib.client_libraries import PythonLibrary, python
+from lib.cluster import BUILD, ROOT, Cluster
+from lib.named_cluster import check_addresses, check_rotation
 from lib.secured import Certificate, add_token, read
 
-SOURCE = f"{ROOT}/clients/python"
+pytestmark = [PythonLibrary.NEEDS, pytest.mark.needs("openssl", "py:gevent"), pytest.mark.slow]
+
+SOURCE = PythonLibrary.SOURCE
 PAGES = ("README.md", "docs/python.md")
 
 
-def python(*words, **options):
-    done = subprocess.run(
-        [sys.executable, *words],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=600,
-        **options,
-    )
-    assert done.returncode == 0, f"{words}:\n{done.stdout}"
-    return done.stdout
-
-
-def install(directory):
-    """Builds and installs the Python library without a network, and makes it importable for later processes."""
-    # Create the directories by hand, because copytree() would copy a read-only source tree's permissions.
-    for name in ("", "/trilith"):
-        os.makedirs(f"{directory}/source{name}")
-        for path in filter(os.path.isfile, glob.glob(f"{glob.escape(SOURCE)}{name}/*")):
-            shutil.copyfile(path, f"{directory}/source{name}/{os.path.basename(path)}")
-    python("-m", "build", "--no-isolation", "--outdir", directory, f"{directory}/source")
-    version = re.search(r"AC_INIT\(\[trilith\], \[(.*?)\]", read(f"{ROOT}/configure.ac"))[1]
-    pip_install = (
-        "-m",
-        "pip",
-        "install",
-        "--no-index",
-        f"{directory}/trilith-{version}-py3-none-any.whl",
-    )
-    # The dry run checks that the system's Python packages satisfy the library's dependencies.
-    python(*pip_install, "--dry-run", "--report", os.devnull)
-    python(*pip_install, "--no-deps", "--target", f"{directory}/site")
-    assert os.path.exists(f"{directory}/site/trilith/py.typed")
-    os.environ["PYTHONPATH"] = f"{directory}/site"
-
-
-def path_of(name):
-    return (
-        f"{ROOT}/examples/python/{name}.py"
-        if name in client_programs.EXAMPLES
-        else f"{SOURCE}/tests/{name}.py"
-    )
-
-
-def command(name):
-    return [sys.executable, path_of(name)]
+@pytest.fixture(scope="module", autouse=True)
+def library():
+    return PythonLibrary()
 
 
 def code_of(page):
@@ -86,33 +30,30 @@ def code_of(page):
 
 
 def run_unit_tests(name, env=None):
-    """Runs a module of tests. A leaked socket or task makes Python print a warning, which fails the run."""
+    """Runs a module of tests. A leaked socket or task makes Python print a warning, which fails the
+    run."""
     output = python(
         "-Wdefault::ResourceWarning", "-m", "unittest", name, cwd=f"{SOURCE}/tests", env=env
     )
     summary = re.fullmatch(r"\.+\n-+\n(Ran .*)\n\nOK\n", output)
     assert summary, output
-    print(f"{name}: {summary[1]}", flush=True)
+    print(f"client_python: {name}: {summary[1]}", flush=True)
 
 
-def check_types(directory):
-    pages = [f"{directory}/page{i}.py" for i in range(len(PAGES))]
+@pytest.mark.needs("py:mypy")
+def test_mypy_accepts_the_library_the_examples_and_the_documents(tmp_path):
+    pages = [tmp_path / f"page{i}.py" for i in range(len(PAGES))]
     for page, path in zip(PAGES, pages):
-        with open(path, "w") as file:
-            file.write(code_of(page))
-    python(
-        "-m",
-        "mypy",
-        "--strict",
-        "--cache-dir",
-        os.devnull,
-        f"{SOURCE}/trilith",
-        f"{ROOT}/examples/python",
-        *pages,
-    )
+        path.write_text(code_of(page))
+    sources = [f"{SOURCE}/trilith", f"{ROOT}/examples/python", *pages]
+    python("-m", "mypy", "--strict", "--cache-dir", os.devnull, *sources)
 
 
-def run_with_cluster(directory, *names):
+def test_prepared_responses_are_handled():
+    run_unit_tests("test_protocol")
+
+
+def run_with_cluster(directory, name):
     ca = Certificate(directory, "ca")
     client = Certificate(directory, "client", ca)
     with Cluster(1, ["--shards", "1", "--tls-client-ca", ca.file], secured=True) as cluster:
@@ -125,54 +66,33 @@ def run_with_cluster(directory, *names):
             https_proxy="http://127.0.0.1:1",
             no_proxy="",
         )
-        for name in names:
-            run_unit_tests(name, env)
+        run_unit_tests(name, env)
 
 
-def check_cluster(directory):
-    run_with_cluster(directory, "test_cluster", "test_processes.Scripts")
-    for page in PAGES:
-        with Cluster(1) as cluster:
-            code = re.sub(r"127\.0\.0\.1:808\d", cluster.view, code_of(page))
-            printed = python(
-                "-c", code, env=client_programs.client_environment(cluster)
-            ).splitlines()
-            assert printed == re.findall(r"print\(.*\) +# (.*)", code), (page, printed)
+@pytest.mark.parametrize("name", ["test_cluster", "test_processes.Scripts"])
+def test_interface_works_on_a_secured_cluster(tmp_path, name):
+    run_with_cluster(tmp_path, name)
 
 
-def main():
-    cases = {
-        "types": lambda: check_types(directory),
-        "protocol": lambda: run_unit_tests("test_protocol"),
-        "cluster": lambda: check_cluster(directory),
-        "scenarios": lambda: client_scenarios.run(command),
-        "long": lambda: client_scenarios.run_long(command),
-        "name": lambda: check_follower([*command("discovery"), "follow"]),
-        "workers": lambda: run_with_cluster(directory, "test_processes.Workers"),
-        "faults": lambda: client_programs.run_under_faults(command, args.seed, args.rounds),
-        "balancer": lambda: client_programs.run_behind_balancer(command, args.seed),
-        "proxy": lambda: client_programs.run_with_lost_responses(command, args.seed),
-    }
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "--only",
-        nargs="+",
-        choices=cases,
-        default=[name for name in cases if name not in ("long", "workers")],
-    )
-    parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
-    parser.add_argument("--seed", type=int, default=random.getrandbits(32))
-    args = parser.parse_args()
-    print(f"client_python: seed {args.seed}", flush=True)
-    client_programs.check_examples(path_of)
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        install(directory)
-        for name in args.only:
-            cases[name]()
-    print("client_python: ok")
+@pytest.mark.tier(3)
+@pytest.mark.needs("py:celery", "py:gunicorn")
+def test_library_works_in_workers_of_gunicorn_and_celery(tmp_path):
+    run_with_cluster(tmp_path, "test_processes.Workers")
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("page", PAGES)
+def test_documented_code_prints_what_its_comments_say(new_cluster, page):
+    cluster = new_cluster(1)
+    code = re.sub(r"127\.0\.0\.1:808\d", cluster.view, code_of(page))
+    printed = python("-c", code, env=client_programs.client_environment(cluster))
+    assert printed.splitlines() == re.findall(r"print\(.*\) +# (.*)", code)
+
+
+@pytest.mark.needs("namespaces")
+def test_mirror_leaves_a_hanging_address_of_a_name(library):
+    check_addresses([*library.command("discovery"), "follow"])
+
+
+@pytest.mark.needs("namespaces")
+def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
+    check_rotation([*library.command("discovery"), "follow"])

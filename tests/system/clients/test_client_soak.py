@@ -1,34 +1,43 @@
-"""Runs two services in each language, and `trilith watch`, against a secured cluster that they know by one name.
+"""Runs two services in each language, and `trilith watch`, against a secured cluster that they know
+by one name.
 
-In each round, nodes are killed and hang, and the token and the secret are replaced. The quorum is lost for a minute in
-the first round, and briefly in later rounds. After each fault every service must make progress, and after each round it
-must get the lock. No process may end, the lock never has two holders, the transfers add up, and each mirror ends equal
-to the store. Memory and descriptors must not grow after the middle of the run, in the clients and in the node that is
-never killed. That check needs ten minutes; a shorter run only prints the figures.
+In each round, nodes are killed and hang, and the token and the secret are replaced. The quorum is
+lost for a minute in the first round, and briefly in later rounds. After each fault every service
+must make progress, and after each round it must get the lock. No process may end, the lock never
+has two holders, the transfers add up, and each mirror ends equal to the store. Memory and
+descriptors must not grow after the middle of the run, in the clients and in the node that is never
+killed. That check needs ten minutes; a shorter run only prints the figures.
 
 A service has its name as its argument, and does three things at once:
-- It waits for the lock `leader`, and keeps it for a second. Meanwhile it prints `held FENCE NANOSECONDS` with times
-  of CLOCK_MONOTONIC at which it has the lock. A language with a garbage collector then collects, and prints `heap SIZE`.
-- It moves 1 between two of the accounts bank/0 to bank/7, and increments transfers/NAME in the same transaction. It
-  prints `moved`, `not_executed` or `unknown` for each transfer. After the input `stop`, it stops and prints `stopped`.
+- It waits for the lock `leader`, and keeps it for a second. Meanwhile it prints `held FENCE
+  NANOSECONDS` with times of CLOCK_MONOTONIC at which it has the lock. A language with a garbage
+  collector then collects, and prints `heap SIZE`.
+- It moves 1 between two of the accounts bank/0 to bank/7, and increments transfers/NAME in the same
+  transaction. It prints `moved`, `not_executed` or `unknown` for each transfer. After the input
+  `stop`, it stops and prints `stopped`.
 - It mirrors the accounts. After the input `mirror`, it prints `mirror` and the balances.
 """
 
-import argparse
 import collections
 import itertools
 import os
-import pathlib
 import statistics
 import sys
-import tempfile
 import time
+
+import pytest
 
 from lib import npm
 from lib.client_programs import kill, pause
-from lib.cluster import ROOT, base_directory, program
+from lib.cluster import ROOT, program
 from lib.named_cluster import NamedCluster
 from lib.secured import MIB, read
+
+pytestmark = [
+    pytest.mark.tier(3),
+    pytest.mark.timing("default"),
+    pytest.mark.needs("namespaces", "npm", "py:aiohttp", "py:xxhash"),
+]
 
 ACCOUNTS_COUNT, BALANCE = 8, 1000
 HISTORY_MIB = 16
@@ -40,12 +49,16 @@ HEAP_SLACKS = {"python": (600, "blocks"), "javascript": (200, "KiB")}
 CLIENT_DESCRIPTORS_SLACK, NODE_DESCRIPTORS_SLACK = 4, 16
 
 
+class Settings:
+    minutes = 20.0  # the time after which no further round begins
+    shards = False  # whether the cluster has shards
+
+
 def usage_of(process):
     """Returns the KiB of anonymous memory, and the number of file descriptors."""
     status = dict(line.split(":", 1) for line in read(f"/proc/{process.pid}/status").splitlines())
-    return sum(int(status[name].split()[0]) for name in ("RssAnon", "VmSwap")), len(
-        os.listdir(f"/proc/{process.pid}/fd")
-    )
+    kib = sum(int(status[name].split()[0]) for name in ("RssAnon", "VmSwap"))
+    return kib, len(os.listdir(f"/proc/{process.pid}/fd"))
 
 
 def lines_of(service, word, since=0):
@@ -66,9 +79,8 @@ class Soak:
         }
         self.watch = cluster.start_client([program("trilith"), "watch", "end"])
         self.processes = {**self.services, "watch": self.watch, "node": self.survivor}
-        self.usages = collections.defaultdict(
-            list
-        )  # the result of usage_of() after each round, by name
+        # The result of usage_of() after each round, by name.
+        self.usages = collections.defaultdict(list)
         self.wait_for_all("moved")
 
     def sleep(self, seconds):
@@ -77,7 +89,8 @@ class Soak:
             self.cluster.check_clients()
 
     def wait_for_all(self, word, command=None):
-        """Sends the command, if any, and waits until each service has printed another line that begins with the word."""
+        """Sends the command, if any, and waits until each service has printed another line that
+        begins with the word."""
         counts = {name: len(service.lines) for name, service in self.services.items()}
         for name, service in self.services.items():
             if command:
@@ -89,9 +102,8 @@ class Soak:
     def recover(self):
         self.cluster.wait_ready()
         self.wait_for_all("moved")
-        self.wait_for_all(
-            "mirror", "mirror"
-        )  # A mirror that has failed ends its service when it is read.
+        # A mirror that has failed ends its service when it is read.
+        self.wait_for_all("mirror", "mirror")
 
     def run_round(self, number):
         nodes = self.cluster.nodes
@@ -136,7 +148,8 @@ class Soak:
             moved, unknown, refused = map(service.lines.count, ("moved", "unknown", "not_executed"))
             stored = int(self.survivor.get(f"transfers/{name}").body)
             print(
-                f"{name}: {moved} transfers acknowledged, {unknown} unknown, {refused} not executed; {stored} stored"
+                f"{name}: {moved} transfers acknowledged, {unknown} unknown, "
+                f"{refused} not executed; {stored} stored"
             )
             assert moved <= stored <= moved + unknown
         assert (
@@ -157,9 +170,9 @@ class Soak:
         self.cluster.wait_for(lambda: "reached" in "".join(self.watch.lines), "the watch")
 
     def grown_heaps(self):
-        """Yields the services whose smallest live heap is larger in the last quarter of the run than in the second. A small
-        leak does not show in the memory of a process, because it first fills the free memory of the allocator.
-        """
+        """Yields the services whose smallest live heap is larger in the last quarter of the run
+        than in the second. A small leak does not show in the memory of a process, because it first
+        fills the free memory of the allocator."""
         for name, service in self.services.items():
             if name[:-1] in HEAP_SLACKS:
                 slack, unit = HEAP_SLACKS[name[:-1]]
@@ -172,13 +185,15 @@ class Soak:
                     yield f"the heap of {name}"
 
     def check_growth(self):
-        """Checks the heaps, and compares the median usage of the last three rounds with the maximum up to the middle of the run."""
+        """Checks the heaps, and compares the median usage of the last three rounds with the maximum
+        up to the middle of the run."""
         grown = list(self.grown_heaps())
         for name, usages in self.usages.items():
             kib_before, count_before = map(max, zip(*usages[: len(usages) // 2 + 1]))
             kib, count = map(statistics.median_high, zip(*usages[-3:]))
             print(
-                f"{name}: from {kib_before} to {kib} KiB, from {count_before} to {count} descriptors"
+                f"{name}: from {kib_before} to {kib} KiB, "
+                f"from {count_before} to {count} descriptors"
             )
             slack = NODE_DESCRIPTORS_SLACK if name == "node" else CLIENT_DESCRIPTORS_SLACK
             if kib > kib_before * MEMORY_SLACK + MEMORY_SLACK_KIB or count > count_before + slack:
@@ -186,60 +201,38 @@ class Soak:
         assert not grown, f"still growing: {grown}"
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "--minutes", type=float, default=20, help="the time after which no further round begins"
-    )
-    parser.add_argument("--shards", action="store_true", help="use a cluster with shards")
-    args = parser.parse_args()
-    options = [
-        "--history",
-        f"{HISTORY_MIB}MiB",
-        "--log-retain",
-        f"{HISTORY_MIB}MiB",
-        *["--shards", "1"] * args.shards,
-    ]
-    os.environ["PYTHONPATH"] = f"{ROOT}/clients/python"
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        project = pathlib.Path(directory).absolute()
-        npm.install_library(project)
-        npm.copy_files(npm.LIBRARY / "test", project, "service.mjs")
-        # V8 would enlarge its young generation and compile code for longer than the test lasts.
-        commands = {
-            "javascript": [
-                "node",
-                "--expose-gc",
-                "--max-semi-space-size=1",
-                "--no-opt",
-                "--liftoff-only",
-                project / "service.mjs",
-            ],
-            # By default glibc keeps the freed buffers of TLS sockets, so each new peak of connections would look like growth.
-            "python": [
-                "env",
-                "MALLOC_MMAP_THRESHOLD_=131072",
-                sys.executable,
-                f"{ROOT}/clients/python/tests/service.py",
-            ],
-            "c": [program("tests/system/client_service")],
-        }
-        with NamedCluster(3, options) as cluster:
-            soak = Soak(cluster, commands)
-            end = time.monotonic() + 60 * args.minutes
-            for number in itertools.count():
-                soak.run_round(number)
-                if time.monotonic() >= end:
-                    break
-            soak.check_transfers()
-            soak.check_mirrors()
-            soak.check_lock()
-            if args.minutes >= JUDGED_MINUTES_MIN:
-                soak.check_growth()
-    print("client_soak: ok")
+@pytest.fixture
+def commands(tmp_path, monkeypatch):
+    """The command line of the service in each language."""
+    monkeypatch.setenv("PYTHONPATH", f"{ROOT}/clients/python")
+    npm.install_library(tmp_path)
+    npm.copy_files(npm.LIBRARY / "test", tmp_path, "service.mjs")
+
+    # V8 would enlarge its young generation and compile code for longer than the test lasts.
+    node = ["node", "--expose-gc", "--max-semi-space-size=1", "--no-opt", "--liftoff-only"]
+    # By default glibc keeps the freed buffers of TLS sockets, so each new peak of connections would
+    # look like growth.
+    python = ["env", "MALLOC_MMAP_THRESHOLD_=131072", sys.executable]
+    return {
+        "javascript": [*node, tmp_path / "service.mjs"],
+        "python": [*python, f"{ROOT}/clients/python/tests/service.py"],
+        "c": [program("tests/system/client_service")],
+    }
 
 
-if __name__ == "__main__":
-    main()
+def test_services_outlast_faults_without_growing(commands, settings):
+    options = ["--history", f"{HISTORY_MIB}MiB", "--log-retain", f"{HISTORY_MIB}MiB"]
+    options += ["--shards", "1"] * settings.shards
+    with NamedCluster(3, options) as cluster:
+        soak = Soak(cluster, commands)
+        end = time.monotonic() + 60 * settings.minutes
+        for number in itertools.count():
+            soak.run_round(number)
+            if time.monotonic() >= end:
+                break
+
+        soak.check_transfers()
+        soak.check_mirrors()
+        soak.check_lock()
+        if settings.minutes >= JUDGED_MINUTES_MIN:
+            soak.check_growth()

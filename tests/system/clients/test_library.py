@@ -1,5 +1,5 @@
-"""Tests libtrilith as a program uses it: installed, found by pkg-config, and linked as a shared and as a static
-library."""
+"""Tests libtrilith as a program uses it: installed, found by pkg-config, and linked as a shared and
+as a static library."""
 
 import concurrent.futures
 import os
@@ -7,7 +7,11 @@ import re
 import shlex
 import subprocess
 
-from lib.cluster import ROOT, Cluster, program
+import pytest
+
+from lib.cluster import BUILD, ROOT, Cluster
+
+pytestmark = [pytest.mark.alone, pytest.mark.needs("cc", "nm", "readelf")]
 
 
 def output(*command, **variables):
@@ -17,52 +21,39 @@ def output(*command, **variables):
 class Installation:
     def __init__(self, root):
         self.root = root
-        output(
-            "make",
-            "-s",
-            "-C",
-            os.path.dirname(program("trilith")),
-            f"DESTDIR={root}",
-            "install-libLIBRARIES",
-            "install-sharedlibPROGRAMS",
-            "install-data-hook",
-            "install-pkgconfigDATA",
-            "install-pkgincludeHEADERS",
-            MAKEFLAGS="",
-        )
+        targets = ["install-libLIBRARIES", "install-sharedlibPROGRAMS", "install-data-hook"]
+        targets += ["install-pkgconfigDATA", "install-pkgincludeHEADERS"]
+        output("make", "-s", "-C", BUILD, f"DESTDIR={root}", *targets, MAKEFLAGS="")
         self.libdir = next(path for path, _, names in os.walk(root) if "libtrilith.so" in names)
 
     def compile(self, source, name, is_static=False):
-        flags = shlex.split(
-            output(
-                "pkg-config",
-                "--cflags",
-                "--libs",
-                *["--static"] * is_static,
-                "trilith",
-                PKG_CONFIG_LIBDIR=f"{self.libdir}/pkgconfig",
-                PKG_CONFIG_SYSROOT_DIR=self.root,
-            )
-        )
+        command = ["pkg-config", "--cflags", "--libs", *["--static"] * is_static, "trilith"]
+        variables = {
+            "PKG_CONFIG_LIBDIR": f"{self.libdir}/pkgconfig",
+            "PKG_CONFIG_SYSROOT_DIR": self.root,
+        }
+        flags = shlex.split(output(*command, **variables))
         flags = ["-l:libtrilith.a" if is_static and flag == "-ltrilith" else flag for flag in flags]
         path = os.path.join(self.root, name)
-        output(
-            "cc",
-            "-std=c11",
-            "-Wall",
-            "-Wextra",
-            "-Wpedantic",
-            "-Werror",
-            "-o",
-            path,
-            os.path.join(ROOT, source),
-            *flags,
-        )
+        warnings = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
+        output("cc", "-std=c11", *warnings, "-o", path, os.path.join(ROOT, source), *flags)
         assert ("[libtrilith.so.1]" in output("readelf", "-d", path)) != is_static
         return path
 
 
-def exports_the_header_only(installation):
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3) as cluster:
+        cluster.leader()
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def installation(cluster):
+    return Installation(os.path.join(cluster.dir, "root"))
+
+
+def test_only_the_functions_of_the_header_are_exported(installation):
     with open(f"{ROOT}/include/trilith/client.h") as file:
         declared = set(re.findall(r"\b(trilith_\w+)\(", file.read()))
     symbols = output(
@@ -72,15 +63,12 @@ def exports_the_header_only(installation):
         "--format=just-symbols",
         f"{installation.libdir}/libtrilith.so",
     ).split()
-    assert {symbol.split("@")[0] for symbol in symbols} == declared | {"TRILITH_1"}, (
-        symbols,
-        declared,
-    )
+    assert {symbol.split("@")[0] for symbol in symbols} == declared | {"TRILITH_1"}
 
 
-def the_example_transfers(installation, cluster):
-    """Tests examples/transfer.c with eight concurrent transfers of 30 against an overdraft limit of 100, and with a
-    listing of several pages."""
+def test_example_transfers_within_its_limit(installation, cluster):
+    """Tests examples/transfer.c with eight concurrent transfers of 30 against an overdraft limit of
+    100, and with a listing of several pages."""
     shared, static = (
         installation.compile("examples/transfer.c", name, name == "static")
         for name in ("shared", "static")
@@ -111,22 +99,9 @@ def the_example_transfers(installation, cluster):
         "bob 85",
         "carol 5",
         *(f"z{i:03} 0" for i in range(120)),
-    ], lines
+    ]
 
 
-def main():
-    with Cluster(3) as cluster:
-        cluster.leader()
-        installation = Installation(os.path.join(cluster.dir, "root"))
-        exports_the_header_only(installation)
-        the_example_transfers(installation, cluster)
-        output(
-            installation.compile("tests/system/clients/library_types.c", "types"),
-            cluster.nodes[0].address,
-            LD_LIBRARY_PATH=installation.libdir,
-        )
-    print("library: ok")
-
-
-if __name__ == "__main__":
-    main()
+def test_conditions_and_operations_have_typed_results(installation, cluster):
+    path = installation.compile("tests/system/clients/library_types.c", "types")
+    output(path, cluster.nodes[0].address, LD_LIBRARY_PATH=installation.libdir)

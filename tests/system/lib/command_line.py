@@ -7,9 +7,13 @@ import subprocess
 from lib.cluster import program, run_trilith
 from lib.terminal import Terminal
 
+# The default timeout of requests can be too short on a busy machine.
+LONG_TIMEOUT = ("--timeout", "60s")
+
 
 def offline(*words, code=0):
-    """Runs trilith with an endpoint at which no node listens, and returns its output or error message."""
+    """Runs trilith with an endpoint at which no node listens, and returns its output or error
+    message."""
     done = subprocess.run(
         [program("trilith"), "-e", "127.0.0.1:1", *words],
         stdin=subprocess.DEVNULL,
@@ -22,12 +26,13 @@ def offline(*words, code=0):
 
 
 def online(node, *words, code=0):
-    done = run_trilith([node], *words, stdin=subprocess.DEVNULL, text=True)
+    """Runs trilith against the node, checks its exit code, and returns its output."""
+    done = run_trilith([node], *LONG_TIMEOUT, *words, stdin=subprocess.DEVNULL, text=True)
     assert done.returncode == code, done
     return done.stdout
 
 
-def test_get(node):
+def check_get(node):
     for value, shown in (
         (b"granite", "granite\n"),
         (b"a\nb\n", "a\nb\n"),
@@ -46,8 +51,9 @@ def is_json(text):
         return False
 
 
-def test_formats(node, member=None):
-    """Checks that trilith writes JSON to a pipe only with -o json, and otherwise the bare result or a table."""
+def check_formats(node, member=None):
+    """Checks that trilith writes JSON to a pipe only with -o json, and otherwise the bare result or
+    a table."""
     member = member or node.address
     lease = online(node, "lease", "grant", "--ttl", "600").strip()
     for words in (
@@ -84,7 +90,7 @@ def test_formats(node, member=None):
         ), (words, piped)
 
 
-def test_scan_prefix(node):
+def check_scan_prefix(node):
     for key in ("p/1", "p/2", "q"):
         node.put(key, "v")
     assert (
@@ -102,7 +108,7 @@ def test_scan_prefix(node):
     assert "exclude each other" in offline("scan", "p", "--prefix", "q", code=2)
 
 
-def test_delete_all(node):
+def check_delete_all(node):
     question = rf"Delete all keys of the cluster at {node.address}\? \[y/N\] "
     for reply, code in (
         ("\n", 1),
@@ -113,22 +119,22 @@ def test_delete_all(node):
         ("YES\n", 0),
     ):
         node.put("doomed", "v")
-        terminal = Terminal("", "-e", node.address, "delete", "--all")
+        terminal = Terminal("", "-e", node.address, *LONG_TIMEOUT, "delete", "--all")
         terminal.expect(question)
         terminal.type(reply)
-        assert terminal.wait() == code and node.get("doomed").status == (
-            200 if code else 404
-        ), reply
+        assert terminal.wait() == code, reply
+        assert node.get("doomed").status == (200 if code else 404), reply
+
     node.put("doomed", "v")
-    assert (
-        Terminal("", "-e", node.address, "delete", "--all", "--yes").wait() == 0
-        and node.get("doomed").status == 404
-    )
+    assert Terminal("", "-e", node.address, *LONG_TIMEOUT, "delete", "--all", "--yes").wait() == 0
+    assert node.get("doomed").status == 404
+
     node.put("doomed", "v")
     assert online(node, "delete", "--all") == "1\n"
     assert "--yes requires --all" in offline("delete", "k", "--yes", code=2)
+
     node.put("doomed", "v")
-    terminal = Terminal("", "-e", node.address, "shell")
+    terminal = Terminal("", "-e", node.address, *LONG_TIMEOUT, "shell")
     for reply, result in (("n", "nothing was deleted"), ("y", "Deleted 1 key")):
         terminal.expect("trilith> ")
         terminal.type("delete --all\r")

@@ -1,4 +1,5 @@
-"""A secured cluster that its clients know by one name, and whose token and secret can be replaced."""
+"""A secured cluster that its clients know by one name, and whose token and secret can be
+replaced."""
 
 import os
 import socket
@@ -7,18 +8,18 @@ import uuid
 
 from lib.client_programs import PATIENCE, Program, client_environment
 from lib.cluster import Cluster, Keys, Node, free_ports, run_trilith, trusting, wait_for
-from lib.needs import USER_NAMESPACE, has
+from lib.needs import USER_NAMESPACE
 from lib.secured import add_token, bearer, read, replace
 
 NAME = "db.trilith.test"
-OTHER_NAME = (
-    "other.trilith.test"  # a name with the same addresses, which the certificates do not have
-)
+# A name with the same addresses, which the certificates do not have.
+OTHER_NAME = "other.trilith.test"
 HOSTS = ("127.0.0.11", "127.0.0.12", "127.0.0.13")
 
 
 class NamedCluster(Cluster):
-    """The nodes have one port at the last addresses of HOSTS. Each client has a mount namespace with its own /etc/hosts."""
+    """The nodes have one port at the last addresses of HOSTS. Each client has a mount namespace
+    with its own /etc/hosts."""
 
     def __init__(self, count, options=()):
         super().__init__(count, ["--alias", NAME, *options], secured=True)
@@ -43,21 +44,15 @@ class NamedCluster(Cluster):
             file.writelines(f"{host} {NAME} {OTHER_NAME}\n" for host in hosts)
 
     def prepare_client(self, command, name=NAME):
-        """Returns the command line and the environment with which a client finds the cluster under the name."""
+        """Returns the command line and the environment with which a client finds the cluster under
+        the name."""
         if not os.path.exists(self.token_file):
             replace(self.token_file, add_token(self.nodes[-1], "app", read=[""], write=[""]))
         env = client_environment(self, f"{name}:{self.port}")
         env.update(TRILITH_TOKEN_FILE=self.token_file, TRILITH_CA=self.ca_file, RESOLV_MULTI="on")
-        return [
-            "unshare",
-            "--mount",
-            *(USER_NAMESPACE if os.geteuid() else ()),
-            "sh",
-            "-c",
-            'mount --bind "$0" /etc/hosts && exec "$@"',
-            self.hosts_file,
-            *command,
-        ], env
+        unshare = ["unshare", "--mount", *(USER_NAMESPACE if os.geteuid() else ())]
+        script = 'mount --bind "$0" /etc/hosts && exec "$@"'
+        return [*unshare, "sh", "-c", script, self.hosts_file, *command], env
 
     def start_client(self, command):
         self.clients.append(Program(*self.prepare_client(command)))
@@ -108,7 +103,8 @@ class NamedCluster(Cluster):
         self.tls, self.headers = trusting(new.ca_file), bearer(new.root)
 
 
-# In the following checks, `command` runs a program that prints the values below services/ when they change.
+# In the following checks, `command` runs a program that prints the values below services/ when they
+# change.
 
 
 def expect_change(cluster, follower):
@@ -124,7 +120,8 @@ def expect_change(cluster, follower):
 
 
 def check_addresses(command):
-    """Checks that a client leaves a first address that hangs, and verifies the certificate for the name."""
+    """Checks that a client leaves a first address that hangs, and verifies the certificate for the
+    name."""
     with NamedCluster(1) as cluster, socket.create_server((HOSTS[0], cluster.port)):
         cluster.set_addresses(*HOSTS)
         expect_change(cluster, cluster.start_client(command))
@@ -148,6 +145,6 @@ def check_rotation(command):
 
 
 def check_follower(command):
-    if has("namespaces"):
-        check_addresses(command)
-        check_rotation(command)
+    """Runs both checks. The test must have the need `namespaces`."""
+    check_addresses(command)
+    check_rotation(command)

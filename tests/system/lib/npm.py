@@ -13,23 +13,14 @@ import pytest
 from lib.cluster import BUILD, ROOT
 
 DATE = "2026-12-01"  # npm installs the versions of dependencies that were current on this date.
-INSTALL = (
-    "npm",
-    "install",
-    "--prefix",
-    ".",
-    "--ignore-scripts",
-    "--no-audit",
-    "--prefer-offline",
-    "--fetch-retries=1",
-    f"--before={DATE}",
-    "--loglevel=error",
-)
+INSTALL = ("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--prefer-offline")
+INSTALL += ("--fetch-retries=1", f"--before={DATE}", "--loglevel=error")
 LIBRARY = pathlib.Path(ROOT, "clients/javascript")
 
 
 def install(*packages):
-    """Returns the directory node_modules with the packages, which is kept in the build tree. Skips the test if npm cannot get them."""
+    """Returns the directory node_modules with the packages, which is kept in the build tree. Skips
+    the test if npm cannot get them."""
     path = pathlib.Path(
         BUILD, "npm-" + hashlib.sha256(repr((DATE, packages)).encode()).hexdigest()[:12]
     ).absolute()
@@ -47,7 +38,11 @@ def install(*packages):
             except (OSError, subprocess.SubprocessError):
                 pytest.skip(f"npm could not get {', '.join(packages)}")
             path.mkdir(exist_ok=True)
-            os.rename(os.path.join(directory, "node_modules"), modules)
+            try:
+                os.rename(os.path.join(directory, "node_modules"), modules)
+            except OSError:
+                if not modules.exists():  # Otherwise a concurrent test has installed them.
+                    raise
     return modules
 
 
@@ -60,8 +55,8 @@ def copy_files(source, target, *patterns):
 
 
 def install_library(project):
-    """Builds the JavaScript library's package and installs it in a new project. Returns the node_modules directory of
-    the build tools."""
+    """Builds the JavaScript library's package and installs it in a new project. Returns the
+    node_modules directory of the build tools."""
     manifest = json.loads((LIBRARY / "package.json").read_text())
     tools = install(
         *map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items())

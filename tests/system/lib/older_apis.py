@@ -4,30 +4,36 @@ import http.client
 import json
 import os
 import subprocess
+import time
 import uuid
 from urllib.parse import urlencode
 
-from lib.cluster import IS_STRICT, Cluster, Node, wait_for
+from lib.cluster import Cluster, Node, is_strict, wait_for
 
 K = 3
-# Requests are retried, because a busy machine may cause several elections in a row.
-ATTEMPTS_MAX = 1 if IS_STRICT else 10
+RETRY_S = 90  # A busy machine may cause several elections in a row.
 SUCCESS = {"msg": "success"}
 UNAVAILABLE = (503, {"msg": "error", "error": "key value store is not available"})
 
 PORT = 8085
 STRICT = {"TRILITH_TENTATIVE_WRITES": "no"}
-# The environments in which the older HTTP APIs are tested: lists are returned as arrays or as strings. The second also
-# disables writes without a quorum, which must not affect the responses.
-DIALECTS = {
-    "array": {},
-    "string": {"TRILITH_LIST_FORMAT": "string", **STRICT},
-}
+# The environments in which the older HTTP APIs are tested: lists are returned as arrays or as
+# strings. The second also disables writes without a quorum, which must not affect the responses.
+DIALECTS = {"array": {}, "string": {"TRILITH_LIST_FORMAT": "string", **STRICT}}
+
+
+def attempts():
+    """Yields before each attempt of a request. With the timing `strict`, there is only one."""
+    end = time.monotonic() + RETRY_S
+    yield
+    while not is_strict() and time.monotonic() < end:
+        time.sleep(0.05)
+        yield
 
 
 class KvsMember(Node):
-    """A node that is started as users of the older /kvs API do: in its data directory, and configured only by
-    environment variables."""
+    """A node that is started as users of the older /kvs API do: in its data directory, and
+    configured only by environment variables."""
 
     has_view = True
 
@@ -48,8 +54,8 @@ class KvsMember(Node):
         return self
 
     def ask_once(self, method, path, headers=None, **fields):
-        """Sends a /kvs request, and returns the status and the parsed JSON. A PUT has its fields in the body, other
-        methods in the URL."""
+        """Sends a /kvs request, and returns the status and the parsed JSON. A PUT has its fields in
+        the body, other methods in the URL."""
         form = urlencode(fields)
         response = (
             self.request(method, path, body=form, headers=headers, timeout=90, repeats=False)
@@ -59,10 +65,10 @@ class KvsMember(Node):
         return response.status, response.json()
 
     def ask(self, method, path, **fields):
-        """Sends a /kvs request, retrying while there is no leader. An Idempotency-Key keeps a write from being executed
-        twice."""
-        headers = {} if IS_STRICT else {"Idempotency-Key": uuid.uuid4().hex}
-        for _ in range(ATTEMPTS_MAX):
+        """Sends a /kvs request, retrying while there is no leader. An Idempotency-Key keeps a write
+        from being executed twice."""
+        headers = {} if is_strict() else {"Idempotency-Key": uuid.uuid4().hex}
+        for _ in attempts():
             response = self.ask_once(method, path, headers, **fields)
             if response != UNAVAILABLE:
                 break
@@ -78,8 +84,8 @@ def waits(node):
 
 
 class Store(Cluster):
-    """A cluster whose nodes run in network namespaces and are configured only by the environment variables of the older
-    APIs."""
+    """A cluster whose nodes run in network namespaces and are configured only by the environment
+    variables of the older APIs."""
 
     def __init__(
         self, network, address_variable="SOCKET_ADDRESS", variables=None, count=3, start=True
@@ -107,13 +113,8 @@ class Member(Node):
         variables = {self.cluster.address_variable: self.address, **self.cluster.env}
         if self.has_view:
             variables["VIEW"] = self.cluster.view
-        command = [
-            "setpriv",
-            "--pdeathsig",
-            "KILL",
-            *self.cluster.network.inside(self.i),
-            os.path.abspath(self.program),
-        ]
+        command = ["setpriv", "--pdeathsig", "KILL", *self.cluster.network.inside(self.i)]
+        command.append(os.path.abspath(self.program))
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
                 command,
@@ -125,8 +126,8 @@ class Member(Node):
         return self
 
     def ask(self, method, path, body=None, timeout=10):
-        """Sends a JSON request. Returns the status and the parsed response, or (None, {}) if the node does not
-        respond."""
+        """Sends a JSON request. Returns the status and the parsed response, or (None, {}) if the
+        node does not respond."""
         try:
             response = self.request(
                 method, path, body=None if body is None else json.dumps(body), timeout=timeout
@@ -146,8 +147,8 @@ class FormMember(Member, KvsMember):
 
 
 def await_view(store, asked, members, timeout=30):
-    """Waits until each node in `asked` reports exactly `members` as its member list, ordered as in the environment
-    variable VIEW."""
+    """Waits until each node in `asked` reports exactly `members` as its member list, ordered as in
+    the environment variable VIEW."""
     wanted = ",".join(n.address for n in store.nodes if n in members)
     seen = []
 

@@ -1,5 +1,6 @@
 """Runs the command line or a node on a pseudoterminal."""
 
+import codecs
 import os
 import pty
 import re
@@ -24,27 +25,34 @@ class Terminal:
             "TRILITH_SHELL_HISTORY": history,
         }
         self.shown = ""
+        # A read may end in the middle of a character.
+        self.decoder = codecs.getincrementaldecoder("utf-8")("replace")
+
+        path = program("trilith")
         self.pid, self.fd = pty.fork()
         if self.pid == 0:
-            os.execve(program("trilith"), ["trilith", *words], environment)
-        termios.tcsetwinsize(self.fd, (40, 200))
+            try:
+                termios.tcsetwinsize(0, (40, 200))
+                os.execve(path, ["trilith", *words], environment)
+            finally:
+                os._exit(127)
 
-    def expect(self, pattern, timeout=30):
+    def expect(self, pattern, timeout=90):
         """Waits until the terminal's output since the previous match contains the pattern."""
         deadline = time.monotonic() + timeout
         while not (found := re.search(pattern, self.shown)):
             ready, _, _ = select.select([self.fd], [], [], max(0, deadline - time.monotonic()))
             assert ready, f"waited {timeout} s for {pattern!r}: {self.shown!r}"
             try:
-                self.shown += os.read(self.fd, 4096).decode(errors="replace")
+                self.shown += self.decoder.decode(os.read(self.fd, 4096))
             except OSError:
                 raise AssertionError(f"ended before {pattern!r}: {self.shown!r}") from None
         self.shown = self.shown[found.end() :]
         return found.group()
 
     def complete(self, line, response):
-        """Types a line that uses tab completion, and checks the response. Retries, because the lookup of keys may time
-        out on a busy machine."""
+        """Types a line that uses tab completion, and checks the response. Retries, because the
+        lookup of keys may time out on a busy machine."""
         for _ in range(20):
             self.type(line)
             if re.fullmatch(response, self.expect(response + "|not closed|KEY_DOES_NOT_EXIST")):
@@ -55,13 +63,13 @@ class Terminal:
     def type(self, text):
         os.write(self.fd, text.encode())
 
-    def wait(self, timeout=30):
-        """Waits for the process to exit and returns its exit code. Keeps reading the terminal, so that the process
-        cannot block on output."""
+    def wait(self, timeout=90):
+        """Waits for the process to exit and returns its exit code. Keeps reading the terminal, so
+        that the process cannot block on output."""
         deadline = time.monotonic() + timeout
         try:
             while select.select([self.fd], [], [], max(0, deadline - time.monotonic()))[0]:
-                self.shown += os.read(self.fd, 4096).decode(errors="replace")
+                self.shown += self.decoder.decode(os.read(self.fd, 4096))
             raise AssertionError(f"waited {timeout} s for the end: {self.shown!r}")
         except OSError:  # Reading a pseudoterminal fails once the child process has closed it.
             pass
@@ -77,16 +85,8 @@ class NodeTerminal:
     def __init__(self, node):
         self.node, self.text = node, ""
         self.fd, child = pty.openpty()
-        command = [
-            node.program,
-            "--address",
-            node.address,
-            "--view",
-            node.cluster.view,
-            "--data-dir",
-            node.dir,
-            *ENABLED,
-        ]
+        command = [node.program, "--address", node.address, "--view", node.cluster.view]
+        command += ["--data-dir", node.dir, *ENABLED]
         with open(node.log, "ab") as log:
             node.process = subprocess.Popen(
                 command,
@@ -99,7 +99,8 @@ class NodeTerminal:
         os.close(child)
 
     def type(self, line, expected):
-        """Types a line on the node's terminal, and returns the output once it matches the pattern `expected`."""
+        """Types a line on the node's terminal, and returns the output once it matches the pattern
+        `expected`."""
         self.text = ""
         os.write(self.fd, f"{line}\n".encode())
 

@@ -1,36 +1,40 @@
 """Tests the /key-value-store API on three nodes, and compares its performance with /v1/kv.
 
-compat_causal.py [--rounds N] [--seconds N]
-
-session  the response to each request, also without a quorum
-chain    600 writes, one node after the other, each with the metadata of the previous response; each value is read
-         from the next node at once. The same without metadata is the baseline.
-load     trilith-bench with 64 connections, puts and gets, alternating with the same load on /kvs and /v1/kv
-
-The test asserts that responses and values are correct. The ratios are checked only by limits.py.
+The tests assert that responses and values are correct. The ratios are checked only by limits.py.
 """
 
-import argparse
 import http.client
 import itertools
 import json
+import os
 import statistics
 import subprocess
 import time
 
-from lib.cluster import IS_STRICT, Cluster, cpu_us, program
+import pytest
+
+from lib.cluster import Cluster, cpu_us, is_strict, program
 from lib.limits import at_least, at_most
-from lib.older_apis import ATTEMPTS_MAX
+from lib.older_apis import attempts
+
+pytestmark = [pytest.mark.tier(1), pytest.mark.slow, pytest.mark.usefixtures("also_strict")]
 
 WRITES = 600
 KEYS = 2000  # the number of keys that trilith-bench uses
-# The number of writes after which the benchmark switches between sending and omitting causal metadata.
+# The number of writes after which the benchmark switches between sending and omitting causal
+# metadata.
 BLOCK = 50
 RATE_RATIO_MIN = 0.9
-# The limit on the ratio of two APIs' CPU time per request, which is less noisy than their request rates.
+# The limit on the ratio of two APIs' CPU time per request, which is less noisy than their request
+# rates.
 CPU_RATIO_MAX = 1.1
 CHAIN_RATIO_MAX = 1.1
 MIB = 1024 * 1024
+
+
+class Settings:
+    rounds = 1  # the rounds of the benchmark, each of which measures every API twice
+    seconds = 1  # the duration of each measurement
 
 
 class Client:
@@ -42,10 +46,10 @@ class Client:
         ]
 
     def request(self, node, method, path, body=None, headers=None):
-        """Sends a request, and returns the status and the parsed JSON body. Retries a write that failed because the
-        leader changed."""
+        """Sends a request, and returns the status and the parsed JSON body. Retries a write that
+        failed because the leader changed."""
         connection = self.connections[node % len(self.connections)]
-        for _ in range(ATTEMPTS_MAX):
+        for _ in attempts():
             connection.request(
                 method, path, None if body is None else json.dumps(body), headers or {}
             )
@@ -60,11 +64,24 @@ class Client:
             connection.close()
 
 
+@pytest.fixture(scope="module")
+def cluster(also_strict):
+    with Cluster(3, [] if is_strict() else ["--request-timeout", "30s"]) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    client = Client(cluster)
+    yield client
+    client.close()
+
+
 def error(method, text):
     return {"error": text, "message": f"Error in {method}"}
 
 
-def session(cluster, client):
+def test_each_request_gets_the_documented_response(cluster, client):
     path, a, b, c = "/key-value-store/stone", 0, 1, 2
     status, put = client.request(
         a, "PUT", path, {"value": {"kind": ["granite", 1]}, "causal-metadata": ""}
@@ -79,7 +96,7 @@ def session(cluster, client):
             "causal-metadata": first,
             "shard-id": 1,
         },
-    ), put
+    )
     found = {
         "doesExist": True,
         "message": "Retrieved successfully",
@@ -112,7 +129,7 @@ def session(cluster, client):
             "causal-metadata": third,
             "shard-id": 1,
         },
-    ), deleted
+    )
     assert int(third) > int(second)
     absent = {"doesExist": False, **error("GET", "Key does not exist")}
     assert client.request(c, "GET", path) == (404, absent)
@@ -122,7 +139,8 @@ def session(cluster, client):
     )
     assert client.request(c, "PUT", path, {}) == (400, error("PUT", "Value is missing"))
 
-    # A value of exactly 1 MiB is accepted, and a longer value is refused. The JSON quotes count toward the size.
+    # A value of exactly 1 MiB is accepted, and a longer value is refused. The JSON quotes count
+    # toward the size.
     assert client.request(a, "PUT", "/key-value-store/large", {"value": "v" * (MIB - 2)})[0] == 201
     assert client.request(b, "GET", "/key-value-store/large")[1]["value"] == "v" * (MIB - 2)
     assert client.request(a, "PUT", "/key-value-store/large", {"value": "v" * (MIB - 1)})[0] == 413
@@ -143,30 +161,12 @@ def session(cluster, client):
     assert client.request(b, "PUT", shard + "reshard", {"shard-count": 1})[0] == 200
     assert client.request(b, "PUT", shard + "reshard", {"shard-count": 2})[0] == 400
     response = client.request(c, "PUT", shard + "add-member/1", {"socket-address": addresses[0]})
-    assert response == (404, {"message": "Node already in shard 1"}), response
-
-
-def without_quorum():
-    """Checks that a /key-value-store request waits the whole request timeout for a quorum, as clients of that API
-    expect."""
-    timeout_s = 2
-    with Cluster(3, ["--request-timeout", f"{timeout_s}s", "--list-format", "string"]) as cluster:
-        a, b, c = cluster.nodes
-        ids = a.request("GET", "/key-value-store-shard/shard-ids").json()
-        assert ids["shard-ids"] == "1", ids
-        b.pause()
-        c.pause()
-        for method, body in (("PUT", '{"value":1}'), ("GET", None)):
-            began = time.monotonic()
-            r = a.request(method, "/key-value-store/k", body=body, repeats=False)
-            assert (r.status, r.json()) == (503, error(method, "Shard is down")), r
-            assert r.headers["Trilith-Outcome"] in ("not_executed", "unknown"), r.headers
-            assert time.monotonic() - began >= timeout_s, "it has not waited"
+    assert response == (404, {"message": "Node already in shard 1"})
 
 
 def write_chain(client, name, first, metadata):
-    """Writes and reads a block of keys, sending causal metadata unless `metadata` is None. Returns the durations of the
-    writes and the last metadata."""
+    """Writes and reads a block of keys, sending causal metadata unless `metadata` is None. Returns
+    the durations of the writes and the last metadata."""
     times = []
     for i in range(first, first + BLOCK):
         path, body = f"/key-value-store/{name}{i}", {"value": f"value{i}"}
@@ -189,39 +189,33 @@ def write_chain(client, name, first, metadata):
     return times, metadata
 
 
-def chain(client):
+def test_chain_of_writes_is_visible_on_the_next_node(client):
+    """Each write has the metadata of the previous response. Writes without it are the baseline."""
     with_metadata, without, metadata = [], [], ""
     for first in range(0, WRITES, BLOCK):
         times, metadata = write_chain(client, "key", first, metadata)
         with_metadata += times
         without += write_chain(client, "plain", first, None)[0]
-    ratio = statistics.median(with_metadata) / statistics.median(without)
+    median, baseline = statistics.median(with_metadata), statistics.median(without)
     print(
-        f"compat_causal: {WRITES} writes in a chain, median {statistics.median(with_metadata) * 1000:.2f} ms, slowest "
-        f"{max(with_metadata) * 1000:.1f} ms; without metadata {statistics.median(without) * 1000:.2f} ms"
+        f"compat_causal: {WRITES} writes in a chain, median {median * 1000:.2f} ms, slowest "
+        f"{max(with_metadata) * 1000:.1f} ms; without metadata {baseline * 1000:.2f} ms"
     )
+    ratio = median / baseline
     at_most("/key-value-store: a write with metadata / one without", ratio, CHAIN_RATIO_MAX)
 
 
-def load(cluster, rounds, seconds):
+def test_apis_serve_the_same_load(cluster, settings):
     families = ("kv", "key-value-store", "kvs")
     pids = [node.process.pid for node in cluster.nodes]
 
     def bench(family, *arguments):
-        """Runs trilith-bench, and returns the responses per second and the CPU time of all nodes per response."""
-        command = [
-            program("trilith-bench"),
-            "-t",
-            ",".join(n.address for n in cluster.nodes),
-            "-k",
-            str(KEYS),
-            "--family",
-            family,
-            *arguments,
-        ]
-        for _ in range(
-            10
-        ):  # The benchmark is retried, because on a busy machine a short run may get no response.
+        """Runs trilith-bench, and returns the responses per second and the CPU time of all nodes
+        per response."""
+        command = [program("trilith-bench"), "-t", cluster.view, "-k", str(KEYS)]
+        command += ["--family", family, *arguments]
+        # The benchmark is retried, because on a busy machine a short run may get no response.
+        for _ in range(60):
             before = cpu_us(pids)
             result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
             if result["ok"] > 0:
@@ -231,14 +225,15 @@ def load(cluster, rounds, seconds):
     bench(families[0], "--fill")
     for mode in ("put", "get"):
         measured = {family: [] for family in families}
-        for _ in range(rounds):
-            # Benchmark the APIs forward and then backward, so that a drift in the machine's speed affects them equally.
+        for _ in range(settings.rounds):
+            # Benchmark the APIs forward and then backward, so that a drift in the machine's speed
+            # affects them equally.
             for family in (*families, *reversed(families)):
                 if mode == "get":
-                    bench(
-                        family, "--fill"
-                    )  # Write the keys through the API whose reads are about to be measured.
-                measured[family].append(bench(family, "--mode", mode, "--seconds", str(seconds)))
+                    # Write the keys through the API whose reads are about to be measured.
+                    bench(family, "--fill")
+                words = ["--mode", mode, "--seconds", str(settings.seconds)]
+                measured[family].append(bench(family, *words))
         medians = {
             family: [statistics.median(values) for values in zip(*each)]
             for family, each in measured.items()
@@ -260,22 +255,21 @@ def load(cluster, rounds, seconds):
         assert got.status == 200 and got.json()["value"] == json.loads(item["value"]), (item, got)
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--seconds", type=int, default=1, help="of each measurement")
-    args = parser.parse_args()
-    with Cluster(3, [] if IS_STRICT else ["--request-timeout", "30s"]) as cluster:
-        client = Client(cluster)
-        session(cluster, client)
-        chain(client)
-        client.close()
-        load(cluster, args.rounds, args.seconds)
-    without_quorum()
-    print("compat_causal: ok")
+def test_request_waits_for_a_quorum(new_cluster):
+    """Checks that a /key-value-store request waits the whole request timeout for a quorum, as
+    clients of that API expect."""
+    timeout_s = 2
+    cluster = new_cluster(3, ["--request-timeout", f"{timeout_s}s", "--list-format", "string"])
+    a, b, c = cluster.nodes
+    ids = a.request("GET", "/key-value-store-shard/shard-ids").json()
+    assert ids["shard-ids"] == "1", ids
 
-
-if __name__ == "__main__":
-    main()
+    for node in b, c:
+        node.pause()
+        os.waitpid(node.process.pid, os.WUNTRACED)  # The signal takes effect asynchronously.
+    for method, body in (("PUT", '{"value":1}'), ("GET", None)):
+        began = time.monotonic()
+        r = a.request(method, "/key-value-store/k", body=body, timeout=90, repeats=False)
+        assert (r.status, r.json()) == (503, error(method, "Shard is down")), r
+        assert r.headers["Trilith-Outcome"] in ("not_executed", "unknown"), r.headers
+        assert time.monotonic() - began >= timeout_s, "it has not waited"

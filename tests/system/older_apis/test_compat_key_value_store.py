@@ -1,27 +1,35 @@
-"""Runs typical scenarios of /key-value-store on three nodes, each in a network namespace of its own.
+"""Runs typical scenarios of /key-value-store on three nodes, each in a network namespace of its
+own.
 
 The nodes are started with only the environment variables of that API.
 
-- A node is stopped and its disk deleted: it leaves the view, and writes go on. After a restart it is back in its
-  old place in the view, with all keys.
-- Each node in turn is cut off from the network, a key is written elsewhere, the node is connected again, and at once
-  the key is written there with the newer metadata: the write is accepted, and all nodes agree.
-- A node is added while it starts: when the response arrives, every node has it in its view. It is deleted again.
+- A node is stopped and its disk deleted: it leaves the view, and writes go on. After a restart it
+  is back in its old place in the view, with all keys.
+- Each node in turn is cut off from the network, a key is written elsewhere, the node is connected
+  again, and at once the key is written there with the newer metadata: the write is accepted, and
+  all nodes agree.
+- A node is added while it starts: when the response arrives, every node has it in its view. It is
+  deleted again.
 """
 
 import shutil
 import time
 
-from lib.cluster import IS_STRICT, wait_for
+import pytest
+
+from lib.cluster import is_strict, wait_for
 from lib.limits import at_most
-from lib.namespaces import Network, enter
+from lib.namespaces import Network
 from lib.older_apis import DIALECTS, Member, Store, await_view, have_leader
+
+pytestmark = [pytest.mark.private_network, pytest.mark.usefixtures("also_strict")]
 
 KEYS = 30
 
 
 class Client:
-    """A client that sends the causal metadata of each response with its next request, and records its writes."""
+    """A client that sends the causal metadata of each response with its next request, and records
+    its writes."""
 
     def __init__(self):
         self.metadata, self.written = "", {}
@@ -37,14 +45,14 @@ class Client:
         )
         assert (status, response.get("message"), response.get("replaced")) == expected, (
             key,
-            status,
             response,
         )
         assert int(response["causal-metadata"]) > int(self.metadata or 0), (self.metadata, response)
         self.metadata, self.written[key] = response["causal-metadata"], value
 
     def sees_all(self, node):
-        """Returns whether the node serves every key that this client has written. Fails if a value is stale."""
+        """Returns whether the node serves every key that this client has written. Fails if a value
+        is stale."""
         for key, value in self.written.items():
             status, response = node.ask(
                 "GET", f"/key-value-store/{key}", {"causal-metadata": self.metadata}
@@ -56,7 +64,8 @@ class Client:
 
 
 def replace_disk(store, client):
-    # Replace the second of three nodes, to check that a rejoining node keeps its position in the member list.
+    # Replace the second of three nodes, to check that a rejoining node keeps its position in the
+    # member list.
     gone = store.nodes[1]
     rest = [n for n in store.nodes if n is not gone]
     assert gone.kill(15) == 0
@@ -80,11 +89,13 @@ def replace_disk(store, client):
 def cut_off(store, client, away):
     rest = [n for n in store.nodes if n is not away]
     store.network.pull(away.i)
-    wait_for(lambda: have_leader(rest), 30, "a leader among those that are left")
-    client.put(rest[0], "shared", f"while {away.i} is away")
-    await_view(store, rest, rest)
-    client.put(rest[1], "shared", f"the view lacks {away.i}")
-    store.network.plug(away.i)
+    try:
+        wait_for(lambda: have_leader(rest), 30, "a leader among those that are left")
+        client.put(rest[0], "shared", f"while {away.i} is away")
+        await_view(store, rest, rest)
+        client.put(rest[1], "shared", f"the view lacks {away.i}")
+    finally:
+        store.network.plug(away.i)
     began = time.monotonic()
     client.put(away, "shared", f"{away.i} is back")
     at_most(
@@ -105,14 +116,15 @@ def cut_off(store, client, away):
 
 
 def change_view(node, method, address):
-    """Adds or removes a member through /key-value-store-view. Retries after a 503, unless IS_STRICT forbids retries."""
+    """Adds or removes a member through /key-value-store-view. Retries after a 503, unless the
+    timing is strict."""
     responses = []
 
     def has_response():
         responses[:] = [
             node.ask(method, "/key-value-store-view", {"socket-address": address}, timeout=70)
         ]
-        return IS_STRICT or responses[0][0] != 503
+        return is_strict() or responses[0][0] != 503
 
     wait_for(has_response, 60, f"{method} of {address}")
     return responses[0]
@@ -124,7 +136,7 @@ def add_and_delete(store, client):
     store.view += f",{joiner.address}"
     store.nodes.append(joiner)  # Register the node, so that the cluster's cleanup stops it.
     joiner.start()
-    if IS_STRICT:
+    if is_strict():
         wait_for(
             lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner
         )
@@ -134,31 +146,25 @@ def add_and_delete(store, client):
         assert response["error"] == "Socket address already exists in the view", response
         await_view(store, store.nodes, store.nodes)
     else:
-        assert (status, response) == (201, {"message": "Replica added successfully to the view"}), (
-            status,
-            response,
-        )
-        assert [n.view() for n in store.nodes] == [store.view] * 4, [n.view() for n in store.nodes]
+        assert (status, response) == (201, {"message": "Replica added successfully to the view"})
+        assert [n.view() for n in store.nodes] == [store.view] * 4
     assert client.sees_all(joiner)
     status, response = change_view(first, "DELETE", joiner.address)
-    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (
-        status,
-        response,
-    )
+    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"})
     store.drop(joiner)
     store.view = view
-    assert [n.view() for n in store.nodes] == [view] * 3, [n.view() for n in store.nodes]
+    assert [n.view() for n in store.nodes] == [view] * 3
     assert joiner.wait() == 3
     status, response = change_view(first, "DELETE", joiner.address)
-    assert (status, response["error"]) == (404, "Socket address does not exist in the view"), (
-        status,
-        response,
-    )
+    assert (status, response["error"]) == (
+        404,
+        "Socket address does not exist in the view",
+    ), response
 
 
-def started(store):
-    """Waits until every node lists all members, writes keys through each node, and returns the client that wrote
-    them."""
+def fill(store):
+    """Waits until every node lists all members, writes keys through each node, and returns the
+    client that wrote them."""
     client = Client()
     await_view(store, store.nodes, store.nodes)
     store.wait_ready()
@@ -172,31 +178,47 @@ def check_lists(node, dialect):
     assert response["shard-ids"] == ([1] if dialect == "array" else "1"), response
     _, response = node.ask("GET", "/key-value-store-shard/shard-id-members/1")
     members = response["shard-id-members"]
-    assert (members if dialect == "array" else members.split(",")) == node.cluster.view.split(
-        ","
-    ), response
+    assert members == (node.cluster.view.split(",") if dialect == "array" else node.cluster.view)
 
 
-def main():
-    enter()
+@pytest.fixture(scope="module")
+def network():
     network = Network(4)
-    for dialect, variables in DIALECTS.items():
-        with Store(network, variables=variables) as store:
-            client = started(store)
-            check_lists(store.nodes[0], dialect)
-            replace_disk(store, client)
-            for node in store.nodes:
-                cut_off(store, client, node)
-            add_and_delete(store, client)
-        print(
-            f"compat_key_value_store: lists as {dialect}: a disk replaced, each node cut off, one added and deleted",
-            flush=True,
-        )
-    with Store(network, "ip_port") as store:
-        replace_disk(store, started(store))
-    print("compat_key_value_store: ip_port for SOCKET_ADDRESS: a disk replaced")
+    yield network
     network.close()
 
 
-if __name__ == "__main__":
-    main()
+@pytest.fixture(scope="class", params=list(DIALECTS))
+def dialect(request):
+    return request.param
+
+
+class TestDialect:
+    """These tests share a cluster, which must end before another one can use the hosts."""
+
+    @pytest.fixture(scope="class")
+    def store(self, network, also_strict, dialect):
+        with Store(network, variables=DIALECTS[dialect]) as store:
+            yield store
+
+    @pytest.fixture(scope="class")
+    def client(self, store):
+        return fill(store)
+
+    def test_lists_have_the_configured_format(self, store, client, dialect):
+        check_lists(store.nodes[0], dialect)
+
+    def test_node_with_an_empty_disk_returns_to_its_place(self, store, client):
+        replace_disk(store, client)
+
+    def test_reconnected_node_accepts_newer_metadata(self, store, client):
+        for node in store.nodes:
+            cut_off(store, client, node)
+
+    def test_node_is_added_and_deleted(self, store, client):
+        add_and_delete(store, client)
+
+
+def test_ip_port_can_replace_socket_address(network):
+    with Store(network, "ip_port") as store:
+        replace_disk(store, fill(store))

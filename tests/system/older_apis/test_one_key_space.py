@@ -1,26 +1,29 @@
-"""Checks the table "One key space" of docs/older-apis.md on a node. Each value is written as its row says and read as
-its columns say, and the responses must match the cells.
+"""Checks the table "One key space" of docs/older-apis.md on a node. Each value is written as its
+row says and read as its columns say, and the responses must match the cells.
 
-A cell has the HTTP status, unless that is 200, followed by code spans with the body and optionally the Content-Type. A
-span that begins with `"value":` is only a part of the body. %FF stands for a byte.
+A cell has the HTTP status, unless that is 200, followed by code spans with the body and optionally
+the Content-Type. A span that begins with `"value":` is only a part of the body. %FF stands for a
+byte.
 """
 
 import os
 import re
 import urllib.parse
 
-from lib.cluster import ROOT, Cluster
+import pytest
+
+from lib.cluster import ROOT
+
+pytestmark = pytest.mark.tier(1)
 
 PAGE = os.path.join(ROOT, "docs", "older-apis.md")
 
 
 def read_table():
-    """Parses the table "One key space" of docs/older-apis.md, including its heading. Each cell becomes (HTTP status,
-    list of code spans)."""
+    """Parses the table "One key space" of docs/older-apis.md, including its heading. Each cell
+    becomes (HTTP status, list of code spans)."""
     with open(PAGE) as file:
-        section = re.search(r"^## One key space\n(.*?)^## ", file.read(), re.DOTALL | re.MULTILINE)[
-            1
-        ]
+        section = re.search(r"(?ms)^## One key space\n(.*?)^## ", file.read())[1]
     rows = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
     cells = [
         [
@@ -43,7 +46,7 @@ def write(node, request, *content_type_and_body):
     assert response.status in (200, 201, 204), (request, body, response)
 
 
-def check(response, status, body="", content_type=None):
+def matches(response, status, body="", content_type=None):
     """Returns whether the response has the documented status, body and content type."""
     wanted = urllib.parse.unquote_to_bytes(body)
     is_valid = wanted in response.body if body.startswith('"value":') else wanted == response.body
@@ -54,28 +57,21 @@ def check(response, status, body="", content_type=None):
     )
 
 
-def main():
+def test_each_api_reads_what_the_table_says(new_cluster):
     (_, *heads), *rows = read_table()
+    assert rows and len(heads) > 1
+    [node] = new_cluster(1).nodes
+
     wrong = []
-    with Cluster(1) as cluster:
-        (node,) = cluster.nodes
-        for (_, written), *cells in rows:
-            write(node, *written)
-            assert len(cells) == len(heads), written
-            for (_, (request,)), (status, spans) in zip(heads, cells):
-                response = node.request(*request.split())
-                if not check(response, status, *spans):
-                    wrong.append(
-                        f"{written}, {request}: the page has {status} {spans}, the node {response.headers['Content-Type']} "
-                        f"{response}"
-                    )
-    for text in wrong:
-        print(text)
-    print(
-        f"one_key_space: {len(rows)} ways to write, {len(heads)} to read, {len(wrong)} cells are wrong"
-    )
-    assert rows and len(heads) > 1 and not wrong
-
-
-if __name__ == "__main__":
-    main()
+    for (_, written), *cells in rows:
+        write(node, *written)
+        assert len(cells) == len(heads), written
+        for (_, (request,)), (status, spans) in zip(heads, cells):
+            response = node.request(*request.split())
+            if not matches(response, status, *spans):
+                wrong.append(
+                    f"{written}, {request}: the page has {status} {spans}, "
+                    f"the node {response.headers['Content-Type']} {response}"
+                )
+    assert not wrong, "\n".join(wrong)
+    print(f"one_key_space: {len(rows)} ways to write, {len(heads)} to read")

@@ -91,6 +91,15 @@ def many_files():
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+STRICT_MARKS = [pytest.mark.tier(2), pytest.mark.timing("strict"), pytest.mark.alone]
+
+
+@pytest.fixture(scope="module", params=["long", pytest.param("strict", marks=STRICT_MARKS)])
+def also_strict():
+    """Runs a test a second time, with the timing `strict`. A cluster that tests share must use this
+    fixture too, so that it is started for each timing."""
+
+
 @pytest.fixture(scope="module")
 def lab_ports():
     """The exclusive use of the fixed ports of scripts/lab."""

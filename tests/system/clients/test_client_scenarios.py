@@ -1,28 +1,45 @@
-"""Puts a client library, in any language, into situations that long-running programs meet.
+"""Puts each client library into situations that long-running programs meet.
 
-The caller passes `command`, as in client_programs.py. The program `scenarios` has these modes:
+Each library's program `scenarios` has these modes:
 
-walk          Walks the linked list a, b in a transaction, reverses the list before its last read, and prints the path. It then
-              loops over a cached read, and prints `yielded` from the event loop, and the code of the error that ends the loop.
-wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each fencing token.
-mirror        Prints the number and the sum of the values in its first copy of the prefix {m}. It then prints `stale` and
-              `current` when the mirror reports these states, and exits when the copy is empty.
-leases N TTL  Prints `granted` when it has N leases. At the end of its input it prints how many are lost.
+walk          Walks the linked list a, b in a transaction, reverses the list before its last read,
+              and prints the path. It then loops over a cached read, and prints `yielded` from the
+              event loop, and the code of the error that ends the loop.
+wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each
+              fencing token.
+mirror        Prints the number and the sum of the values in its first copy of the prefix {m}. It
+              then prints `stale` and `current` when the mirror reports these states, and exits when
+              the copy is empty.
+leases N TTL  Prints `granted` when it has N leases. At the end of its input it prints how many are
+              lost.
 """
 
 import contextlib
 import json
 import os
 import time
-from concurrent.futures import ThreadPoolExecutor
+
+import pytest
 
 from lib import limits
 from lib.balancer import Balancer
+from lib.client_libraries import LIBRARIES
 from lib.client_programs import Program, client_environment
 from lib.cluster import Cluster, program, wait_for
 from lib.watches import write
 
-SHARDS = ["--shards", "1"]
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module", params=LIBRARIES)
+def command(request):
+    """A function that returns the command line of the library's program with a given name."""
+    return request.param().command
+
+
+@pytest.fixture(params=[[], ["--shards", "1"]], ids=["unsharded", "sharded"])
+def options(request):
+    return request.param
 
 
 class Scene(contextlib.ExitStack):
@@ -56,16 +73,21 @@ class Scene(contextlib.ExitStack):
         write(self.cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
 
 
-def check_walk(command, options):
-    """Checks that a run sees one moment without shards, is repeated with shards, and ends at the timeout."""
+def test_transaction_functions_end(command, options):
+    """Checks that a run sees one moment without shards, is repeated with shards, and ends at the
+    timeout."""
     with Scene(command, options) as scene:
         walker = scene.start("walk")
         scene.wait_for(lambda: len(walker.lines) == 3, "the end of the transactions")
-        assert walker.lines == ["ba" if options else "ab", "yielded", "timeout"], walker.lines
+        assert walker.lines == ["ba" if options else "ab", "yielded", "timeout"]
 
 
-def check_queue(command, options, outage_s=2):
-    """Checks that waiters share the queue of `trilith lock`, keep their places in an outage, and do not overtake."""
+@pytest.mark.parametrize(
+    "outage_s", [2, pytest.param(30, marks=pytest.mark.tier(3))], ids="{}s".format
+)
+def test_waiters_keep_their_order(command, options, outage_s):
+    """Checks that waiters share the queue of `trilith lock`, keep their places in an outage, and do
+    not overtake."""
     with Scene(command, options) as scene:
 
         def entries():
@@ -81,20 +103,8 @@ def check_queue(command, options, outage_s=2):
         scene.txn([{"op": "put", "key": "leader", "value": "a holder without a queue"}])
         wait_for_order(last := scene.start("wait", "leader", "15"))
         wait_for_order(last, first := scene.start("wait", "leader", "15"))
-        wait_for_order(
-            last,
-            first,
-            second := scene.start(
-                "lock",
-                "leader",
-                "--ttl",
-                "15",
-                "--",
-                "printenv",
-                "TRILITH_FENCE",
-                command=[program("trilith")],
-            ),
-        )
+        words = ["lock", "leader", "--ttl", "15", "--", "printenv", "TRILITH_FENCE"]
+        wait_for_order(last, first, second := scene.start(*words, command=[program("trilith")]))
         write(scene.cluster, "DELETE", f"/v1/leases/{entries()[0]['lease']}")
         wait_for_order(first, second, last)
         scene.node.kill()
@@ -107,14 +117,14 @@ def check_queue(command, options, outage_s=2):
         fences = [
             int(line) for line in (first.lines[0], second.lines[0], last.lines[0], first.lines[1])
         ]
-        assert fences == sorted(fences), fences
+        assert fences == sorted(fences)
         scene.wait_for(lambda: not entries(), "an empty queue")
 
 
-class Meddler(Balancer):
-    """A proxy that changes keys of the first and the last page before each page of a scan, and keeps the number and the sum of
-    the values. For a scan at a position it then overflows the history, so that the earlier values are lost.
-    """
+class InterferingProxy(Balancer):
+    """A proxy that changes keys of the first and the last page before each page of a scan, and
+    keeps the number and the sum of the values. For a scan at a position it then overflows the
+    history, so that the earlier values are lost."""
 
     def __init__(self, scene):
         super().__init__([scene.node], per_request=True)
@@ -145,9 +155,17 @@ class Meddler(Balancer):
         return super()._begin_request(connection, head)
 
 
-def check_mirror(command, options, is_compacted=True):
-    """Checks that a mirror loads a consistent copy although the history loses its position, and notices a silent node."""
-    with Scene(command, [*options, "--history", "16MiB"]) as scene, Meddler(scene) as proxy:
+@pytest.mark.parametrize(
+    "is_compacted",
+    [True, pytest.param(False, marks=pytest.mark.tier(3))],
+    ids=["compacted", "direct"],
+)
+def test_mirror_loads_and_notices_a_silent_node(command, options, is_compacted):
+    """Checks that a mirror loads a consistent copy although the history loses its position, and
+    notices a silent node."""
+    with Scene(command, [*options, "--history", "16MiB"]) as scene, InterferingProxy(
+        scene
+    ) as proxy:
         for first in range(0, 1100, 100):
             scene.txn(
                 [
@@ -165,15 +183,17 @@ def check_mirror(command, options, is_compacted=True):
         began = time.monotonic()
         scene.wait_for(lambda: "stale" in mirror.lines, "the mirror to notice the silence", 8)
         seconds = time.monotonic() - began
-        print(f"mirror: a silent node was noticed after {seconds:.1f} s", flush=True)
+        print(f"client_scenarios: a silent node was noticed after {seconds:.1f} s", flush=True)
         limits.at_most("time until a mirror notices a silent node", seconds, 10, " s")
         scene.node.resume()
         write(scene.cluster, "DELETE", "/v1/kv?prefix={m}")
         mirror.finish()
 
 
-def check_leases(command, options, count=1200, ttl=10):
+@pytest.mark.tier(3)
+def test_many_leases_outlast_a_paused_leader(command, options):
     """Checks that many leases outlast a paused leader, and need few sockets."""
+    count, ttl = 1200, 10
     with Scene(command, options, 3) as scene:
         victim = scene.node if options else scene.cluster.leader()
         nodes = sorted(scene.cluster.nodes, key=lambda node: node is not victim)
@@ -190,27 +210,7 @@ def check_leases(command, options, count=1200, ttl=10):
         holder.finish()
         victim.resume()
         print(
-            f"leases: {holder.lines[1]} of {count} lost, at most {most} file descriptors",
+            f"client_scenarios: {holder.lines[1]} of {count} leases lost, {most} descriptors",
             flush=True,
         )
         assert holder.lines[1] == "0" and most < 400
-
-
-def run(command):
-    """Runs the short scenarios with and without shards. They mostly wait, so they run concurrently."""
-    with ThreadPoolExecutor(4) as pool:
-        runs = [
-            pool.submit(check, command, options)
-            for check in (check_mirror, check_queue, check_walk)
-            for options in ([], SHARDS)
-        ]
-    for each in runs:
-        each.result()
-
-
-def run_long(command):
-    """Runs the scenarios that take minutes or need a quiet machine."""
-    for options in ([], SHARDS):
-        check_leases(command, options)
-        check_queue(command, options, outage_s=30)
-        check_mirror(command, options, is_compacted=False)
