@@ -59,6 +59,7 @@ static bool read_line(struct bytes *rest, struct bytes *out_line)
     const uint8_t *end = rest->count > 0 ? memchr(rest->data, '\n', rest->count) : NULL;
     if (end == NULL || end == rest->data || end[-1] != '\r') return false;
     size_t count = (size_t)(end - rest->data);
+    TL_ASSERT(count < rest->count); /* gcc 16 otherwise allows for a negative difference */
     *out_line = bytes_make(rest->data, count - 1);
     *rest = bytes_skip(*rest, count + 1);
     return true;

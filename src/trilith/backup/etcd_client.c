@@ -67,8 +67,8 @@ void etcd_free(void *response)
     protobuf_c_message_free_unpacked(response, NULL);
 }
 
-static void *call_once(struct etcd_client *client, const char *path,
-                       const ProtobufCMessage *request, const ProtobufCMessageDescriptor *type)
+static void *attempt_call(struct etcd_client *client, const char *path,
+                          const ProtobufCMessage *request, const ProtobufCMessageDescriptor *type)
 {
     struct client_grpc_response *response = &client->response;
     struct buf *packed = buf_create(protobuf_c_message_get_packed_size(request));
@@ -97,8 +97,8 @@ static bool maybe_authenticate(struct etcd_client *client)
     TL_ASSERT(request.password != NULL);
     request.name = strsep(&request.password, ":");
     Etcd__AuthenticateResponse *response =
-        call_once(client, "/etcdserverpb.Auth/Authenticate", &request.base,
-                  &etcd__authenticate_response__descriptor);
+        attempt_call(client, "/etcdserverpb.Auth/Authenticate", &request.base,
+                     &etcd__authenticate_response__descriptor);
     free(request.name);
     if (response == NULL) return false;
     text_add(&client->token, bytes_of("token: "));
@@ -114,7 +114,8 @@ void *etcd_client_call(struct etcd_client *client, const char *path,
 {
     struct retry retry = {.deadline_ms = 0};
     for (bool is_first = true;; is_first = false) {
-        void *response = maybe_authenticate(client) ? call_once(client, path, request, type) : NULL;
+        void *response =
+            maybe_authenticate(client) ? attempt_call(client, path, request, type) : NULL;
         bool has_token_expired = client->response.code == CLIENT_GRPC_UNAUTHENTICATED;
         if (!has_token_expired && client->response.code != CLIENT_GRPC_UNAVAILABLE) return response;
         if (is_first) retry = retry_begin(client->timeout_ms);
