@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -206,6 +207,12 @@ static uint64_t read_txn_id(const uint8_t *meta)
     return __atomic_load_n((const uint64_t *)at, __ATOMIC_SEQ_CST);
 }
 
+/* gcc warns that ThreadSanitizer ignores fences. Those below order reads of a mapped file, whose
+ * writes it does not see either. */
+#if defined(__SANITIZE_THREAD__) && !defined(__clang__)
+#pragma GCC diagnostic ignored "-Wtsan"
+#endif
+
 /* Copies the newer meta page while commits may run, and returns its number. A commit overwrites
  * that page only after another commit has changed the transaction id of the older page. */
 static uint32_t copy_newer_meta(const struct file_check *check, uint8_t out_meta[META_BYTES])
@@ -215,10 +222,13 @@ static uint32_t copy_newer_meta(const struct file_check *check, uint8_t out_meta
         uint64_t ids[] = {read_txn_id(metas[0]), read_txn_id(metas[1])};
         uint32_t newer = ids[1] > ids[0] ? 1 : 0;
         memcpy(out_meta, metas[newer], META_BYTES);
-        if (memcmp(out_meta, metas[newer], META_BYTES) == 0 &&
-            read_txn_id(metas[1 - newer]) == ids[1 - newer]) {
-            return newer;
-        }
+
+        /* Each check must read the map after the step before it. An atomic load orders only later
+         * reads, so arm64 could otherwise finish the copy after it has been validated. */
+        atomic_thread_fence(memory_order_acquire);
+        if (memcmp(out_meta, metas[newer], META_BYTES) != 0) continue;
+        atomic_thread_fence(memory_order_acquire);
+        if (read_txn_id(metas[1 - newer]) == ids[1 - newer]) return newer;
     }
 }
 
