@@ -27,6 +27,7 @@
 #include <curl/curl.h>
 #include <fcntl.h>
 #include <jansson.h>
+#include <netinet/in.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -255,15 +256,47 @@ static uint32_t idle_timeout_s(const struct trilith_client *client, const struct
     return client_write_idle_s(idle_s, clock_ms() - request->begin_ms, client->timeout_ms);
 }
 
+/* Returns the socket of the last transfer, or CURL_SOCKET_BAD if libcurl has closed the socket. */
+static curl_socket_t last_socket(const struct trilith_client *client)
+{
+    curl_socket_t fd = CURL_SOCKET_BAD;
+    (void)curl_easy_getinfo(client->curl, CURLINFO_ACTIVESOCKET, &fd);
+    return fd;
+}
+
+/* Returns true if libcurl is about to reuse a connection whose input has ended, and makes sending
+ * on it fail, after which libcurl reconnects.
+ *
+ * libcurl 8.23 does not check a connection that was used within the last second. The request would
+ * go to a node that drop_connection() has left, or would count as possibly executed by a node that
+ * had closed the connection before. Older versions check each connection, and do not report the
+ * socket during a transfer. */
+static bool block_ended_connection(const struct trilith_client *client, int local_port)
+{
+    /* The input of a new connection may have the reason for its end, such as a TLS alert. */
+    long new_count = 0;
+    (void)curl_easy_getinfo(client->curl, CURLINFO_NUM_CONNECTS, &new_count);
+    struct pollfd input = {.fd = last_socket(client), .events = POLLRDHUP};
+    if (new_count > 0 || input.fd == CURL_SOCKET_BAD || poll(&input, 1, 0) != 1) return false;
+
+    /* libcurl does not promise that the socket is that of the current transfer. */
+    struct sockaddr_in6 local = {.sin6_port = 0}; /* IPv4 has its port at the same offset. */
+    socklen_t local_bytes = sizeof local;
+    (void)getsockname(input.fd, (struct sockaddr *)&local, &local_bytes);
+    if (ntohs(local.sin6_port) != local_port) return false;
+
+    (void)shutdown(input.fd, SHUT_WR); /* fails after a reset, which also prevents sending */
+    return true;
+}
+
 static int on_connected(void *context, char *remote_ip, char *local_ip, int remote_port,
                         int local_port)
 {
     (void)remote_ip;
     (void)local_ip;
     (void)remote_port;
-    (void)local_port;
     struct trilith_client *client = context;
-    client->sends_count++;
+    if (!block_ended_connection(client, local_port)) client->sends_count++;
     if (client->idle_ms != 0) client->idle_deadline_ms = clock_ms() + client->idle_ms;
     return CURL_PREREQFUNC_OK;
 }
@@ -350,14 +383,6 @@ static long connect_timeout_ms(const struct trilith_client *client, bool may_be_
     uint32_t rounds_count = client->slow_handshakes_count / round_count(client);
     bool is_longest = round_count(client) == 1 || rounds_count > CONNECT_SHIFT_MAX;
     return CONNECT_TIMEOUT_MS << (is_longest ? CONNECT_SHIFT_MAX : rounds_count);
-}
-
-/* Returns the socket of the last transfer, or CURL_SOCKET_BAD if libcurl has closed the socket. */
-static curl_socket_t last_socket(const struct trilith_client *client)
-{
-    curl_socket_t fd = CURL_SOCKET_BAD;
-    (void)curl_easy_getinfo(client->curl, CURLINFO_ACTIVESOCKET, &fd);
-    return fd;
 }
 
 /* Sends the request once, to the target's current address. */
@@ -454,7 +479,7 @@ static enum client_verdict transfer(struct trilith_client *client, struct target
 }
 
 /* Keeps libcurl from using the connection of the last transfer again. libcurl has no function for
- * that, but it discards a connection on which it reads the end of the input. */
+ * that, but a connection whose input has ended is discarded; see block_ended_connection(). */
 static void drop_connection(const struct trilith_client *client)
 {
     curl_socket_t fd = last_socket(client);

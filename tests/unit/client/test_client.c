@@ -2,6 +2,7 @@
 
 #include <arpa/inet.h>
 #include <criterion/criterion.h>
+#include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,6 +11,7 @@
 #include <unistd.h>
 
 #include "client_internal.h"
+#include "client_state.h"
 #include "scene.h"
 #include "tests/lib/net_names.h"
 #include "trilith/client/client_credentials.h"
@@ -218,6 +220,28 @@ Test(client, a_write_that_is_lost_on_a_reused_connection_is_unknown, .timeout = 
                  response.message);
     cr_assert_eq(pthread_join(thread, NULL), 0);
     cr_assert_not_null(strstr(server.requests[1], "DELETE /v1/kv/k"));
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+}
+
+Test(client, a_write_after_the_node_has_closed_the_connection_is_not_executed, .timeout = 600)
+{
+    static struct server server = {.responses = {ok_response}, .responses_count = 1};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
+    trilith_client_set_single_attempt(client);
+    struct trilith_response response;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
+    trilith_response_clear(&response);
+
+    server_stop(&server, thread);
+    struct pollfd input = {.fd = -1, .events = POLLRDHUP};
+    cr_assert_eq(curl_easy_getinfo(client->curl, CURLINFO_ACTIVESOCKET, &input.fd), CURLE_OK);
+    if (input.fd >= 0) cr_assert_eq(poll(&input, 1, -1), 1);
+
+    cr_assert_eq(trilith_delete(client, "k", 1, NULL, &response), TRILITH_UNAVAILABLE, "%s",
+                 response.message);
     trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
