@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from lib.backups import back_up_directory, decode, expect, flush, rows_of_file, rows_of_node
-from lib.backups import new_cluster as awaiting_restore
+from lib.backups import restore_target
 from lib.cluster import Cluster, run_trilith, trusting
 from lib.etcd_api import Gateway, Grpc, prefix
 from lib.http2 import Client, fields_of
@@ -131,7 +131,7 @@ def check_backup(cluster, *options):
     expect(0, "Saved", cluster.nodes, "backup", path)
     assert sorted(row[0] for row in rows_of_file(path)) == KEYS
     check_reads(cluster.nodes[-1])  # The backup has flushed the keys to tables.
-    with awaiting_restore(1, *options) as other:
+    with restore_target(1, *options) as other:
         expect(0, f"Restored {len(KEYS)} keys", other.nodes, "restore", path)
         check_reads(other.nodes[0])
         assert write(other, "DELETE", "/v1/kv?all")["deleted"] == len(KEYS)

@@ -4,12 +4,13 @@
 import json
 import os
 import re
+import subprocess
 import time
 
 import pytest
 
 from lib import command_line
-from lib.cluster import Cluster, Keys, run_trilith, wait_for
+from lib.cluster import Cluster, Keys, program, run_trilith, wait_for
 from lib.command_line import LONG_TIMEOUT, offline, online
 
 pytestmark = pytest.mark.tier(1)
@@ -176,3 +177,14 @@ def test_scan_takes_its_prefix_as_argument_or_option(node):
 
 def test_delete_all_asks_on_a_terminal(node):
     command_line.check_delete_all(node)
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_output_to_a_full_disk_fails(node, size):
+    """A large value bypasses the buffer of standard output."""
+    assert node.put(f"output-{size}", b"x" * size).status == 201
+    command = [program("trilith"), "-e", node.address, *LONG_TIMEOUT, "get", f"output-{size}"]
+    with open("/dev/full", "wb") as full:
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True)
+    assert done.returncode == 1
+    assert "standard output" in done.stderr

@@ -64,9 +64,6 @@ def restore_target(count, *options):
         yield cluster
 
 
-new_cluster = restore_target  # the name that test_long_keys.py uses
-
-
 def is_closed(node):
     try:
         response = node.request_once("GET", "/v1/kv/any", None, None, 10)

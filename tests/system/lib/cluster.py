@@ -275,9 +275,10 @@ class Node:
     def running(self):
         return self.process is not None and self.process.poll() is None
 
-    def request(self, method, path, body=None, headers=None, timeout=10, repeats=True):
+    def request(self, method, path, body=None, headers=None, timeout=None, repeats=True):
         """Sends a request and returns the response. A 503 that was not executed is retried for
         `patience` seconds, unless `repeats` is false."""
+        timeout = timeout or max(10, self.patience)
         end = time.monotonic() + self.patience * repeats
         while True:
             response = self.request_once(method, path, body, headers, timeout)
