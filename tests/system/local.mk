@@ -64,21 +64,25 @@ system: $(system_test_needs) libtrilith.so.1
 .PHONY: check-system system
 
 # ---- long tests ----
-# long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
+# long-NAME runs test_NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
 LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart log_verify long_keys loop_latency members \
-    folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_examples client_scenarios
+    folders log_archive log_archive_defects log_archiver power_cut repair resharding slow_flush snapshot soak tentative transactions \
+    undelete upgrade client_examples client_scenarios
 long-backup: OPTIONS = --set rows=1000000 -k shapes
 long-client_examples: OPTIONS = -k faults --set rounds=20
 long-client_scenarios: OPTIONS = --tier 3
 long-clocks: OPTIONS = --set seeds=50
 long-crash: OPTIONS = --set rounds=100
 long-disk_damage: OPTIONS = -k random_damage --set rounds=200
+long-emptied_disks: OPTIONS = --tier all
 long-failover: OPTIONS = --set tries=20
 long-handover: OPTIONS = --tier all --set tries=20 --set rounds=5
 long-folders: OPTIONS = --tier 2,3
 long-hostile: OPTIONS = --set seconds=10
 long-large_restart: OPTIONS = --set rows=1000000
 long-log_archive: OPTIONS = --tier all --set rounds=10 --set restores=20
+long-log_archive_defects: OPTIONS = --tier all
+long-log_archiver: OPTIONS = --tier all
 long-log_verify: OPTIONS = --set entries=1000000 --set log_retain=1GiB
 long-long_keys: OPTIONS = -k memory --set watches=100000
 long-loop_latency: OPTIONS = --set seconds=20

@@ -1,4 +1,4 @@
-# The images on which package.py builds and installs the Debian packages. SUITE is bookworm or trixie.
+# The images on which test_package.py builds and installs the Debian packages. SUITE is bookworm or trixie.
 ARG SUITE=bookworm
 
 # A minimal Debian image with a user who may run sudo.

@@ -206,7 +206,7 @@ def test_a_node_that_exits_is_reported(directory, ports):
     write_script(
         wrapper,
         f"""case $2 in *:{ports[1]} | *:{ports[2]}) set -- "$@" --max-value-size=much ;; esac
- "${{0%/build/*}}/trilithd" "$@"\n""",
+exec "${{0%/build/*}}/trilithd" "$@"\n""",
     )
     with quickstart(directory, ports) as process:
         code, text = process.wait(EXIT_SECONDS_MAX), output_of(directory)

@@ -142,9 +142,3 @@ def check_rotation(command):
             cluster.nodes[0].start()
             cluster.wait_ready()
             expect_change(cluster, follower)
-
-
-def check_follower(command):
-    """Runs both checks. The test must have the need `namespaces`."""
-    check_addresses(command)
-    check_rotation(command)

@@ -1,6 +1,6 @@
 """Tests the /key-value-store API on three nodes, and compares its performance with /v1/kv.
 
-The tests assert that responses and values are correct. The ratios are checked only by limits.py.
+The tests assert that responses and values are correct. Only bench/timing.py checks the ratios.
 """
 
 import http.client

@@ -4,7 +4,7 @@ Each zone is a network namespace (lib/distance.py). Clients reach every node wit
 client in that node's zone.
 
 The test counts the elections under load, and measures the latency of puts, gets and transactions in
-round trips (limits.py). Beside eight clients that transfer, a transaction that reads all 100
+round trips (lib/limits.py). Beside eight clients that transfer, a transaction that reads all 100
 accounts must always succeed.
 """
 

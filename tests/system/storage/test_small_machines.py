@@ -128,15 +128,7 @@ def unfinished_requests(node, count):
     wait_for(node.ready, 30, "the node to serve again", node)
 
 
-@pytest.fixture
-def many_descriptors():
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    yield
-    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-
-
-@pytest.mark.usefixtures("many_descriptors")
+@pytest.mark.usefixtures("many_files")
 @pytest.mark.parametrize(
     "limit, options", [(128 * MIB, []), (256 * MIB, ["--shards", "1"])], ids=["plain", "shards"]
 )
