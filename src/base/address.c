@@ -113,7 +113,7 @@ enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_p
     memcpy(out_address, text.data, slash);
     out_address[slash] = '\0';
     memcpy(out_peer_address, peer_address, (size_t)length + 1);
-    /* The default peer port would exceed 65535: the text names a node, but not how to reach it. */
+    /* If the default peer port would exceed 65535, the node has no peer address. */
     if (peer_port == 0) out_peer_address[0] = '\0';
     return TL_OK;
 }

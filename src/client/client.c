@@ -1077,8 +1077,8 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
     request->begin_ms = clock_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;
 
-    /* A renewal is safe to repeat, and a write with is_once is never repeated, so neither needs an
-     * idempotency key. */
+    /* A renewal is safe to repeat, and a write with is_once is not repeated after an unknown
+     * outcome, so neither needs an idempotency key. */
     bool is_in_session = request->is_write && !request->is_once && !request->is_renewal &&
                          !client_has_header(headers, "Idempotency-Key");
     request->headers = client_make_headers(headers, is_in_session ? &client->session : NULL);

@@ -183,8 +183,8 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
     uint64_t id = lease_id_make((uint32_t)command->by, apply->group.chain_hash.low);
     if (command->lease != 0) id = command->lease;
 
-    /* If the id is in use, a generated id gives way to the next one, but an id that the client has
-     * chosen fails. */
+    /* If a generated id is in use, the next one is tried. If the client has chosen the id, the
+     * grant fails instead. */
     result->status = KV_CONDITION_FAILED;
     for (;; id++) {
         enum tl_err err = kv_lease_read(apply, id, &old);

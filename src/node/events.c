@@ -168,8 +168,8 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         node_free_job(node, job);
         break;
     case NODE_LOG_READ_APPLY:
-        /* The entry before the first one read is damaged. The read is repeated until the log has
-         * deleted that entry. */
+        /* Absorbed damage is in an applied entry, whose hash the read needs to check the next one.
+         * The read is repeated until the log has deleted the damaged entry. */
         if (is_absorbed && !job->is_stale) {
             node_free_job(node, TL_TAKE(&group->apply.replay_ahead));
         } else {

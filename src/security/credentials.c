@@ -508,7 +508,6 @@ static enum tl_err load_files(struct credentials *credentials, enum file_kind be
 
     if (err == TL_OK && is_changed) err = use_files(credentials, files, out_fault);
 
-    /* Keep the new texts after a success, and the old texts after an error. */
     for (enum file_kind i = begin; i < end; i++) {
         const struct file *unused = err == TL_OK ? &present[i] : &files[i];
         secret_text_free(unused->text, unused->bytes);
@@ -581,8 +580,6 @@ enum tl_err credentials_open(const struct credentials_options *options,
     credentials->files[FILE_KEY].path = options->key_file;
     credentials->files[FILE_CLIENT_CA].path = options->client_ca_file;
 
-    /* Only the secret file is required. Until the other files are usable, the secret signs the
-     * node's certificate and no client CA is trusted. */
     enum tl_err err = credentials_reload(credentials, out_fault);
     if (credentials_fault(credentials, CREDENTIALS_PART_SECRET) != NULL) {
         credentials_close(credentials);

@@ -244,7 +244,7 @@ void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, 
     bool is_deleted = unlink(path) == 0;
     if (fd < 0) return;
 
-    /* A file that could not be deleted is ignored, because it could return after a crash. */
+    /* A file that could not be deleted is ignored, because it may be left from an earlier stop. */
     for (uint32_t i = 0; i < count && is_deleted; i++) {
         uint8_t bytes[sizeof(uint64_t)];
         if (read(fd, bytes, sizeof bytes) != (ssize_t)sizeof bytes) break;

@@ -104,7 +104,6 @@ static void await_members(struct exchange *exchange)
         TL_ASSERT(rc == 0);
     }
 
-    /* The change is committed, so the request succeeds even if some members stay late. */
     if (json_array_size(lagging) > 0 && http_now_ns() < change->deadline_ns &&
         exchange->server->state == SERVER_OPEN) {
         json_decref(root);
@@ -112,6 +111,7 @@ static void await_members(struct exchange *exchange)
         return;
     }
 
+    /* The change is committed, so the request succeeds even if some members still lag. */
     bool is_created = exchange->method == METHOD_POST && change->replaced_revision == 0;
     respond_document(exchange, is_created ? 201 : 200, root);
 }

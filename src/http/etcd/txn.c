@@ -421,7 +421,8 @@ static void on_written(struct etcd_call *call, const struct kv_result *result)
         return;
     }
 
-    /* Only a transaction with events has created a revision. The reads begin before it. */
+    /* Only a transaction with events has created a revision. Its reads then start from the previous
+     * revision. */
     call->has_written = builder.events_count > 0;
     reads_run_after(call, result, result->group_revision - (builder.events_count > 0 ? 1 : 0),
                     on_read);

@@ -128,8 +128,8 @@ static void continue_response(struct exchange *exchange)
     struct txn_response *response = exchange->txn_response;
     struct text *text = &response->text;
     while (response->position < response->ops_count && !text->is_refused) {
-        /* Pausing requires keep_results(). Otherwise the results are borrowed from the node's
-         * callback. */
+        /* Only results that keep_results() has kept survive a pause. Others are borrowed from the
+         * node's callback. */
         if (!http_turn_has_budget(exchange->server) && exchange->kept != NULL) {
             exchange_pause(exchange, continue_response);
             return;

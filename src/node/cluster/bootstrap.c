@@ -550,8 +550,8 @@ static void record_reply(struct node *node, struct bootstrap_address *address,
     address->formats = message->formats;
     address->cluster_id = message->cluster_id;
 
-    /* The replies of members come first: the view and the address must match only to form a new
-     * cluster. */
+    /* A sender that has a cluster is handled first, because the seeds and the address must match
+     * only to form a new cluster. */
     bool has_cluster = !store_id_is_zero(&message->cluster_id);
     if (has_cluster && address->is_probe) {
         address->reply = BOOTSTRAP_FOUND;
@@ -603,7 +603,7 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
     bool has_message = payload != NULL && bootstrap_message_decode(*payload, &message) == TL_OK;
     bool is_useful = has_message && is_useful_reply(node, &message);
 
-    /* A reply names no request, so each part that may have asked this address gets it. */
+    /* A reply names no request, so each module that may have asked this address gets it. */
     node_joiner_replied(node, peer_address, has_message ? &message : NULL);
     node_change_on_bootstrap_reply(node, peer_address, has_message ? &message : NULL);
     if (node->groups_count > 0 && has_message) on_member_reply(node, &message);

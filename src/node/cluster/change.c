@@ -547,7 +547,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     TL_ASSERT(report->epoch >= node->placement->epoch);
     report->is_changed = verdict == PLACEMENT_CHANGED;
 
-    /* Only the removal of a reachable voter is refused for this reason; see is_holder_able(). */
+    /* An unreachable voter may be removed even if no majority remains; see is_holder_able(). */
     if (report->is_changed && takes_away && placement_can_lose(next, is_able, change) < 0) {
         refuse(change, "would_lose_quorum",
                "the remaining voters that respond would not be a majority");

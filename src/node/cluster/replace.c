@@ -283,7 +283,7 @@ static void publish_forecast(struct node *node, const struct member_outlook *pre
         struct heal_outlook middle;
         struct heal_step middle_step = step;
         predict(present, middle_ns, &middle);
-        /* Planning is skipped if the states are those of one end, whose result is known. */
+        /* If the outlook equals that at one end of the interval, its result is known. */
         if (is_same_outlook(&middle, &late) ||
             (!is_same_outlook(&middle, &early) && try_step(node, &middle, &middle_step))) {
             late_ns = middle_ns;

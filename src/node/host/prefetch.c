@@ -126,7 +126,7 @@ void node_prefetches_deliver(struct node *node)
         prefetch_destroy(TL_TAKE(&slot->job.prefetch));
     }
 
-    /* The disk has probably failed, so every waiting request proceeds without its prefetch. */
+    /* A stuck job may never end, so the waiting requests then proceed without their prefetch. */
     if (!prefetches->is_stuck) return;
     for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX; i++)
         finish_all(node, &prefetches->slots[i].requests);

@@ -332,7 +332,7 @@ static void send_digests(struct node *node, struct node_peer *peer)
     node->metrics.frames_sent_count++;
     if (!node->io.send(node->io.context, peer->id, PEER_CLASS_RAFT, frame)) return;
 
-    /* After a failed send the digests remain unsent, and go into the next frame. */
+    /* The digests count as sent only now, so that the next frame repeats them after a failure. */
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         ring_of(group, peer->id)->sent = group->digests.index;

@@ -147,7 +147,7 @@ static size_t find_results(struct coordinator *coordinator, enum txn_branch bran
     const struct part *home = home_of(coordinator);
     if (home->results == NULL) return 0;
 
-    /* An idempotency record has the results of all parts in a row, with those of the home last.
+    /* An idempotency record has the results of all parts in sequence, with those of the home last.
      * Without a record, each participant's results are in its vote. */
     struct reader recorded = reader_make(buf_bytes(home->results));
     size_t bytes = home->results->count;
@@ -274,8 +274,8 @@ static void keep_results(struct part *part, struct bytes results, bool must_keep
     size_t *tenant_bytes = &node->requests.tenants.results_bytes[coordinator->tenant];
     uint64_t bytes_max = node_limit(node, VOTES_BYTES_MAX);
 
-    /* The limits apply only beside other coordinators, so that a single transaction can always
-     * complete. */
+    /* The limits apply only while other coordinators hold results, so that a single transaction can
+     * always complete. */
     bool is_full = others_bytes > 0 && others_bytes + own_bytes > bytes_max;
     if (node_tenant_is_limited(node, coordinator->tenant))
         is_full |= tenant_exceeds_share(*tenant_bytes - coordinator->results_bytes, others_bytes,

@@ -510,7 +510,6 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
     if (writes->locked_count++ == 0) writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
     claim(group, write, command);
 
-    /* Only the first wait sets the deadline. */
     node->metrics.lock_waits_count += !write->was_locked;
     if (!write->was_locked)
         write->lock_deadline_ns = choose_lock_deadline_ns(group, write, command);
@@ -583,7 +582,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     TL_ASSERT(write->state == WRITE_QUEUED || write->state == WRITE_LOCKED);
     TL_ASSERT(write->group == group->id);
 
-    /* All refusals come before the proposal, while the client can still be told that the write was
+    /* These checks come before the proposal, while the client can still be told that the write was
      * not executed. */
     if (group->apply.is_stalled && !is_cleanup(command)) {
         node_write_finish_later(node, write, TL_ERR_STALLED);

@@ -463,8 +463,8 @@ static void keep_spread(const struct placement *placement, const struct placemen
     struct member_set next = find_voters(placement, outlook->group, target);
     struct member_set wanted = zones_voters_of(placement, outlook->group);
 
-    /* Only pure growth is delayed, and only if waiting preserves the spread: the group survives the
-     * loss of a zone now and in the end, but would not in between. */
+    /* A change is delayed only if all current voters stay, and if the group survives the loss of a
+     * zone now and in the end, but would not in between. */
     if (!member_set_is_empty(member_set_minus(present, member_set_both(next, wanted)))) return;
     if (zones_spread(&zones, next) == SPREAD_QUORUM ||
         zones_spread(&zones, present) != SPREAD_QUORUM ||

@@ -276,7 +276,7 @@ static void read_item(struct lmdb_walk *walk, const uint8_t *leaf, uint32_t inde
     item->is_tree = node.flags == NODE_TREE;
     item->defect = read_value(walk, leaf, node, &item->value);
 
-    /* A defect that has lost no item, also one of a page above, is reported with this item. */
+    /* A defect that loses no item is reported with this item, even if it is in a branch page. */
     if (!is_in_order(tree, walk->previous_key, node.key, false) ||
         !is_in_order(tree, walk->separator, node.key, true)) {
         walk->pending_defect = "keys are not in order";

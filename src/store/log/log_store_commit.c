@@ -491,7 +491,7 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
     uint64_t piece_bytes =
         log_piece_bytes(retain_bytes_for(commit->store, op, base_index_before + 1));
 
-    /* Records can be deleted only from the group's own database. */
+    /* Old records cannot be deleted from the shared tail, so they must leave it first. */
     if (op->deletable > log_state_last_drained(state)) {
         enum tl_err err = log_tail_drain(commit);
         if (err != TL_OK) return err;

@@ -194,7 +194,7 @@ enum tl_err log_store_file_create(const struct log_store_options *options, const
         return err;
     }
 
-    /* The file is complete and flushed, so it may get its name now. */
+    /* The rename comes after the flush, so that a crash never leaves an incomplete data file. */
     if (rename(creation.new_path, data_path) != 0) {
         return fail(data_path, "rename", errno, fault);
     }

@@ -131,7 +131,6 @@ int cli_bench(struct cli *cli)
     catch_signals();
     code = measure(cli, &load);
 
-    /* The keys are deleted even after a failed or interrupted measurement. */
     uint64_t deleted_count = ask_each_key(&load, LOAD_DELETE);
     if (deleted_count < load.keys_count) {
         (void)fprintf(stderr, "trilith: bench: %" PRIu64 " keys below %s could not be deleted\n",

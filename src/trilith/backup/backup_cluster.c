@@ -590,10 +590,10 @@ static enum outcome attempt_tablets(struct fetch *fetch)
     if (backup_is_interrupted()) return OUTCOME_FATAL;
     if (outcome != OUTCOME_RETRY) return outcome;
 
-    /* No other member has the state of this checkpoint, so the tablets that are already written
-     * cannot be completed. */
     if (fetch->culprit != NULL && !fetch->is_busy) fetch->culprit->failures_count++;
     backup_pause();
+    /* No other member has the state of this checkpoint, so the next attempt needs a new one, and
+     * cannot use the tablets that are already written. */
     outcome = fetch->has_tablet_chunks ? rewind_output(fetch, 1) : OUTCOME_DONE;
     fetch->has_tablet_chunks = false;
     return outcome == OUTCOME_DONE ? OUTCOME_RETRY : outcome;

@@ -297,7 +297,8 @@ static bool read_leases(struct conversion *conversion)
     }
     etcd_free(list);
 
-    /* A lease appears once for each of its keys. Sorting makes the duplicates adjacent. */
+    /* A lease may appear in etcd's list and with each of its keys. Sorting makes the duplicates
+     * adjacent. */
     uint64_t *ids = (void *)conversion->lease_ids.data;
     size_t count = conversion->lease_ids.count / sizeof *ids;
     if (count > 0) qsort(ids, count, sizeof *ids, compare_ids);

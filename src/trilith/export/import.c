@@ -148,7 +148,7 @@ static enum trilith_status put_row(struct import *import, const struct import_ro
                            &options, response);
     }
 
-    /* The older API is preferred, because it accepts values above --max-value-size. */
+    /* /kvs is preferred, because it accepts values above --max-value-size. */
     char etag[32];
     (void)snprintf(etag, sizeof etag, "\"%" PRIu64 "\"", row->revision);
     const struct trilith_header headers[] = {

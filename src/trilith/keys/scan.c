@@ -156,9 +156,9 @@ int cli_scan(struct cli *cli)
     } while (next.data != NULL && (cli->limit == 0 || rows_count < cli->limit));
     free(next.data);
 
-    /* After an error, the rows received so far are printed, but a partial count is not. */
     bool has_table = !cli->count && cli->format == CLI_FORMAT_TABLE;
     if (has_table && (code == TRILITH_OK || rows_count > 0)) print_rows(&table);
+    /* A partial count would look like the total, so it is not printed after an error. */
     if (cli->count && code == TRILITH_OK) {
         (void)printf(cli->format == CLI_FORMAT_JSON ? "{\"count\":%llu}\n" : "%llu\n",
                      (unsigned long long)rows_count);
