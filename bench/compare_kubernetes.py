@@ -5,7 +5,6 @@ import argparse
 import itertools
 import os
 import re
-import signal
 import statistics
 import subprocess
 import time
@@ -13,8 +12,8 @@ import time
 import compare  # This import also adds tests/system to the module path.
 from lib.cluster import cpu_us, wait_for
 from lib.kubernetes import ControlPlane, Writers
-from lib.needs import require
 from lib.secured import TIMEOUT
+from lib.standalone import prepare
 
 
 class Trilith(compare.Trilith):
@@ -125,8 +124,7 @@ def main():
     args = parser.parse_args()
     if args.bin:
         os.environ["PATH"] = os.path.abspath(args.bin) + os.pathsep + os.environ["PATH"]
-    require("etcd", "etcdctl", "kube-apiserver", "openssl")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    prepare("etcd", "etcdctl", "kube-apiserver", "openssl")
     print_comparison(args.objects, args.kills)
 
 
