@@ -57,15 +57,6 @@ class Balancer:
         self.listener.close()
         self.disconnect()
 
-    def open_connections(self):
-        """Returns the open client connections that have been assigned to a node, oldest first."""
-        return [c for c in self.connections if c.is_open and c.node]
-
-    def choose_next(self, node):
-        """Makes the balancer send the next connection or request to `node`."""
-        with self.lock:
-            self.turn = self.nodes.index(node)
-
     def disconnect(self):
         """Closes every client's connection."""
         for connection in self.connections:

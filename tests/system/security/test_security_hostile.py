@@ -6,7 +6,6 @@ import ctypes
 import os
 import random
 import re
-import resource
 import select
 import socket
 import ssl
@@ -44,7 +43,7 @@ from lib.secured import (
     wait_metric,
 )
 
-pytestmark = [pytest.mark.needs("openssl"), pytest.mark.slow]
+pytestmark = [pytest.mark.needs("openssl"), pytest.mark.slow, pytest.mark.usefixtures("many_files")]
 
 PEER_PORT_OFFSET = 10000
 FRAME_MAGIC = b"TRL1"
@@ -53,14 +52,6 @@ STRANGERS_MAX = 128
 BAD_RECORDS = "trilith_tls_bad_records_total"
 OTHER_REFUSALS = 'trilith_peer_connections_refused_total{reason="other"}'
 REFUSED_FOR_SECRET = "event=peer_connection_refused .*reason=secret"
-
-
-@pytest.fixture(autouse=True)
-def many_open_files():
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    yield
-    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 def example_frames():
