@@ -439,23 +439,6 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
     return verdict == CLIENT_NOT_EXECUTED && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
 }
 
-/* Sends the request like transfer_once(), and repeats it with the key in the path if the node is
- * too old for a key in the query. */
-static enum client_verdict transfer_with_fallback(struct trilith_client *client,
-                                                  struct target target, struct request request,
-                                                  struct trilith_response *response)
-{
-    enum client_verdict verdict = transfer_once(client, target, &request, response);
-    char *path = client_kv_fallback_path(request.path, response);
-    if (path == NULL) return verdict;
-    bool was_repeated = client->sends_count > 1;
-    request.path = path;
-    response_begin(response);
-    verdict = transfer_once(client, target, &request, response);
-    free(path);
-    return verdict != CLIENT_FINAL && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
-}
-
 /* Sends the request once, to the first address of the target that accepts a connection. */
 static enum client_verdict transfer(struct trilith_client *client, struct target target,
                                     const struct request *request,
@@ -469,7 +452,7 @@ static enum client_verdict transfer(struct trilith_client *client, struct target
 
     for (uint32_t left = client_names_count(target.names, target.index);; left--) {
         response->message[0] = '\0';
-        enum client_verdict verdict = transfer_with_fallback(client, target, *request, response);
+        enum client_verdict verdict = transfer_once(client, target, request, response);
         if (verdict != CLIENT_NOT_EXECUTED || client->sends_count > 0 || left == 1 ||
             clock_ms() + PAUSE_MS_MIN >= request->deadline_ms || client_is_stopped(client)) {
             return verdict;

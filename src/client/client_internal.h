@@ -10,10 +10,6 @@
  * `suffix` is empty, or has further parameters after a question mark. */
 char *client_kv_path(const void *key, size_t key_bytes, const char *suffix);
 
-/* If an older node has refused the key in the query of `path`, returns the malloced equivalent with
- * the key in the path. Returns NULL for any other response, or if memory is exhausted. */
-char *client_kv_fallback_path(const char *path, const struct trilith_response *response);
-
 /* Returns "/v1/kv?" and the options as a malloced string, or NULL if memory is exhausted. */
 char *client_scan_path(const struct trilith_scan_options *options, const void *delimiter,
                        size_t delimiter_bytes);

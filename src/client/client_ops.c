@@ -9,7 +9,6 @@
 
 #define KV_PREFIX "/v1/kv/"
 #define KV_QUERY_PREFIX "/v1/kv/?key="
-#define KV_QUERY_REFUSAL "the query parameter key is unknown"
 #define HEADERS_MAX 6u
 
 static bool is_unreserved(uint8_t c)
@@ -66,20 +65,6 @@ char *client_kv_path(const void *key, size_t key_bytes, const char *suffix)
     memcpy(at, suffix, strlen(suffix) + 1);
     if (!is_in_path && *at == '?') *at = '&';
     return path;
-}
-
-char *client_kv_fallback_path(const char *path, const struct trilith_response *response)
-{
-    if (response->http_status != 400 || strcmp(response->code, "bad_request") != 0 ||
-        strncmp(response->message, KV_QUERY_REFUSAL, strlen(KV_QUERY_REFUSAL)) != 0 ||
-        strncmp(path, KV_QUERY_PREFIX, strlen(KV_QUERY_PREFIX)) != 0) {
-        return NULL;
-    }
-    char *fallback;
-    if (asprintf(&fallback, KV_PREFIX "%s", path + strlen(KV_QUERY_PREFIX)) < 0) return NULL;
-    char *separator = strchr(fallback, '&');
-    if (separator != NULL) *separator = '?';
-    return fallback;
 }
 
 /* Returns whether the headers ask for a local read, which must be served by the endpoint's own

@@ -282,8 +282,6 @@ static enum trilith_status put_entry(struct trilith_client *client, struct clien
     enum trilith_status status =
         trilith_put(client, key.data, key.bytes, value, strlen(value), &options, out_response);
     client_limit_attempts(client, 0);
-    /* Until an upgrade is finished, the key of the entry may be too long. That is no outage. */
-    if (strcmp(out_response->code, "not_enabled") == 0) return TRILITH_ERROR;
     /* The entry exists already if the response to an earlier request was lost. */
     if (status != TRILITH_OK && status != TRILITH_CONDITION_FAILED) return status;
     queue->revision = out_response->revision;

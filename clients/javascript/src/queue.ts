@@ -136,7 +136,7 @@ export class Waiter {
 
   /** Continues without order if the cluster does not support this queue, and throws any other error. */
   readonly #onRefusal = (error: unknown): undefined => {
-    if (!hasCode(error, "sharded", "no_group", "not_enabled", "key_too_long")) throw error;
+    if (!hasCode(error, "sharded", "no_group", "key_too_long")) throw error;
     this.transport.forgetShards();
     this.#prefix = undefined;
   };

@@ -47,12 +47,6 @@ function withId({ method, path, headers, body, signal }: Request, id: WriteId): 
   return { method, path, headers, body, signal };
 }
 
-/** Returns the path with the key in it, if the failure shows that the node is too old for a key in the query. */
-function fallbackPath(path: string, { code, message }: Failure): string | undefined {
-  const isRefused = code === "bad_request" && message.startsWith("the query parameter key is unknown");
-  return isRefused && path.startsWith("/v1/kv/?key=") ? path.replace("?key=", "").replace("&", "?") : undefined;
-}
-
 function unresolved({ address }: Pool): Breakdown {
   return { code: "unreachable", message: `${address.name}: cannot resolve the name`, wasSent: false };
 }
@@ -233,11 +227,6 @@ export class Transport {
       }
 
       const failure = classify(result);
-      const path = fallbackPath(call.path, failure);
-      if (path) {
-        call = { ...call, path };
-        continue;
-      }
       retries.record(failure, began);
       this.checkActive(call.signal, retries.outcome);
       if (leader && (failure.isRetryable || DENIALS.includes(response?.status ?? 0))) continue;

@@ -92,16 +92,6 @@ for (const { call, responses, result } of cases.retries) {
   });
 }
 
-for (const { key, responses, targets } of cases.fallbacks) {
-  test(`fallbacks: ${key} with ${responses}`, async (t) => {
-    const { address, requests } = await serve(t, responses);
-    const db = await open(t, address);
-    assert.equal(await db.put(key, "v", { ttl: 5 }).then(() => true, () => false), responses.includes("ok"));
-    assert.deepEqual(requests.map(({ url }) => url), targets);
-    assert.deepEqual(writeIds(requests), targets.map(() => "a1"));
-  });
-}
-
 for (const { puts, responses, requests: expected } of cases.sessions) {
   test(`sessions: ${responses}`, async (t) => {
     const { address, requests } = await serve(t, responses);

@@ -260,19 +260,6 @@ class SharedCases(Base):
                 [case["call"] == "put"],
             )
 
-    async def test_fallbacks(self):
-        for case in CASES["fallbacks"]:
-            server = await self.server(*case["responses"])
-            with contextlib.nullcontext() if "ok" in case["responses"] else self.assertRaises(
-                trilith.TrilithError
-            ):
-                await self.client(server).put(case["key"], "v", ttl=5)
-            self.assertEqual(server.targets(), case["targets"])
-            self.assertEqual(
-                len(set(zip(server.header("Idempotency-Key"), server.header("Trilith-Sequence")))),
-                1,
-            )
-
     async def test_sessions(self):
         for case in CASES["sessions"]:
             server = await self.server(*case["responses"])

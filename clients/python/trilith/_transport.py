@@ -4,7 +4,7 @@ endpoint in turn."""
 import asyncio
 import json
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Generic, Literal, TypeVar
 
 from ._endpoints import Endpoint, Endpoints
@@ -55,19 +55,6 @@ _CLUSTER_ID = Request("read", "GET", "/v1/tablets", member("cluster_id", str))
 
 def _is_transient(error: TrilithError) -> bool:
     return isinstance(error, (Unavailable, OutcomeUnknown)) and error.code != "stale_sequence"
-
-
-def _fallback_target(target: str, error: TrilithError) -> str | None:
-    """Returns the target with its key in the path, if the error shows that the node is too old for
-    a key in the query."""
-    rest = target.removeprefix("/v1/kv/?key=")
-    if (
-        rest != target
-        and error.code == "bad_request"
-        and error.message.startswith("the query parameter key is unknown")
-    ):
-        return "/v1/kv/" + rest.replace("&", "?", 1)
-    return None
 
 
 class Transport:
@@ -249,11 +236,6 @@ class _Call(Generic[T]):
                 self._may_be_executed = True
                 self._deadline = min(self._deadline, began + RECORD_SECONDS)
             raise
-        except TrilithError as error:
-            if not (target := _fallback_target(self._request.target, error)):
-                raise
-        self._request = replace(self._request, target=target)
-        return await self._attempt(self._endpoint, seconds)
 
     async def _try_leader_first(self) -> T:
         routes = self._transport.routes

@@ -21,16 +21,6 @@ let page = {rows: [], next: null};
 let isOutdated = false;
 let following = null; // The controller that ends the watch and the listing.
 
-async function scan(query, signal) {
-    try {
-        return await requestJson(`kv?${query}&delimiter=/`, {signal});
-    } catch (error) {
-        // A cluster with shards has no folders until its upgrade is finished.
-        if (error.code !== "not_enabled") throw error;
-        return requestJson(`kv?${query}`, {signal});
-    }
-}
-
 function rowOf(item) {
     const expiresMs = item.ttl === undefined ? null : performance.now() + item.ttl * 1000;
     return {path: keyOf(item), isFolder: item.folder, revision: item.revision, expiresMs};
@@ -42,7 +32,7 @@ async function readPage(start, signal) {
     const rows = [];
     for (let after = ""; after !== null && rows.length <= ROWS_MAX; ) {
         const query = `${range}&limit=${ROWS_MAX + 1}&after=${percentEncoded(after)}`;
-        const {items, next, next_encoding} = await scan(query, signal);
+        const {items, next, next_encoding} = await requestJson(`kv?${query}&delimiter=/`, {signal});
         signal.throwIfAborted();
         rows.push(...items.map(rowOf));
         after = next === null ? null : rawOfJson(next, next_encoding);

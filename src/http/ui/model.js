@@ -233,10 +233,8 @@ export function describeCluster(overview, previous) {
         isLarge: cluster.members.length > SMALL_NODES_MAX,
         zones: zonesOf(nodes),
         survivesZoneLoss: cluster.survives_zone_loss ?? null, // Null without zones.
-        // A node of an older version has only last_backup.
-        backups: cluster.backups?.length
-            ? cluster.backups
-            : [{name: "", last: cluster.last_backup ?? null}],
+        // Without any schedule, one row says that there is no backup.
+        backups: cluster.backups?.length ? cluster.backups : [{name: "", last: null}],
         archives: cluster.archives ?? [],
         groups,
         dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),

@@ -67,32 +67,6 @@ static enum trilith_status post(const struct cli *cli, const json_t *body,
     return status;
 }
 
-/* Returns whether a node has refused the request because its version has no named schedules. Such a
- * node lacks the route, or lists the fields that it expects without mentioning `name`. */
-static bool is_from_old_node(const struct cli *cli, const struct trilith_response *response)
-{
-    return strcmp(response->code, "no_route") == 0 ||
-           (cli->schedule.name != NULL && response->http_status == 400 &&
-            strstr(response->message, "a JSON object") != NULL &&
-            strstr(response->message, "name") == NULL);
-}
-
-/* Sends the request. An older node gets a request for backups again without the name, so that
- * backups continue during a rolling upgrade. */
-static enum trilith_status send_request(const struct cli *cli, json_t *body,
-                                        struct trilith_response *out_response)
-{
-    enum trilith_status status = post(cli, body, out_response);
-    if (!is_from_old_node(cli, out_response)) return status;
-    (void)fputs("trilith: schedule: until the node is upgraded, it has one schedule for all "
-                "destinations, and no log archive\n",
-                stderr);
-    if (out_response->http_status != 400 || cli->schedule.is_archive) return status;
-    trilith_response_clear(out_response);
-    (void)json_object_del(body, "name");
-    return post(cli, body, out_response);
-}
-
 /* Prints a name for the claimed backup, which consists of the cluster's time and id. */
 static int print_name(const json_t *claim)
 {
@@ -120,7 +94,7 @@ int cli_schedule(struct cli *cli)
     }
 
     struct trilith_response response;
-    enum trilith_status status = send_request(cli, body, &response);
+    enum trilith_status status = post(cli, body, &response);
     json_decref(body);
 
     json_t *root = NULL;

@@ -485,7 +485,7 @@ static void print_archive(const json_t *archive)
 }
 
 /* Prints the backups and archives of all destinations. A node without a cluster has no such
- * information, and a node of an older version has only `last_backup`. */
+ * information. */
 static void print_backups(const struct cli_survey *survey)
 {
     const json_t *last = json_object_get(survey->cluster, "last_backup");

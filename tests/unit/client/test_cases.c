@@ -185,25 +185,6 @@ Test(cases, retries)
     }
 }
 
-Test(cases, fallbacks)
-{
-    static struct scene scene;
-    json_t *row;
-    for (size_t i = 0; (row = row_of("fallbacks", i)) != NULL; i++) {
-        scene_begin_row(&scene, row);
-        const char *key = text_of(row, "key");
-        (void)trilith_put(scene.client, key, strlen(key), "", 0,
-                          &(struct trilith_write_options){.ttl_s = 5}, &scene.response);
-        const json_t *targets = json_object_get(row, "targets");
-        cr_assert_eq(scene.response.attempts_count, json_array_size(targets), "row %zu", i);
-        scene_end(&scene);
-        for (uint32_t j = 0; j < json_array_size(targets); j++) {
-            expect_request(&scene.servers[0], j, json_string_value(json_array_get(targets, j)));
-        }
-        expect_keys(&scene.servers[0], json_array_size(targets) == 1 ? "a1" : "a1 a1");
-    }
-}
-
 Test(cases, sessions)
 {
     static struct scene scene;
