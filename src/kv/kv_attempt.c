@@ -151,25 +151,11 @@ static void delete_item(struct kv_apply *apply, struct kv_attempt *attempt, stru
 
 /* ---- locks and holds ---- */
 
-bool kv_passes_hold(const struct command *command)
-{
-    switch (command->type) {
-    case COMMAND_FINISH:
-    case COMMAND_RESOLVE:
-    case COMMAND_FORGET:
-    case COMMAND_RELEASE:
-    case COMMAND_MARK: /* a mark and a renewal change no row */
-    case COMMAND_RENEW:
-        return true;
-    default:
-        return false;
-    }
-}
-
 bool kv_is_blocked(const struct group_state *group, const struct kv_attempts *attempts,
                    const struct command *command)
 {
-    if (group->hold_id != 0 && !kv_passes_hold(command)) return true; /* A3 */
+    if (group->hold_id != 0 && !command_has_flag(command->type, CMD_PASSES_HOLD))
+        return true; /* A3 */
     if (group->intents_count == 0) return false;
     return command->type == COMMAND_LOAD || lock_set_conflicts(&attempts->locks, command); /* A1 */
 }

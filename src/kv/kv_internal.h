@@ -51,7 +51,7 @@ void kv_apply_check(const struct kv_apply *apply);
 
 /* ---- kv_attempt.c ---- */
 
-/* Executes a command from COMMAND_PREPARE to COMMAND_RELEASE for which kv_is_blocked() is false. */
+/* Executes a command of an attempt or a checkpoint for which kv_is_blocked() is false. */
 TL_MUST_CHECK enum tl_err kv_attempt_do(struct kv_apply *apply, const struct command *command,
                                         struct kv_result *result);
 void kv_attempts_clear(struct kv_attempts *attempts);

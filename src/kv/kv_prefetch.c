@@ -29,23 +29,17 @@ static enum reads reads_of_txn(const struct command *command)
 static enum reads reads_of(const struct buf *entry)
 {
     if (entry_type_of(entry) != ENTRY_COMMAND) return READS_FEW_KEYS;
+
+    /* Most commands need not be decoded. The many keys of a load are neighbours. */
+    enum command_type type = command_type_of(entry_payload(entry));
+    if (command_has_flag(type, CMD_READS_RANGE)) return READS_RANGES;
+    bool has_txn = command_has_flag(type, CMD_HAS_TXN);
+    if (!has_txn && type != COMMAND_RENEW) return READS_FEW_KEYS;
+
     struct command command;
-    switch (command_type_of(entry_payload(entry))) {
-    case COMMAND_TICK:
-    case COMMAND_REVOKE:
-    case COMMAND_DELETE_RANGE:
-        return READS_RANGES;
-    case COMMAND_RENEW:
-        if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
-        return renew_count(&command) <= SMALL_TXN_KEYS_MAX ? READS_FEW_KEYS : READS_MANY_KEYS;
-    case COMMAND_TXN:
-    case COMMAND_PREPARE:
-    case COMMAND_DECIDE:
-        if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
-        return reads_of_txn(&command);
-    default:
-        return READS_FEW_KEYS; /* the many keys of a load are neighbours */
-    }
+    if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
+    if (has_txn) return reads_of_txn(&command);
+    return renew_count(&command) <= SMALL_TXN_KEYS_MAX ? READS_FEW_KEYS : READS_MANY_KEYS;
 }
 
 bool kv_prefetch_is_required(const struct buf *entry)
@@ -178,8 +172,7 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     } else if (command.type == COMMAND_RENEW) {
         for (uint32_t i = 0; i < renew_count(&command); i++)
             add_op(prefetch, &(struct txn_op){.lease = renew_lease(&command, i)});
-    } else if (command.type == COMMAND_TXN || command.type == COMMAND_PREPARE ||
-               command.type == COMMAND_DECIDE) {
+    } else if (command_has_flag(command.type, CMD_HAS_TXN)) {
         add_txn(prefetch, &command);
     } else if (command.type == COMMAND_LOAD) {
         add_load(prefetch, command.value);

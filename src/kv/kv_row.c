@@ -196,7 +196,7 @@ enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struc
     return TL_OK;
 }
 
-/* Only appends and increments read the old value, so its checksum is verified only for them. */
+/* A put does not read the old value, so it does not verify that value's checksum. */
 enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *command,
                              const struct kv_row *old, struct kv_value *out_value,
                              enum kv_status *out_status)

@@ -86,7 +86,6 @@ static bool condition_holds(const struct command *command, const struct kv_row *
 static enum tl_err do_key_request(struct kv_apply *apply, const struct command *command,
                                   struct kv_result *result)
 {
-    TL_ASSERT(command->type != COMMAND_GET); /* gets are part of transactions only */
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, command->key, &old);
     if (err != TL_OK) {
@@ -118,23 +117,67 @@ static enum tl_err do_key_request(struct kv_apply *apply, const struct command *
     return TL_OK;
 }
 
+/* Sets the compacted revision. The watch history is not truncated, because its size is limited
+ * anyway, and because a watch that lags by a few entries would lose its next events. */
+static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result *result)
+{
+    struct group_state *group = &apply->group;
+    bool is_new = revision > group->compacted_revision || group->compacted_revision == 0;
+    result->status = is_new && revision <= group->revision ? KV_REPLACED : KV_CONDITION_FAILED;
+    if (result->status == KV_REPLACED) group->compacted_revision = revision;
+}
+
+/* A command that no case below executes must not compile, whatever the compiler's options. */
+#pragma GCC diagnostic error "-Wswitch"
+
 /* Executes the request and sets its outcome in *result. */
 static enum tl_err do_request(struct kv_apply *apply, const struct command *command,
                               struct kv_result *result)
 {
     switch (command->type) {
+    case COMMAND_PUT:
+    case COMMAND_DELETE:
+    case COMMAND_APPEND:
+    case COMMAND_INCR:
+    case COMMAND_LIST_APPEND:
+    case COMMAND_TOUCH:
+        return do_key_request(apply, command, result);
+    case COMMAND_DELETE_RANGE:
+        return kv_delete_range(apply, command, result);
     case COMMAND_TXN:
         return kv_txn_do(apply, command, result);
     case COMMAND_GRANT:
     case COMMAND_RENEW:
     case COMMAND_REVOKE:
         return kv_lease_do(apply, command, result);
-    case COMMAND_DELETE_RANGE:
-        return kv_delete_range(apply, command, result);
-    default:
-        return command->type >= COMMAND_PREPARE ? kv_attempt_do(apply, command, result)
-                                                : do_key_request(apply, command, result);
+
+    case COMMAND_MARK:
+        result->status = KV_CREATED; /* apply_entry() has raised `formats` */
+        return TL_OK;
+    case COMMAND_LOAD:
+        return kv_restore_load(apply, command, result);
+    case COMMAND_SEAL:
+        kv_restore_seal(apply, command, result);
+        return TL_OK;
+    case COMMAND_COMPACT:
+        compact(apply, (uint64_t)command->by, result);
+        return TL_OK;
+    case COMMAND_TICK:
+        return kv_lease_tick(apply, result);
+
+    case COMMAND_PREPARE:
+    case COMMAND_DECIDE:
+    case COMMAND_FINISH:
+    case COMMAND_RESOLVE:
+    case COMMAND_FORGET:
+    case COMMAND_HOLD:
+    case COMMAND_RELEASE:
+        return kv_attempt_do(apply, command, result);
+
+    case COMMAND_GET: /* command_decode() refuses it */
+        break;
     }
+    return refuse_entry(apply, "a log entry's command cannot be executed");
 }
 
 /* ---- at most once ---- */
@@ -190,16 +233,6 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     return err;
 }
 
-/* Sets the compacted revision. The watch history is not truncated, because its size is limited
- * anyway, and because a watch that lags by a few entries would lose its next events. */
-static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result *result)
-{
-    struct group_state *group = &apply->group;
-    bool is_new = revision > group->compacted_revision || group->compacted_revision == 0;
-    result->status = is_new && revision <= group->revision ? KV_REPLACED : KV_CONDITION_FAILED;
-    if (result->status == KV_REPLACED) group->compacted_revision = revision;
-}
-
 static enum tl_err do_command(struct kv_apply *apply, const struct command *command,
                               struct kv_result *result)
 {
@@ -208,26 +241,9 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
         return TL_OK;
     }
 
-    apply->has_unblocked = command->type == COMMAND_FINISH || command->type == COMMAND_HOLD ||
-                           command->type == COMMAND_RELEASE || command->type == COMMAND_TICK;
-    switch (command->type) {
-    case COMMAND_MARK:
-        result->status = KV_CREATED; /* apply_entry() has raised `formats` */
-        return TL_OK;
-    case COMMAND_LOAD:
-        return kv_restore_load(apply, command, result);
-    case COMMAND_SEAL:
-        kv_restore_seal(apply, command, result);
-        return TL_OK;
-    case COMMAND_COMPACT:
-        compact(apply, (uint64_t)command->by, result);
-        return TL_OK;
-    case COMMAND_TICK:
-        return kv_lease_tick(apply, result);
-    default:
-        return command->has_idempotency_key ? do_keyed_request(apply, command, result)
-                                            : do_request(apply, command, result);
-    }
+    apply->has_unblocked = command_has_flag(command->type, CMD_UNBLOCKS);
+    return command->has_idempotency_key ? do_keyed_request(apply, command, result)
+                                        : do_request(apply, command, result);
 }
 
 static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,

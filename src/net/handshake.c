@@ -19,8 +19,8 @@ static struct buf *make_hello(const struct transport *transport, const struct li
 {
     const struct hello hello = {.class = link->class,
                                 .is_successor = is_successor,
-                                .features = HELLO_FEATURES | (uint32_t)transport->tag
-                                                                 << HELLO_TAG_SHIFT,
+                                .formats = FORMATS_NEWEST,
+                                .tag = transport->tag,
                                 .cluster_id = transport->cluster_id,
                                 .from = transport->self,
                                 .to = link->peer->member.store_id};
@@ -83,7 +83,7 @@ static const char *hello_refusal_reason(const struct peer_connection *connection
     } else if (peer->is_connector) {
         return "wrong_direction";
     }
-    if ((hello->features & HELLO_FEATURES_REQUIRED) != HELLO_FEATURES_REQUIRED) {
+    if (hello->formats < FORMATS_PREVIOUS) {
         return "\"its version is too old; upgrade all members to the previous version first\"";
     }
     *out_peer = peer;
@@ -154,7 +154,7 @@ static void on_hello(struct peer_connection *connection, const struct hello *hel
         connection_silence(connection);
         return;
     }
-    connection->tag = (uint16_t)(hello->features >> HELLO_TAG_SHIFT);
+    connection->tag = hello->tag;
     enum process_verdict verdict = duplicates_judge(peer, connection->tag);
     if (verdict != PROCESS_ACCEPTED) {
         refuse_process(connection, hello, verdict);
@@ -171,7 +171,7 @@ static void on_hello(struct peer_connection *connection, const struct hello *hel
         send_hello(connection, link, is_successor);
     }
 
-    connection->features = hello->features & HELLO_FEATURES;
+    connection->formats = hello->formats;
     connection->state = CONNECTION_UP;
     connection_worked(connection);
     link_on_up(link, connection, is_successor);

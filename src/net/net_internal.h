@@ -332,8 +332,8 @@ struct peer_connection {
      * an operator's request to another node); owned by the connection until it is queued. */
     struct buf *greeting;
     uint64_t inquiry_id;
-    uint32_t features; /* protocol features that both sides support; set by the handshake */
-    uint16_t tag;      /* the tag of the peer's process; set by the handshake */
+    uint32_t formats; /* the newest format version of the peer; set by the handshake */
+    uint16_t tag;     /* the tag of the peer's process; set by the handshake */
     uint64_t up_since_ns;
     /* True if a simulated network partition drops all frames of this connection. */
     bool is_silenced;
@@ -504,7 +504,7 @@ struct link {
 
 /* The process to which the connections of a peer lead, or have led last (duplicates.c). */
 struct peer_process {
-    uint16_t tag;         /* the random number in its hellos; 0 for a version that has none */
+    uint16_t tag;         /* the random number in its hellos */
     uint64_t heard_ns;    /* the time at which its last bytes were read */
     uint16_t refused_tag; /* the tag of the last process that was refused in its favour */
     uint64_t refused_ns;  /* the time of that refusal, or 0 */
@@ -556,9 +556,6 @@ void link_on_end(struct link *link, struct peer_connection *connection, enum con
 void peer_on_probe_end(struct peer *peer, enum connection_end how);
 
 /* ---- second processes of a store (duplicates.c) ---- */
-
-#define HELLO_TAG_SHIFT 16u /* the position of the process's tag in the features of a hello */
-_Static_assert(HELLO_FEATURES >> HELLO_TAG_SHIFT == 0, "the features do not overlap the tag");
 
 enum process_verdict {
     PROCESS_ACCEPTED,

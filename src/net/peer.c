@@ -267,7 +267,7 @@ void link_on_up(struct link *link, struct peer_connection *connection, bool is_s
     connection->up_since_ns = clock_boottime_ns();
     link->is_refusal_reported = false;
     if (connection->tag != peer->process.tag) peer_change_process(peer, link, connection->tag);
-    node_on_peer_up(peer->transport->node, peer->id, link->class, connection->features);
+    node_on_peer_up(peer->transport->node, peer->id, link->class, connection->formats);
     pump_wake(peer->transport->pump);
 
     if (link->class == PEER_CLASS_RAFT) {

@@ -225,9 +225,7 @@ static void peer_check(const struct node *node, const struct node_peer *peer)
     TL_ASSERT((peer->up_since_ns != 0) == peer->is_up[PEER_CLASS_RAFT]);
     TL_ASSERT(peer->heard_ns <= node->now_ns);
     TL_ASSERT(peer->clock_read_ns <= node->now_ns);
-    for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
-        if (!peer->is_up[i]) TL_ASSERT(peer->features[i] == 0);
-    }
+    TL_ASSERT((peer->formats != FORMATS_NONE) == peer->is_up[PEER_CLASS_RAFT]);
 }
 
 /* Decodes one Raft message and passes it to its group's Raft core. `is_unfit` is true if the sender
@@ -396,7 +394,7 @@ void node_on_partial_frame(struct node *node, raft_id from)
     }
 }
 
-void node_on_peer_up(struct node *node, raft_id id, enum peer_class class, uint32_t features)
+void node_on_peer_up(struct node *node, raft_id id, enum peer_class class, uint32_t formats)
 {
     node_enter(node);
     TL_ASSERT(class < PEER_CLASSES_COUNT);
@@ -404,7 +402,7 @@ void node_on_peer_up(struct node *node, raft_id id, enum peer_class class, uint3
     if (peer == NULL) return;
     peer->is_up[class] = true;
     if (class == PEER_CLASS_RAFT) peer->up_since_ns = TL_MAX(node->now_ns, 1u);
-    peer->features[class] = features;
+    if (class == PEER_CLASS_RAFT) peer->formats = formats;
     peer->is_refusing = false;
     peer_check(node, peer);
     if (class == PEER_CLASS_RAFT) node_digests_peer_up(node, id);
@@ -425,7 +423,7 @@ void node_on_peer_down(struct node *node, raft_id id, enum peer_class class, boo
     peer->is_up[class] = false;
     if (class == PEER_CLASS_RAFT) peer->up_since_ns = 0;
     if (class == PEER_CLASS_RAFT) node_pace_end_pause(node, peer);
-    peer->features[class] = 0;
+    if (class == PEER_CLASS_RAFT) peer->formats = FORMATS_NONE;
     peer->is_refusing = peer->is_refusing || is_refused;
     peer_check(node, peer);
     node_member_wake(node);

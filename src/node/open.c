@@ -163,6 +163,16 @@ static enum tl_err recover_members(struct node *node, struct tl_fault *out_fault
         tl_fault_set(out_fault, dir, 0, 1, "group 0 contains neither genesis nor placement");
         return TL_ERR_CORRUPT;
     }
+
+    /* A later mark does not help such a cluster, because a new replica begins with entry 1. */
+    if (formats_is_too_old(node->placement->genesis.formats)) {
+        tl_fault_set(out_fault, dir, 0, 1,
+                     "the cluster was formed in format %u, which is too old; restore a backup of "
+                     "it into a new cluster",
+                     node->placement->genesis.formats);
+        return TL_ERR_OLDER_FORMAT;
+    }
+
     if (!placement_has_removed(node->placement, node->self)) return TL_OK;
     tl_fault_set(out_fault, dir, 0, 0,
                  "this store was removed from the cluster; empty the directory to join again");

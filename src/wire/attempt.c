@@ -88,7 +88,7 @@ static bool verdict_is_valid(const struct verdict *verdict, uint32_t ops_count)
 
 struct buf *attempt_step_encode(enum command_type type, const struct attempt_step *step)
 {
-    TL_ASSERT(command_has_step(type));
+    TL_ASSERT(command_has_flag(type, CMD_HAS_STEP));
     size_t bytes = STEP_HEAD_BYTES + step->part.count;
     uint32_t verdicts_count = type == COMMAND_DECIDE ? TXN_BRANCHES_COUNT : 0;
     for (uint32_t i = 0; i < verdicts_count; i++) {
@@ -180,8 +180,7 @@ static bool step_is_valid(const struct command *command)
 bool attempt_command_is_valid(const struct command *command)
 {
     size_t bytes = command->value.count;
-    if (command_has_step(command->type)) return step_is_valid(command);
-    if (command->type != COMMAND_FORGET) return bytes == 0 && command->by != 0;
+    if (command_has_flag(command->type, CMD_HAS_STEP)) return step_is_valid(command);
     return bytes > 0 && bytes % ATTEMPT_ID_BYTES == 0 && bytes <= FORGET_IDS_MAX * ATTEMPT_ID_BYTES;
 }
 

@@ -34,17 +34,16 @@ _Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_B
 _Static_assert(HEAD_BYTES_MAX + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX,
                "an entry holds any load command");
 
-static bool is_for_group(const struct command *command)
-{
-    return (command->type >= COMMAND_MARK && command->type <= COMMAND_SEAL) ||
-           command->type == COMMAND_TICK || command->type == COMMAND_COMPACT;
-}
+#define CHECK_ROW(type, number, name, class, first_format, flags)                        \
+    _Static_assert((first_format) >= FORMATS_OLDEST && (first_format) <= FORMATS_NEWEST, \
+                   "this program knows the first format of " name);
+COMMAND_TABLE(CHECK_ROW)
 
-static bool is_for_key(const struct command *command)
-{
-    return (command->type >= COMMAND_PUT && command->type <= COMMAND_LIST_APPEND) ||
-           command->type == COMMAND_TOUCH;
-}
+#define ROW(type, number, name, class, first_format, flags) \
+    [type] = {name, class, first_format, flags},
+const struct command_row command_rows[] = {{.name = "unknown"}, COMMAND_TABLE(ROW)};
+
+/* ---- validation ---- */
 
 static bool is_renew_list(const struct command *command)
 {
@@ -57,56 +56,70 @@ static bool fits_renew_list(struct bytes list)
     return list.count % sizeof(uint64_t) == 0 && list.count <= RENEW_LEASES_MAX * sizeof(uint64_t);
 }
 
-static bool lengths_are_valid(const struct command *command)
+/* Returns the limit of the length of `value`, whose meaning depends on the class. */
+static size_t value_limit(const struct command *command)
 {
-    if (command->type >= COMMAND_PREPARE) {
-        return command->key.count == 0 && command->content_type.count == 0 &&
-               command->value.count <= VALUE_BYTES_MAX &&
-               (command->type == COMMAND_DECIDE || !command->has_idempotency_key);
+    bool has_value = command_has_flag(command->type, CMD_HAS_VALUE);
+    switch (command_row(command->type)->class) {
+    case CMD_CLASS_KEY:
+        /* These two commands ignore a value, but a closed format allows them to have one. */
+        has_value |= command->type == COMMAND_DELETE || command->type == COMMAND_INCR;
+        return has_value ? VALUE_BYTES_MAX : 0;
+    case CMD_CLASS_RANGE:
+        return KEY_BYTES_MAX;
+    case CMD_CLASS_TXN:
+        return command->is_extended ? TXN_EXTENDED_BYTES_MAX : TXN_BYTES_MAX;
+    case CMD_CLASS_GROUP:
+        /* A load must hold the largest row together with its key and header. */
+        return has_value ? SNAPSHOT_ITEM_BYTES_MAX : 0;
+    case CMD_CLASS_ATTEMPT:
+        return VALUE_BYTES_MAX;
+    case CMD_CLASS_LEASE:
+    case CMD_CLASS_CHECKPOINT:
+    case CMD_CLASS_NONE:
+        break;
     }
-    if (is_renew_list(command)) {
-        return command->key.count == 0 && command->content_type.count == 0 &&
-               fits_renew_list(command->value) && !command->has_idempotency_key;
-    }
-    if (command->type >= COMMAND_TOUCH) {
-        bool is_range = command->type == COMMAND_DELETE_RANGE;
-        size_t key_bytes_max = is_range || is_for_key(command) ? KEY_BYTES_MAX : 0;
-        if (command->key.count > key_bytes_max || command->content_type.count > 0 ||
-            command->value.count > (is_range ? KEY_BYTES_MAX : 0)) {
-            return false;
-        }
-    }
-    if (is_for_group(command)) {
-        return command->key.count == 0 && command->content_type.count == 0 &&
-               command->value.count <= SNAPSHOT_ITEM_BYTES_MAX && !command->has_idempotency_key;
-    }
-    if (command->type == COMMAND_TXN) {
-        return command->key.count == 0 && command->content_type.count == 0 &&
-               command->value.count <=
-                   (command->is_extended ? TXN_EXTENDED_BYTES_MAX : TXN_BYTES_MAX);
-    }
-    if (!is_for_key(command)) return true;
-    return command->key.count >= 1 && command->key.count <= KEY_BYTES_MAX &&
-           command->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
-           command->value.count <= VALUE_BYTES_MAX;
+    return 0;
 }
 
+/* Returns whether the key, the content type and the value fit the command's class. The state
+ * machine relies on these limits for its buffers. */
+static bool lengths_are_valid(const struct command *command)
+{
+    /* A key is never empty, but the start of a range may be. */
+    enum command_class class = command_row(command->type)->class;
+    bool is_for_key = class == CMD_CLASS_KEY;
+    size_t key_limit = is_for_key || class == CMD_CLASS_RANGE ? KEY_BYTES_MAX : 0;
+    if (command->key.count > key_limit || (is_for_key && command->key.count == 0)) return false;
+
+    /* Only the value of a key has a content type. */
+    size_t limit = value_limit(command);
+    if (command->content_type.count > (is_for_key && limit > 0 ? CONTENT_TYPE_BYTES_MAX : 0))
+        return false;
+
+    return is_renew_list(command) ? fits_renew_list(command->value) : command->value.count <= limit;
+}
+
+/* Returns whether a log entry may have the type, and whether the condition and the flags fit it. */
 static bool enums_are_valid(const struct command *command)
 {
-    if (command->is_compound && (command->type != COMMAND_TXN || !command->is_extended))
+    enum command_class class = command_row(command->type)->class;
+    if (class == CMD_CLASS_NONE) return false;
+    if (command->condition > (class == CMD_CLASS_KEY ? CONDITION_ABSENT : CONDITION_NONE))
         return false;
-    if (is_for_key(command)) return command->condition <= CONDITION_ABSENT;
-    if (command->type >= COMMAND_PREPARE) {
-        return command->type <= COMMAND_RELEASE && !command->is_extended &&
-               command->condition == CONDITION_NONE;
-    }
-    enum command_type last = command->is_extended ? COMMAND_COMPACT : COMMAND_DELETE_RANGE;
-    return command->type >= COMMAND_TXN && command->type <= last && command->type != COMMAND_GET &&
-           command->condition == CONDITION_NONE;
+
+    /* Extended commands serve etcd's API, which has compaction but no tablets. */
+    if (command->is_compound) return class == CMD_CLASS_TXN && command->is_extended;
+    if (command->is_extended) return class != CMD_CLASS_ATTEMPT && class != CMD_CLASS_CHECKPOINT;
+    return command->type != COMMAND_COMPACT;
 }
 
 static bool session_is_valid(const struct command *command)
 {
+    if (command->has_idempotency_key &&
+        (!command_has_flag(command->type, CMD_KEYED) || is_renew_list(command))) {
+        return false;
+    }
     return command->sequence <= (command->has_idempotency_key ? SEQUENCE_MAX : 0) &&
            (!command->has_records || command->type == COMMAND_LOAD);
 }
@@ -120,11 +133,11 @@ static bool timing_is_valid(const struct command *command)
         command->stamp_us >= LEASE_TIME_LIMIT || command->caller.count > LEASE_OWNER_BYTES_MAX) {
         return false;
     }
-    switch (command->type) {
-    case COMMAND_PUT:
-    case COMMAND_APPEND:
-    case COMMAND_INCR:
+
+    if (command_has_flag(command->type, CMD_SETS_EXPIRY))
         return has_ttl + has_lease == (command->is_timed ? 1 : 0);
+
+    switch (command->type) {
     case COMMAND_TOUCH:
         return command->is_timed && has_ttl != has_lease;
     case COMMAND_GRANT:
@@ -166,6 +179,10 @@ static bool leases_ascend(const struct command *command)
 /* Returns whether the value is one that the state machine can apply. */
 static bool body_is_valid(const struct command *command)
 {
+    enum command_class class = command_row(command->type)->class;
+    if (class == CMD_CLASS_ATTEMPT) return attempt_command_is_valid(command);
+    if (class == CMD_CLASS_CHECKPOINT) return command->by != 0;
+
     struct seal seal;
     struct load_traits traits;
     switch (command->type) {
@@ -176,17 +193,18 @@ static bool body_is_valid(const struct command *command)
     case COMMAND_RENEW:
         return leases_ascend(command);
     case COMMAND_MARK:
-        return command->value.count == 0 && command->by >= FORMATS_OLDEST &&
-               command->by <= FORMATS_NEWEST;
+        return command->by >= FORMATS_OLDEST && command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
         return load_check_items(command->value, &traits) == NULL &&
                traits.is_timed == command->is_timed && traits.has_records == command->has_records;
     case COMMAND_SEAL:
         return seal_decode(command->value, &seal) == TL_OK;
     default:
-        return command->type < COMMAND_PREPARE || attempt_command_is_valid(command);
+        return true;
     }
 }
+
+/* ---- commands ---- */
 
 static void write_timing(struct buf *entry, const struct command *command)
 {
@@ -223,6 +241,7 @@ struct buf *command_encode(const struct command *command)
         entry_create(ENTRY_COMMAND, head_bytes + command->key.count + command->content_type.count +
                                         command->value.count);
     entry->count = ENTRY_HEADER_BYTES;
+
     write_u8(entry, COMMAND_FORMAT);
     write_u8(entry, (uint8_t)command->type);
     write_u8(entry, (uint8_t)command->condition);
@@ -243,6 +262,7 @@ struct buf *command_encode(const struct command *command)
     write_u64(entry, (uint64_t)command->by);
     write_u64(entry, command->origin);
     write_u64(entry, command->causal_token_us);
+
     if (command->is_timed) write_timing(entry, command);
     if (command->has_idempotency_key) {
         uint8_t keyed[KEYED_BYTES];
@@ -254,6 +274,7 @@ struct buf *command_encode(const struct command *command)
         write_bytes(entry, bytes_make(keyed, sizeof keyed));
     }
     if (command->sequence != 0) write_u64(entry, command->sequence);
+
     write_bytes(entry, command->key);
     write_bytes(entry, command->content_type);
     write_bytes(entry, command->value);
@@ -275,21 +296,9 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us)
     put_u64(payload + HEAD_BYTES, stamp_us);
 }
 
-uint8_t command_type_of(struct bytes payload)
+enum command_type command_type_of(struct bytes payload)
 {
-    return payload.count > TYPE_AT ? payload.data[TYPE_AT] : 0;
-}
-
-bool command_is_urgent(const struct buf *entry)
-{
-    uint8_t type = command_type_of(entry_payload(entry));
-    return type > COMMAND_PREPARE;
-}
-
-bool command_is_renewal(const struct buf *entry)
-{
-    uint8_t type = command_type_of(entry_payload(entry));
-    return type == COMMAND_TOUCH || type == COMMAND_RENEW;
+    return (enum command_type)(payload.count > TYPE_AT ? payload.data[TYPE_AT] : 0);
 }
 
 enum tl_err command_decode(struct bytes payload, struct command *out_command)
@@ -313,12 +322,14 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     if (reader.failed || format != COMMAND_FORMAT || (flags & ~FLAGS_ALL) != 0 || zero != 0) {
         return TL_ERR_INVALID;
     }
+
     command.value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
     command.has_idempotency_key = (flags & FLAG_KEYED) != 0;
     command.is_timed = (flags & FLAG_TIMED) != 0;
     command.is_extended = (flags & FLAG_EXTENDED) != 0;
     command.is_compound = (flags & FLAG_COMPOUND) != 0;
     command.has_records = (flags & FLAG_RECORDS) != 0;
+
     if (command.is_timed) read_timing(&reader, &command);
     if (command.has_idempotency_key) {
         struct bytes keyed = read_bytes(&reader, KEYED_BYTES);
@@ -330,11 +341,14 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     }
     if ((flags & FLAG_SEQUENCE) != 0) {
         command.sequence = read_u64(&reader);
-        if (command.sequence == 0) return TL_ERR_INVALID;
+        if (command.sequence == 0) return TL_ERR_INVALID; /* 0 is encoded without the flag */
     }
+
     command.key = read_bytes(&reader, key_bytes);
     command.content_type = read_bytes(&reader, content_type_bytes);
     command.value = read_bytes(&reader, value_bytes);
+
+    /* The body comes last, because its checks rely on a known type and valid lengths. */
     if (!reader_is_done(&reader) || !lengths_are_valid(&command) || !enums_are_valid(&command) ||
         !timing_is_valid(&command) || !session_is_valid(&command) || !body_is_valid(&command)) {
         return TL_ERR_INVALID;
@@ -343,27 +357,17 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
-/* Returns the length of the longest key or bound in a command without a transaction. */
-static size_t command_key_bytes_max(const struct command *command)
-{
-    if (command->type == COMMAND_DELETE_RANGE)
-        return TL_MAX(command->key.count, command->value.count);
-    struct load_traits traits;
-    if (command->type == COMMAND_LOAD && load_check_items(command->value, &traits) == NULL)
-        return traits.key_bytes_max;
-    return command->key.count;
-}
-
 bool command_is_enabled(const struct command *command, uint64_t formats)
 {
+    /* Only an unfinished upgrade pays for decoding the transaction. */
     if (formats >= FORMATS_NEWEST) return true;
+    if (formats == FORMATS_NONE) formats = FORMATS_OLDEST;
+
+    uint32_t first_format = command_row(command->type)->first_format;
     struct txn *txn = txn_of_command(command);
-    const struct txn_traits traits =
-        txn != NULL ? txn_traits(txn)
-                    : (struct txn_traits){.key_bytes_max = command_key_bytes_max(command)};
+    if (txn != NULL) first_format = TL_MAX(first_format, txn_traits(txn).first_format);
     txn_destroy(txn);
-    return (formats >= FORMATS_LONG_KEYS || traits.key_bytes_max <= SHORT_KEY_BYTES_MAX) &&
-           (formats >= FORMATS_DEEP_TXNS || traits.depth <= TXN_SHALLOW_DEPTH_MAX);
+    return first_format <= formats;
 }
 
 /* Reads the format version without decoding the payload, because the node calls this function for
@@ -386,6 +390,7 @@ struct hash128 command_fingerprint(const struct command *command)
     put_u64(head + 24, (uint64_t)command->by);
     put_u64(head + 32, command->ttl_s);
     put_u64(head + 40, command->lease);
+
     const struct bytes parts[] = {
         /* ttl_s and lease count only if timed, so that older fingerprints stay valid */
         bytes_make(head, command->is_timed ? sizeof head : 32),
@@ -395,6 +400,8 @@ struct hash128 command_fingerprint(const struct command *command)
     };
     return hash_parts(parts, TL_COUNT_OF(parts));
 }
+
+/* ---- results ---- */
 
 void kv_result_encode(const struct kv_result *result, struct buf *buf)
 {
@@ -440,6 +447,7 @@ enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result
     result.index = read_u64(reader);
     uint64_t zero_56 = read_u64(reader);
     result.results = read_bytes(reader, results_bytes);
+
     if (reader->failed || zero_2 != 0 || zero_56 != 0 || !kv_result_is_valid(&result)) {
         return TL_ERR_INVALID;
     }

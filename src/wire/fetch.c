@@ -165,32 +165,6 @@ struct buf *fetch_encode(const struct fetch *fetch)
     return frame;
 }
 
-/* Returns the lowest short key that is not below the bound, or an empty key if there is none. */
-static struct bytes shorten(struct bytes bound, uint8_t space[SHORT_KEY_BYTES_MAX])
-{
-    if (bound.count <= SHORT_KEY_BYTES_MAX) return bound;
-    const struct bytes none = bytes_make(NULL, 0);
-    struct event_filter filter;
-    event_filter_set_range(&filter, bytes_make(bound.data, SHORT_KEY_BYTES_MAX), none, none, space);
-    return filter.end;
-}
-
-struct buf *fetch_encode_short(const struct fetch *fetch)
-{
-    if (fetch->key.count > SHORT_KEY_BYTES_MAX || fetch->prefix.count > SHORT_KEY_BYTES_MAX ||
-        fetch->after.count > SHORT_KEY_BYTES_MAX || fetch->delimiter.count > 0) {
-        return NULL;
-    }
-
-    uint8_t spaces[2][SHORT_KEY_BYTES_MAX];
-    struct fetch shortened = *fetch;
-    shortened.start = shorten(fetch->start, spaces[0]);
-    shortened.end = shorten(fetch->end, spaces[1]);
-    if (fetch->start.count > 0 && shortened.start.count == 0) /* the range has no short key */
-        shortened.start = shortened.end = bytes_make(fetch->start.data, SHORT_KEY_BYTES_MAX);
-    return fetch_encode(&shortened);
-}
-
 static struct bytes read_key(struct reader *reader)
 {
     struct bytes key = read_block(reader);

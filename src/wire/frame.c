@@ -15,6 +15,9 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 
 #define HELLO_BYTES 56u
 #define HELLO_FORMAT 2u
+#define HELLO_VERSION_6 0x7fffu
+#define HELLO_VERSION_7 0xffffu
+#define HELLO_IS_NUMBER 0x8000u /* the bit that makes the other bits of the version a number */
 #define DISK_STATE_FORMAT_FIRST 1u
 #define DISK_STATE_FORMAT 2u          /* the format that adds records_max */
 #define DISK_STATE_FORMAT_REPLICAS 3u /* the format that adds held and destroyed replicas */
@@ -107,6 +110,20 @@ bool frame_payload_is_valid(const struct frame_header *header, struct bytes payl
     return payload.count == header->payload_bytes && hash_checksum(payload) == header->checksum;
 }
 
+/* Returns the field of a hello that announces a format version. The field counts down, because a
+ * node of version 6 accepts no longer hello, and needs the lower 15 bits of version 7 to be set. */
+static uint16_t hello_version_encode(uint32_t formats)
+{
+    if (formats >= 7) return (uint16_t)(HELLO_VERSION_7 - (formats - 7));
+    return formats == 6 ? HELLO_VERSION_6 : 0;
+}
+
+static uint32_t hello_version_decode(uint16_t version)
+{
+    if ((version & HELLO_IS_NUMBER) != 0) return 7 + (HELLO_VERSION_7 - version);
+    return version == HELLO_VERSION_6 ? 6 : FORMATS_NONE;
+}
+
 struct buf *hello_encode(const struct hello *hello)
 {
     struct buf *frame = frame_begin(HELLO_BYTES);
@@ -114,7 +131,8 @@ struct buf *hello_encode(const struct hello *hello)
     write_u8(frame, (uint8_t)hello->class);
     write_u8(frame, hello->is_refused ? 1 : 0);
     write_u8(frame, hello->is_successor ? 1 : 0);
-    write_u32(frame, hello->features);
+    write_u16(frame, hello_version_encode(hello->formats));
+    write_u16(frame, hello->tag);
     store_id_write(frame, &hello->cluster_id);
     store_id_write(frame, &hello->from);
     store_id_write(frame, &hello->to);
@@ -129,7 +147,8 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
     uint8_t class = read_u8(&reader);
     uint8_t is_refused = read_u8(&reader);
     uint8_t is_successor = read_u8(&reader);
-    struct hello hello = {.features = read_u32(&reader)};
+    struct hello hello = {.formats = hello_version_decode(read_u16(&reader))};
+    hello.tag = read_u16(&reader);
     store_id_read(&reader, &hello.cluster_id);
     store_id_read(&reader, &hello.from);
     store_id_read(&reader, &hello.to);
@@ -454,8 +473,7 @@ struct buf *report_encode(const struct report *report)
     write_u64(frame, report->placement_epoch);
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |
-                              (report->is_asking ? REPORT_FLAG_ASKING : 0) |
-                              (report->has_health ? REPORT_FLAG_HEALTH : 0)));
+                              (report->is_asking ? REPORT_FLAG_ASKING : 0) | REPORT_FLAG_HEALTH));
     write_u16(frame, (uint16_t)report->down_count);
     write_u32(frame, group_bytes);
     write_u64(frame, report->tentative_count);
@@ -469,7 +487,7 @@ struct buf *report_encode(const struct report *report)
     write_u64(frame, report->group_0_revision);
     write_u64(frame, report->free_bytes);
     write_u64(frame, report->map_free_bytes);
-    if (report->has_health) write_report_health(frame, &report->health);
+    write_report_health(frame, &report->health);
     bool has_rates = report_has_rates(report);
     for (uint32_t i = 0; i < TABLETS_COUNT && has_rates; i++) {
         write_u32(frame, report->rates[i].reads_per_s);
@@ -520,9 +538,8 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     uint32_t flags = read_u8(&reader);
     report.is_slow = (flags & REPORT_FLAG_SLOW) != 0;
     report.is_asking = (flags & REPORT_FLAG_ASKING) != 0;
-    report.has_health = (flags & REPORT_FLAG_HEALTH) != 0;
     report.down_count = read_u16(&reader);
-    if (flags > (REPORT_FLAG_SLOW | REPORT_FLAG_ASKING | REPORT_FLAG_HEALTH) ||
+    if ((flags & ~(REPORT_FLAG_SLOW | REPORT_FLAG_ASKING)) != REPORT_FLAG_HEALTH ||
         report.down_count > CLUSTER_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
@@ -542,7 +559,7 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     report.group_0_revision = read_u64(&reader);
     report.free_bytes = read_u64(&reader);
     report.map_free_bytes = read_u64(&reader);
-    if (report.has_health && !read_report_health(&reader, &report.health)) return TL_ERR_INVALID;
+    if (!read_report_health(&reader, &report.health)) return TL_ERR_INVALID;
     if (reader_left(&reader) > REPORT_TABLES_BYTES) {
         for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
             report.rates[i].reads_per_s = read_u32(&reader);

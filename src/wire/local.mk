@@ -11,6 +11,7 @@ libwire_a_SOURCES = src/wire/attempt.c include/trilith/wire/attempt.h \
     src/wire/log_page.c include/trilith/wire/log_page.h \
     src/wire/schedule.c include/trilith/wire/schedule.h \
     src/wire/tablet.c src/wire/txn.c include/trilith/wire/command.h \
+    include/trilith/wire/command_table.h \
     include/trilith/wire/conf_entry.h include/trilith/wire/digest_report.h \
     include/trilith/wire/entry.h include/trilith/wire/fetch.h include/trilith/wire/frame.h \
     include/trilith/wire/frame_parts.h include/trilith/wire/genesis.h \

@@ -55,7 +55,6 @@ const char *load_check_items(struct bytes items, struct load_traits *out_traits)
         }
         const char *reason = check_item(env_key, row, out_traits);
         if (reason != NULL) return reason;
-        out_traits->key_bytes_max = TL_MAX(out_traits->key_bytes_max, env_key.count - 1);
     } while (reader_left(&reader) > 0);
     return NULL;
 }

@@ -262,11 +262,10 @@ static bool op_is_valid(const struct txn_op *op)
     }
 
     if (!keeping_is_valid(op)) return false;
-    bool has_value = op->type == COMMAND_PUT || op->type == COMMAND_APPEND;
-    bool is_known = has_value || op->type == COMMAND_DELETE || op->type == COMMAND_INCR ||
-                    op->type == COMMAND_GET;
+    bool has_value = command_has_flag(op->type, CMD_HAS_VALUE);
+    bool is_known = command_has_flag(op->type, CMD_IN_TXN);
 
-    bool may_be_timed = has_value || op->type == COMMAND_INCR;
+    bool may_be_timed = command_has_flag(op->type, CMD_SETS_EXPIRY);
     if (is_timed(op) &&
         (!may_be_timed || op->ttl_s > TTL_S_MAX || (op->ttl_s != 0 && op->lease != 0))) {
         return false;
@@ -275,7 +274,7 @@ static bool op_is_valid(const struct txn_op *op)
     return is_known && key_is_valid(op->key) && op->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
            (has_value ||
             (op->value.count == 0 && op->content_type.count == 0 && !op->value_is_json)) &&
-           (op->type == COMMAND_INCR || op->by == 0);
+           (command_has_flag(op->type, CMD_HAS_OPERAND) || op->by == 0);
 }
 
 /* ---- encoding ---- */
@@ -462,8 +461,9 @@ enum tl_err txn_decode(struct bytes source, struct txn **out_txn)
 
 struct txn *txn_of_command(const struct command *command)
 {
-    bool has_part = command->type == COMMAND_PREPARE || command->type == COMMAND_DECIDE;
-    if (command->type != COMMAND_TXN && !has_part) return NULL;
+    if (!command_has_flag(command->type, CMD_HAS_TXN)) return NULL;
+
+    bool has_part = command_has_flag(command->type, CMD_HAS_STEP);
     struct txn *txn = NULL;
     uint32_t items_count = 0;
     bool is_valid = decode_txn(has_part ? attempt_step_of(command).part : command->value, 1,
@@ -481,15 +481,9 @@ static void add_list(struct txn_traits *traits, uint32_t count)
     traits->is_compound |= count > TXN_LIST_MAX;
 }
 
-static void add_key(struct txn_traits *traits, struct bytes key)
-{
-    traits->key_bytes_max = TL_MAX(traits->key_bytes_max, key.count);
-}
-
 /* Adds the traits of a transaction except steps_max, which it returns. */
-static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_traits *traits)
+static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
 {
-    traits->depth = TL_MAX(traits->depth, depth);
 
     add_list(traits, txn->conditions_count);
     traits->conditions_count += txn->conditions_count;
@@ -499,8 +493,6 @@ static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_tra
             condition->type > TXN_IF_EXISTS || condition->comparison != TXN_EQUAL;
         traits->is_compound |= condition->is_range;
         traits->has_ranges |= condition->is_range;
-        add_key(traits, condition->key);
-        add_key(traits, condition->end);
     }
 
     uint32_t steps_max = 0;
@@ -515,12 +507,11 @@ static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_tra
             traits->is_extended |= op->keeps_value || op->keeps_expiry ||
                                    op->type == COMMAND_DELETE_RANGE || op->type == COMMAND_TXN;
             traits->is_compound |= op->type == COMMAND_TXN && txn->ops_count[branch] > 1;
-            traits->may_grow |=
-                op->type == COMMAND_PUT || op->type == COMMAND_APPEND || op->type == COMMAND_INCR;
-            traits->has_ranges |= op->type == COMMAND_DELETE_RANGE;
-            add_key(traits, op->key);
-            if (op->type == COMMAND_DELETE_RANGE) add_key(traits, op->value);
-            if (op->type == COMMAND_TXN) steps_count += add_traits(op->nested, depth + 1, traits);
+            traits->may_grow |= !command_has_flag(op->type, CMD_PASSES_FULL);
+            traits->has_ranges |= command_has_flag(op->type, CMD_READS_RANGE);
+            traits->first_format =
+                TL_MAX(traits->first_format, command_row(op->type)->first_format);
+            if (op->type == COMMAND_TXN) steps_count += add_traits(op->nested, traits);
         }
         /* Only one of the two branches is executed. */
         steps_max = TL_MAX(steps_max, steps_count);
@@ -531,7 +522,7 @@ static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_tra
 struct txn_traits txn_traits(const struct txn *txn)
 {
     struct txn_traits traits = {.is_timed = false};
-    traits.steps_max = add_traits(txn, 1, &traits);
+    traits.steps_max = add_traits(txn, &traits);
     traits.is_extended |= traits.is_compound;
     return traits;
 }

@@ -299,7 +299,8 @@ static void try_frame_payloads(struct bytes source)
     try_inquiry(source);
     try_fetch(source);
     struct hello hello;
-    if (hello_decode(source, &hello) == TL_OK) {
+    /* All versions that are too old are decoded alike. */
+    if (hello_decode(source, &hello) == TL_OK && hello.formats != FORMATS_NONE) {
         expect_frame_payload(source, hello_encode(&hello));
     }
     struct forward forward;

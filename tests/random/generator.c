@@ -35,7 +35,7 @@ struct generator {
     const struct model *model;
     struct family families[FAMILIES_MAX];
     uint32_t families_count;
-    uint32_t weights[COMMAND_RELEASE + 1];
+    uint32_t weights[COMMAND_TYPES_COUNT + 1];
     uint32_t records_max;
     uint64_t stamp_us;
     struct burst burst;
@@ -142,11 +142,9 @@ static struct txn_op make_op(struct generator *gen, enum command_type type)
 {
     struct txn_op op = {.type = type, .key = next_key(gen)};
     if (type == COMMAND_DELETE_RANGE) op.value = range_end(gen);
-    if (type == COMMAND_INCR) op.by = (int64_t)any_number(0, UINT64_MAX);
-    if (type == COMMAND_PUT || type == COMMAND_APPEND || type == COMMAND_LIST_APPEND)
-        choose_value(gen, &op);
-    if (type == COMMAND_PUT || type == COMMAND_APPEND || type == COMMAND_INCR ||
-        type == COMMAND_TOUCH) {
+    if (command_has_flag(type, CMD_HAS_OPERAND)) op.by = (int64_t)any_number(0, UINT64_MAX);
+    if (command_has_flag(type, CMD_HAS_VALUE)) choose_value(gen, &op);
+    if (command_has_flag(type, CMD_SETS_EXPIRY) || type == COMMAND_TOUCH) {
         op.ttl_s = gen->burst.ttl_s;
         op.lease = gen->burst.lease;
         if (op.lease == 0 && (type == COMMAND_TOUCH || deviates(gen)))
@@ -334,7 +332,7 @@ static void fill_step(struct generator *gen, struct command *command)
 {
     const struct model *model = gen->model;
     enum command_type type = command->type;
-    bool has_part = type == COMMAND_PREPARE || type == COMMAND_DECIDE;
+    bool has_part = command_has_flag(type, CMD_HAS_TXN);
     struct txn *part = has_part ? fill_txn(gen, command, DIALECT_PART) : NULL;
     struct attempt_step step = {.part = command->value};
     step.id = type == COMMAND_PREPARE || type == COMMAND_FINISH
@@ -543,9 +541,8 @@ static void fill_command(struct generator *gen, struct command *command)
 
 static void maybe_add_idempotency_key(struct generator *gen, struct command *command)
 {
-    enum command_type type = command->type;
-    bool is_allowed = type <= COMMAND_TXN || type == COMMAND_TOUCH || type == COMMAND_GRANT ||
-                      type == COMMAND_DELETE_RANGE || type == COMMAND_DECIDE || command->lease != 0;
+    bool is_renew_list = command->type == COMMAND_RENEW && command->lease == 0;
+    bool is_allowed = command_has_flag(command->type, CMD_KEYED) && !is_renew_list;
     if (!is_allowed || gen->burst.is_keyed == deviates(gen)) return;
 
     command->has_idempotency_key = true;
@@ -610,7 +607,7 @@ static void send_burst(struct generator *gen, enum command_type type)
 {
     choose_burst(gen);
     uint32_t count = any_size(8);
-    if (type < COMMAND_TXN || type == COMMAND_TOUCH)
+    if (command_row(type)->class == CMD_CLASS_KEY)
         count = one_in(3) ? gen->burst.family->keys_count : any_size(128);
 
     /* Rare floods reach the limits of intents, of commit records, and of the leases in a tick. */
@@ -666,7 +663,7 @@ void generate_mixture(struct run *run)
     struct generator gen = {.run = run, .model = &run->model};
     gen.families_count = 1 + any_size(FAMILIES_MAX - 1);
     for (uint32_t i = 0; i < gen.families_count; i++) gen.families[i] = family_choose();
-    for (uint32_t i = COMMAND_PUT; i < TL_COUNT_OF(gen.weights); i++)
+    for (uint32_t i = 1; i < TL_COUNT_OF(gen.weights); i++)
         gen.weights[i] = one_in(2) ? 0 : any_size(8);
     gen.weights[COMMAND_PUT] = 4 * any_size(16);
     if (one_in(4)) { /* leases, expiry and locks affect each other */

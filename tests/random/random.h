@@ -114,7 +114,7 @@ void compare_all(struct replica *replica);
 
 /* What all seeds have done. */
 struct totals {
-    uint64_t commands[COMMAND_RELEASE + 1];
+    uint64_t commands[COMMAND_TYPES_COUNT + 1];
     uint64_t statuses[KV_STATUS_LAST + 1];
     uint64_t flushes, rebuilds, snapshots, defrags, restarts;
 };

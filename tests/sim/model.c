@@ -264,7 +264,6 @@ static void add_event(struct model *model, const struct model_key *key, const st
                                 .is_expired = change->is_expired,
                                 .bytes_before = model->events_bytes};
     if (change->old != NULL) event.previous = *change->old;
-    TL_ASSERT(event.key.count <= SHORT_KEY_BYTES_MAX || model->formats >= FORMATS_LONG_KEYS);
     model->events_bytes += EVENT_HEAD_BYTES + event.key.count + version_bytes(&event.row) +
                            version_bytes(&event.previous);
     model->events = model_grow(model->events, model->events_count, &model->events_capacity,

@@ -478,12 +478,15 @@ static void record_command(struct sim *sim, const struct sim_node *node, raft_gr
     TL_ASSERT(err == TL_OK);
     const struct model *model = &sim->models[group];
     raft_index index = entry_index(entry);
+    enum command_class class = command_row(command.type)->class;
+    TL_ASSERT(command_is_enabled(&command, model_step(model, index)->formats));
+
     if (command.type == COMMAND_MARK) {
         sim->result->counters.marks++;
     } else if (command.type == COMMAND_PREPARE || command.type == COMMAND_DECIDE ||
-               command.type >= COMMAND_HOLD) {
+               class == CMD_CLASS_CHECKPOINT) {
         moments_note_step(sim, node, command.origin);
-    } else if (command.type != COMMAND_TICK && command.type < COMMAND_PREPARE &&
+    } else if (command.type != COMMAND_TICK && class != CMD_CLASS_ATTEMPT &&
                model_step(model, index)->result.status != KV_LOCKED) {
         oracle_note_executed(sim, group, index);
         if (!sim->is_over) tentative_on_committed(sim, group, entry);

@@ -277,7 +277,10 @@ void serial_on_committed(struct sim *sim, raft_group group, const struct command
     enum command_type type = command->type;
     sim->serial.point++;
     sim->result->counters.commands_locked += result->status == KV_LOCKED;
-    if (type >= COMMAND_PREPARE) {
+
+    enum command_class class = command_row(type)->class;
+    bool is_protocol = class == CMD_CLASS_ATTEMPT || class == CMD_CLASS_CHECKPOINT;
+    if (is_protocol) {
         sim_trace(
             sim, "g%" PRIu32 " entry %zu of type %d and attempt %" PRIu64 ": status %d flags %d",
             group, model->steps_count, (int)type, model_step(model, model->steps_count)->origin,
@@ -287,8 +290,7 @@ void serial_on_committed(struct sim *sim, raft_group group, const struct command
         check_once(sim, group, command, result);
     if (type == COMMAND_DECIDE) record_decide(sim, group, command, result);
     if (type == COMMAND_RESOLVE) record_resolve(sim, command, result);
-    if (type < COMMAND_PREPARE && result->status != KV_LOCKED)
-        check_no_pending_key(sim, group, command);
+    if (!is_protocol && result->status != KV_LOCKED) check_no_pending_key(sim, group, command);
     for (size_t at = 0; type == COMMAND_FORGET && at < command->value.count; at += ATTEMPT_ID_BYTES)
         check_complete(sim, 0, attempt_id_get(command->value.data + at));
     record_events(sim, group, command);

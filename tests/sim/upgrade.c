@@ -26,7 +26,7 @@ static void on_done(struct node_write *write, enum tl_err err, const struct kv_r
 
 void upgrade_on_event(struct sim *sim)
 {
-    if (sim->is_calm && !sim->swarm.has_long_keys) return; /* long keys wait for the upgrade */
+    if (sim->is_calm) return;
     struct sim_node *node = &sim->nodes[prng_below(&sim->timed_random, sim->swarm.nodes_count)];
     if (!host_has_cluster(node) || node->paused_until_ns > sim->now_ns) {
         push_upgrade(sim, sim->now_ns + RETRY_NS);

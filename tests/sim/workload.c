@@ -197,7 +197,7 @@ static void draw_expiry(struct sim *sim, uint32_t key, uint64_t *out_ttl_s, uint
 
 static bool writes_value(enum command_type type)
 {
-    return type == COMMAND_PUT || type == COMMAND_APPEND || type == COMMAND_INCR;
+    return command_has_flag(type, CMD_SETS_EXPIRY);
 }
 
 static void make_timed(struct sim *sim, struct command *command)
@@ -285,8 +285,8 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
         struct txn_op *op = &out_ops[i];
         *op = (struct txn_op){.type = drawn.command.type};
         op->key = bytes_make(keys[key], workload_key(sim, key, keys[key]));
-        if (op->type == COMMAND_INCR) op->by = drawn.command.by;
-        if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) {
+        if (command_has_flag(op->type, CMD_HAS_OPERAND)) op->by = drawn.command.by;
+        if (command_has_flag(op->type, CMD_HAS_VALUE)) {
             op->value = bytes_make(client->value, drawn.command.value.count);
         }
         if (writes_value(op->type) && is_timed(sim)) draw_expiry(sim, key, &op->ttl_s, &op->lease);
@@ -423,13 +423,15 @@ static struct txn_condition draw_comparison(const struct extended *draw)
     return condition;
 }
 
+#define DRAWN_DEPTH_MAX 4u /* the most levels of a nested transaction */
+
 static struct txn *draw_level(const struct extended *draw, uint32_t depth);
 
 static struct txn_op draw_extended_op(const struct extended *draw, uint32_t depth)
 {
     uint32_t key = (uint32_t)prng_below(draw->prng, draw->sim->swarm.keys_count);
     uint64_t dice = prng_below(draw->prng, 100);
-    if (dice < 25 && depth < TXN_SHALLOW_DEPTH_MAX)
+    if (dice < 25 && depth < DRAWN_DEPTH_MAX)
         return (struct txn_op){.type = COMMAND_TXN, .nested = draw_level(draw, depth + 1)};
     struct txn_op op = {.type = COMMAND_DELETE_RANGE, .key = draw->keys[key]};
     if (dice < 45) {
@@ -514,8 +516,8 @@ static void draw_write(struct sim *sim, struct client *client)
         draw_type(sim, client, key);
     }
     client->read_keys[0] = (uint8_t)key;
-    command->has_idempotency_key =
-        prng_chance(&sim->work_random, sim->swarm.keyed_ppm) && command->type != COMMAND_COMPACT;
+    command->has_idempotency_key = prng_chance(&sim->work_random, sim->swarm.keyed_ppm) &&
+                                   command_has_flag(command->type, CMD_KEYED);
     name_write(client);
     command->causal_token_us = client->causal_token_us;
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);

@@ -116,8 +116,6 @@ TL_MUST_CHECK enum tl_err kv_state_load(struct kv_state *state, struct kv_table 
  * indexed. */
 bool kv_is_blocked(const struct group_state *group, const struct kv_attempts *attempts,
                    const struct command *command);
-/* Returns whether a held tablet executes the command. */
-bool kv_passes_hold(const struct command *command);
 /* Returns whether an intent that was stored at or before `index` may still write the key, so that a
  * linearizable read must wait. With an empty key, returns whether any such intent exists. */
 bool kv_state_may_change(const struct kv_state *state, struct bytes key, raft_index index);

@@ -276,10 +276,10 @@ TL_MUST_CHECK enum tl_err node_on_frame(struct node *node, raft_id peer, enum fr
 void node_on_partial_frame(struct node *node, raft_id peer);
 /* Reports that the connection of a class to a peer came up or went down.
  *
- * features    the connection's feature bits (enum hello_feature), valid until it goes down
+ * formats     the newest format version that the peer knows (formats.h)
  * is_refused  false in the call that reports the loss of the connection. True in a second call for
  *             the same class if a new connection was refused, so the peer's process has ended. */
-void node_on_peer_up(struct node *node, raft_id peer, enum peer_class class, uint32_t features);
+void node_on_peer_up(struct node *node, raft_id peer, enum peer_class class, uint32_t formats);
 void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, bool is_refused);
 /* Handles a FRAME_BOOTSTRAP from any node. Returns the sealed reply, or NULL if the payload does
  * not decode. */

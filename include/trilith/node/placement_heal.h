@@ -36,7 +36,6 @@ struct heal_outlook {
     const struct plan_outlook *plan; /* the tablets and the free space */
     /* False if the only permitted change is the exchange of voters of group 0. */
     bool moves_replicas;
-    bool marks_replaced; /* true if the cluster's format has placement_member.is_replaced */
     enum heal_state states[CLUSTER_MEMBERS_MAX];
     /* The number of each member's recent losses. Members with fewer losses are preferred. */
     uint32_t losses_counts[CLUSTER_MEMBERS_MAX];

@@ -145,8 +145,8 @@ bool placement_forget(struct placement *placement,
  * writes of all its tablets share their frames and their log commits. If these members have zones,
  * the shards take turns among the zones, and the leader is the first member in the shard's zone.
  *
- * A release that changes this rule must add a feature bit (frame.h), because nodes with the same
- * features must agree on the result (leadership/leader.c). */
+ * A release that changes this rule must add a format version (formats.h), because nodes with the
+ * same version must agree on the result (leadership/leader.c). */
 const struct tablet_replica *placement_preferred_leader(const struct placement *placement,
                                                         raft_group tablet);
 

@@ -69,14 +69,9 @@ struct attempt_step {
     struct bytes part; /* PREPARE, DECIDE: txn_encode() of a transaction without leases */
 };
 
-static inline bool command_has_step(enum command_type type)
-{
-    return type >= COMMAND_PREPARE && type <= COMMAND_RESOLVE;
-}
-
 /* Returns the value of a command of this type in a new buf. */
 struct buf *attempt_step_encode(enum command_type type, const struct attempt_step *step);
-/* Returns whether the value of a command of the protocol, or of a checkpoint, is valid. */
+/* Returns whether the value of a command of CMD_CLASS_ATTEMPT is valid. */
 bool attempt_command_is_valid(const struct command *command);
 /* Returns the step of a command that command_decode() has accepted. */
 struct attempt_step attempt_step_of(const struct command *command);

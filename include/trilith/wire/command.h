@@ -10,6 +10,7 @@
 #ifndef TL_COMMAND_H
 #define TL_COMMAND_H
 
+#include "trilith/wire/command_table.h"
 #include "trilith/wire/lease.h"
 
 #define IDEMPOTENCY_KEY_BYTES_MAX 64u
@@ -19,57 +20,6 @@
 
 #define RENEW_LEASES_MAX 256u /* the most leases that one COMMAND_RENEW lists */
 #define RENEW_NOT_OWNER (-1)  /* the result for a listed lease of another access token */
-
-/* These numbers are stored, and must not change. */
-enum command_type {
-    COMMAND_PUT = 1,
-    COMMAND_DELETE = 2,
-    COMMAND_APPEND = 3, /* append of bytes, or of an element if the current value is a JSON array */
-    COMMAND_INCR = 4,
-    COMMAND_LIST_APPEND =
-        /* APPEND of the /keys API: adds the JSON string `value` to the array of strings in the
-         * key */
-    5,
-    /* a transaction (txn.h), encoded in `value`; the command has no key or condition */
-    COMMAND_TXN = 6,
-    COMMAND_GET = 7, /* only within a transaction */
-    /* The following commands apply to a whole group. They have no key, condition or idempotency
-     * key, and may be repeated. */
-    COMMAND_MARK = 8, /* format mark: raises the group's format version to `by` (formats.h) */
-    /* The two commands that restore a backup; `value` contains their arguments (restore.h).
-     * condition_revision is the revision of a group that was never written; at any other revision
-     * the command changes nothing. */
-    COMMAND_LOAD = 9,
-    COMMAND_SEAL = 10,
-    /* Among the following commands, only COMMAND_TOUCH can have a condition. */
-    COMMAND_TOUCH = 11, /* new ttl_s or lease for an existing key, without a new revision */
-    /* Creation of a lease with ttl_s. If is_extended, `lease` may give its id. Otherwise `by` may
-     * be the tablet of the lease's tag. */
-    COMMAND_GRANT = 12,
-    /* Restart of the time to live of `lease`. If that is 0, `value` has the ascending ids of up to
-     * RENEW_LEASES_MAX leases as u64. */
-    COMMAND_RENEW = 13,
-    COMMAND_REVOKE = 14, /* deletion of `lease` and its keys */
-    COMMAND_TICK = 15,   /* deletion of the keys and leases whose deadlines have passed */
-    /* Deletion of a limited number of keys from the start of [key, value). An empty bound means no
-     * bound. */
-    COMMAND_DELETE_RANGE = 16,
-    /* Compaction, which raises the group's compacted_revision to `by`. is_extended is always
-     * set. */
-    COMMAND_COMPACT = 17,
-    /* The following commands have no key or condition. The first five are the steps of a
-     * transaction across tablets, with their arguments in `value` (attempt.h). Only COMMAND_DECIDE
-     * can have an idempotency key. COMMAND_PREPARE, COMMAND_DECIDE and COMMAND_HOLD must not be
-     * repeated, unless the earlier copy was certainly not executed. */
-    COMMAND_PREPARE = 18,
-    COMMAND_DECIDE = 19,
-    COMMAND_FINISH = 20,
-    COMMAND_RESOLVE = 21,
-    COMMAND_FORGET = 22, /* deletion of the commit records whose ids are in `value` */
-    /* The beginning and the end of the hold for the checkpoint with the id `by`, which is not 0. */
-    COMMAND_HOLD = 23,
-    COMMAND_RELEASE = 24,
-};
 
 enum command_condition {
     CONDITION_NONE = 0,
@@ -98,7 +48,7 @@ struct command {
     /* Limit of the number of idempotency records: at least the receiving node's
      * --idempotency-records. 0 means 262,144. */
     uint32_t records_max;
-    struct bytes key;          /* 1 to KEY_BYTES_MAX bytes; empty for COMMAND_TXN */
+    struct bytes key;          /* at most KEY_BYTES_MAX bytes; see enum command_class */
     struct bytes content_type; /* <= CONTENT_TYPE_BYTES_MAX */
     struct bytes value;        /* at most VALUE_BYTES_MAX bytes; txn_encode() for COMMAND_TXN */
     /* True if and only if the command sets or checks a deadline or lease, directly or in its
@@ -129,12 +79,7 @@ void command_set_records_max(struct buf *entry, uint32_t records_max);
 void command_set_stamp(struct buf *entry, uint64_t stamp_us);
 /* Returns the type byte of a command without checking the command, or 0 if the payload is too
  * short. */
-uint8_t command_type_of(struct bytes payload);
-/* Returns whether an entry from command_encode() is a command after COMMAND_PREPARE. Other requests
- * wait for these commands, so an overloaded node has a reserve for them. */
-bool command_is_urgent(const struct buf *entry);
-/* Returns whether an entry from command_encode() is a COMMAND_TOUCH or COMMAND_RENEW. */
-bool command_is_renewal(const struct buf *entry);
+enum command_type command_type_of(struct bytes payload);
 
 /* Returns how many leases a COMMAND_RENEW names, and the id of one of them. */
 static inline uint32_t renew_count(const struct command *command)
@@ -151,8 +96,12 @@ static inline uint64_t renew_lease(const struct command *command, uint32_t i)
 /* Decodes a command from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
 
-/* Returns whether a group with this format version may have a valid command in its log. Below the
- * newest version, this decodes the command's transaction or items. */
+/* Returns whether a valid command, and each operation of its transaction, exists in the format
+ * version. FORMATS_NONE counts as the oldest version.
+ *
+ * This rule keeps a new command from the nodes that cannot apply it. The HTTP front end refuses a
+ * command that the cluster's version lacks, and a leader proposes no write that its group's version
+ * lacks. */
 bool command_is_enabled(const struct command *command, uint64_t formats);
 
 /* Implements entry_formats() for the payload of a command. */
@@ -173,14 +122,16 @@ enum kv_status {
     KV_NOT_INTEGER = 6,      /* HTTP 409: increment of a value that is not an integer */
     KV_OVERFLOW = 7,         /* HTTP 409: the increment would overflow */
     KV_TOO_LARGE = 8,        /* HTTP 413: an append would exceed value_bytes_max */
-    KV_NOT_LIST = 9, /* an element was to be appended to a value that is not an array of strings,
-                         * or bytes that are not JSON to a JSON array */
+    /* An element was to be appended to a value that is not an array of strings, or bytes that are
+     * not JSON to a JSON array. */
+    KV_NOT_LIST = 9,
     /* HTTP 409: the idempotency key was used for a different request; not recorded */
     KV_KEY_REUSED = 10,
     KV_TOO_MANY_RECORDS = 11, /* HTTP 429: too many idempotency records; not recorded */
-    KV_TXN = 12, /* a transaction was executed; `results` has the result of each operation.
-                         * If an operation makes the transaction fail, the transaction has that
-                         * operation's status, and `number` is its position in the branch. */
+    /* A transaction was executed, and `results` has the result of each operation. If an operation
+     * makes the transaction fail, the transaction has that operation's status instead, and `number`
+     * is the operation's position in the branch. */
+    KV_TXN = 12,
     KV_TXN_TOO_LARGE = 13,  /* HTTP 413: a transaction would write and return too many bytes */
     KV_FOUND = 14,          /* only for a get within a transaction */
     KV_NO_LEASE = 15,       /* HTTP 404: the lease does not exist, or has ended */

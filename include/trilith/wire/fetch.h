@@ -142,9 +142,6 @@ void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 
 /* Returns a sealed frame. Fields that the kind does not use are not encoded. */
 struct buf *fetch_encode(const struct fetch *fetch);
-/* Encodes a fetch for a peer that has and accepts only short keys. A long start or end is replaced
- * by a bound that selects the same short keys. Returns NULL if another key is long. */
-struct buf *fetch_encode_short(const struct fetch *fetch);
 TL_MUST_CHECK enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch);
 
 struct fetch_reply {

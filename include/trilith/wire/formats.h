@@ -11,15 +11,14 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. Versions 5 and 6 are closed. */
+/* These numbers are stored, and must not change. Version 6 is closed, and version 7 is open. */
 #define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
-#define FORMATS_OLDEST 5u /* the oldest version that this program reads; every peer knows it */
-#define FORMATS_NEWEST 6u /* the version of a new cluster */
+#define FORMATS_OLDEST 6u /* the oldest version that this program reads */
+#define FORMATS_NEWEST 7u /* the version of a new cluster */
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
-#define FORMATS_REPLACED 6u  /* the first version with placement_member.is_replaced */
-#define FORMATS_LONG_KEYS 6u /* the first version with keys above SHORT_KEY_BYTES_MAX */
-#define FORMATS_DEEP_TXNS 6u /* the first version with nesting beyond TXN_SHALLOW_DEPTH_MAX */
+/* The version that a peer must know, because an upgrade must not skip a version. */
+#define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)
 
 /* Returns whether data with this format version is too old for this program. */
 static inline bool formats_is_too_old(uint64_t formats)

@@ -9,6 +9,7 @@
 #define TL_FRAME_H
 
 #include "trilith/wire/command.h"
+#include "trilith/wire/formats.h"
 #include "trilith/wire/genesis.h"
 
 #define FRAME_HEADER_BYTES 24u
@@ -66,22 +67,15 @@ TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTE
 enum tl_err frame_error(uint32_t number);
 bool frame_payload_is_valid(const struct frame_header *header, struct bytes payload);
 
-/* The features of the protocol, one bit each. A receiver ignores unknown bits. A connection uses
- * the features that both nodes have announced. */
-enum hello_feature {
-    /* The features of every supported version. A peer that lacks any of them is refused. */
-    HELLO_FEATURES_REQUIRED = (1 << 14) - 1,
-    /* The node knows format version 6 (formats.h). */
-    HELLO_FEATURE_FORMAT_6 = 1 << 14,
-};
-/* The features of this version. */
-#define HELLO_FEATURES ((uint32_t)HELLO_FEATURES_REQUIRED | (uint32_t)HELLO_FEATURE_FORMAT_6)
-
+/* The first frame of both nodes on a connection. */
 struct hello {
     enum peer_class class;
     bool is_refused;   /* true in a reply after which the sender closes the connection */
     bool is_successor; /* true if this connection replaces a live one without losing frames */
-    uint32_t features; /* enum hello_feature bits; the upper half is the tag of the process */
+    /* The newest format version that the sender knows (formats.h), which also says what frames it
+     * understands. FORMATS_NONE in a refusal, and for a version below 6. */
+    uint32_t formats;
+    uint16_t tag; /* the random number by which peers recognize the sending process */
     struct store_id cluster_id;
     struct store_id from;
     struct store_id to;
@@ -104,8 +98,7 @@ TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
                                                  struct raft_batch_head *out_head);
 
 /* A tenant is a number below TENANTS_COUNT that stands for a token in the limits of waiting
- * requests. It is 0 for a request without a token, and for a receiver without
- * HELLO_FEATURE_FORMAT_6. */
+ * requests. It is 0 for a request without a token. */
 #define TENANTS_COUNT 4096u
 
 /* A write that another node forwards to the leader, directly or through one relay. */
@@ -206,8 +199,6 @@ struct report_health {
 
 /* The status that every member sends to all others. */
 struct report {
-    /* True if `health` is encoded, which needs a receiver with HELLO_FEATURE_FORMAT_6. */
-    bool has_health;
     struct report_health health;
     bool is_slow;   /* true if the next report may take two seconds */
     bool is_asking; /* true if the sender asks for reports at the full rate */

@@ -28,7 +28,7 @@ struct placement_member {
     enum member_role role;
     uint32_t shard; /* the member's shard; 0 if none, or if the cluster has no shards */
     /* True from the automatic replacement of the member until the member is healthy or has a shard
-     * again. The flag only informs operators, and is false below FORMATS_REPLACED. */
+     * again. The flag only informs operators. */
     bool is_replaced;
 };
 

@@ -14,9 +14,8 @@
 #define LOAD_BYTES_MAX (256u * 1024u)
 
 struct load_traits {
-    bool is_timed;        /* true if an item is a lease or a row that expires */
-    bool has_records;     /* true if an item is an idempotency record */
-    size_t key_bytes_max; /* the length of the longest key, without its kind */
+    bool is_timed;    /* true if an item is a lease or a row that expires */
+    bool has_records; /* true if an item is an idempotency record */
 };
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a

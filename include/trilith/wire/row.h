@@ -12,12 +12,12 @@
 #include "trilith/wire/entry.h"
 
 #define KEY_BYTES_MAX 4096u
-#define SHORT_KEY_BYTES_MAX 480u /* the limit below FORMATS_LONG_KEYS, and in the older APIs */
+#define SHORT_KEY_BYTES_MAX 480u /* the limit in the older APIs, and of the prefix of a right */
 #define VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define CONTENT_TYPE_BYTES_MAX 255u
 
-/* Returns the bytes of a key that count like a value against the limits of one revision. A short
- * key has none, so that its commands have the same outcome in all format versions. */
+/* Returns the bytes of a key that count like a value against the limits of one revision. The limit
+ * of the number of writes already covers short keys. */
 static inline size_t key_excess_bytes(size_t key_bytes)
 {
     return key_bytes > SHORT_KEY_BYTES_MAX ? key_bytes - SHORT_KEY_BYTES_MAX : 0;

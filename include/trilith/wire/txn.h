@@ -21,7 +21,6 @@
 #define TXN_COMPOUND_LIST_MAX 1024u
 #define TXN_ITEMS_MAX 4096u /* limit of the conditions and operations of all levels and branches */
 #define TXN_DEPTH_MAX 16u   /* limit of the nesting depth, including the outermost transaction */
-#define TXN_SHALLOW_DEPTH_MAX 4u /* the limit of the depth below FORMATS_DEEP_TXNS */
 /* Limit of the bytes that the operations write and return: values, and key_excess_bytes() of each
  * written key. An append to a large value writes far more bytes than the request has, and one entry
  * must not fill a memtable. */
@@ -126,10 +125,9 @@ struct txn_traits {
     bool has_ranges;   /* true if a condition or an operation has a range */
     uint32_t list_max; /* the length of the longest list */
     uint32_t conditions_count;
-    uint32_t items_count; /* the number of conditions and operations */
-    uint32_t steps_max;   /* the most operations that can be executed, nested ones included */
-    uint32_t depth;       /* the number of levels, including the outermost transaction */
-    size_t key_bytes_max; /* the length of the longest key or bound */
+    uint32_t items_count;  /* the number of conditions and operations */
+    uint32_t steps_max;    /* the most operations that can be executed, nested ones included */
+    uint32_t first_format; /* the lowest format version that has all the operations */
 };
 struct txn_traits txn_traits(const struct txn *txn);
 

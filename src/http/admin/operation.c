@@ -90,7 +90,7 @@ static void add_txn(struct text *text, const struct txn *txn);
 
 static void add_txn_op(struct text *text, const struct txn_op *op)
 {
-    text_printf(text, "{\"op\":\"%s\"", describe_op(op->type));
+    text_printf(text, "{\"op\":\"%s\"", command_row(op->type)->name);
     if (op->type == COMMAND_TXN) {
         add_txn(text, op->nested);
     } else if (op->type == COMMAND_DELETE_RANGE) {
@@ -103,9 +103,9 @@ static void add_txn_op(struct text *text, const struct txn_op *op)
     if (op->keeps_expiry) text_add_string(text, ",\"keeps_expiry\":true");
     if (op->keeps_value) {
         text_add_string(text, ",\"keeps_value\":true");
-    } else if (op->type == COMMAND_INCR) {
+    } else if (command_has_flag(op->type, CMD_HAS_OPERAND)) {
         text_printf(text, ",\"by\":%lld", (long long)op->by);
-    } else if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) {
+    } else if (command_has_flag(op->type, CMD_HAS_VALUE)) {
         add_value(text, op->value, op->content_type);
     }
     item_add_expiry(text, op->ttl_s, op->lease);
@@ -150,12 +150,12 @@ static void add_command(struct text *text, struct bytes payload)
         return;
     }
 
-    text_printf(text, "{\"op\":\"%s\"", describe_op(command.type));
+    text_printf(text, "{\"op\":\"%s\"", command_row(command.type)->name);
     if (command.type == COMMAND_TXN) {
         add_command_txn(text, &command);
     } else if (command.type == COMMAND_MARK) {
         item_add_number(text, ",\"format_version\":", (uint64_t)command.by);
-    } else if (command.type == COMMAND_LOAD || command.type == COMMAND_SEAL) {
+    } else if (command.key.count == 0 && command_has_flag(command.type, CMD_HAS_VALUE)) {
         item_add_number(text, ",\"value_bytes\":", command.value.count);
     } else if (command.type == COMMAND_DELETE_RANGE) {
         add_range(text, command.key, command.value);
@@ -165,9 +165,9 @@ static void add_command(struct text *text, struct bytes payload)
         text_add_string(text, ",");
         item_add_key(text, command.key);
         add_condition(text, &command);
-        if (command.type == COMMAND_INCR) {
+        if (command_has_flag(command.type, CMD_HAS_OPERAND)) {
             text_printf(text, ",\"by\":%lld", (long long)command.by);
-        } else if (command.type != COMMAND_DELETE && command.type != COMMAND_TOUCH) {
+        } else if (command_has_flag(command.type, CMD_HAS_VALUE)) {
             add_value(text, command.value, command.content_type);
         }
     }

@@ -214,9 +214,6 @@ struct key_range {
  * key must not be empty. */
 struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
                                 ProtobufCBinaryData range_end);
-/* Returns the operation that deletes a range: a COMMAND_DELETE_RANGE, or rarely a COMMAND_DELETE,
- * whose result has no number of keys. */
-struct txn_op call_deletion_of(const struct etcd_call *call, struct key_range range);
 /* Returns whether the caller has the right to the range. If not, it also responds with an error. */
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range);
 /* These functions fill in a KeyValue message, which borrows from the arguments. `row` is a complete

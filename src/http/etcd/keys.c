@@ -30,16 +30,6 @@ struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
     return (struct key_range){.start = nothing, .end = nothing};
 }
 
-struct txn_op call_deletion_of(const struct etcd_call *call, struct key_range range)
-{
-    /* The range of a longest short key has a long end. A short end instead would delete other keys
-     * if long keys were enabled before the command is executed. */
-    if (range.is_single && range.end.count > SHORT_KEY_BYTES_MAX &&
-        !exchange_has_long_keys(call->exchange))
-        return (struct txn_op){.type = COMMAND_DELETE, .key = range.start};
-    return (struct txn_op){.type = COMMAND_DELETE_RANGE, .key = range.start, .value = range.end};
-}
-
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range)
 {
     const struct scan_range keys = {.start = range.start, .end = range.end};

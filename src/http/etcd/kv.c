@@ -107,7 +107,6 @@ void serve_put(struct etcd_call *call)
 struct deletion {
     Etcd__DeleteResponse response;
     struct key_range rest;
-    enum command_type type; /* the command of the current step */
     bool is_last;
     struct key_copy next[2]; /* alternating buffers for a step's start and end keys */
     uint32_t steps_count;
@@ -123,9 +122,8 @@ static void start_step(struct etcd_call *call, uint64_t revision)
         call_respond(call, &deletion->response);
         return;
     }
-    const struct txn_op op = call_deletion_of(call, deletion->rest);
-    struct command command = {.type = op.type, .key = op.key, .value = op.value};
-    deletion->type = op.type;
+    struct command command = {
+        .type = COMMAND_DELETE_RANGE, .key = deletion->rest.start, .value = deletion->rest.end};
     call->exchange->deadline_ns = 0;
     call_write(call, &command, on_step);
 }
@@ -136,9 +134,7 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     struct deletion *deletion = call->state;
     struct key_range deleted = deletion->rest;
     deletion->response.header = call_header(call, result->group_revision);
-    int64_t count =
-        deletion->type == COMMAND_DELETE ? result->status == KV_DELETED : result->number;
-    deletion->response.deleted += count;
+    deletion->response.deleted += result->number;
 
     /* A step that has not finished the range returns the key at which to continue. */
     deletion->is_last = result->results.count == 0;
@@ -148,7 +144,7 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
             key_copy_set(next, call->exchange->pool, result->results);
     }
 
-    if (!request->prev_kv || count == 0) {
+    if (!request->prev_kv || result->number == 0) {
         start_step(call, 0);
         return;
     }

@@ -31,11 +31,6 @@ bool queue_init(struct queue *queue, struct etcd_call *call, ProtobufCBinaryData
         call_fail(call, ETCD_TOO_LARGE);
         return false;
     }
-    const struct failure *failure = exchange_check_key_bytes(exchange, key_bytes);
-    if (failure != NULL) {
-        etcd_respond_failure(exchange, failure);
-        return false;
-    }
 
     /* The keys with the prefix NAME/ end before NAME0, because '0' follows '/'. */
     size_t count = name.len + 1;

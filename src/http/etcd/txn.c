@@ -227,8 +227,12 @@ static struct txn_condition without_long_key(struct txn_condition condition)
 
 static struct txn_op write_of(const struct etcd_call *call, const Etcd__RequestOp *op)
 {
-    if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_DELETE_RANGE)
-        return call_deletion_of(call, range_of(call, op));
+    if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_DELETE_RANGE) {
+        const struct key_range range = range_of(call, op);
+        return (struct txn_op){
+            .type = COMMAND_DELETE_RANGE, .key = range.start, .value = range.end};
+    }
+
     const Etcd__PutRequest *put = op->request_put;
     return (struct txn_op){
         .type = COMMAND_PUT,
@@ -295,8 +299,6 @@ static struct txn_result next_result(struct builder *builder)
 {
     struct txn_result result = {.status = KV_TXN};
     builder->is_malformed |= txn_result_decode(&builder->results, &result) != TL_OK;
-    /* Only the deletion of a single key (call_deletion_of()) has a revision, and no count. */
-    if (result.status == KV_DELETED && result.revision != 0) result.number = 1;
     builder->events_count += events_of(&result);
     return result;
 }

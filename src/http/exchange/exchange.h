@@ -765,12 +765,8 @@ bool exchange_expect_flags(struct exchange *exchange, const char *const *names, 
                            size_t count);
 /* Parses a query that may contain only the flag dry_run, and notes a dry run for the audit log. */
 bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run);
-/* Returns whether the cluster's format version allows keys above SHORT_KEY_BYTES_MAX. */
-bool exchange_has_long_keys(const struct exchange *exchange);
-/* Returns the failure of a request that needs a higher format version than the node's. */
-const struct failure *exchange_not_enabled(const struct exchange *exchange);
-/* Returns why the cluster does not accept a key or bound of this length, or NULL. */
-const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes);
+/* Returns the failure for a key or bound that is too long, or NULL. */
+const struct failure *http_check_key_bytes(size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */
 const struct failure *exchange_parse_key(struct exchange *exchange, const char *prefix);
 /* Parses a key like exchange_parse_key(), but of at most SHORT_KEY_BYTES_MAX bytes. */

@@ -96,22 +96,9 @@ bool exchange_expect_get(struct exchange *exchange, struct query_param *params, 
     return exchange_expect_query(exchange, params, params_count);
 }
 
-const struct failure *exchange_not_enabled(const struct exchange *exchange)
+const struct failure *http_check_key_bytes(size_t key_bytes)
 {
-    return http_has_cluster(exchange->server) ? failure_of_refusal(REFUSAL_NOT_ENABLED)
-                                              : failure_of_err(TL_ERR_STARTING);
-}
-
-bool exchange_has_long_keys(const struct exchange *exchange)
-{
-    return node_formats(exchange->server->node) >= FORMATS_LONG_KEYS;
-}
-
-const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes)
-{
-    if (key_bytes > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
-    if (key_bytes <= SHORT_KEY_BYTES_MAX || exchange_has_long_keys(exchange)) return NULL;
-    return exchange_not_enabled(exchange);
+    return key_bytes > KEY_BYTES_MAX ? failure_of_refusal(REFUSAL_KEY_LONG) : NULL;
 }
 
 static const struct failure *parse_key(struct exchange *exchange, const char *prefix, bool is_short)
@@ -126,7 +113,7 @@ static const struct failure *parse_key(struct exchange *exchange, const char *pr
     if (!percent_decode(raw, key, &key_bytes)) return failure_of_refusal(REFUSAL_ESCAPE);
     if (is_short && key_bytes > SHORT_KEY_BYTES_MAX)
         return failure_of_refusal(REFUSAL_SHORT_KEY_LONG);
-    const struct failure *failure = exchange_check_key_bytes(exchange, key_bytes);
+    const struct failure *failure = http_check_key_bytes(key_bytes);
     if (failure == NULL) exchange->key = bytes_make(key, key_bytes);
     return failure;
 }

@@ -35,7 +35,9 @@ static void start_write(struct exchange *exchange, const struct command *command
                         bool may_be_repeated, exchange_on_written on_written)
 {
     if (!command_is_enabled(command, node_formats(exchange->server->node))) {
-        respond_failure(exchange, exchange_not_enabled(exchange));
+        respond_failure(exchange, http_has_cluster(exchange->server)
+                                      ? failure_of_refusal(REFUSAL_NOT_ENABLED)
+                                      : failure_of_err(TL_ERR_STARTING));
         return;
     }
 

@@ -79,7 +79,7 @@ static const struct failure *parse_request(struct exchange *exchange, struct sca
     bool is_all = false;
     const struct failure *failure = exchange_parse_query(exchange, params, TL_COUNT_OF(params));
     if (failure == NULL) failure = exchange_parse_options(exchange, NULL);
-    if (failure == NULL) failure = kv_parse_range(exchange, params, out_range);
+    if (failure == NULL) failure = kv_parse_range(params, out_range);
     if (failure == NULL) failure = kv_parse_flag(exchange, &params[3], &is_all);
     if (failure != NULL) return failure;
     if (exchange->options.condition != CONDITION_NONE) {

@@ -19,21 +19,17 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
     }
 
     item_add_number(text, ",\"version\":", result->version);
-    switch (exchange->command_type) {
-    case COMMAND_INCR:
+    enum command_type type = exchange->command_type;
+    if (command_has_flag(type, CMD_HAS_OPERAND)) {
         text_add_string(text, ",\"value\":");
         text_add_i64(text, result->number);
-        text_add_string(text, "}");
-        return;
-    case COMMAND_TOUCH:
-        text_add_string(text, "}");
-        return;
-    case COMMAND_APPEND:
-        item_add_number(text, ",\"length\":", (uint64_t)result->number);
-        break;
-    default:
-        break;
     }
+    if (!command_has_flag(type, CMD_HAS_VALUE)) {
+        text_add_string(text, "}");
+        return;
+    }
+
+    if (type == COMMAND_APPEND) item_add_number(text, ",\"length\":", (uint64_t)result->number);
     text_add_string(text,
                     result->status == KV_REPLACED ? ",\"replaced\":true}" : ",\"replaced\":false}");
 }
@@ -57,7 +53,8 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     respond_etag(exchange, result->revision);
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES + exchange->key.count * 2);
     add_outcome(&text, exchange, result);
-    bool is_created = result->status == KV_CREATED && exchange->command_type != COMMAND_INCR;
+    bool is_created =
+        result->status == KV_CREATED && command_has_flag(exchange->command_type, CMD_HAS_VALUE);
     respond_json(exchange, is_created ? 201 : 200, &text);
 }
 
@@ -83,7 +80,7 @@ static const struct failure *parse_key(struct exchange *exchange, const struct q
         return exchange_wrong_param(exchange, param->name, "omitted if the path has a key");
     }
     if (param->value.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
-    const struct failure *failure = exchange_check_key_bytes(exchange, param->value.count);
+    const struct failure *failure = http_check_key_bytes(param->value.count);
     if (failure == NULL) exchange->key = param->value;
     return failure;
 }
@@ -181,7 +178,7 @@ static void serve_post(struct exchange *exchange)
     enum refusal refusal = parse_op(exchange, &params, &command);
     if (refusal != REFUSAL_NONE) {
         respond_refusal(exchange, refusal);
-    } else if (command.type != COMMAND_APPEND || set_value(exchange, &command)) {
+    } else if (!command_has_flag(command.type, CMD_HAS_VALUE) || set_value(exchange, &command)) {
         start_write(exchange, &command);
     }
 }

@@ -26,8 +26,7 @@ void lease_serve(struct exchange *exchange);
 const struct failure *kv_parse_flag(struct exchange *exchange, const struct query_param *param,
                                     bool *out_is_set);
 /* Builds a range from the three parameters prefix, start and end, in this order. */
-const struct failure *kv_parse_range(const struct exchange *exchange,
-                                     const struct query_param params[3],
+const struct failure *kv_parse_range(const struct query_param params[3],
                                      struct scan_range *out_range);
 /* Checks that a cluster with shards can have a lease with this id in `group`. A cluster without
  * shards can have any id. */

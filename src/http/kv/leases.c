@@ -218,7 +218,7 @@ void lease_serve(struct exchange *exchange)
     /* The id names the lease's tablet, so no lookup is needed to find its group. */
     raft_group tablet = lease_id_tablet(exchange->lease->id);
     const struct failure *failure = kv_check_lease(exchange, exchange->lease->id, tablet);
-    if (failure == NULL) failure = exchange_check_key_bytes(exchange, after.value.count);
+    if (failure == NULL) failure = http_check_key_bytes(after.value.count);
     if (failure != NULL) {
         respond_failure(exchange, failure);
     } else if (is_get) {

@@ -14,12 +14,11 @@ const struct failure *kv_parse_flag(struct exchange *exchange, const struct quer
     return exchange_wrong_param(exchange, param->name, "0 or 1");
 }
 
-const struct failure *kv_parse_range(const struct exchange *exchange,
-                                     const struct query_param params[3],
+const struct failure *kv_parse_range(const struct query_param params[3],
                                      struct scan_range *out_range)
 {
     for (size_t i = 0; i < 3; i++) {
-        const struct failure *failure = exchange_check_key_bytes(exchange, params[i].value.count);
+        const struct failure *failure = http_check_key_bytes(params[i].value.count);
         if (failure != NULL) return failure;
     }
     *out_range = (struct scan_range){

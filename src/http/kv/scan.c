@@ -75,11 +75,10 @@ static bool parse_limit(const struct query_param *param, uint32_t *out_limit)
 static const struct failure *parse_params(struct exchange *exchange,
                                           const struct query_param *params, struct scan *scan)
 {
-    const struct failure *failure =
-        kv_parse_range(exchange, &params[PARAM_PREFIX], &scan->page.range);
+    const struct failure *failure = kv_parse_range(&params[PARAM_PREFIX], &scan->page.range);
     if (failure != NULL) return failure;
     scan->page.range.after = params[PARAM_AFTER].value;
-    failure = exchange_check_key_bytes(exchange, scan->page.range.after.count);
+    failure = http_check_key_bytes(scan->page.range.after.count);
     if (failure != NULL) return failure;
 
     const struct {
@@ -106,15 +105,11 @@ static const struct failure *parse_params(struct exchange *exchange,
 static const struct failure *parse_delimiter(struct exchange *exchange,
                                              const struct query_param *param, struct scan *scan)
 {
-    struct http_server *server = exchange->server;
     scan->page.range.delimiter = param->value;
     if (param->value.count == 0) return NULL;
     if (param->value.count > DELIMITER_BYTES_MAX)
         return exchange_wrong_param(exchange, param->name, "at most 16 bytes long");
     if (scan->is_count) return exchange_wrong_param(exchange, param->name, "omitted in a count");
-    /* All replicas of a tablet may have a version that cannot list folders. */
-    if (http_is_sharded(server) && node_formats(server->node) == FORMATS_OLDEST)
-        return failure_of_refusal(REFUSAL_NOT_ENABLED);
     return NULL;
 }
 

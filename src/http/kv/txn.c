@@ -25,7 +25,7 @@ static void add_result_head(struct txn_response *response)
     struct text *text = &response->text;
     const struct txn_op *op = &response->ops[response->position];
     text_add_string(text, response->position > 0 ? ",{\"op\":\"" : "{\"op\":\"");
-    text_add_string(text, describe_op(op->type));
+    text_add_string(text, command_row(op->type)->name);
     text_add_string(text, "\",");
     item_add_key(text, op->key);
     if (op->type != COMMAND_GET) return;
@@ -46,20 +46,15 @@ static void add_result_end(struct txn_response *response)
 {
     struct text *text = &response->text;
     const struct txn_result *result = &response->result;
-    switch (response->ops[response->position].type) {
-    case COMMAND_DELETE:
+    enum command_type type = response->ops[response->position].type;
+    if (type == COMMAND_DELETE) {
         text_add_string(text,
                         result->status == KV_DELETED ? ",\"deleted\":true" : ",\"deleted\":false");
-        break;
-    case COMMAND_INCR:
+    } else if (command_has_flag(type, CMD_HAS_OPERAND)) {
         text_add_string(text, ",\"value\":");
         text_add_i64(text, result->number);
-        break;
-    case COMMAND_APPEND:
+    } else if (type == COMMAND_APPEND) {
         item_add_number(text, ",\"length\":", (uint64_t)result->number);
-        break;
-    default:
-        break;
     }
 
     if (result->revision != 0) {

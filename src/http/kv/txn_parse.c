@@ -271,9 +271,8 @@ static bool parse_value(struct parse *parse, const struct object *object, struct
 
 static bool parse_operands(struct parse *parse, const struct object *object, struct txn_op *op)
 {
-    if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND)
-        return parse_value(parse, object, op);
-    if (op->type != COMMAND_INCR) return true;
+    if (command_has_flag(op->type, CMD_HAS_VALUE)) return parse_value(parse, object, op);
+    if (!command_has_flag(op->type, CMD_HAS_OPERAND)) return true;
     op->by = 1;
     return (object->present & BIT(FIELD_BY)) == 0 ||
            parse_i64(object->numbers[FIELD_BY], &op->by) ||

@@ -261,7 +261,7 @@ static const struct failure *parse_keys(struct exchange *exchange, const struct 
 {
     struct watch *watch = exchange->watch;
     struct node_watch *node_watch = &watch->node_watch;
-    const struct failure *failure = kv_parse_range(exchange, params, &watch->range);
+    const struct failure *failure = kv_parse_range(params, &watch->range);
     if (failure != NULL) return failure;
 
     const struct scan_range *range = &watch->range;
@@ -278,7 +278,7 @@ static const struct failure *parse_keys(struct exchange *exchange, const struct 
         return exchange_wrong_param(exchange, "key", "given without prefix, start and end");
     }
     if (key.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
-    failure = exchange_check_key_bytes(exchange, key.count);
+    failure = http_check_key_bytes(key.count);
     if (failure != NULL) return failure;
 
     watch->range.prefix = key; /* rights apply to prefixes, so check the key as a prefix */

@@ -82,61 +82,6 @@ const char *describe_role(enum raft_role role)
     return "unknown";
 }
 
-const char *describe_op(enum command_type type)
-{
-    switch (type) {
-    case COMMAND_PUT:
-        return "put";
-    case COMMAND_DELETE:
-        return "delete";
-    case COMMAND_APPEND:
-        return "append";
-    case COMMAND_INCR:
-        return "incr";
-    case COMMAND_LIST_APPEND:
-        return "list_append";
-    case COMMAND_TXN:
-        return "txn";
-    case COMMAND_GET:
-        return "get";
-    case COMMAND_MARK:
-        return "mark";
-    case COMMAND_LOAD:
-        return "load";
-    case COMMAND_SEAL:
-        return "seal";
-    case COMMAND_TOUCH:
-        return "touch";
-    case COMMAND_GRANT:
-        return "grant";
-    case COMMAND_RENEW:
-        return "renew";
-    case COMMAND_REVOKE:
-        return "revoke";
-    case COMMAND_TICK:
-        return "tick";
-    case COMMAND_COMPACT:
-        return "compact";
-    case COMMAND_DELETE_RANGE:
-        return "delete_range";
-    case COMMAND_PREPARE:
-        return "prepare";
-    case COMMAND_DECIDE:
-        return "decide";
-    case COMMAND_FINISH:
-        return "finish";
-    case COMMAND_RESOLVE:
-        return "resolve";
-    case COMMAND_FORGET:
-        return "forget";
-    case COMMAND_HOLD:
-        return "hold";
-    case COMMAND_RELEASE:
-        return "release";
-    }
-    return "unknown";
-}
-
 bool describe_is_large(const struct node_status *node)
 {
     return node->members_count > RAFT_MEMBERS_MAX;

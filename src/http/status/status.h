@@ -30,7 +30,6 @@ raft_group describe_data_group(const struct node_status *node);
  * not enough, because the connections of a hung process stay open. */
 bool describe_is_live(const struct node_status *node, uint32_t at);
 const char *describe_role(enum raft_role role);
-const char *describe_op(enum command_type type);
 /* Returns the role of the member with this index. */
 const char *describe_member_role(const struct node_status *node, uint32_t at);
 /* Returns whether the cluster is so large that data about every member from every member must be

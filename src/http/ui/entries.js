@@ -19,7 +19,7 @@ function detailOf(operation) {
             .map(step => ("key" in step ? `${step.op} ${printable(keyOf(step))}` : step.op))
             .join(", ");
     }
-    if (op === "incr") return `by ${operation.by}`;
+    if (operation.by !== undefined) return `by ${operation.by}`;
     if (op === "configuration") return plural(operation.voters.length, "voter");
     if (value !== undefined) return printable(rawOfJson(value, encoding));
     return bytes === undefined ? "" : plural(bytes, "byte");

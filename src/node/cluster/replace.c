@@ -108,7 +108,6 @@ static void predict(const struct member_outlook *present, uint64_t ahead_ns,
     *out_outlook = (struct heal_outlook){
         .plan = &present->plan,
         .moves_replicas = replaces_members(node) && !is_paused,
-        .marks_replaced = node_formats(node) >= FORMATS_REPLACED,
     };
 
     for (uint32_t i = 0; i < node->peers_count; i++) {

@@ -410,16 +410,6 @@ static uint64_t allocate_slot(struct node *node, struct node_fetch *fetch)
     return request_id;
 }
 
-/* Returns the frame of a fetch for a peer, or NULL if the peer's version cannot execute the fetch.
- * Even before long keys are enabled, the bound after a short key may be long. */
-static struct buf *encode_for(struct node *node, raft_id store, const struct fetch *fetch)
-{
-    const struct node_peer *peer = node_find_peer(node, store);
-    bool is_older =
-        peer != NULL && (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_FORMAT_6) == 0;
-    return is_older ? fetch_encode_short(fetch) : fetch_encode(fetch);
-}
-
 static void ask(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
@@ -440,10 +430,8 @@ static void ask(struct node *node, struct node_fetch *fetch)
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
 
-    struct fetch sent = fetch->fetch;
-    sent.tenant = node_tenant_for_peer(node, store, sent.tenant);
-    struct buf *frame = encode_for(node, store, &sent);
-    if (frame == NULL || !node->io.send(node->io.context, store, PEER_CLASS_FORWARD, frame)) {
+    struct buf *frame = fetch_encode(&fetch->fetch);
+    if (!node->io.send(node->io.context, store, PEER_CLASS_FORWARD, frame)) {
         try_again(node, fetch); /* the message could not be sent */
         return;
     }

@@ -487,7 +487,7 @@ struct node_peer {
     raft_id id;
     enum member_role role;
     bool is_up[PEER_CLASSES_COUNT];
-    uint32_t features[PEER_CLASSES_COUNT]; /* bits of enum hello_feature; 0 while not connected */
+    uint32_t formats; /* the peer's newest format version; FORMATS_NONE while not connected */
     bool has_clock;
     uint64_t clock_us;      /* the peer's wall clock in its last message */
     uint64_t clock_read_ns; /* this node's monotonic time when clock_us arrived */

@@ -350,7 +350,7 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
     raft_id id = node_store_of(node, replica);
     const struct node_peer *peer = node_find_peer(node, id);
     if (peer == NULL || !has_proved_itself(node, peer)) return false;
-    if (peer->features[PEER_CLASS_RAFT] != HELLO_FEATURES) return false; /* an older version */
+    if (peer->formats < FORMATS_NEWEST) return false; /* an older version */
     return has_healthy_disk(node, id) && node_space_lack(node, id) == TL_OK &&
            !node_differs(node, id) && node_check_successor(status, replica) == TRANSFER_DONE;
 }

@@ -17,10 +17,7 @@ uint32_t node_formats(const struct node *node)
 
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer)
 {
-    if (peer->id == node->self) return FORMATS_NEWEST;
-    if (!peer->is_up[PEER_CLASS_RAFT]) return FORMATS_NONE;
-    bool has_newest = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FORMAT_6) != 0;
-    return has_newest ? FORMATS_NEWEST : FORMATS_OLDEST;
+    return peer->id == node->self ? FORMATS_NEWEST : peer->formats;
 }
 
 void node_group_copy_mark(struct node_group *group)
@@ -29,11 +26,13 @@ void node_group_copy_mark(struct node_group *group)
     uint32_t formats = node_formats(node);
     if (group->state.group.formats >= formats || raft_role_of(group->raft) != RAFT_LEADER) return;
     if (group->repair.is_damaged) return;
+
     raft_term term = raft_current_term(group->raft);
     /* Wait until an entry of this term is applied, because until then the log may hold an earlier
      * leader's unapplied entry that raises the format version. */
     if (group->state.group.term != term) return;
     if (group->writes.marked_term == term && group->writes.marked_formats == formats) return;
+
     struct buf *entry = command_encode(&(struct command){.type = COMMAND_MARK, .by = formats});
     uint64_t time_us = node_group_time_us(group, node_clock_us(node));
     raft_index index;

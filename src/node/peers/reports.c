@@ -475,7 +475,6 @@ static void send_reports(struct node *node, struct report *report, bool is_round
             TL_MIN(deadline_ns, stays_slow ? node->reports.slow_ns : node->now_ns + REPORT_LATE_NS);
         if (!is_for_all && !peer->pace.is_due && (stays_slow || !is_round)) continue;
 
-        report->has_health = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FORMAT_6) != 0;
         report->is_asking = node->now_ns < peer->pace.needed_until_ns;
         /* The leader of group 0 may be a voter that is yet to be demoted. */
         bool may_decide = node_peer_votes(peer) || peer->id == node->groups[0]->leader.id;

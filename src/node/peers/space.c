@@ -174,30 +174,9 @@ bool node_command_is_placement(raft_group group, const struct command *command)
 static bool command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0) return false;
-    switch (command->type) {
-    case COMMAND_DELETE:
-    case COMMAND_DELETE_RANGE:
-    case COMMAND_MARK:
-    case COMMAND_SEAL:
-    case COMMAND_TOUCH:
-    case COMMAND_RENEW:
-    case COMMAND_REVOKE:
-    case COMMAND_COMPACT:
-    case COMMAND_FINISH:
-    case COMMAND_RESOLVE:
-    case COMMAND_FORGET:
-    case COMMAND_HOLD:
-    case COMMAND_RELEASE:
-        return false;
-    case COMMAND_TXN:
-    case COMMAND_PREPARE:
-    case COMMAND_DECIDE:
-        break;
-    default:
-        return true;
-    }
+    if (!command_has_flag(command->type, CMD_PASSES_FULL)) return true;
+    if (!command_has_flag(command->type, CMD_HAS_TXN)) return false;
 
-    /* A transaction that only reads and deletes must remain possible on a full disk. */
     struct txn *txn = txn_of_command(command);
     bool may_grow = txn_traits(txn).may_grow;
     txn_destroy(txn);
@@ -231,9 +210,7 @@ static bool is_incidental(const struct node_group *group, const struct command *
 {
     /* A key's first expiry adds an index item. Renewals must continue as long as keys expire. */
     if (command->type == COMMAND_TOUCH) return is_permanent(group, command->key);
-    if (command->type != COMMAND_TXN && command->type != COMMAND_PREPARE &&
-        command->type != COMMAND_DECIDE)
-        return false;
+    if (!command_has_flag(command->type, CMD_HAS_TXN)) return false;
 
     /* A transaction's record has its results, and so may be larger than the record it replaces. */
     uint64_t records_count = group_state_records_count(&group->state.group);

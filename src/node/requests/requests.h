@@ -122,9 +122,6 @@ bool node_tenant_is_limited(const struct node *node, uint16_t tenant);
 /* Returns whether a tenant that uses `own` of a limit, of which `used` is in use altogether, must
  * not take more. */
 bool tenant_exceeds_share(uint64_t own, uint64_t used, uint64_t limit);
-/* Returns the tenant to name in a request for the peer, which is 0 if its version has no
- * tenants. */
-uint16_t node_tenant_for_peer(struct node *node, raft_id id, uint16_t tenant);
 /* Returns the time at which a request stops waiting for a lock, so that the reply reaches its
  * sender before the deadline. commits_count is the most commits that the request needs after the
  * wait. */

@@ -48,13 +48,6 @@ bool tenant_exceeds_share(uint64_t own, uint64_t used, uint64_t limit)
     return own > 0 && used + 2 * own > limit;
 }
 
-uint16_t node_tenant_for_peer(struct node *node, raft_id id, uint16_t tenant)
-{
-    const struct node_peer *peer = tenant != 0 ? node_find_peer(node, id) : NULL;
-    if (peer == NULL) return 0;
-    return (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_FORMAT_6) != 0 ? tenant : 0;
-}
-
 /* ---- waiting requests ---- */
 
 uint64_t node_lock_deadline_ns(const struct node *node, uint64_t submitted_ns, uint64_t deadline_ns,

@@ -280,10 +280,11 @@ static bool count_as_waiting(struct node *node, struct node_write *write)
     /* Touches that wait for locks must leave places for the commands that end the locks. */
     bool has_spare =
         !node_is_sharded(node) || node->requests.renewals_count < NODE_RENEWALS_MAX / 2;
-    write->has_renewal_slot = command_is_renewal(write->entry) && has_reserve && has_spare;
+    enum command_type type = command_type_of(entry_payload(write->entry));
+    write->has_renewal_slot = command_has_flag(type, CMD_RENEWAL) && has_reserve && has_spare;
     if (!write->has_renewal_slot &&
         !node_begin_request(node, write->share, write->tenant, write->entry->count)) {
-        write->has_renewal_slot = has_reserve && command_is_urgent(write->entry) &&
+        write->has_renewal_slot = has_reserve && command_has_flag(type, CMD_URGENT) &&
                                   write->entry->count <= URGENT_BYTES_MAX;
         if (!write->has_renewal_slot) return false;
     }
@@ -557,13 +558,6 @@ struct proposing {
     bool lacks_space; /* true if at least the large writes are refused */
 };
 
-/* Returns whether the command ends locks, a commit record or a hold. If it were refused during a
- * short stall, these would stay until their recovery. */
-static bool is_cleanup(const struct command *command)
-{
-    return command->type >= COMMAND_FINISH && command->type != COMMAND_HOLD;
-}
-
 /* Returns whether the leader must apply another entry before it can propose the command. The clock
  * for key expiry is up to date only after the first entry of the leader's term. A command of a
  * new format waits until the group has copied the mark of group 0 (peers/formats.c). */
@@ -584,7 +578,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
 
     /* These checks come before the proposal, while the client can still be told that the write was
      * not executed. */
-    if (group->apply.is_stalled && !is_cleanup(command)) {
+    if (group->apply.is_stalled && !command_has_flag(command->type, CMD_PASSES_STALL)) {
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
     }
@@ -739,7 +733,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
         .is_relay = is_relay,
         .request_id = write->request_id,
         .group = group->id,
-        .tenant = node_tenant_for_peer(node, peer, write->tenant),
+        .tenant = write->tenant,
         .timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX),
         .command = entry_payload(write->entry),
     };

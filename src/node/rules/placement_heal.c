@@ -317,7 +317,7 @@ static void mark_replaced(struct healer *healer, struct placement *placement)
     step->replaced = member_set_minus(member_set_both(step->sources, healer->lost),
                                       find_holders(&healer->plan, (1u << TABLETS_COUNT) - 1));
     MEMBER_SET_FOR_EACH (member, step->replaced) {
-        placement->members[member].is_replaced = healer->outlook->marks_replaced;
+        placement->members[member].is_replaced = true;
     }
     MEMBER_SET_FOR_EACH (member, healer->at_least[HEAL_HEALTHY]) {
         if (placement->members[member].is_replaced) member_set_add(&step->recovered, member);

@@ -148,7 +148,7 @@ static bool is_change(struct bytes entry)
     if (entry_decode(entry, &header) != TL_OK || header.type != ENTRY_COMMAND) return false;
     if (command_decode(bytes_skip(entry, ENTRY_HEADER_BYTES), &command) != TL_OK) return true;
     if (header.group == 0) return !bytes_have_prefix(command.key, bytes_of(SCHEDULE_KEY));
-    return command.type != COMMAND_HOLD && command.type != COMMAND_RELEASE;
+    return command_row(command.type)->class != CMD_CLASS_CHECKPOINT;
 }
 
 static void add_page(struct archiver *archiver, raft_group id, const struct log_page *page)

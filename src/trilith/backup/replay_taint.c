@@ -263,10 +263,6 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_TICK:
         if (is_skipped) skip_tick(taint);
         return taint->table->has_lost_expiry;
-    case COMMAND_LOAD:
-    case COMMAND_SEAL:
-        (void)visit_range(taint, none, none, is_skipped);
-        return true;
     case COMMAND_PREPARE:
         return visit_prepare(taint, command, is_skipped);
     case COMMAND_DECIDE:
@@ -282,7 +278,10 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_COMPACT:
         return false;
     default:
-        break;
+        if (command_row(command->type)->class == CMD_CLASS_KEY) break;
+        /* Any other command, such as those of a restore, may depend on all keys. */
+        (void)visit_range(taint, none, none, is_skipped);
+        return true;
     }
 
     /* The remaining commands write a single key. */

@@ -151,9 +151,16 @@ class Archive(Site):
 
 
 @contextlib.contextmanager
-def new_site(count=1, *options):
-    """Yields the Archive of a new cluster, and kills its archivers at the end."""
-    with Cluster(count, options, secured=True) as cluster:
+def new_site(count=1, *options, server=None):
+    """Yields the Archive of a new cluster, and kills its archivers at the end. `server` may name
+    another trilithd."""
+    with Cluster(count, options, secured=True, start=not server) as cluster:
+        if server:
+            for node in cluster.nodes:
+                node.program = server
+                node.start()
+            cluster.wait_ready()
+
         site = Archive(cluster)
         try:
             yield site

@@ -8,7 +8,9 @@ import time
 from lib import cluster
 from lib.cluster import run_trilith, wait_for
 
-REVISION = "aa1c517f"  # the Git commit of the previous version; see "A release" in CONTRIBUTING.md
+# The Git commit of the previous version, and its format; see "A release" in CONTRIBUTING.md.
+REVISION = "c3a39c36"
+OLD_FORMAT = 6
 
 
 def run(*command, **more):
@@ -17,8 +19,9 @@ def run(*command, **more):
         raise AssertionError(f"{' '.join(command)}: {done.stdout.decode(errors='replace')[-2000:]}")
 
 
-def build_old(revision):
-    """Returns the directory with trilithd and trilith of an earlier Git revision, and builds them if necessary."""
+def build_old(revision=REVISION):
+    """Returns the directory with trilithd and trilith of an earlier Git revision, and builds them
+    if necessary."""
     source = cluster.ROOT
     target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
     build = os.path.join(target, "build")
@@ -55,7 +58,8 @@ def terms_of(nodes):
 
 
 def steps_of(c):
-    """Returns lists of nodes that may be down together: one member of each shard, beginning with the preferred leaders."""
+    """Returns lists of nodes that may be down together: one member of each shard, beginning with
+    the preferred leaders."""
     if "--shards" not in c.options:
         return [[node] for node in c.nodes]
     nodes = {node.address: node for node in c.nodes}

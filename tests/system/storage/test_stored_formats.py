@@ -1,19 +1,15 @@
-"""Checks that the data directories and backups of each closed format version still have the same content.
+"""Checks that the data directories and backups of each closed format version keep their content.
 
-stored_formats.py [--write]
+stored_formats/N.tar.xz was written when format version N was closed, and never changes. For a node
+without shards and for a node with shards, the archive has a data directory, a backup, and the
+responses to some reads. The node was killed, so half of its writes are in the tables, and the other
+half must be replayed from the log.
 
-stored_formats/N.tar.xz was written when format version N was closed, and never changes. For a node without shards and for a node with
-shards, the archive has a data directory, a backup, and the responses to some reads. The node was killed, so half of its
-writes are in the tables, and the other half must be replayed from the log.
-
-stored_formats/too-old.tar.xz has a data directory and a backup in format 4. The programs must refuse both, and change no file.
-
---write adds the archive for the format version of this build. First extend write_data() by what that version can store.
+stored_formats/too-old.tar.xz has a data directory and a backup in format 5. In `marked`, it has both
+again after an upgrade to format 6.
 """
 
-import argparse
 import base64
-import glob
 import hashlib
 import json
 import os
@@ -21,23 +17,37 @@ import pathlib
 import signal
 import subprocess
 import sys
-import tempfile
 
 from urllib.parse import quote
 
-from lib.cluster import ROOT, Cluster, Node, base_directory, run_trilith
-from lib.needs import skip
+import pytest
+
+from lib.cluster import ROOT, Cluster, Node, run_trilith
 from lib.secured import add_token, ask, bearer, expect
 
-ARCHIVES = os.path.join(ROOT, "tests", "system", "stored_formats")
+pytestmark = [
+    pytest.mark.tier(1),
+    pytest.mark.skipif(
+        sys.byteorder != "little" or sys.maxsize < 1 << 32,
+        reason="the data directories are for little-endian machines with 64 bits",
+    ),
+]
+
+ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
+CLOSED_VERSIONS = [6]
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
 ALL_ROWS = "/v1/kv"
 CHANGING_FIELDS = ("ttl", "remaining", "expired", "overlap_end_ms")
 
 
+class Settings:
+    write = False  # whether to add the archive of this build's format version to the sources
+
+
 class FixedCluster(Cluster):
-    """A secured cluster of one node. A data directory belongs to an address, so the node's address is fixed."""
+    """A secured cluster of one node. A data directory belongs to an address, so the node's address
+    is fixed."""
 
     def __init__(self, kind, start=True):
         super().__init__(1, [*KINDS[kind], "--zone", "north"], start=start, secured=True)
@@ -87,7 +97,8 @@ def write_compound_transaction(node, name):
 
 
 def write_data(cluster, kind, name):
-    """Writes keys below `name`. Returns the paths of reads that show these writes, and a token that may read the keys."""
+    """Writes keys below `name`. Returns the paths of reads that show these writes, and a token that
+    may read the keys."""
     node = cluster.node
     expect(node.put(f"{name}/large", bytes(range(256)) * 40, {"Content-Type": "image/png"}), 201)
     expect(node.put(f"{name}/expiring?ttl={TTL_S}", "soon"), 201)
@@ -106,6 +117,7 @@ def write_data(cluster, kind, name):
     )
     if kind == "single":
         write_compound_transaction(node, name)
+
     lease = cluster.trilith("lease", "grant", "--ttl", str(TTL_S), "--tag", name)
     cluster.trilith("put", f"{name}/{{{name}}}", "leased", "--lease", lease)
     cluster.trilith("lease", "renew", lease)
@@ -126,6 +138,7 @@ def write_data(cluster, kind, name):
         ),
         200,
     )
+
     position = cluster.trilith("checkpoint")
     cluster.trilith("delete", "--prefix", f"{name}/txn/1")
     cluster.trilith("token", "add", f"{name}-backup", "--backup", "--expires", "90d")
@@ -135,7 +148,8 @@ def write_data(cluster, kind, name):
 
 
 def write_kind(kind, directory):
-    """Saves a node's data directory, backup and responses in `directory`, and returns their format version."""
+    """Saves a node's data directory, backup and responses in `directory`, and returns their format
+    version."""
     os.mkdir(directory)
     with FixedCluster(kind) as cluster:
         tokens = {}
@@ -155,33 +169,20 @@ def write_kind(kind, directory):
             ["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")],
             check=True,
         )
-        # Take the backup after copying the data directory, because a backup flushes the tables and the copy must need
-        # log replay.
+        # Take the backup after copying the data directory, because a backup flushes the tables and
+        # the copy must need log replay.
         cluster.node.start()
         cluster.wait_ready()
         cluster.trilith("backup", os.path.join(directory, "backup"))
         return cluster.read("/v1/cluster")["format_version"]
 
 
-def write_archive():
-    with tempfile.TemporaryDirectory(dir=base_directory()) as directory:
-        [version] = {write_kind(kind, os.path.join(directory, kind)) for kind in KINDS}
-        path = os.path.join(ARCHIVES, f"{version}.tar.xz")
-        if os.path.exists(path):
-            raise SystemExit(
-                f"{path} exists: format version {version} is closed, and a change needs a new version"
-            )
-        subprocess.run(
-            ["tar", "-cJf", path, "--sparse", "--owner=0", "--group=0", "-C", directory, *KINDS],
-            check=True,
-        )
-
-
 # ---- checking an archive ----
 
 
 def is_contained(expected, found):
-    """Returns whether the JSON values are equal, apart from fields that a later version has added."""
+    """Returns whether the JSON values are equal, apart from fields that a later version has
+    added."""
     if isinstance(expected, dict):
         return all(
             name in found and is_contained(value, found[name]) for name, value in expected.items()
@@ -219,30 +220,55 @@ def check_kind(kind, directory):
         )
 
 
+def unpack(name, directory):
+    subprocess.run(["tar", "-xmf", ARCHIVES / f"{name}.tar.xz", "-C", directory], check=True)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("version", CLOSED_VERSIONS)
+def test_data_of_a_closed_format_keeps_its_content(version, kind, tmp_path):
+    unpack(version, tmp_path)
+    check_kind(kind, tmp_path / kind)
+
+
+@pytest.mark.tier(3)
+def test_data_of_the_open_format_is_read_back(tmp_path, settings):
+    """With `--set write=yes`, this test also saves the archive that closes the format."""
+    [version] = {write_kind(kind, tmp_path / kind) for kind in KINDS}
+    if settings.write:
+        assert version not in CLOSED_VERSIONS, "a change needs a new format version"
+        options = ["--sparse", "--owner=0", "--group=0", "-C", tmp_path]
+        subprocess.run(
+            ["tar", "-cJf", ARCHIVES / f"{version}.tar.xz", *options, *KINDS], check=True
+        )
+
+    for kind in KINDS:
+        check_kind(kind, tmp_path / kind)
+
+
+# ---- data that is too old ----
+
+
 def digests_of(directory):
-    """Returns the paths of all files and folders below the directory, with a digest for each file."""
+    """Returns the paths of all files and folders below the directory, with a digest for each
+    file."""
     return {
         path: path.is_file() and hashlib.sha256(path.read_bytes()).digest()
         for path in pathlib.Path(directory).rglob("*")
     }
 
 
-def check_too_old():
+def test_data_that_is_too_old_is_refused_and_unchanged(tmp_path):
+    unpack("too-old", tmp_path)
+    data, backup = str(tmp_path / "data"), str(tmp_path / "backup")
+    before = digests_of(tmp_path)
+
     with Cluster(1) as empty, FixedCluster("single", start=False) as cluster:
-        directory, output = os.path.join(cluster.dir, "too-old"), os.path.join(
-            cluster.dir, "output"
-        )
-        os.mkdir(directory)
-        subprocess.run(
-            ["tar", "-xmf", os.path.join(ARCHIVES, "too-old.tar.xz"), "-C", directory], check=True
-        )
-        data, backup = os.path.join(directory, "data"), os.path.join(directory, "backup")
-        before = digests_of(directory)
+        output = os.path.join(cluster.dir, "output")
         cluster.node.dir = data
-        assert (
-            cluster.node.start().wait() == 3
-            and "format 4, which is too old" in cluster.node.log_text()
-        )
+        assert cluster.node.start().wait() == 3
+        assert "format 5, which is too old" in cluster.node.log_text()
+
         for words in (
             ["inspect", data],
             ["backup", "--dir", data, output],
@@ -255,34 +281,19 @@ def check_too_old():
             assert (
                 done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr
             ), done
-        assert digests_of(directory) == before
+        assert digests_of(tmp_path) == before
+
         # A cluster must remain writable after it has refused to restore a backup.
         expect(empty.nodes[0].put("new", "value"), 201)
-    print("stored_formats: a directory and a backup in format 4 are refused and unchanged")
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--write", action="store_true")
-    args = parser.parse_args()
-    if sys.byteorder != "little" or sys.maxsize < 1 << 32:
-        skip("the data directories are for little-endian machines with 64 bits")
-    if args.write:
-        write_archive()
-    archives = sorted(glob.glob(os.path.join(ARCHIVES, "[0-9]*.tar.xz")))
-    assert archives, f"{ARCHIVES} is empty"
-    for archive in archives:
-        with tempfile.TemporaryDirectory(dir=base_directory()) as directory:
-            subprocess.run(["tar", "-xmf", archive, "-C", directory], check=True)
-            for kind in KINDS:
-                check_kind(kind, os.path.join(directory, kind))
-        print(
-            f"stored_formats: {os.path.basename(archive)}: the data directories open, and the backups are restored"
-        )
-    check_too_old()
+def test_a_cluster_that_was_formed_in_too_old_a_format_moves_by_a_backup(tmp_path):
+    unpack("too-old", tmp_path)
+    with FixedCluster("single", start=False) as cluster:
+        cluster.node.dir = str(tmp_path / "marked" / "data")
+        assert cluster.node.start().wait() == 3
+        assert "formed in format 5, which is too old" in cluster.node.log_text()
 
-
-if __name__ == "__main__":
-    main()
+    with FixedCluster("single") as cluster:
+        cluster.trilith("restore", str(tmp_path / "marked" / "backup"))
+        assert cluster.node.get("logged/count").body == b"2"

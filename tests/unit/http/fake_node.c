@@ -527,7 +527,7 @@ void node_watch_close(struct node *node, struct node_watch *watch)
 uint32_t node_formats(const struct node *node)
 {
     (void)node;
-    return FORMATS_NEWEST;
+    return fake.formats != FORMATS_NONE ? fake.formats : FORMATS_NEWEST;
 }
 
 uint64_t node_lease_time_us(const struct node *node, raft_group id)

@@ -55,6 +55,7 @@ struct fake_node {
     enum tl_err leader_transfer_err; /* the result passed to a leadership transfer's callback */
     struct node_leader_transfer_report leader_transfer_report;
     bool is_held;      /* whether fake_turn() leaves all requests pending */
+    uint32_t formats;  /* the cluster's format version; 0 for the newest */
     bool has_no_group; /* whether the node is still bootstrapping and has no Raft group */
     /* Whether to simulate that the local replica was replaced while a read was in progress. */
     bool is_replica_new;

@@ -242,6 +242,13 @@ Test(http_kv, write_the_node_does_not_take_is_refused_at_once)
     assert_failure(response, 503, "starting", "not_executed");
 }
 
+Test(http_kv, command_is_refused_before_its_first_format)
+{
+    fake.formats = command_row(COMMAND_INCR)->first_format - 1u;
+    assert_failure(request("POST", "/v1/kv/k?op=incr", "", ""), 503, "not_enabled", "not_executed");
+    cr_assert_null(fake.entry, "the command has reached the node");
+}
+
 /* ---- reading keys ---- */
 
 Test(http_kv, get_gives_value_type_and_tag)

@@ -34,8 +34,8 @@ struct node {
     bool is_drained;
     bool is_inside; /* whether a node function is running; detects reentrant calls */
     uint32_t up_counts[PEER_CLASSES_COUNT];
-    /* The protocol features that the peer last announced, by connection type. */
-    uint32_t features[PEER_CLASSES_COUNT];
+    /* The format version that the peer last announced, by connection type. */
+    uint32_t formats[PEER_CLASSES_COUNT];
     /* The number of lost peer connections by type, excluding refused connections. */
     uint32_t down_counts[PEER_CLASSES_COUNT];
     uint32_t refused_counts[PEER_CLASSES_COUNT];

@@ -78,7 +78,8 @@ static struct hello await_hello(int fd)
 static void send_hello_as(int fd, uint8_t from, uint32_t tag, enum peer_class class)
 {
     write_hello(fd, &(struct hello){.class = class,
-                                    .features = HELLO_FEATURES | tag << HELLO_TAG_SHIFT,
+                                    .formats = FORMATS_NEWEST,
+                                    .tag = (uint16_t)tag,
                                     .cluster_id = world_id(9),
                                     .from = world_id(from),
                                     .to = world_id(from == 1 ? 2 : 1)});

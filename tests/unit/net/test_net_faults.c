@@ -112,7 +112,7 @@ static void expect_all_passes(void)
 {
     expect_up(2);
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
-        cr_assert_eq(pump_node(low)->features[i], HELLO_FEATURES);
+        cr_assert_eq(pump_node(low)->formats[i], FORMATS_NEWEST);
         cr_assert_eq(pump_node(low)->refused_counts[i] + pump_node(high)->refused_counts[i], 0);
     }
     send_all();

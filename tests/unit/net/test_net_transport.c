@@ -357,10 +357,10 @@ static void write_hello(int fd, const struct hello *hello)
     buf_release(frame);
 }
 
-static void say_full_hello(int fd, uint8_t from, uint8_t to, enum peer_class class)
+static void say_newer_hello(int fd, uint8_t from, uint8_t to, enum peer_class class)
 {
     const struct hello hello = {.class = class,
-                                .features = UINT32_MAX,
+                                .formats = FORMATS_NEWEST + 1,
                                 .cluster_id = world_id(9),
                                 .from = world_id(from),
                                 .to = world_id(to)};
@@ -370,7 +370,7 @@ static void say_full_hello(int fd, uint8_t from, uint8_t to, enum peer_class cla
 static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum peer_class class)
 {
     const struct hello hello = {.class = class,
-                                .features = HELLO_FEATURES_REQUIRED,
+                                .formats = FORMATS_PREVIOUS,
                                 .cluster_id = world_id(cluster),
                                 .from = world_id(from),
                                 .to = world_id(to)};
@@ -452,7 +452,7 @@ Test(net_transport, hello_may_arrive_byte_by_byte)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     const struct hello hello = {.class = PEER_CLASS_BULK,
-                                .features = HELLO_FEATURES_REQUIRED,
+                                .formats = FORMATS_PREVIOUS,
                                 .cluster_id = world_id(9),
                                 .from = world_id(1),
                                 .to = world_id(2)};
@@ -468,17 +468,17 @@ Test(net_transport, hello_may_arrive_byte_by_byte)
     (void)close(fd);
 }
 
-/* ---- feature negotiation and failed handshakes ---- */
+/* ---- versions and failed handshakes ---- */
 
-Test(net_transport, unknown_features_are_not_used)
+Test(net_transport, the_node_learns_the_version_of_a_newer_peer)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
-    say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
+    say_newer_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
-    cr_assert_eq((uint16_t)receive_hello(fd).features, HELLO_FEATURES);
-    cr_assert_eq(pump_node(high)->features[PEER_CLASS_RAFT], HELLO_FEATURES);
+    cr_assert_eq(receive_hello(fd).formats, FORMATS_NEWEST);
+    cr_assert_eq(pump_node(high)->formats[PEER_CLASS_RAFT], FORMATS_NEWEST + 1);
     (void)close(fd);
 }
 
@@ -503,20 +503,18 @@ static struct hello await_hello(int fd)
     return receive_hello(fd);
 }
 
-Test(net_transport, peer_without_a_required_feature_is_refused)
+Test(net_transport, peer_before_the_previous_version_is_refused)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
-    for (uint32_t bit = 1; bit < HELLO_FEATURES_REQUIRED; bit <<= 1) {
-        const struct hello hello = {.features = HELLO_FEATURES & ~bit,
-                                    .cluster_id = world_id(9),
-                                    .from = world_id(1),
-                                    .to = world_id(2)};
-        int fd = world_connect(ports[1]);
-        write_hello(fd, &hello);
-        cr_assert(await_hello(fd).is_refused, "bit %#x", bit);
-        (void)close(fd);
-    }
+    const struct hello hello = {.formats = FORMATS_PREVIOUS - 1,
+                                .cluster_id = world_id(9),
+                                .from = world_id(1),
+                                .to = world_id(2)};
+    int fd = world_connect(ports[1]);
+    write_hello(fd, &hello);
+    cr_assert(await_hello(fd).is_refused);
+    (void)close(fd);
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 0);
 }
 
@@ -549,7 +547,7 @@ static bool is_raft_up(void *context)
     return pump_node(low)->up_counts[PEER_CLASS_RAFT] == *(const uint32_t *)context;
 }
 
-Test(net_transport, connection_after_one_that_was_closed_before_the_hello_has_all_features)
+Test(net_transport, connection_after_one_that_was_closed_before_the_hello_has_the_version)
 {
     int listener = listen_as_high();
     struct hello hello;
@@ -558,9 +556,9 @@ Test(net_transport, connection_after_one_that_was_closed_before_the_hello_has_al
     (void)close(fd);
     fd = accept_raft_within(listener, 3000, &hello);
     cr_assert_geq(fd, 0);
-    say_full_hello(fd, 2, 1, hello.class);
+    say_newer_hello(fd, 2, 1, hello.class);
     cr_assert(world_run(is_raft_up, &(uint32_t){1}, 3000));
-    cr_assert_eq(pump_node(low)->features[PEER_CLASS_RAFT], HELLO_FEATURES);
+    cr_assert_eq(pump_node(low)->formats[PEER_CLASS_RAFT], FORMATS_NEWEST + 1);
     (void)close(fd);
     (void)close(listener);
 }
@@ -701,7 +699,7 @@ static int connect_as_low(void)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
-    say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
+    say_newer_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1);
     (void)receive_hello(fd);
@@ -799,7 +797,7 @@ Test(net_transport, kernel_holds_little_that_is_not_sent)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect_with(ports[1], 4096);
-    say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
+    say_newer_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1);
     cr_assert(send_to(high, 1, PEER_CLASS_RAFT, world_frame(8 * 1024 * 1024, 1)));
@@ -826,7 +824,7 @@ static int connect_wide(uint8_t from, enum peer_class class)
     int on = 1;
     cr_assert_eq(setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on), 0);
     struct store_id to = pump_node(high)->store_id;
-    say_full_hello(fd, from, to.bytes[0], class);
+    say_newer_hello(fd, from, to.bytes[0], class);
     world_run_for(20);
     (void)receive_hello(fd);
     return fd;
@@ -1030,7 +1028,7 @@ Test(net_transport, frame_on_another_class_is_no_sign_of_the_leader)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
-    say_full_hello(fd, 1, 2, PEER_CLASS_BULK);
+    say_newer_hello(fd, 1, 2, PEER_CLASS_BULK);
     world_run_for(20);
     struct buf *frame = world_frame(10000, 1);
     world_write(fd, bytes_make(frame->data, 1000));

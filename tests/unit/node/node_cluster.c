@@ -335,7 +335,7 @@ struct cluster *cluster_create(uint32_t seeds_count)
         site->cluster = cluster;
         site->place = i;
         site->random = 77 + i;
-        site->features = HELLO_FEATURES;
+        site->formats = FORMATS_NEWEST;
         snprintf(site->address, sizeof site->address, "127.0.0.1:%u", 8081 + i);
         snprintf(site->peer_address, sizeof site->peer_address, "127.0.0.1:%u", 18081 + i);
         snprintf(site->dir, sizeof site->dir, "%s/%u", cluster->dir, i + 1);
@@ -512,8 +512,8 @@ void cluster_flap(struct cluster *cluster, uint32_t a, uint32_t b, enum peer_cla
     cr_assert(cluster->is_connected[a][b]);
     node_on_peer_down(one->node, other->id, class, false);
     node_on_peer_down(other->node, one->id, class, false);
-    node_on_peer_up(one->node, other->id, class, one->features & other->features);
-    node_on_peer_up(other->node, one->id, class, one->features & other->features);
+    node_on_peer_up(one->node, other->id, class, other->formats);
+    node_on_peer_up(other->node, one->id, class, one->formats);
 }
 
 static bool knows(const struct site *site, raft_id id)
@@ -550,12 +550,11 @@ static bool connect_all(struct cluster *cluster)
             has_worked = true;
             cluster->is_connected[a][b] = true;
             cluster->is_connected[b][a] = true;
-            uint32_t features = cluster->sites[a].features & cluster->sites[b].features;
             for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class ++) {
                 node_on_peer_up(cluster->sites[a].node, cluster->sites[b].id,
-                                (enum peer_class) class, features);
+                                (enum peer_class) class, cluster->sites[b].formats);
                 node_on_peer_up(cluster->sites[b].node, cluster->sites[a].id,
-                                (enum peer_class) class, features);
+                                (enum peer_class) class, cluster->sites[a].formats);
             }
         }
     }

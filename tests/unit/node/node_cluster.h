@@ -36,7 +36,7 @@ struct site {
     struct node_options options;
     int64_t clock_offset_us;
     uint64_t random;
-    uint32_t features; /* the hello_feature bits that the node announces; set before site_start() */
+    uint32_t formats;    /* the format version that the node announces; set before site_start() */
     uint64_t free_bytes; /* the simulated free disk space; 0 for the real amount */
 
     struct node *node; /* the running node, or NULL while it is stopped */

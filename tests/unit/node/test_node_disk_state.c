@@ -36,7 +36,7 @@ static raft_term term_of(const struct site *site)
 
 static void connect(const struct scene *scene)
 {
-    node_on_peer_up(scene->site->node, scene->peer, PEER_CLASS_RAFT, HELLO_FEATURES);
+    node_on_peer_up(scene->site->node, scene->peer, PEER_CLASS_RAFT, FORMATS_NEWEST);
 }
 
 /* Delivers a leader's heartbeat with the given term to the node under test. */

@@ -98,6 +98,20 @@ Test(node_formats, data_groups_copy_the_mark_of_group_0)
     cluster_destroy(cluster);
 }
 
+Test(node_formats, a_member_has_the_version_that_it_has_announced)
+{
+    struct cluster *cluster = cluster_create(3);
+    cluster->sites[1].formats = FORMATS_PREVIOUS;
+    cluster->sites[2].formats = FORMATS_NEWEST + 1;
+    (void)cluster_form(cluster);
+
+    static struct node_status status;
+    node_get_status(cluster->sites[0].node, &status);
+    for (uint32_t i = 0; i < 3; i++)
+        cr_assert_eq(status.member_formats[i], cluster->sites[i].formats);
+    cluster_destroy(cluster);
+}
+
 /* ---- restoring a backup ---- */
 
 #define ROW_BYTES (ROW_HEADER_BYTES + 1u)

@@ -503,7 +503,7 @@ Test(node_replicas, a_promise_ends_with_its_replica)
     struct site *site = holder(cluster);
     raft_id peer = cluster->sites[1 - site->place].id;
     cluster_isolate(cluster, site->place);
-    node_on_peer_up(site->node, peer, PEER_CLASS_RAFT, HELLO_FEATURES);
+    node_on_peer_up(site->node, peer, PEER_CLASS_RAFT, FORMATS_NEWEST);
     const struct disk_state_replica held = {.is_held = true, .joined = PROMISED};
     cr_assert(is_admitted(site, peer, 1, held));
     hear_vote(site, peer, 1);

@@ -578,16 +578,16 @@ static uint32_t count_led(const struct site *site)
     return count;
 }
 
-/* Restarts a shard's designated leader with the given feature flags, and returns how many tablets
+/* Restarts a shard's designated leader with the given format version, and returns how many tablets
  * it leads afterwards. */
-static uint32_t count_returned(struct cluster *cluster, uint32_t features)
+static uint32_t count_returned(struct cluster *cluster, uint32_t formats)
 {
     struct site *site = &cluster->sites[0];
     node_hand_over(site->node);
     cluster_pass(cluster, CLUSTER_S);
     site_kill(site);
     cluster_pass(cluster, 3 * CLUSTER_S);
-    site->features = features;
+    site->formats = formats;
     site_start(site);
     cluster_pass(cluster, 36 * CLUSTER_S);
     return count_led(site);
@@ -596,8 +596,8 @@ static uint32_t count_returned(struct cluster *cluster, uint32_t features)
 Test(node_shards, no_tablet_is_returned_to_a_preferred_leader_of_an_older_version)
 {
     struct cluster *cluster = form(3, 1, 0);
-    cr_assert_eq(count_returned(cluster, HELLO_FEATURES_REQUIRED), 0);
-    cr_assert_eq(count_returned(cluster, HELLO_FEATURES), TABLETS_COUNT);
+    cr_assert_eq(count_returned(cluster, FORMATS_PREVIOUS), 0);
+    cr_assert_eq(count_returned(cluster, FORMATS_NEWEST), TABLETS_COUNT);
     cluster_destroy(cluster);
 }
 

@@ -129,8 +129,7 @@ static enum plan_verdict reshard(uint32_t shards_count)
 
 static enum plan_verdict apply_step(bool moves_replicas)
 {
-    struct heal_outlook input = {
-        .plan = &outlook, .moves_replicas = moves_replicas, .marks_replaced = true};
+    struct heal_outlook input = {.plan = &outlook, .moves_replicas = moves_replicas};
     for (uint32_t i = 0; i < placement.members_count; i++) {
         raft_id number = store_at(i) >> RAFT_ID_REPLICA_BITS;
         input.states[i] = is_long_dead[number] ? HEAL_LOST : HEAL_FAULTY;

@@ -34,6 +34,33 @@ Test(command, encoding_is_the_documented_one)
     buf_release(payload);
 }
 
+Test(command, a_type_without_a_row_is_refused_and_has_no_privilege)
+{
+    struct buf *entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .by = 1});
+    cr_assert(accepts_command(entry_payload(entry)));
+    for (uint32_t type = COMMAND_TYPES_COUNT + 1; type <= UINT8_MAX + 1; type++) {
+        entry->data[ENTRY_HEADER_BYTES + 1] = (uint8_t)type;
+        cr_assert_not(accepts_command(entry_payload(entry)), "type %u", type);
+        cr_assert_eq(command_row(command_type_of(entry_payload(entry)))->flags, 0);
+    }
+    buf_release(entry);
+}
+
+Test(command, is_enabled_from_its_first_format_on)
+{
+    for (enum command_type type = 1; (int)type <= COMMAND_TYPES_COUNT; type++) {
+        if (command_has_flag(type, CMD_HAS_TXN)) continue;
+        const struct command command = {.type = type};
+        uint32_t first = command_row(type)->first_format;
+        cr_assert(command_is_enabled(&command, first));
+        cr_assert_not(command_is_enabled(&command, first - 1));
+        cr_assert_eq(command_is_enabled(&command, FORMATS_NONE), first == FORMATS_OLDEST);
+
+        /* A new command must not claim the closed format 6, which has 24 types. */
+        cr_assert_eq(first == 6, (int)type <= 24, "%s", command_row(type)->name);
+    }
+}
+
 Test(command, all_fields_are_read_back)
 {
     const struct command *sent = &sample_command_value;

@@ -131,32 +131,6 @@ Test(fetch, values_that_mean_nothing_are_refused)
     }
 }
 
-Test(fetch, an_older_peer_gets_short_bounds_for_the_same_short_keys)
-{
-    uint8_t low[SHORT_KEY_BYTES_MAX + 1], high[SHORT_KEY_BYTES_MAX + 1];
-    memset(low, 'k', sizeof low);
-    memset(high, UINT8_MAX, sizeof high);
-    const struct bytes keys[] = {
-        {low, SHORT_KEY_BYTES_MAX}, {high, SHORT_KEY_BYTES_MAX}, bytes_of("l")};
-    const struct bytes bounds[] = {{NULL, 0}, keys[0], {low, sizeof low}, {high, sizeof high}};
-    for (size_t i = 0; i < TL_COUNT_OF(bounds) * TL_COUNT_OF(bounds); i++) {
-        struct fetch sent, fetch = {.kind = FETCH_COUNT,
-                                    .request_id = 1,
-                                    .group = 1,
-                                    .start = bounds[i / TL_COUNT_OF(bounds)],
-                                    .end = bounds[i % TL_COUNT_OF(bounds)]};
-        struct buf *frame = fetch_encode_short(&fetch);
-        cr_assert_eq(fetch_decode(bytes_skip(buf_bytes(frame), FRAME_HEADER_BYTES), &sent), TL_OK);
-        cr_assert_leq(TL_MAX(sent.start.count, sent.end.count), SHORT_KEY_BYTES_MAX);
-        for (size_t k = 0; k < TL_COUNT_OF(keys); k++) {
-            cr_assert_eq(bytes_are_within(keys[k], sent.start, sent.end),
-                         bytes_are_within(keys[k], fetch.start, fetch.end));
-        }
-        buf_release(frame);
-    }
-    cr_assert_null(fetch_encode_short(&(struct fetch){.kind = FETCH_ROW, .key = bounds[2]}));
-}
-
 Test(fetch, keys_have_their_length)
 {
     uint8_t key[KEY_BYTES_MAX + 1];

@@ -129,22 +129,33 @@ Test(hello, is_the_documented_one_and_read_back)
     cr_assert_eq(hello_decode(payload_of(frame), &hello), TL_OK);
     cr_assert_eq(hello.class, PEER_CLASS_FORWARD);
     cr_assert_not(hello.is_refused);
-    cr_assert_eq(hello.features, HELLO_FEATURES_REQUIRED);
+    cr_assert_eq(hello.formats, 7);
     cr_assert(store_id_equal(&hello.cluster_id, &sample_genesis_value.cluster_id));
     cr_assert(store_id_equal(&hello.from, &sample_genesis_value.members[0].store_id));
     cr_assert(store_id_equal(&hello.to, &sample_genesis_value.members[1].store_id));
     buf_release(frame);
 }
 
-Test(hello, features_that_are_not_known_are_read_all_the_same)
+Test(hello, announces_the_format_version_as_a_number)
 {
-    const struct hello hello = {.is_refused = true, .features = 0xa5a5a5a0};
-    struct hello read;
-    struct buf *frame = hello_encode(&hello);
-    cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
-    cr_assert_eq(read.features, 0xa5a5a5a0);
-    cr_assert(read.is_refused);
-    buf_release(frame);
+    const struct {
+        uint32_t formats;
+        uint16_t field;
+    } cases[] = {{6, 0x7fff}, {7, 0xffff}, {8, 0xfffe}, {FORMATS_MAX, 0xff07}, {FORMATS_NONE, 0}};
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        struct hello read;
+        struct buf *frame =
+            hello_encode(&(struct hello){.formats = cases[i].formats, .tag = 0xa5a5});
+        uint8_t *field = frame->data + FRAME_HEADER_BYTES + 4;
+        cr_assert_eq(get_u16(field), cases[i].field);
+        cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
+        cr_assert(read.formats == cases[i].formats && read.tag == 0xa5a5);
+
+        put_u16(field, 0x3fff); /* version 5 */
+        cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
+        cr_assert_eq(read.formats, FORMATS_NONE);
+        buf_release(frame);
+    }
 }
 
 struct bad_byte {
@@ -429,9 +440,9 @@ Test(report, carries_the_rate_and_the_members_that_are_down)
     cr_assert(read.is_slow && !read.is_asking && read.unchecked == 2);
     cr_assert(read.down_count == CLUSTER_MEMBERS_MAX && read.down[CLUSTER_MEMBERS_MAX - 1] == 77);
     uint8_t *payload = frame->data + FRAME_HEADER_BYTES;
-    payload[9] = 4;
+    payload[9] = 4 | 8;
     cr_assert_not(accepts_report(payload_of(frame)), "an unknown flag");
-    payload[9] = 2;
+    payload[9] = 4 | 2;
     cr_assert_eq(report_decode(payload_of(frame), &read), TL_OK);
     cr_assert(!read.is_slow && read.is_asking);
     payload[10]++;
@@ -477,7 +488,7 @@ Test(report, rates_come_last_unless_all_are_zero)
                             .map_free_bytes = 6,
                             .rates[TABLETS_COUNT - 1] = {.reads_per_s = 7, .writes_per_s = 9}};
     struct buf *frame = report_encode(&report);
-    cr_assert_eq(payload_of(frame).count, 24 + 6 * 8 + TABLETS_COUNT * 8);
+    cr_assert_eq(payload_of(frame).count, 24 + 6 * 8 + 12 + TABLETS_COUNT * 8);
     struct report again;
     cr_assert_eq(report_decode(payload_of(frame), &again), TL_OK);
     cr_assert(again.free_bytes == 5 && again.map_free_bytes == 6);
@@ -502,15 +513,16 @@ Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
     assert_refuses_prefixes(payload_of(frame), accepts_report);
     assert_refuses_one_byte_more(payload_of(frame), accepts_report);
     uint8_t *head = frame->data + FRAME_HEADER_BYTES;
+    uint32_t flags = (uint32_t)head[9] << 8;
     uint32_t group_bytes = get_u32(head + 12);
     const uint32_t bad[][2] = {{0, group_bytes}, {2, 0},          {0, 0},
                                {3, group_bytes}, {UINT32_MAX, 0}, {1u << 31, 1u << 31}};
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
-        put_u32(head + 8, bad[i][0]);
+        put_u32(head + 8, bad[i][0] | flags);
         put_u32(head + 12, bad[i][1]);
         cr_assert_not(accepts_report(payload_of(frame)), "%u of %u bytes", bad[i][0], bad[i][1]);
     }
-    put_u32(head + 8, 2);
+    put_u32(head + 8, 2 | flags);
     put_u32(head + 12, group_bytes);
     cr_assert(accepts_report(payload_of(frame)));
     put_u32(head + 16 + 52, RAFT_MEMBERS_MAX); /* Claim more replicas than the frame contains. */

@@ -383,7 +383,7 @@ struct buf *sample_hello(void)
 {
     const struct hello hello = {
         .class = PEER_CLASS_FORWARD,
-        .features = HELLO_FEATURES_REQUIRED,
+        .formats = 7,
         .cluster_id = CLUSTER_ID,
         .from = STORE_ID(1),
         .to = STORE_ID(2),
