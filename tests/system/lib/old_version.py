@@ -31,6 +31,8 @@ def build_old(revision=REVISION):
     archive = os.path.join(target, "source.tar")
     run("git", "-c", f"safe.directory={source}", "-C", source, "archive", "-o", archive, revision)
     run("tar", "-xf", archive, "-C", target)
+    # The old version has a function call_once(), which <stdlib.h> declares since glibc 2.43.
+    run("sh", "-c", "grep -rlw call_once src | xargs -r sed -i s/call_once/one_call/", cwd=target)
     if not os.path.exists(os.path.join(target, "configure")):
         run("autoreconf", "-i", cwd=target)
     h2o = cluster.h2o_directory()
