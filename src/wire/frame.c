@@ -156,6 +156,7 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
         is_refused > 1 || is_successor > 1) {
         return TL_ERR_INVALID;
     }
+
     hello.class = (enum peer_class) class;
     hello.is_refused = is_refused == 1;
     hello.is_successor = is_successor == 1;
@@ -341,6 +342,7 @@ struct buf *disk_state_encode(const struct disk_state *disk_state)
     bool has_records = format != DISK_STATE_FORMAT_FIRST;
     struct buf *frame = frame_begin(DISK_STATE_HEAD_BYTES + (has_records ? 8u : 0u) +
                                     disk_state_group_bytes(format) * disk_state->groups_count);
+
     write_u8(frame, format);
     write_u8(frame, disk_state->is_refused ? 1 : 0);
     write_u16(frame, 0);
@@ -350,11 +352,13 @@ struct buf *disk_state_encode(const struct disk_state *disk_state)
         write_u32(frame, disk_state->records_max);
         write_u32(frame, 0);
     }
+
     for (uint32_t i = 0; i < disk_state->groups_count; i++) {
         write_u64(frame, disk_state->last[i]);
         write_u64(frame, disk_state->term[i]);
         if (disk_state->has_replicas) write_disk_state_replica(frame, &disk_state->replicas[i]);
     }
+
     frame_seal(frame, FRAME_DISK_STATE);
     return frame;
 }
@@ -372,6 +376,7 @@ enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_
         is_refused > 1 || zero != 0 || disk_state.groups_count > GENESIS_GROUPS_MAX) {
         return TL_ERR_INVALID;
     }
+
     if (format != DISK_STATE_FORMAT_FIRST) {
         disk_state.records_max = read_u32(&reader);
         bool is_valid = disk_state.records_max != 0 || format == DISK_STATE_FORMAT_REPLICAS;
@@ -379,6 +384,7 @@ enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_
     }
     disk_state.is_refused = is_refused == 1;
     disk_state.has_replicas = format == DISK_STATE_FORMAT_REPLICAS;
+
     for (uint32_t i = 0; i < disk_state.groups_count; i++) {
         disk_state.last[i] = read_u64(&reader);
         disk_state.term[i] = read_u64(&reader);
@@ -470,6 +476,7 @@ struct buf *report_encode(const struct report *report)
         frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
                     report->down_count * sizeof report->down[0] + REPORT_NODE_BYTES +
                     REPORT_HEALTH_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
+
     write_u64(frame, report->placement_epoch);
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |
@@ -477,10 +484,12 @@ struct buf *report_encode(const struct report *report)
     write_u16(frame, (uint16_t)report->down_count);
     write_u32(frame, group_bytes);
     write_u64(frame, report->tentative_count);
+
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
     for (uint32_t i = 0; i < report->down_count; i++) write_u64(frame, report->down[i]);
+
     write_u64(frame, report->reached);
     write_u64(frame, report->damaged);
     write_u64(frame, report->reusing);
@@ -488,6 +497,7 @@ struct buf *report_encode(const struct report *report)
     write_u64(frame, report->free_bytes);
     write_u64(frame, report->map_free_bytes);
     write_report_health(frame, &report->health);
+
     bool has_rates = report_has_rates(report);
     for (uint32_t i = 0; i < TABLETS_COUNT && has_rates; i++) {
         write_u32(frame, report->rates[i].reads_per_s);
@@ -497,6 +507,7 @@ struct buf *report_encode(const struct report *report)
         write_u32(frame, report->unchecked);
         write_u32(frame, report->rewriting);
     }
+
     frame_seal(frame, FRAME_REPORT);
     return frame;
 }
@@ -518,12 +529,14 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     out_group->can_lose = (int32_t)can_lose;
     out_group->voters_count = read_u32(&entry);
     out_group->learners_count = read_u32(&entry);
+
     bool is_valid = !entry.failed && out_group->group >= 1 && out_group->group <= TABLETS_COUNT &&
                     can_lose >= -(int64_t)RAFT_MEMBERS_MAX &&
                     can_lose <= (int64_t)RAFT_MEMBERS_MAX &&
                     out_group->voters_count <= RAFT_MEMBERS_MAX &&
                     out_group->learners_count <= RAFT_MEMBERS_MAX - out_group->voters_count;
     if (!is_valid) return false;
+
     uint32_t replicas_count = out_group->voters_count + out_group->learners_count;
     for (uint32_t i = 0; i < replicas_count; i++) out_group->replicas[i] = read_u64(&entry);
     out_group->revision = read_u64(&entry);
@@ -543,16 +556,19 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
         report.down_count > CLUSTER_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
+
     uint32_t group_bytes = read_u32(&reader);
     report.tentative_count = read_u64(&reader);
     bool has_groups = report.groups_count > 0;
     if (reader.failed || has_groups != (group_bytes > 0) || report.groups_count > TABLETS_COUNT) {
         return TL_ERR_INVALID;
     }
+
     for (uint32_t i = 0; i < report.groups_count; i++) {
         if (!report_group_decode(&reader, group_bytes, &report.groups[i])) return TL_ERR_INVALID;
     }
     for (uint32_t i = 0; i < report.down_count; i++) report.down[i] = read_u64(&reader);
+
     report.reached = read_u64(&reader);
     report.damaged = read_u64(&reader);
     report.reusing = read_u64(&reader);
