@@ -32,6 +32,7 @@ EXTRA_DIST += clients/javascript/package.json clients/javascript/src clients/jav
 EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/trilith
 # The folder tests/fuzz cannot be listed as a whole, because the build puts object files into it.
 EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \
+    tests/fuzz/fake_server.c tests/fuzz/fake_server.h tests/fuzz/fuzz_connection.c tests/fuzz/guarded_parser.c \
     tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh

@@ -12,23 +12,19 @@
 
 #include <stdlib.h>
 
+#include "fake_server.h"
 #include "src/http/protocol/http2_head.h"
 #include "src/http/router/router.h"
 #include "src/http/syntax/json.h"
-#include "tests/lib/key_files.h"
-#include "tests/unit/http/fake_node.h"
-#include "trilith/base/log.h"
 
 /* The number of event loop iterations after which an unfinished request is abandoned. */
 #define TURNS_MAX 8u
 
-/* A server remembers whether its cluster has shards, so each kind of cluster needs a server. */
-static struct fuzz_cluster {
-    bool is_sharded;
-    uv_loop_t loop;
-    struct http_server *server;
-    struct inquiry_handlers inquiries; /* the HTTP server's callbacks for queries between nodes */
-} clusters[] = {{.is_sharded = false}, {.is_sharded = true}};
+/* These servers accept both anonymous requests and the root token of a fixed secret. */
+static struct fuzz_cluster clusters[] = {
+    {.is_sharded = false, .secret_file = SECRET_A "\nopen\n"},
+    {.is_sharded = true, .secret_file = SECRET_A "\nopen\n"},
+};
 
 /* The client's side of the request that is being served. */
 static struct fuzz_client {
@@ -38,13 +34,6 @@ static struct fuzz_client {
     bool has_new_piece; /* true if the handler waits for a piece of the response to be sent */
     bool is_done;
 } client;
-
-/* Replaces the injected fault "fail-process", which would end the fuzzer. */
-void __wrap_fault_fail_process(struct pump *pump);
-void __wrap_fault_fail_process(struct pump *pump)
-{
-    (void)pump;
-}
 
 static void on_begin(struct exchange *exchange, int status, size_t content_length)
 {
@@ -113,55 +102,12 @@ static const struct http_protocol protocol = {
     .consume = on_consume,
 };
 
-/* Opens a server that accepts both anonymous requests and the root token of a fixed secret. */
-static void open_server(struct fuzz_cluster *cluster)
-{
-    struct key_files files;
-    log_configure(false, LOG_LEVEL_ERROR, NULL);
-    key_files_open(&files, SECRET_A "\nopen\n");
-    tmpdir_destroy(files.dir);
-    const struct http_server_options options = {
-        .version = "0.1.0",
-        .listen_host = "127.0.0.1",
-        .address = FAKE_ADDRESS,
-        .request_timeout_ns = UINT64_C(60000000000),
-        .value_bytes_max = 1024,
-        .request_bytes_max = 2048,
-        .txn_ops_max = TXN_LIST_MAX,
-        .idempotency_records = 1000,
-        .connections_max = 16,
-        .held_bytes_max = 64 * 1024 * 1024,
-        .has_fault_injection = true,
-        .credentials = files.credentials,
-        .allows_plain_http = true,
-    };
-    struct tl_fault fault;
-    fake_reset();
-    if (cluster->is_sharded) fake_shard();
-    TL_ASSERT(uv_loop_init(&cluster->loop) == 0);
-    enum tl_err err =
-        http_server_open(&options, &cluster->loop, fake_pump(), &cluster->server, &fault);
-    TL_ASSERT(err == TL_OK);
-    cluster->inquiries = fake.inquiries;
-}
-
-/* Resets the fake node to a database with the key "k". The fake node executes nothing, so writes,
- * membership changes and log queries end with an error after they have been parsed. */
-static void reset_node(const struct fuzz_cluster *cluster, bool is_restoring)
-{
-    fake_reset();
-    fake.inquiries = cluster->inquiries;
-    fake.write_err = fake.change_err = fake.log_err = fake.leader_transfer_err = TL_ERR_UNKNOWN;
-    fake.scan_keys[fake.scan_keys_count++] = bytes_of("k");
-    fake_add_row("k", "value", 5);
-    if (cluster->is_sharded) fake_shard();
-    if (is_restoring) fake.restore.stage = RESTORE_RUNNING;
-}
-
 static void serve(struct fuzz_cluster *cluster, struct http_request request)
 {
-    if (cluster->server == NULL) open_server(cluster);
-    reset_node(cluster, bytes_have_prefix(request.target, bytes_of("/v1/restore/")));
+    fake_server_prepare(cluster);
+    if (bytes_have_prefix(request.target, bytes_of("/v1/restore/")))
+        fake.restore.stage = RESTORE_RUNNING;
+
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     client = (struct fuzz_client){.unread = request.body, .body = text_make(&pool, 1024)};

@@ -17,10 +17,28 @@ fuzz.build/%.o: %.c | src/http/etcd/etcd.pb-c.c src/http/ui_files.inc
 	    $(OPENSSL_CFLAGS) -MMD -MP -c -o $@ $<
 -include $(shell find fuzz.build -name '*.d' 2>/dev/null)
 
+# The sanitizers and the fuzzer see only instrumented code, so the files of libh2o that handle a request are compiled from
+# their source. The linker prefers them to those of the library, which provides the rest.
+h2o_sources = deps/picohttpparser/picohttpparser.c lib/http1.c lib/handler/chunked.c \
+    $(addprefix lib/common/,memory.c socket.c string.c time.c timeout.c url.c) \
+    $(addprefix lib/core/,context.c headers.c request.c token.c util.c)
+h2o_objects = $(h2o_sources:%.c=fuzz.build/h2o/%.o)
+fuzz.build/h2o:
+	$(AM_V_GEN)$(MKDIR_P) $(@D) && $(srcdir)/scripts/build-h2o --sources $@
+# h2o adds 0 to null pointers, and copies the 0 bytes of a folded header's name from a null pointer to an empty array.
+# These operations access no memory. The weak functions are those that src/http/protocol/socket.c replaces.
+$(h2o_objects): | fuzz.build/h2o
+	$(AM_V_CC)$(FUZZ_CC) -std=gnu11 -g1 -w $(fuzz_flags) -fno-sanitize=nonnull-attribute,pointer-overflow,vla-bound \
+	    -D_GNU_SOURCE $(addprefix -Ifuzz.build/h2o/,include deps/cloexec deps/picohttpparser) $(UV_CFLAGS) \
+	    $(OPENSSL_CFLAGS) -c $(@:.o=.c) -o $@
+	$(AM_V_at)objcopy -W h2o_socket_read_start -W h2o_socket_read_stop -W h2o_socket_write $@
+
 # Linker options for each object file that replaces functions. A fuzz target gets the options of the files it links.
-wraps_fuzz_api.o = -Wl,--wrap=fault_fail_process
+wraps_fake_server.o = -Wl,--wrap=fault_fail_process
 wraps_fuzz_backup.o = -Wl,--wrap=buf_create
 wraps_fuzz_client.o = -Wl,--wrap=client_follow
+wraps_fuzz_connection.o = -Wl,--wrap=admission_accept,--wrap=gettimeofday,--wrap=uv_tcp_getpeername
+wraps_guarded_parser.o = -Wl,--wrap=phr_decode_chunked,--wrap=phr_parse_request
 wraps_guarded_pool.o = -Wl,--wrap=h2o_mem_alloc_pool
 wraps_zero_hash.o = -Wl,--wrap=hash_bytes,--wrap=hash_checksum,--wrap=hash_parts
 $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(libbase_a_SOURCES))
@@ -29,15 +47,17 @@ $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(
 	    $(UNISTRING_LIBS)
 
 syntax_sources = $(addprefix src/http/syntax/,failure.c json.c json_reader.c parse.c text.c) tests/fuzz/guarded_pool.c
-fuzz.build/fuzz_api: $(call fuzz_objects,$(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SOURCES) \
+server_sources = $(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SOURCES) \
     $(libsecurity_a_SOURCES) $(key_files_sources) src/net/admission.c src/net/listener.c \
     src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c \
-    tests/fuzz/guarded_pool.c tests/unit/http/fake_node.c)
+    tests/fuzz/fake_server.c tests/fuzz/guarded_pool.c tests/unit/http/fake_node.c
+fuzz.build/fuzz_api: $(call fuzz_objects,$(server_sources))
 fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/trilith/backup/backup_file.c \
     src/store/table/key_ranges.c src/store/table/table_sums.c tests/fuzz/zero_hash.c)
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) \
     $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \
     $(libtrilith_a_SOURCES))
+fuzz.build/fuzz_connection: $(call fuzz_objects,$(server_sources) tests/fuzz/guarded_parser.c) $(h2o_objects)
 fuzz.build/fuzz_etcd: $(call fuzz_objects,$(etcd_message_sources) $(nodist_libhttp_a_SOURCES) $(syntax_sources))
 fuzz.build/fuzz_http: $(call fuzz_objects,$(libwire_a_SOURCES) $(syntax_sources) \
     $(addprefix src/http/,kv/txn_parse.c protocol/chunks.c protocol/head.c))

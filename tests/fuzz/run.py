@@ -10,6 +10,7 @@ that begin with # are ignored.
 import argparse
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -19,12 +20,14 @@ from pathlib import Path
 CORPUS = Path(__file__).resolve().parent / "corpus"
 BUILD = Path("fuzz.build")
 SHORT_RUN_INPUTS = 2000
-# The source files for which each target's coverage is reported, as patterns below src.
+# The source files for which each target's coverage is reported, as patterns below src or the root of h2o.
 PARSERS = {
     "api": "http/admin/*.c http/compat/*.c http/kv/*.c http/router/*.c http/exchange/request.c "
     "http/protocol/http2_head.c http/syntax/parse.c",
     "backup": "trilith/backup/backup_file.c store/table/table_sums.c wire/snapshot_chunk.c",
     "client": "trilith/export/*.c trilith/literal/*.c client/client_res*.c client/client_watch.c",
+    "connection": "http/protocol/*.c deps/picohttpparser/*.c lib/http1.c lib/core/headers.c "
+    "lib/core/request.c lib/common/url.c",
     "etcd": "http/etcd/message*.c",
     "http": "http/protocol/*.c http/syntax/json*.c http/kv/txn_parse.c",
     "security": "security/secret.c security/tls.c",
@@ -58,14 +61,14 @@ def print_coverage(name, program):
         [llvm_tool("llvm-cov"), "export", "-summary-only", "-instr-profile", profile, program]
     )
     rows = [
-        (file["filename"].rpartition("src/")[2], file["summary"]["lines"])
+        (re.sub(r".*(src/|/(?=h2o/))", "", file["filename"]), file["summary"]["lines"])
         for file in json.loads(report)["data"][0]["files"]
-        if any(Path(file["filename"]).match(f"src/{pattern}") for pattern in PARSERS[name].split())
+        if any(Path(file["filename"]).match(pattern) for pattern in PARSERS[name].split())
     ]
     total = {field: sum(lines[field] for _, lines in rows) for field in ("covered", "count")}
     for label, lines in [*rows, (f"total of {name}", total)]:
         print(
-            f"    {label:40} {lines['covered'] / lines['count']:6.1%} of {lines['count']:4} lines",
+            f"    {label:42} {lines['covered'] / lines['count']:6.1%} of {lines['count']:4} lines",
             flush=True,
         )
 
@@ -81,7 +84,8 @@ def run(name, seconds):
         found.mkdir(exist_ok=True)
         command += [f"-max_total_time={seconds}", found]
     else:
-        command += [f"-runs={SHORT_RUN_INPUTS}", "-seed=1"]
+        # The operands of comparisons include addresses and times, which differ between runs.
+        command += [f"-runs={SHORT_RUN_INPUTS}", "-seed=1", "-use_cmp=0", "-reload=0"]
     environment = {
         "UBSAN_OPTIONS": "print_stacktrace=1",
         **os.environ,
