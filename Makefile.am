@@ -94,6 +94,12 @@ help:
 	@echo $(LONG_TESTS) | fold -s -w 78 | sed 's/^/  /'
 .PHONY: help
 
+# The prerequisites are the generated files that sources include.
+compile-commands: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
+	@$(srcdir)/scripts/compile-commands.py -f Makefile -f $(srcdir)/tests/fuzz/programs.mk $(PROGRAMS) \
+	    $(check_PROGRAMS) $(EXTRA_PROGRAMS) fuzz-programs
+.PHONY: compile-commands
+
 # ---- the Debian packages ----
 # They are built from the files of a release.
 deb:
@@ -158,6 +164,11 @@ check-model:
 	$(srcdir)/tests/model/check.py $(MODEL)
 check-model-long:
 	$(srcdir)/tests/model/check.py --large
+coverage:
+	$(srcdir)/scripts/install-packages
+	$(install_packages) clang libclang-rt-dev llvm
+	UNIT='$(UNIT)' TIER='$(TIER)' NAME='$(NAME)' $(srcdir)/scripts/coverage coverage.build --with-h2o='$(H2O_DIR)'
+.PHONY: coverage
 # This target makes a build of its own, and fails if the coverage is below tests/sim/coverage.min.
 sim-coverage:
 	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build --with-h2o='$(H2O_DIR)'
@@ -169,4 +180,4 @@ clean-local:
 	    unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
-	rm -rf analyze.stamps first-tier-logs old-* tmpdir.*
+	rm -rf analyze.stamps coverage.build first-tier-logs old-* tmpdir.*

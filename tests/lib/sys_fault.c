@@ -177,7 +177,7 @@ int __wrap_fcntl(int fd, int command, ...)
 {
     va_list args;
     va_start(args, command);
-    int argument = va_arg(args, int);
+    void *argument = va_arg(args, void *); /* an integer or a pointer, read as glibc does */
     va_end(args);
     return fires("fcntl") ? -1 : __real_fcntl(fd, command, argument);
 }
