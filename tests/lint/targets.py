@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the targets of make against `make help`, the documents and the system tests.
+"""Checks the targets of make against `make help`, the documents, the workflows and the system tests.
 
 The variable builddir names a configured build directory, by default the current one.
 """
@@ -78,6 +78,14 @@ def check_pages(targets):
                 yield f"{page}: make has no target {name}"
 
 
+def check_workflows(targets):
+    for workflow, text in files([".github/workflows/*.yml"]).items():
+        commands = re.sub(r"#.*", "", text)
+        names = re.findall(r"\bmake(?: -C \S+| -\S+)* ([a-z][\w-]*)", commands)
+        for name in sorted(set(names) - targets):
+            yield f"{workflow}: make has no target {name}"
+
+
 def check_long_tests(database):
     names = re.search(r"(?m)^LONG_TESTS = (.*)", database)[1].split()
     table = dict(
@@ -97,7 +105,12 @@ def check_long_tests(database):
 def main():
     database = make("--print-data-base", "help")
     targets = set(re.findall(r"(?m)^(?<!# Not a target:\n)([\w-]+):", database))
-    errors = [*check_help(targets), *check_pages(targets), *check_long_tests(database)]
+    errors = [
+        *check_help(targets),
+        *check_pages(targets),
+        *check_workflows(targets),
+        *check_long_tests(database),
+    ]
     sys.exit("\n".join(errors) or 0)
 
 
