@@ -176,7 +176,7 @@ sim-coverage:
     check-sim-long check-sim-sample check-sim-second check-threads lint sim-coverage
 
 clean-local:
-	rm -rf deb deb.build fresh-logs fuzz.build go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
+	rm -rf arm64 deb deb.build fresh-logs fuzz.build go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
 	    unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:

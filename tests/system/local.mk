@@ -187,6 +187,11 @@ check-symbolic:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh tests/system/installation/symbolic.sh
 .PHONY: check-fresh check-symbolic
 
+check-arm64: trilithd trilith
+	$(srcdir)/scripts/install-packages
+	$(srcdir)/scripts/check-arm64 arm64 env $(run_system)architectures.py --tier 3
+.PHONY: check-arm64
+
 # Runs the quickstart in gVisor, which has its own loopback and discards file writes, so the programs are built first.
 check-gvisor: all
 	$(install_packages) curl runsc

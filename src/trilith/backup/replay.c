@@ -23,7 +23,11 @@
 #define FLUSH_PAGES_MAX 16384u           /* LMDB keeps the pages of a flush in memory */
 #define READ_MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file. */
 /* The address space for the growth of a copy while the log is applied. */
+#ifdef TL_SMALL_MAPS /* qemu cannot map a file with more bytes than the machine's memory has. */
+#define COPY_HEADROOM_BYTES ((size_t)1 << 30)
+#else
 #define COPY_HEADROOM_BYTES ((size_t)64 << 30)
+#endif
 #define READERS_MAX 8u
 #define CHUNK_LIMIT (1024u * 1024u)
 #define TABLES_MAX 1024u
