@@ -31,7 +31,7 @@ from lib.old_version import (
 )
 from lib.secured import add_token, ask, bearer
 
-pytestmark = pytest.mark.needs("history")
+pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
 
 NEW_FORMAT = OLD_FORMAT + 1
 # The requests that need NEW_FORMAT, as (method, path, body). They must be safe to repeat.
