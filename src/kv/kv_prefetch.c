@@ -177,6 +177,7 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     } else if (command.type == COMMAND_LOAD) {
         add_load(prefetch, command.value);
     } else {
+        TL_ASSERT(command.type != COMMAND_TXN); /* Its row has CMD_HAS_TXN. */
         const struct txn_op op = {.type = command.type,
                                   .lease = command.lease,
                                   .key = command.key,
