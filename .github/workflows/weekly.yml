@@ -50,6 +50,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
+          - make check-arm64
           - make check-healing
           - make check-long -k
           - make check-model-long
