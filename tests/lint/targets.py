@@ -97,6 +97,8 @@ def check_long_tests(database):
         yield f"long-{name} must be both in LONG_TESTS and in the table of options"
     for name, options in table.items():
         text = "".join(files([f"tests/system/*/test_{name}.py"]).values())
+        for option in sorted(set(re.findall(r"--[\w-]+", options)) - {"--set", "--tier"}):
+            yield f"long-{name}: expected --set or --tier, not {option}"
         for setting in re.findall(r"--set (\w+)=", options):
             if f"\n    {setting} = " not in text:
                 yield f"long-{name}: test_{name}.py has no setting {setting}"

@@ -60,6 +60,8 @@ check-system: $(system_test_needs) libtrilith.so.1
 	$(pytest) $(srcdir)/tests/system -m alone
 # `make system NAME=FILE OPTIONS=ARGUMENTS` runs the tests of test_FILE.py.
 system: $(system_test_needs) libtrilith.so.1
+	@test -f $(srcdir)/tests/system/*/'test_$(NAME).py' || \
+	    { echo "NAME is '$(NAME)', but must be one of the names that \`make help\` lists." >&2; exit 2; }
 	$(run_system)$(NAME).py $(OPTIONS)
 .PHONY: check-system system
 
@@ -96,7 +98,7 @@ long-soak: OPTIONS = --tier 3 --set minutes=10
 long-tentative: OPTIONS = --set rounds=30
 long-transactions: OPTIONS = -k bank --set faults=40 --set backups=50
 long-undelete: OPTIONS = -k large_deletion --set keys=50000
-long-upgrade: OPTIONS = --rounds 5
+long-upgrade: OPTIONS = --set rounds=5
 
 long_targets = $(LONG_TESTS:%=long-%) long-links check-scale
 check-long: $(long_targets)

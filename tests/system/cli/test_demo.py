@@ -12,7 +12,6 @@ import tempfile
 import pytest
 
 from lib.cluster import base_directory, program, wait_for
-from lib.namespaces import run
 from lib.terminal import Terminal
 
 pytestmark = pytest.mark.private_network
@@ -67,7 +66,6 @@ def demo_on_a_terminal():
 @pytest.fixture(scope="module", autouse=True)
 def first_demo():
     """The terminal and the directory of a demo that has the default ports."""
-    run("ip", "link", "set", "lo", "up")
     with demo_on_a_terminal() as (terminal, directory):
         terminal.expect("http://127.0.0.1:8083\r\n")
         terminal.expect("trilith> ")

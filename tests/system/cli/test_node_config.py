@@ -56,7 +56,6 @@ def settings_of(cluster):
 
 @pytest.fixture(scope="module")
 def cluster():
-    run("ip", "link", "set", "lo", "up")
     with Cluster(3, secured=True) as cluster:
         yield cluster
 

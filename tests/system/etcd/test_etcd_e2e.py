@@ -12,7 +12,6 @@ import subprocess
 
 import pytest
 
-from lib import namespaces
 from lib.cluster import BUILD, program
 from lib.secured import replace
 
@@ -68,7 +67,6 @@ exec "$TRILITHD" --address "127.0.0.1:$port" --peer-listen "127.0.0.1:$((port + 
 def run_suite(tmp_path):
     """A function that runs etcd's test binary. If the binary exits early, its nodes get SIGHUP from
     their terminals."""
-    namespaces.run("ip", "link", "set", "lo", "up")
     directory = str(tmp_path)
     tests = os.path.join(directory, "e2e.test")
     environment = {

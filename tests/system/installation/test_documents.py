@@ -312,7 +312,6 @@ def check_block(setting, body, wanted):
 @pytest.fixture(scope="module")
 def machine():
     """Provides the addresses, programs and directory that the documented commands expect."""
-    run("ip", "link", "set", "lo", "up")
     for i in range(1, 10):
         run("ip", "address", "add", f"10.0.0.{i}/32", "dev", "lo")
     os.environ["PATH"] = f"{BUILD}:{os.environ['PATH']}"

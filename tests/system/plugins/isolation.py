@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from lib import needs
-from lib.namespaces import hide_installation
+from lib.namespaces import hide_installation, run
 from plugins.environment import OWNER
 from plugins.selection import needs_of, tier_of
 
@@ -54,6 +54,8 @@ def launcher_for(items):
         prefix += ["sudo", "-n", "env", *variables, f"{OWNER}={os.getuid()}:{os.getgid()}"]
 
     if has_private_network(items):
+        if needs.missing_programs("ip", "mount"):
+            return []
         prefix += [*needs.NAMESPACES, *(() if wants_root else needs.USER_NAMESPACE)]
     elif "loop" in file_needs:
         prefix += ["unshare", "--mount", "--propagation", "private"]
@@ -74,6 +76,7 @@ class Child:
     def pytest_collection_finish(self, session):
         if has_private_network(session.items):
             hide_installation()
+            run("ip", "link", "set", "lo", "up")
         for item in session.items:
             limit_time(item)
 
@@ -98,6 +101,8 @@ class Parent:
     def pytest_limit_local_test(self, item):
         if not self.launcher(item.path):
             limit_time(item)
+        else:
+            item.add_marker(pytest.mark.timeout(0))  # The child limits each of its tests.
         yield
 
     def pytest_runtest_setup(self, item):
@@ -125,6 +130,8 @@ class Parent:
         command += [f"--verbosity={option.verbose}", f"--seed={option.seed}"]
         command += [f"--maxfail={option.maxfail or 0}", *(f"--set={text}" for text in option.set)]
         command += [f"--{name}" for name in ("measure", "showlocals") if getattr(option, name)]
+        if option.timeout is not None:
+            command.append(f"--timeout={option.timeout}")
         return command + [f"{self.config.rootpath}/{item.nodeid}" for item in self.items[path]]
 
     def run_file(self, path):

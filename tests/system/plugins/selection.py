@@ -12,7 +12,10 @@ def marker_value(item, name, default):
 
 
 def tier_of(item):
-    return marker_value(item, "tier", 2)
+    tier = marker_value(item, "tier", 2)
+    if tier not in (1, 2, 3):
+        raise pytest.UsageError(f"{item.nodeid}: the tier is {tier!r}, but must be 1, 2 or 3")
+    return tier
 
 
 def needs_of(item):

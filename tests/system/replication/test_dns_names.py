@@ -31,9 +31,8 @@ READY_S = 30  # A starting node may have to wait for several slow DNS lookups.
 
 
 def set_up(directory):
-    """Enables loopback and mounts private resolver files. The changes disappear with the test's
+    """Mounts private resolver files. The changes disappear with the test's
     namespaces."""
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     files = {
         "/etc/resolv.conf": "".join(f"nameserver {s}\n" for s in SERVERS)
         + f"options timeout:{RESOLVER_TIMEOUT_S} attempts:2\n",

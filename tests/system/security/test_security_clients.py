@@ -35,8 +35,7 @@ PATIENCE_S = 90
 
 @pytest.fixture(scope="module", autouse=True)
 def environment():
-    """Enables loopback, and removes the user's credentials from the environment."""
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    """Removes the user's credentials from the environment."""
     for name in ("TOKEN_FILE", "CA", "SECRET_FILE", "CLIENT_CERT", "CLIENT_KEY"):
         os.environ.pop(f"TRILITH_{name}", None)
 

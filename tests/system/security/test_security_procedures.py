@@ -375,7 +375,6 @@ def install_certificates(operator):
 
 @pytest.fixture(scope="module")
 def addresses():
-    run("ip", "link", "set", "lo", "up")
     for host in HOSTS:
         run("ip", "address", "add", f"{host}/32", "dev", "lo")
 

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from lib import namespaces, shards
+from lib import shards
 from lib.bench import Load as Bench, fill
 from lib.cluster import wait_for
 from lib.limits import at_least, at_most
@@ -28,11 +28,6 @@ CHANGES = 7  # the number of reshards to measure, each of which takes only a few
 class Settings:
     kills = 8  # the number of nodes that are killed, one each second
     rows = 1_000_000  # the number of rows in the measurement
-
-
-@pytest.fixture(scope="module", autouse=True)
-def loopback():
-    namespaces.run("ip", "link", "set", "lo", "up")
 
 
 # ---- resharding under load ----
