@@ -218,8 +218,11 @@ Test(node_recheck, an_intact_table_of_another_log_does_not_return)
         struct cluster *other = cluster_create(1);
         struct site *source = fill(other, "another value");
         site_kill(source);
+        char *source_dir = realpath(dir_of(source, 1), NULL);
+        cr_assert_not_null(source_dir);
         char command[512];
-        (void)snprintf(command, sizeof command, "cp '%s/data.mdb' .", dir_of(source, 1));
+        (void)snprintf(command, sizeof command, "cp '%s/data.mdb' .", source_dir);
+        free(source_dir);
 
         struct cluster *cluster = cluster_create(1);
         struct site *site = &cluster->sites[cluster_form(cluster)];
