@@ -111,7 +111,8 @@ def test_a_plan_that_does_not_fit_is_refused_and_a_removal_avoids_a_full_node():
             found = re.search(r"(\S+) lacks (\d+) bytes of free space", done.stdout + done.stderr)
             assert done.returncode == 1 and found and "disk_full" in done.stdout + done.stderr, done
             assert any(n.address == found[1] for n in cluster.nodes), done
-            assert MIB < int(found[2]) < 16 * MIB, done
+            # A shard has 12 MiB of values, and up to as much stored history.
+            assert MIB < int(found[2]) < 24 * MIB, done
         assert view(cluster.nodes[0])["placement_epoch"] == epoch
         assert all(node.put("small", "x").status in (200, 201) for node in cluster.nodes)
 
