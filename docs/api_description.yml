@@ -3801,7 +3801,7 @@ components:
       items: {type: string}
       description: The addresses of the members that have not confirmed the change within two seconds
     ShardOfNode: {type: integer, nullable: true, description: Null if the node belongs to no shard}
-    Stage: {type: string, enum: [bootstrap, replay, running, draining]}
+    Stage: {type: string, enum: [bootstrap, replay, running, stopping]}
     Latency:
       type: object
       properties:

@@ -668,7 +668,7 @@ bool link_is_broken(struct transport *transport, const char *address);
 
 enum pump_stage {
     PUMP_RUNNING,
-    PUMP_DRAINING,       /* the node finishes its pending work, until a timeout expires */
+    PUMP_STOPPING,       /* the node finishes its pending work, until a timeout expires */
     PUMP_ENDING_WORKERS, /* the node no longer runs; the worker threads finish their queues */
     PUMP_CLOSING,        /* the libuv handles are being closed */
     PUMP_CLOSED
@@ -743,7 +743,7 @@ TL_MUST_CHECK enum tl_err turns_open(struct pump *pump);
 void turns_close(struct pump *pump);
 void turns_set_timer(struct pump *pump, uint64_t deadline_ns);
 void pump_on_worker_ended(struct pump *pump);
-void pump_on_drained(struct pump *pump);
+void pump_on_node_stopped(struct pump *pump);
 
 /* ---- prefetching (prefetcher.c) ---- */
 /* Implements node_io.is_cold, and updates the metric of the loop thread's major page faults. */

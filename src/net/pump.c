@@ -2,7 +2,7 @@
  *
  * The pump passes through these stages in order:
  *   RUNNING         normal operation, until pump_stop() is called
- *   DRAINING        the node refuses new requests and finishes its pending work, up to a timeout
+ *   STOPPING        the node refuses new requests and finishes its pending work, up to a timeout
  *   ENDING_WORKERS  the worker threads finish their queued jobs and exit
  *   CLOSING         the libuv handles are being closed
  *   CLOSED          shutdown is complete
@@ -274,10 +274,10 @@ uint32_t pump_count_outdated(const struct pump *pump)
     return count;
 }
 
-void pump_on_drained(struct pump *pump)
+void pump_on_node_stopped(struct pump *pump)
 {
     pump_check(pump);
-    TL_ASSERT(pump->stage == PUMP_DRAINING);
+    TL_ASSERT(pump->stage == PUMP_STOPPING);
     pump->stage = PUMP_ENDING_WORKERS;
     int rc = uv_timer_stop(&pump->stop_timer);
     TL_ASSERT(rc == 0);
@@ -290,9 +290,9 @@ void pump_on_drained(struct pump *pump)
 static void on_stop_timeout(uv_timer_t *timer)
 {
     struct pump *pump = TL_CAST(pump, timer->data, PUMP_MAGIC);
-    if (pump->stage == PUMP_DRAINING) {
-        log_event(LOG_LEVEL_WARN, "drain_timeout", NULL);
-        pump_on_drained(pump);
+    if (pump->stage == PUMP_STOPPING) {
+        log_event(LOG_LEVEL_WARN, "stop_timeout", NULL);
+        pump_on_node_stopped(pump);
     }
 }
 
@@ -325,11 +325,11 @@ void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *
     TL_ASSERT(on_stopped != NULL);
     pump->on_stopped = on_stopped;
     pump->on_stopped_context = context;
-    pump->stage = PUMP_DRAINING;
+    pump->stage = PUMP_STOPPING;
     uv_update_time(pump->loop);
     int rc = uv_timer_start(&pump->stop_timer, on_stop_timeout, timeout_ns / 1000000u, 0);
     TL_ASSERT(rc == 0);
-    node_drain(pump->node);
+    node_stop(pump->node);
     pump_wake(pump);
     pump_check(pump);
 }

@@ -73,8 +73,8 @@ static void turn(struct pump *pump)
     if (pump->on_handed_over != NULL && node_is_handed_over(pump->node)) {
         TL_TAKE (&pump->on_handed_over)(pump->on_handed_over_context);
     }
-    if (pump->stage == PUMP_DRAINING && node_is_drained(pump->node)) {
-        pump_on_drained(pump);
+    if (pump->stage == PUMP_STOPPING && node_is_stopped(pump->node)) {
+        pump_on_node_stopped(pump);
     }
 }
 

@@ -362,7 +362,7 @@ static void free_jobs(struct node *node)
 void node_close(struct node *node)
 {
     if (node == NULL) return;
-    if (node->flush.has_drain_index && !node->is_failed) node_reads_record_stop(node);
+    if (node->flush.has_stop_index && !node->is_failed) node_reads_record_stop(node);
     node->is_failed = true; /* so that nothing is sent while the requests are ended */
 
     node_writes_close(node);

@@ -72,7 +72,7 @@ const struct restore *node_get_restore(const struct node *node)
 
 static enum node_stage stage_of(const struct node *node)
 {
-    if (node->is_draining) return NODE_STAGE_DRAINING;
+    if (node->is_stopping) return NODE_STAGE_STOPPING;
     if (node->groups_count == 0) return NODE_STAGE_BOOTSTRAP;
     return node_is_replaying(node) ? NODE_STAGE_REPLAY : NODE_STAGE_RUNNING;
 }

@@ -138,41 +138,41 @@ static void expire_requests(struct node *node)
     node_deliver_reads(node);
 }
 
-/* ---- draining ---- */
+/* ---- stopping ---- */
 
-void node_drain(struct node *node)
+void node_stop(struct node *node)
 {
     node_enter(node);
-    if (!node->is_draining) node_log(node, LOG_LEVEL_INFO, "draining", NULL);
-    node->is_draining = true;
+    if (!node->is_stopping) node_log(node, LOG_LEVEL_INFO, "requests_refused", NULL);
+    node->is_stopping = true;
 }
 
 /* Schedules a flush of everything applied so far, once the last request of a stopping node has
  * ended. The node does not wait for later writes of other nodes. */
-static void drain_step(struct node *node)
+static void stop_step(struct node *node)
 {
-    if (!node->is_draining || node->flush.has_drain_index) return;
+    if (!node->is_stopping || node->flush.has_stop_index) return;
     if (node->requests.clients.count + node->requests.admin.count + node->requests.renewals_count >
         0)
         return;
     TL_ASSERT(node->groups_count > 0);
-    node->flush.has_drain_index = true;
+    node->flush.has_stop_index = true;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        node->groups[i]->flush.drain_index = node->groups[i]->state.group.index;
+        node->groups[i]->flush.stop_index = node->groups[i]->state.group.index;
     }
 }
 
-bool node_is_drained(const struct node *node)
+bool node_is_stopped(const struct node *node)
 {
     if (node->is_failed) return true;
-    if (!node->is_draining || node->bootstrap.is_writing) return false;
+    if (!node->is_stopping || node->bootstrap.is_writing) return false;
     if (node->groups_count == 0) return true;
-    if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
+    if (!node->flush.has_stop_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         /* A damaged table is not flushed, and a rebuild may be slow. The log keeps the entries. */
         if (group->repair.is_damaged || group->rebuild.is_needed) continue;
-        if (group->flush.durable_index < group->flush.drain_index) return false;
+        if (group->flush.durable_index < group->flush.stop_index) return false;
     }
     return true;
 }
@@ -267,7 +267,7 @@ static void turn_groups(struct node *node)
 
     node_prefer_leaders(node);
     node_changes_step(node);
-    drain_step(node);
+    stop_step(node);
 
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_drop_log_damage(node->groups[i]);

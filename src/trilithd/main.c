@@ -3,7 +3,7 @@
  *   start   options -> process -> pause after storage failures -> secret -> pump_open (directory,
  *           recovery, peer port, threads) -> http_server_open -> loop
  *   stop    SIGTERM or SIGINT -> the node transfers the leadership of its groups -> it refuses new
- *           requests, HTTP finishes those in progress and closes -> the node drains and flushes
+ *           requests, HTTP finishes those in progress and closes -> the node stops and flushes
  *           -> threads end -> exit 0. A second SIGINT ends the process at once.
  *   SIGHUP  rereads the credential files. On a terminal it stops the node, because the terminal
  *           was closed.
@@ -46,7 +46,7 @@
 /* The sum of these two timeouts and NODE_HAND_OVER_MAX_NS is below the ten seconds after which
  * Docker and many supervisors kill a process. */
 #define HTTP_CLOSE_TIMEOUT_MS 4000u
-#define DRAIN_TIMEOUT_NS 4000000000ull
+#define STOP_TIMEOUT_NS 4000000000ull
 #define FILES_MAX ((rlim_t)1 << 20)
 #define SIGNAL_STACK_BYTES (128u * 1024u)
 #define START_RETRY_US 200000u
@@ -351,7 +351,7 @@ static void stop_pump(struct program *program)
 {
     if (!program->is_pump_stopping) {
         program->is_pump_stopping = true;
-        pump_stop(program->pump, DRAIN_TIMEOUT_NS, on_pump_stopped, program);
+        pump_stop(program->pump, STOP_TIMEOUT_NS, on_pump_stopped, program);
     }
 }
 
@@ -380,7 +380,7 @@ static void on_handed_over(void *context)
     struct program *program = TL_CAST(program, context, PROGRAM_MAGIC);
     int rc = uv_timer_start(&program->http_guard, on_http_guard, HTTP_CLOSE_TIMEOUT_MS, 0);
     TL_ASSERT(rc == 0);
-    node_drain(pump_node(program->pump));
+    node_stop(pump_node(program->pump));
     pump_wake(program->pump);
     http_server_close(program->http, on_http_closed, program);
 }

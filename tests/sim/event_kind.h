@@ -23,7 +23,7 @@ enum event_kind {
     EVENT_FRAME,
     EVENT_BOOTSTRAP_ASK,
     EVENT_BOOTSTRAP_REPLY,
-    EVENT_DRAIN_CHECK,
+    EVENT_STOP_CHECK,
     EVENT_CRASH,
     EVENT_CONNECT, /* tries to connect the machines `a` and `b` */
     /* A node detects that its link to `peer` broke; `a` is the link's generation (which changes

@@ -10,7 +10,7 @@
 #include "trilith/base/crash_point.h"
 #include "trilith/node/placement_change.h"
 
-#define DRAIN_NS (5 * SIM_S)       /* the time that a stopping server has to finish its requests */
+#define STOP_NS (5 * SIM_S)        /* the time that a stopping server has to finish its requests */
 #define COMMIT_MAX_NS (19 * SIM_S) /* a process exits when a commit hangs for 20 s by its clock */
 #define TIMERS_PAST_MAX 1000u /* the most times in a row that a node may set a timer in the past */
 #define EXIT_EXPELLED 3
@@ -631,7 +631,7 @@ void host_start(struct sim *sim, struct sim_node *node)
     memset(node->groups, 0, sizeof node->groups);
     memset(node->promises, 0, sizeof node->promises);
     node->has_turn_coming = false;
-    node->is_draining = false;
+    node->is_stopping = false;
     node->queue = node->taken = NULL;
     node->flush = NULL;
     node->snapshots_count = 0;
@@ -757,7 +757,7 @@ static void end_process(struct sim *sim, struct sim_node *node)
     node_close(TL_TAKE(&node->node));
     node->has_crashed = node->is_crashing;
     node->is_crashing = false;
-    node->is_draining = false;
+    node->is_stopping = false;
     node->incarnation++;
     node->paused_until_ns = 0;
     node->queue = node->taken = NULL;
@@ -780,23 +780,23 @@ void host_crash(struct sim *sim, struct sim_node *node)
 
 void host_stop(struct sim *sim, struct sim_node *node)
 {
-    if (node->node == NULL || node->is_draining) return;
+    if (node->node == NULL || node->is_stopping) return;
     sim->result->counters.stops++;
-    sim_trace(sim, "n%u drains", node->number);
-    node->is_draining = true;
+    sim_trace(sim, "n%u is stopping", node->number);
+    node->is_stopping = true;
     node_hand_over(node->node);
-    node_drain(node->node);
+    node_stop(node->node);
     host_wake(sim, node);
-    struct sim_event event = {.kind = EVENT_DRAIN_CHECK,
+    struct sim_event event = {.kind = EVENT_STOP_CHECK,
                               .node = node->number,
                               .incarnation = node->incarnation,
-                              .a = sim->now_ns + DRAIN_NS};
+                              .a = sim->now_ns + STOP_NS};
     sim_push(sim, sim->now_ns + 5 * SIM_MS, &event);
 }
 
-static void on_drain_check(struct sim *sim, struct sim_node *node, const struct sim_event *event)
+static void on_stop_check(struct sim *sim, struct sim_node *node, const struct sim_event *event)
 {
-    if (!node_is_drained(node->node) && sim->now_ns < event->a) {
+    if (!node_is_stopped(node->node) && sim->now_ns < event->a) {
         sim_push(sim, sim->now_ns + 5 * SIM_MS, event);
         return;
     }
@@ -1075,8 +1075,8 @@ void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_even
     case EVENT_SNAPSHOT_DONE:
         on_snapshot_done(sim, node);
         break;
-    case EVENT_DRAIN_CHECK:
-        on_drain_check(sim, node, event);
+    case EVENT_STOP_CHECK:
+        on_stop_check(sim, node, event);
         break;
     case EVENT_CRASH:
         host_crash(sim, node);

@@ -109,7 +109,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
         const char *damage = rot_find_left(sim, node);
         if (damage != NULL) return damage;
         if (node->node == NULL) return "is down";
-        if (node->is_draining) return "is stopping";
+        if (node->is_stopping) return "is stopping";
         if (node->paused_until_ns > sim->now_ns) return "is paused";
         if (!host_has_cluster(node)) return "has no cluster";
         if (has_tentative_writes(sim, node)) return "keeps tentative writes";

@@ -122,7 +122,7 @@ static bool breaks(const struct mem_disk *disk, const struct sim_promise *promis
 
 static bool is_healthy(const struct sim *sim, const struct sim_node *node)
 {
-    return host_has_cluster(node) && !node->is_draining && !node->has_failed &&
+    return host_has_cluster(node) && !node->is_stopping && !node->has_failed &&
            node->paused_until_ns <= sim->now_ns && node->hangs_until_ns <= sim->now_ns;
 }
 

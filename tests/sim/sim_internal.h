@@ -271,7 +271,7 @@ struct sim_node {
     uint64_t clock_stopped_us; /* the time at which the machine's wall clock is frozen, or 0 */
     uint64_t paused_until_ns;
     bool is_crashing; /* true while a crash destroys the node; callbacks then do nothing */
-    bool is_draining;
+    bool is_stopping;
     bool has_crashed;     /* true if the machine's last process did not stop cleanly */
     bool is_wanted;       /* true if the machine must be a member at the end of the run */
     bool is_founder;      /* true if the node starts as an initial member instead of joining */

@@ -295,9 +295,9 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
  * or NODE_HAND_OVER_MAX_NS have passed. */
 void node_hand_over(struct node *node);
 bool node_is_handed_over(const struct node *node);
-/* Refuses new requests with TL_ERR_STOPPING, and flushes all applied entries. node_is_drained() is
+/* Refuses new requests with TL_ERR_STOPPING, and flushes all applied entries. node_is_stopped() is
  * true when no request waits and the flushes are complete. */
-void node_drain(struct node *node);
-bool node_is_drained(const struct node *node);
+void node_stop(struct node *node);
+bool node_is_stopped(const struct node *node);
 
 #endif

@@ -16,7 +16,7 @@ enum node_stage {
     NODE_STAGE_BOOTSTRAP = 0,
     NODE_STAGE_REPLAY = 1,
     NODE_STAGE_RUNNING = 2,
-    NODE_STAGE_DRAINING = 3
+    NODE_STAGE_STOPPING = 3
 };
 
 /* The result of comparing digests of the state with other members (docs/operations/monitor.md). */

@@ -114,8 +114,8 @@ const char *describe_stage(enum node_stage stage)
         return "replay";
     case NODE_STAGE_RUNNING:
         return "running";
-    case NODE_STAGE_DRAINING:
-        return "draining";
+    case NODE_STAGE_STOPPING:
+        return "stopping";
     }
     return "unknown";
 }

@@ -313,7 +313,7 @@ static bool has_two_clusters(const struct node *node)
 static bool adopt_placement(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count == 0);
-    if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
+    if (node->bootstrap.is_writing || node->is_stopping || has_two_clusters(node)) {
         return true; /* ignore the received member list for now; it will be sent again */
     }
 
@@ -468,7 +468,7 @@ static void report_waiting(struct node *node)
 void node_bootstrap_step(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    if (node->is_draining || node->bootstrap.is_writing) return;
+    if (node->is_stopping || node->bootstrap.is_writing) return;
     if (node->bootstrap.wait_ns == 0) node->bootstrap.wait_ns = node->now_ns + BOOTSTRAP_WAIT_NS;
     if (node->now_ns >= node->bootstrap.ask_ns) {
         node->bootstrap.pause_ns = ask_round(node);
@@ -480,7 +480,7 @@ void node_bootstrap_step(struct node *node)
 
 uint64_t node_bootstrap_deadline(const struct node *node)
 {
-    if (node->groups_count > 0 || node->is_draining || node->bootstrap.is_writing)
+    if (node->groups_count > 0 || node->is_stopping || node->bootstrap.is_writing)
         return NODE_NEVER;
     return node->bootstrap.ask_ns;
 }

@@ -213,7 +213,7 @@ static void follow(struct node_change *change)
     TL_ASSERT(change->state == CHANGE_FOLLOWING);
     struct node *node = change->node;
     change->report.is_complete = is_complete(change);
-    if (change->report.is_complete || node->is_draining || node->now_ns >= change->await_until_ns) {
+    if (change->report.is_complete || node->is_stopping || node->now_ns >= change->await_until_ns) {
         finish(change, TL_OK);
     } else {
         check_again(node, TL_MIN(node->now_ns + CHANGE_CHECK_NS, change->await_until_ns));
@@ -792,7 +792,7 @@ void node_changes_on_removed(struct node *node)
 enum tl_err node_change(struct node *node, struct node_change *change)
 {
     node_enter(node);
-    if (node->is_failed || node->is_draining) return TL_ERR_STOPPING;
+    if (node->is_failed || node->is_stopping) return TL_ERR_STOPPING;
     if (node->groups_count == 0) return TL_ERR_STARTING;
     if (node->changes.count == NODE_CHANGES_MAX) return TL_ERR_FULL;
     TL_ASSERT(change->on_done != NULL);

@@ -276,7 +276,7 @@ static void lead_cluster(struct node *node, struct knowledge *knowledge)
 {
     TL_ASSERT(knowledge->group.role == RAFT_LEADER);
     tell_unconnected(node);
-    bool can_write = !node->membership.is_writing && !node->is_draining;
+    bool can_write = !node->membership.is_writing && !node->is_stopping;
     struct placement *next = can_write ? next_placement(node, knowledge) : NULL;
     if (next != NULL) node_member_write_next(node, next);
     node_replacement_step(node);

@@ -185,7 +185,7 @@ enum join_status node_joiner_admit(struct node *node, struct member *member)
     TL_ASSERT(node->groups_count > 0);
     enum join_status status = check_replacement(node, member->address);
     if (status != JOIN_STATUS_NONE) return status;
-    if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_draining)
+    if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_stopping)
         return JOIN_STATUS_NO_LEADER;
 
     status = call_back(node, member);

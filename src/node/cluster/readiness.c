@@ -119,7 +119,7 @@ static bool has_predecessor(const struct node *node)
 
 static const char *find_process_obstacle(const struct node *node)
 {
-    if (node->is_failed || node->is_draining || node->leadership.is_leaving) return "stopping";
+    if (node->is_failed || node->is_stopping || node->leadership.is_leaving) return "stopping";
     if (node->groups_count == 0) return "no cluster yet";
     if (node->digests.is_diverged) {
         return "diverged: this node's state differs from that of most replicas; empty its data "

@@ -408,7 +408,7 @@ void node_replacement_step(struct node *node)
     if (!is_check_due) return;
     node_faults_observe(node);
     if (is_outage(node)) replacement->outage_ns = node->now_ns;
-    if (node->membership.is_writing || node->membership.hint != NULL || node->is_draining) return;
+    if (node->membership.is_writing || node->membership.hint != NULL || node->is_stopping) return;
     heal(node);
     if (!node->membership.is_writing && replaces_members(node)) maybe_hand_over(node);
 }
@@ -427,7 +427,7 @@ void node_record_zone(struct node *node)
                   prng_below(&node->prng, node->peers_count * ZONE_SPREAD_NS);
     }
     node_member_wake_in(node, *due_ns - node->now_ns);
-    if (is_first || !is_due_now || node->membership.is_writing || node->is_draining) return;
+    if (is_first || !is_due_now || node->membership.is_writing || node->is_stopping) return;
     if (node->groups[0]->leader.id == RAFT_ID_NONE) return;
 
     struct placement *next = node_placement_copy(node);

@@ -303,7 +303,7 @@ void node_replicas_step(struct node *node)
     replica_job_check(replica_job);
     if (node->now_ns < replica_job->check_ns || replica_job->state != REPLICA_JOB_NONE) return;
     replica_job->check_ns = NODE_NEVER;
-    if (!node_is_sharded(node) || node->is_draining || destroy_one(node)) return;
+    if (!node_is_sharded(node) || node->is_stopping || destroy_one(node)) return;
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
         const struct tablet_replica *missing =

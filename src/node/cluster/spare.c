@@ -45,7 +45,7 @@ static bool can_group_spare(const struct node_group *group, raft_id damaged)
 
 bool node_can_spare(struct node *node, const struct store_id *store_id)
 {
-    if (node->groups_count == 0 || node->is_draining || node->digests.is_diverged) return false;
+    if (node->groups_count == 0 || node->is_stopping || node->digests.is_diverged) return false;
     if (node_is_replaying(node) || node->log_queries.damage_ns != 0) return false;
     raft_id id = store_id_raft(store_id);
     const struct placement_member *found = placement_find(node_member_newest(node), id);

@@ -92,7 +92,7 @@ void node_check(const struct node *node)
     if (node->bootstrap.is_writing) TL_ASSERT(node->commits.oldest != NULL);
     if (node->membership.is_writing) TL_ASSERT(node->requests.admin.count > 0);
     if (node->digests.is_marked) TL_ASSERT(node->digests.is_diverged);
-    if (node->flush.has_drain_index) TL_ASSERT(node->is_draining);
+    if (node->flush.has_stop_index) TL_ASSERT(node->is_stopping);
 
     if (node->outbox.is_writing) TL_ASSERT(node->commits.oldest != NULL);
     TL_ASSERT(node->outbox.durable <= node->outbox.entries.head.number);

@@ -638,7 +638,7 @@ struct group_flush {
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
-    raft_index drain_index; /* the index up to which a stopping node flushes before it exits */
+    raft_index stop_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
     raft_index wanted_index;
     struct flush_point points[NODE_BACKUPS_MAX];
@@ -921,7 +921,7 @@ struct node_flush {
      * limit of one memtable. */
     uint32_t busy_groups_count;
     /* true once a stopping node has chosen the index up to which it flushes each group */
-    bool has_drain_index;
+    bool has_stop_index;
 };
 
 /* Queries that read entries from the Raft log, and the damage that they find
@@ -1071,7 +1071,7 @@ struct node {
     uint64_t now_ns; /* the monotonic time, read by node_enter() once for each call into the node */
     bool is_failed;
     bool is_abandoned; /* true if the node is being closed because its start has failed */
-    bool is_draining;
+    bool is_stopping;
 
     /* The applied cluster layout (members and location of replicas), or the initial layout; NULL
      * without a cluster. */

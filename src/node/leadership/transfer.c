@@ -217,7 +217,7 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
 {
     TL_ASSERT(transfer->group == group->id);
     struct node *node = group->node;
-    if (node->is_draining) {
+    if (node->is_stopping) {
         finish(transfer, TL_ERR_STOPPING);
     } else if (transfer->is_unknown_address) {
         finish_with(transfer, TRANSFER_NOT_VOTER, group->leader.id);
@@ -451,7 +451,7 @@ enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct byte
 
     struct leader_transfer_reply refusal = {.request_id = request.request_id};
     if (node_find_group(node, request.group) == NULL) refusal.err = TL_ERR_NOT_LEADER;
-    if (node->is_draining) refusal.err = TL_ERR_STOPPING;
+    if (node->is_stopping) refusal.err = TL_ERR_STOPPING;
     if (node->leadership.transfers_count == NODE_LEADER_TRANSFERS_MAX) refusal.err = TL_ERR_FULL;
     if (refusal.err != TL_OK) {
         send_reply(node, peer, &refusal);

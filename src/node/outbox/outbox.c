@@ -301,7 +301,7 @@ static void begin(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(outbox->stage == OUTBOX_IDLE);
-    if (node->is_draining || node->now_ns < outbox->check_ns) return;
+    if (node->is_stopping || node->now_ns < outbox->check_ns) return;
     const struct outbox_entry *entry = choose(node);
     if (entry == NULL) {
         outbox->check_ns = node->now_ns + RETRY_NS;
@@ -331,7 +331,7 @@ uint64_t node_outbox_deadline(const struct node *node)
 {
     const struct node_outbox *outbox = &node->outbox;
     /* No timer is needed during a disk write, because its completion wakes the event loop. */
-    if (outbox->entries.count == 0 || outbox->is_writing || node->is_draining) return NODE_NEVER;
+    if (outbox->entries.count == 0 || outbox->is_writing || node->is_stopping) return NODE_NEVER;
     if (outbox->stage == OUTBOX_IDLE) return outbox->check_ns;
     return outbox->stage == OUTBOX_DECIDED ? node->now_ns + RETRY_NS : NODE_NEVER;
 }

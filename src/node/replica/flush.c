@@ -207,7 +207,7 @@ static bool freeze_is_due(const struct node_group *group)
         return true;
     }
     if (node_group_is_memtable_full(group) || node->now_ns >= aged_ns(group)) return true;
-    return node->is_draining && group->flush.durable_index < group->flush.drain_index;
+    return node->is_stopping && group->flush.durable_index < group->flush.stop_index;
 }
 
 /* Adds about bytes_max of the history's events after the memtable's first revision to the next

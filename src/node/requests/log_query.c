@@ -105,7 +105,7 @@ enum tl_err node_log_query(struct node *node, struct node_log_query *query)
 {
     node_enter(node);
     query->state = LOG_QUERY_IDLE;
-    if (node->is_failed || node->is_draining) return TL_ERR_STOPPING;
+    if (node->is_failed || node->is_stopping) return TL_ERR_STOPPING;
     if (node->groups_count == 0 || node_is_replaying(node)) return TL_ERR_STARTING;
     if (node_find_group(node, query->group) == NULL) return TL_ERR_NOT_FOUND;
     if (node->log_queries.count == NODE_LOG_QUERIES_MAX) return TL_ERR_FULL;
@@ -419,7 +419,7 @@ uint64_t node_log_queries_deadline(const struct node *node)
 
 void node_log_queries_step(struct node *node)
 {
-    if (node->is_draining) {
+    if (node->is_stopping) {
         while (node->log_queries.queue.first != NULL && !node->is_failed) {
             finish(node, node->log_queries.queue.first, TL_ERR_STOPPING);
         }

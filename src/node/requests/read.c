@@ -159,7 +159,7 @@ void node_reads_record_stop(const struct node *node)
     raft_index indexes[NODE_GROUPS_MAX] = {0};
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        raft_index served = TL_MAX(group->flush.drain_index, group->reads.fetched_index);
+        raft_index served = TL_MAX(group->flush.stop_index, group->reads.fetched_index);
         if (group->reads.has_caught_up && !node_group_is_rewound(group) &&
             group->flush.durable_index >= served) {
             indexes[group->id] = group->flush.durable_index;

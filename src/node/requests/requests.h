@@ -86,7 +86,7 @@ void node_deliver_reads(struct node *node);
 void node_reads_close(struct node *node);
 /* Returns whether the replica may serve reads without a read index. Group 0 always may. */
 bool node_group_has_caught_up(const struct node_group *group);
-/* Records in the data directory which tables of a drained node have all that it has served. */
+/* Records in the data directory which tables of a stopped node have all that it has served. */
 void node_reads_record_stop(const struct node *node);
 /* Lets the replicas serve reads whose tables are as node_reads_record_stop() has recorded them. */
 void node_reads_resume(struct node *node, const raft_index stopped[NODE_GROUPS_MAX]);

@@ -20,7 +20,7 @@ static void load_check(const struct node_load *load, uint32_t count_max)
 
 enum tl_err node_admit_request(const struct node *node)
 {
-    if (node->is_failed || node->is_draining) return TL_ERR_STOPPING;
+    if (node->is_failed || node->is_stopping) return TL_ERR_STOPPING;
     if (node->groups_count == 0) return TL_ERR_STARTING;
     if (node->digests.is_diverged) return TL_ERR_DIVERGED;
     return node_is_claimed(node) ? TL_ERR_OTHER_CLUSTER : TL_OK;

@@ -305,7 +305,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
 {
     enum tl_err err = node_admit_request(node);
     /* A stopping node completes the transactions that it coordinates. */
-    bool is_finishing = write->is_internal && !node->is_failed && !node->flush.has_drain_index;
+    bool is_finishing = write->is_internal && !node->is_failed && !node->flush.has_stop_index;
     if (err != TL_OK && !(err == TL_ERR_STOPPING && is_finishing)) return err;
 
     TL_ASSERT(node_find_route(node, write->group) != NULL);

@@ -395,7 +395,7 @@ static void step(struct node *node, struct node_backup *backup)
     TL_ASSERT(group != NULL); /* a replica is not destroyed while a backup uses it */
     if (backup->state == BACKUP_REGISTERED && wanted_index(backup) != 0)
         backup->state = BACKUP_FLUSHING;
-    if (node->is_draining) {
+    if (node->is_stopping) {
         end(node, backup, TL_ERR_STOPPING, "this node is stopping");
     } else if (node->digests.is_diverged) {
         end(node, backup, TL_ERR_DIVERGED, "this node has diverged");

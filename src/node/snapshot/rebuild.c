@@ -29,7 +29,7 @@
 static bool is_wanted(const struct node_group *group)
 {
     return group->rebuild.is_needed && !group->repair.is_damaged && !group->replica.is_muted &&
-           !group->node->is_draining;
+           !group->node->is_stopping;
 }
 
 /* ---- building ---- */

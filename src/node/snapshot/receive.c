@@ -307,7 +307,7 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
     struct node *node = group->node;
     struct snapshot_ack ack = {.group = group->id, .reply = SNAPSHOT_REPLY_BUSY, .id = info->id};
     if (!node_receive_is_wanted(group, info->state.index)) ack.reply = SNAPSHOT_REPLY_STALE;
-    bool is_free = find_free(node) != NULL && !node->is_draining;
+    bool is_free = find_free(node) != NULL && !node->is_stopping;
     if (ack.reply == SNAPSHOT_REPLY_STALE || !is_free || !has_space(group, peer, info)) {
         reply(node, peer, &ack);
         return TL_OK;

@@ -30,7 +30,7 @@ static bool is_eligible(const struct node_group *group)
 {
     const struct node *node = group->node;
     return table_marker_is_suspect(group->repair.mark) && !node->digests.is_diverged &&
-           !group->replica.is_muted && !node->is_draining;
+           !group->replica.is_muted && !node->is_stopping;
 }
 
 static bool is_due(const struct node_group *group)

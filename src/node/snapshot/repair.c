@@ -141,7 +141,7 @@ static bool may_begin_repair(const struct node_group *group)
     /* If every table meets the same error, the replicas would otherwise keep copying each other. */
     bool is_paused = table_marker_is_suspect(group->repair.mark) &&
                      node->now_ns < group->suspicions.paused_until_ns;
-    return !is_paused && !node->is_draining && !group->replica.is_muted &&
+    return !is_paused && !node->is_stopping && !group->replica.is_muted &&
            node_receive_find(node, group->id) == NULL && node->recheck.group != group;
 }
 

@@ -392,7 +392,7 @@ enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault)
 uint64_t node_scrub_deadline(const struct node *node)
 {
     const struct node_scrub *scrub = &node->scrub;
-    if (node->is_draining || node->groups_count == 0 || scrub->job.is_in_flight) return NODE_NEVER;
+    if (node->is_stopping || node->groups_count == 0 || scrub->job.is_in_flight) return NODE_NEVER;
     if (scrub->stage == SCRUB_IDLE && scrub->pending == 0) {
         if (scrub->is_requested) return node->now_ns;
         if (node_find_unchecked(node) == 0) return scrub->due_ns;

@@ -212,7 +212,7 @@ static bool has_repair_request(const struct node_group *group)
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request)
 {
     struct node *node = group->node;
-    if (node->is_draining || node->digests.is_diverged || group->replica.is_muted) return false;
+    if (node->is_stopping || node->digests.is_diverged || group->replica.is_muted) return false;
     if (group->repair.is_damaged || group->state.group.index < request->index_min) return false;
     if (has_repair_request(group) && group->snapshot.repair.replica != request->replica) {
         return false; /* only one replica is repaired at a time */
@@ -348,7 +348,7 @@ static bool is_wanted(const struct node_group *group)
 static void start_next_transfer(struct node *node, struct node_sending *sending)
 {
     TL_ASSERT(sending->state == SENDING_IDLE);
-    if (node->is_draining || node->digests.is_diverged) return;
+    if (node->is_stopping || node->digests.is_diverged) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (!is_wanted(group) || node->now_ns < group->snapshot.check_ns) continue;
@@ -642,10 +642,10 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     if (peer_of(node, sending->peer) == NULL) unneeded = "the peer is no longer a member";
     /* No snapshot is sent from a node that is stopping, has a damaged table, or whose state differs
      * from the other replicas'. */
-    bool is_ending = node->is_draining || node->digests.is_diverged || group->repair.is_damaged;
+    bool is_ending = node->is_stopping || node->digests.is_diverged || group->repair.is_damaged;
     if (is_ending)
         unneeded =
-            node->is_draining ? "this node is stopping" : "this replica is damaged or has diverged";
+            node->is_stopping ? "this node is stopping" : "this replica is damaged or has diverged";
 
     if (unneeded != NULL) {
         end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, unneeded);
@@ -765,7 +765,7 @@ void node_send_step(struct node *node)
 static uint64_t next_transfer_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
-    if (node->is_draining || node->digests.is_diverged) return deadline_ns;
+    if (node->is_stopping || node->digests.is_diverged) return deadline_ns;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         if (!is_wanted(group)) continue;

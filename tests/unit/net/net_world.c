@@ -359,15 +359,15 @@ bool node_is_handed_over(const struct node *node)
     return node->is_handed_over;
 }
 
-void node_drain(struct node *node)
+void node_stop(struct node *node)
 {
-    node->is_draining = true;
-    node->is_drained = !node->is_drain_slow;
+    node->is_stopping = true;
+    node->is_stopped = !node->is_stop_slow;
 }
 
-bool node_is_drained(const struct node *node)
+bool node_is_stopped(const struct node *node)
 {
-    return node->is_drained;
+    return node->is_stopped;
 }
 
 void node_get_status(const struct node *node, struct node_status *out_status)

@@ -20,7 +20,7 @@ struct node {
     /* The test sets the following fields to script the node. */
     void (*on_turn)(struct node *node); /* an optional hook, called whenever the node runs */
     /* Whether the leadership handover at shutdown stays unfinished until the test completes it. */
-    bool is_drain_slow;
+    bool is_stop_slow;
     /* Whether the node sends a high-priority frame as soon as a Raft connection is up. */
     bool speaks_first;
     enum tl_err frame_reply;
@@ -30,8 +30,8 @@ struct node {
     uint64_t turn_ns; /* the time of the last call of node_turn() */
     bool is_handing_over;
     bool is_handed_over; /* set by the test to finish the leadership handover */
-    bool is_draining;
-    bool is_drained;
+    bool is_stopping;
+    bool is_stopped;
     bool is_inside; /* whether a node function is running; detects reentrant calls */
     uint32_t up_counts[PEER_CLASSES_COUNT];
     /* The format version that the peer last announced, by connection type. */

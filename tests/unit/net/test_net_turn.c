@@ -345,22 +345,22 @@ Test(net_turn, the_end_of_the_hand_over_is_reported_once_and_the_node_goes_on)
     node->is_handed_over = true;
     pump_wake(pump);
     cr_assert(world_run(is_true, &is_called, 2000));
-    cr_assert_not(node->is_draining);
+    cr_assert_not(node->is_stopping);
     is_called = false;
     pump_wake(pump);
     world_run_for(20);
     cr_assert_not(is_called);
 }
 
-Test(net_turn, stop_waits_for_the_node_to_drain)
+Test(net_turn, stop_waits_for_the_node_to_finish)
 {
     bool is_stopped = false;
-    node->is_drain_slow = true;
+    node->is_stop_slow = true;
     pump_stop(pump, 10000000000u, on_stopped, &is_stopped);
-    cr_assert(node->is_draining);
+    cr_assert(node->is_stopping);
     world_run_for(50);
     cr_assert_not(is_stopped);
-    node->is_drained = true;
+    node->is_stopped = true;
     pump_wake(pump);
     cr_assert(world_run(is_true, &is_stopped, 2000));
     pump_destroy(pump);
@@ -368,10 +368,10 @@ Test(net_turn, stop_waits_for_the_node_to_drain)
     pump = world_open(1, &port);
 }
 
-Test(net_turn, stop_gives_up_on_a_node_that_does_not_drain)
+Test(net_turn, stop_gives_up_on_a_node_that_does_not_finish)
 {
     bool is_stopped = false;
-    node->is_drain_slow = true;
+    node->is_stop_slow = true;
     pump_stop(pump, 50000000u, on_stopped, &is_stopped);
     cr_assert(world_run(is_true, &is_stopped, 2000));
     pump_destroy(pump);

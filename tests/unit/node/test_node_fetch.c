@@ -528,7 +528,7 @@ Test(node_fetch, replica_here_that_lags_is_passed_over)
     cluster_destroy(cluster);
 }
 
-Test(node_fetch, close_and_drain_end_all)
+Test(node_fetch, close_and_stop_end_all)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -553,7 +553,7 @@ Test(node_fetch, close_and_drain_end_all)
     site_start(stranger);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cr_assert_eq(start(&queries[0], leading, of_row("a"), CLUSTER_S), TL_OK);
-    node_drain(leading->node);
+    node_stop(leading->node);
     cr_assert_eq(start(&queries[1], leading, of_row("a"), CLUSTER_S), TL_ERR_STOPPING);
     cr_assert(cluster_run(cluster, CLUSTER_S, is_over, &queries[0]));
     cluster_destroy(cluster);

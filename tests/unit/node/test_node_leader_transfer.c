@@ -434,7 +434,7 @@ Test(node_hand_over, alone_or_unheard_it_does_not_wait_for_ever)
     cluster_destroy(cluster);
 }
 
-Test(node_hand_over, a_draining_node_refuses_at_once_and_its_peers_writes_go_elsewhere)
+Test(node_hand_over, a_stopping_node_refuses_at_once_and_its_peers_writes_go_elsewhere)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -447,7 +447,7 @@ Test(node_hand_over, a_draining_node_refuses_at_once_and_its_peers_writes_go_els
     /* Forward the write to the leader, which starts to shut down before the write arrives. */
     node_turn(other->node);
     node_hand_over(site->node);
-    node_drain(site->node);
+    node_stop(site->node);
     struct handover handover;
     cr_assert_eq(handover_start(&handover, site, NULL), TL_ERR_STOPPING);
     struct write_op late;

@@ -431,7 +431,7 @@ Test(node_log, a_query_that_waits_is_completed_when_the_node_stops)
     site->holds_reads = true;
     cr_assert_eq(query_op_start(&query_op, site, NODE_LOG_VERIFY, 0, 0), TL_OK);
     cluster_step(cluster);
-    node_drain(site->node);
+    node_stop(site->node);
     cluster_step(cluster);
     cr_assert_eq(query_op.calls_count, 1);
     cr_assert_eq(query_op.err, TL_ERR_STOPPING);

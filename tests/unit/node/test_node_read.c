@@ -258,16 +258,16 @@ static enum tl_err read_locally(struct site *site)
     return err;
 }
 
-static bool is_drained(void *site)
+static bool is_stopped(void *site)
 {
-    return node_is_drained(((struct site *)site)->node);
+    return node_is_stopped(((struct site *)site)->node);
 }
 
 static void restart(struct site *site, bool is_clean)
 {
     if (is_clean) {
-        node_drain(site->node);
-        cr_assert(cluster_run(site->cluster, 5 * CLUSTER_S, is_drained, site));
+        node_stop(site->node);
+        cr_assert(cluster_run(site->cluster, 5 * CLUSTER_S, is_stopped, site));
     }
     site_kill(site);
     site_start(site);
@@ -324,8 +324,8 @@ Test(node_read, a_stop_whose_flush_is_incomplete_is_not_clean)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct site *site = isolate_follower(cluster);
     site->holds_flush = true;
-    node_drain(site->node);
-    cr_assert_not(cluster_run(cluster, CLUSTER_S, is_drained, site));
+    node_stop(site->node);
+    cr_assert_not(cluster_run(cluster, CLUSTER_S, is_stopped, site));
     restart(site, false);
     cr_assert_eq(read_locally(site), TL_ERR_STARTING);
     cluster_destroy(cluster);

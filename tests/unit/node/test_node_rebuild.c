@@ -143,7 +143,7 @@ Test(node_rebuild, a_stop_does_not_wait_for_a_rebuild)
 {
     leader->holds_snapshots = true;
     put_and_age("v");
-    node_drain(leader->node);
+    node_stop(leader->node);
     cluster_pass(cluster, CLUSTER_S);
-    cr_assert(node_is_drained(leader->node));
+    cr_assert(node_is_stopped(leader->node));
 }

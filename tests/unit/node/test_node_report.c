@@ -323,7 +323,7 @@ Test(node_report, awaited_changes_are_cancelled_and_end_with_the_node)
     for (uint32_t i = 0; i < 2; i++) start(&following[i], site, NODE_CHANGE_ADD, joiner);
     cluster_pass(cluster, 2 * CLUSTER_S);
     node_change_cancel(site->node, &following[0].change);
-    node_drain(site->node);
+    node_stop(site->node);
     struct node_change_report report = await(&following[1], site, CLUSTER_S);
     cr_assert_not(report.is_complete);
     cr_assert_eq(following[0].calls_count + resting.calls_count, 0);
@@ -358,7 +358,7 @@ Test(node_report, a_completed_change_may_cancel_the_next_one)
     }
     cluster_pass(cluster, 2 * CLUSTER_S);
     cr_assert_eq(both[0].calls_count + both[1].calls_count, 0);
-    node_drain(site->node);
+    node_stop(site->node);
     cluster_pass(cluster, CLUSTER_S);
     cr_assert_eq(both[0].calls_count + both[1].calls_count, 1);
     cluster_destroy(cluster);

@@ -96,27 +96,27 @@ Test(node_store, replay_reads_the_log_when_entries_are_not_in_memory)
     cluster_destroy(cluster);
 }
 
-Test(node_store, drained_node_replays_nothing)
+Test(node_store, stopped_node_replays_nothing)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
     put_many(site, 0, 50);
-    node_drain(site->node);
+    node_stop(site->node);
     struct write_op write_op;
     struct buf *entry = write_op_entry("late", "1", false, 0, 0);
     cr_assert_eq(write_op_start(&write_op, site, entry, CLUSTER_S), TL_ERR_STOPPING);
     buf_release(entry);
-    cr_assert(!node_is_drained(site->node));
+    cr_assert(!node_is_stopped(site->node));
     cluster_pass(cluster, 50 * CLUSTER_MS);
-    cr_assert(node_is_drained(site->node));
+    cr_assert(node_is_stopped(site->node));
     site_kill(site);
     site_start(site);
     cr_assert_eq(replayed_count(site), 0);
     cluster_destroy(cluster);
 }
 
-Test(node_store, drain_ends_while_others_go_on_writing)
+Test(node_store, stop_ends_while_others_go_on_writing)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -124,14 +124,14 @@ Test(node_store, drain_ends_while_others_go_on_writing)
     struct write_op waiting;
     struct buf *entry = write_op_entry("mine", "1", false, 0, 0);
     cr_assert_eq(write_op_start(&waiting, follower, entry, 5 * CLUSTER_S), TL_OK);
-    node_drain(follower->node);
+    node_stop(follower->node);
     for (uint32_t i = 0; i < 20; i++) {
         put_many(&cluster->sites[leader], i, 1);
         cluster_step(cluster);
     }
     cr_assert_eq(waiting.err, TL_OK, "what was there before is served");
     cr_assert_eq(waiting.calls_count, 1);
-    cr_assert(node_is_drained(follower->node));
+    cr_assert(node_is_stopped(follower->node));
     cluster_destroy(cluster);
 }
 

@@ -106,7 +106,7 @@ Test(node_watch, a_stopping_node_ends_its_watches)
     struct node_watch watch;
     cr_assert_eq(watch_open(&watch, site, &tally), TL_OK);
     node_turn(site->node);
-    node_drain(site->node);
+    node_stop(site->node);
     cluster_pass(cluster, 100 * CLUSTER_MS);
     cr_assert_eq(tally.ends_count, 1);
     cr_assert_eq(tally.err, TL_ERR_STOPPING);
