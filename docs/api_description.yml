@@ -1865,6 +1865,8 @@ paths:
       summary: Adds the node that is waiting at an address
       parameters:
         - $ref: '#/components/parameters/DryRun'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
       requestBody:
         required: true
         content:
@@ -1898,6 +1900,8 @@ paths:
       summary: Removes a node; its data directory is rejected permanently
       parameters:
         - $ref: '#/components/parameters/DryRun'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
       responses:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
@@ -1917,6 +1921,8 @@ paths:
       summary: Cancels the removal of a node that still runs
       parameters:
         - $ref: '#/components/parameters/DryRun'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
       responses:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
@@ -1936,10 +1942,8 @@ paths:
       summary: Divides the keys and the nodes that are up into the given number of shards
       parameters:
         - $ref: '#/components/parameters/DryRun'
-        - name: wait
-          in: query
-          description: With 1, responds when the change is complete, or with 202 after 60 s while the change continues
-          schema: {type: integer, enum: [0, 1], default: 0}
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
       requestBody:
         required: true
         content:
@@ -2585,6 +2589,8 @@ paths:
       security: [{AccessToken: []}]
       parameters:
         - {name: name, in: path, required: true, schema: {$ref: '#/components/schemas/TokenName'}}
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
       responses:
         '200':
           description: The token was removed
@@ -2969,6 +2975,19 @@ components:
       in: query
       description: The address of the member that gets the fault; by default this node
       schema: {type: string}
+    Wait:
+      name: wait
+      in: query
+      description: >-
+        With 1, the only successful status is 200, which means that the change is complete: a removed node may be turned off, an added
+        or kept node is ready, the tablets have moved, or all members refuse a removed token. The status is 504 (in_progress) if the
+        wait ends earlier, and 409 (undone) if a later change of the members or shards reverses this change.
+      schema: {type: integer, enum: [0, 1], default: 0}
+    WaitTimeout:
+      name: timeout
+      in: query
+      description: The limit of wait=1, in seconds
+      schema: {type: integer, minimum: 1, maximum: 604800, default: 3600}
     DryRun:
       name: dry_run
       in: query

@@ -61,6 +61,8 @@ const struct argp_option command_options[] = {
     {"previous", OPTION_PREVIOUS, NULL, 0, "include the previous values", 0},
     {"dry-run", OPTION_DRY_RUN, NULL, 0,
      "say what would happen; exits with 1 if it would be refused", 0},
+    {"no-wait", OPTION_NO_WAIT, NULL, 0, "exit when the change has begun, before it is complete",
+     0},
     {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
      "send this Idempotency-Key instead of a random one", 0},
     {"group", OPTION_GROUP, "N", 0, "only this Raft group (default: all; for log: 1)", 0},
@@ -303,6 +305,7 @@ static void set_flag(struct cli *cli, int key)
     cli->is_confirmed |= key == OPTION_YES;
     cli->has_previous |= key == OPTION_PREVIOUS;
     cli->is_dry_run |= key == OPTION_DRY_RUN;
+    cli->skips_wait |= key == OPTION_NO_WAIT;
     cli->whole_cluster |= key == OPTION_CLUSTER;
     cli->scan.reverse |= key == OPTION_REVERSE;
     cli->scan.keys_only |= key == OPTION_KEYS_ONLY;

@@ -40,6 +40,7 @@ struct node_change_report {
     const char *refusal; /* the reason as a sentence; valid as long as the node_change */
     uint32_t shard;      /* the shard that a refusal refers to; otherwise 0 */
     bool is_complete;    /* true if the change was awaited and all groups have executed it */
+    bool is_unknown;     /* true if no member had the address that was to be removed */
 };
 
 /* A request to change the placement (the cluster's members and shards). Lifetime and cancellation
@@ -64,6 +65,10 @@ struct node_change {
      *   - in a sharded cluster, the changed tablets have their wanted replicas, except replicas
      *     on members that are not up. */
     uint64_t await_until_ns;
+    /* True if the awaited change is refused with "undone" when a later change reverses it. A strict
+     * addition or removal waits only for its own member. Without this flag, as in the older APIs,
+     * a node's removal of itself is complete while the node is still leaving. */
+    bool is_strict;
     void (*on_done)(struct node_change *change, enum tl_err err);
     void *context;
     /* The result; valid in on_done if err is TL_OK. */

@@ -25,6 +25,12 @@ bool admin_expect_post(struct exchange *exchange);
 bool admin_expect_group(struct exchange *exchange, raft_group *out_group);
 /* Checks that the request's body is empty or {}. */
 bool admin_expect_empty_body(struct exchange *exchange);
+/* Parses the query parameters `wait` and `timeout`, and `dry_run` unless out_is_dry_run is NULL.
+ * *out_until_ns is the end of the wait, or 0 if the request does not wait. */
+bool admin_parse_wait(struct exchange *exchange, bool *out_is_dry_run, uint64_t *out_until_ns);
+/* Responds with 504 `in_progress` to a wait that has ended early. The message says that the member
+ * at `address`, which may be NULL, has the `problem`. */
+void admin_respond_in_progress(struct exchange *exchange, const char *address, const char *problem);
 
 /* ---- members.c: changes for handlers that respond when the change is complete ----
  *

@@ -6,7 +6,9 @@
 
 #include "admin.h"
 
+#include "../overview/overview.h"
 #include "../status/shards.h"
+#include "../syntax/json_reader.h"
 
 #include <jansson.h>
 
@@ -26,8 +28,8 @@ static void respond_report(struct exchange *exchange, const struct node_change *
         return;
     }
 
-    /* This request does not wait, so a removal can be complete only if there was no such member. */
-    if (change->kind == NODE_CHANGE_REMOVE && report->is_complete) {
+    /* The address may be mistyped, so its machine must not be reported as removed. */
+    if (report->is_unknown) {
         respond_refusal(exchange, REFUSAL_NO_MEMBER);
         return;
     }
@@ -48,19 +50,132 @@ static void respond_report(struct exchange *exchange, const struct node_change *
     json_put_string(root, "refused", report->refusal_code);
     json_put_string(root, "reason", report->refusal);
 
-    bool is_awaited = change->await_until_ns != 0;
-    bool is_in_progress =
-        is_awaited ? !report->is_complete : report->is_changed && !change->is_dry_run;
+    bool is_in_progress = report->is_changed && !change->is_dry_run && !report->is_complete;
     respond_document(exchange, is_in_progress ? 202 : 200, root);
+}
+
+/* ---- the end of a wait ---- */
+
+/* Responds with the present tolerance in place of the planned tolerance. */
+static void respond_complete(struct exchange *exchange)
+{
+    const struct http_server *server = exchange->server;
+    struct node_change *change = exchange->change;
+    struct node_status node;
+    node_get_status(server->node, &node);
+
+    /* A node that has left the groups knows only the plan. */
+    bool has_left =
+        change->kind == NODE_CHANGE_REMOVE && strcmp(change->address, server->options.address) == 0;
+    int64_t count;
+    if (!has_left && cluster_can_lose(server, &node, &count))
+        change->report.can_lose_after = (int32_t)count;
+    respond_report(exchange, change);
+}
+
+/* Responds with an error, because a script would take any 2xx status for completion. */
+static void respond_incomplete(struct exchange *exchange)
+{
+    struct node_obstacle obstacles[CLUSTER_MEMBERS_MAX];
+    if (node_get_obstacles(exchange->server->node, obstacles) > 0) {
+        admin_respond_in_progress(exchange, obstacles[0].member->address,
+                                  obstacles[0].is_down ? "is down" : "lacks free space");
+        return;
+    }
+
+    struct node_status node;
+    node_get_status(exchange->server->node, &node);
+    const char *down = NULL;
+    for (uint32_t i = 0; i < node.members_count; i++) {
+        if (!describe_is_live(&node, i)) down = node.members[i].address;
+    }
+    admin_respond_in_progress(exchange, down, "is down");
+}
+
+/* Moves the reader to a field of its next value. Returns false if there is no such field. */
+static bool seek_field(struct json_reader *reader, const char *name)
+{
+    if (json_reader_kind(reader) != JSON_KIND_OBJECT) return false;
+    for (json_reader_enter(reader); json_reader_more(reader); json_reader_skip(reader)) {
+        if (json_string_is(json_reader_name(reader), name)) return true;
+    }
+    return false;
+}
+
+static bool is_reported_ready(const struct round *round, const char *address)
+{
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct respondent *respondent = &round->respondents[i];
+        if (strcmp(respondent->address, address) != 0) continue;
+        if (!respondent_is_reachable(round, respondent)) return false;
+        struct json_reader reader = json_reader_make(buf_bytes(respondent->reply));
+        return seek_field(&reader, "status") && seek_field(&reader, "ready") &&
+               text_is(json_reader_value(&reader), "true");
+    }
+    return false;
+}
+
+/* Returns whether a member that is not leaving has the address. */
+static bool is_staying(const struct http_server *server, const char *address)
+{
+    struct node_status node;
+    node_get_status(server->node, &node);
+    for (uint32_t i = 0; i < node.members_count; i++) {
+        if (node.member_roles[i] == MEMBER_LEAVING) continue;
+        if (strcmp(node.members[i].address, address) == 0) return true;
+    }
+    return false;
+}
+
+static void await_ready(struct exchange *exchange);
+
+static void on_reports(struct exchange *exchange, struct round *round, const void *context)
+{
+    static const struct failure undone = {409, "undone", "the member has been removed", false};
+    const struct node_change *change = context;
+    if (!is_staying(exchange->server, change->address)) {
+        respond_failure(exchange, &undone);
+    } else if (is_reported_ready(round, change->address)) {
+        respond_complete(exchange);
+    } else if (http_now_ns() < change->await_until_ns && exchange->server->state == SERVER_OPEN) {
+        exchange_sleep(exchange, await_ready);
+    } else {
+        admin_respond_in_progress(exchange, change->address, "is not ready");
+    }
+}
+
+/* Waits until the added or kept member is ready, which only that member knows. */
+static void await_ready(struct exchange *exchange)
+{
+    inquirer_ask(exchange, INQUIRY_REPORT, 0, on_reports, exchange->change);
 }
 
 static void on_changed(struct exchange *exchange, enum tl_err err)
 {
+    const struct node_change *change = exchange->change;
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
+    } else if (change->await_until_ns == 0 || change->report.refusal != NULL) {
+        respond_report(exchange, change);
+    } else if (!change->report.is_complete) {
+        respond_incomplete(exchange);
+    } else if (change->kind == NODE_CHANGE_ADD || change->kind == NODE_CHANGE_KEEP) {
+        await_ready(exchange);
     } else {
-        respond_report(exchange, exchange->change);
+        respond_complete(exchange);
     }
+}
+
+/* ---- starting a change ---- */
+
+/* Starts a change of /v1 with the options in the request's query. */
+static void start_with_query(struct exchange *exchange, struct node_change *change)
+{
+    if (!admin_parse_wait(exchange, &change->is_dry_run, &change->await_until_ns)) return;
+    change->is_strict = true;
+    /* Abandoned waits must not use up NODE_CHANGES_MAX. */
+    exchange->is_unlimited = change->await_until_ns != 0;
+    exchange_change(exchange, change, on_changed);
 }
 
 /* Creates a change for the node that `text` names, in the form of --view. Returns the error if the
@@ -80,8 +195,7 @@ static const struct failure *make_change(struct exchange *exchange, enum node_ch
     return lacks_port ? failure_of_refusal(REFUSAL_PEER_PORT) : NULL;
 }
 
-static void start(struct exchange *exchange, enum node_change_kind kind, struct bytes text,
-                  bool is_dry_run)
+static void start(struct exchange *exchange, enum node_change_kind kind, struct bytes text)
 {
     struct node_change *change;
     const struct failure *failure = make_change(exchange, kind, text, &change);
@@ -89,8 +203,7 @@ static void start(struct exchange *exchange, enum node_change_kind kind, struct 
         respond_failure(exchange, failure);
         return;
     }
-    change->is_dry_run = is_dry_run;
-    exchange_change(exchange, change, on_changed);
+    start_with_query(exchange, change);
 }
 
 const struct failure *members_change(struct exchange *exchange, enum node_change_kind kind,
@@ -162,30 +275,26 @@ static bool parse_body(struct exchange *exchange, json_t **out_root, struct byte
 
 void members_serve(struct exchange *exchange)
 {
-    bool is_dry_run = false;
     if (exchange->method != METHOD_POST) {
         respond_method(exchange, "POST");
         return;
     }
-    if (!exchange_parse_dry_run(exchange, &is_dry_run)) return;
     json_t *root = NULL;
     struct bytes address;
     if (!parse_body(exchange, &root, &address)) {
         respond_refusal(exchange, REFUSAL_MEMBER);
         return;
     }
-    start(exchange, NODE_CHANGE_ADD, address, is_dry_run);
+    start(exchange, NODE_CHANGE_ADD, address);
     json_decref(root);
 }
 
 void member_serve(struct exchange *exchange)
 {
-    bool is_dry_run = false;
     if (exchange->method != METHOD_DELETE && exchange->method != METHOD_PUT) {
         respond_method(exchange, "PUT, DELETE");
         return;
     }
-    if (!exchange_parse_dry_run(exchange, &is_dry_run)) return;
     const struct failure *failure = exchange_parse_short_key(exchange, PREFIX);
     if (failure == NULL && exchange->request.body.count > 0) {
         failure = failure_of_refusal(REFUSAL_BODY);
@@ -195,7 +304,7 @@ void member_serve(struct exchange *exchange)
         return;
     }
     start(exchange, exchange->method == METHOD_PUT ? NODE_CHANGE_KEEP : NODE_CHANGE_REMOVE,
-          exchange->key, is_dry_run);
+          exchange->key);
 }
 
 /* ---- POST /v1/cluster/reshard ---- */
@@ -215,25 +324,18 @@ static uint32_t parse_shards_count(struct exchange *exchange)
 
 void reshard_serve(struct exchange *exchange)
 {
-    static const char *const names[] = {"dry_run", "wait"};
-    bool flags[TL_COUNT_OF(names)];
     if (exchange->method != METHOD_POST) {
         respond_method(exchange, "POST");
         return;
     }
 
-    if (!exchange_expect_flags(exchange, names, flags, TL_COUNT_OF(names))) return;
     uint32_t shards_count = parse_shards_count(exchange);
     if (shards_count == 0) {
         respond_refusal(exchange, REFUSAL_RESHARD);
         return;
     }
 
-    struct node_change *change = make_reshard(exchange, shards_count);
-    change->is_dry_run = flags[0];
-    if (change->is_dry_run) exchange->audited_action = names[0];
-    if (flags[1] && !change->is_dry_run) change->await_until_ns = http_now_ns() + AWAIT_NS;
-    exchange_change(exchange, change, on_changed);
+    start_with_query(exchange, make_reshard(exchange, shards_count));
 }
 
 /* ---- POST /v1/cluster/pause-replacement ---- */

@@ -25,6 +25,7 @@ struct token_change {
     struct bytes value;          /* the row to write */
     uint64_t revision;           /* group 0's revision after the change */
     uint64_t deadline_ns;        /* when to stop waiting for the members */
+    bool needs_all;              /* true if the request fails while a member lags */
 };
 
 /* Begins a change of the named token. Responds with an error and returns false if the name is
@@ -111,6 +112,13 @@ static void await_members(struct exchange *exchange)
         return;
     }
 
+    if (json_array_size(lagging) > 0 && change->needs_all) {
+        admin_respond_in_progress(exchange, json_string_value(json_array_get(lagging, 0)),
+                                  "may still accept the token");
+        json_decref(root);
+        return;
+    }
+
     /* The change is committed, so the request succeeds even if some members still lag. */
     bool is_created = exchange->method == METHOD_POST && change->replaced_revision == 0;
     respond_document(exchange, is_created ? 201 : 200, root);
@@ -127,7 +135,8 @@ static void on_changed(struct exchange *exchange, enum tl_err err, const struct 
         respond_refusal(exchange, REFUSAL_NO_SUCH_TOKEN);
     } else {
         exchange->token_change->revision = result->group_revision;
-        exchange->token_change->deadline_ns = http_now_ns() + MEMBERS_WAIT_NS;
+        if (!exchange->token_change->needs_all)
+            exchange->token_change->deadline_ns = http_now_ns() + MEMBERS_WAIT_NS;
         await_members(exchange);
     }
 }
@@ -368,10 +377,16 @@ void token_serve(struct exchange *exchange)
         respond_method(exchange, is_rotation ? "POST" : "DELETE");
         return;
     }
-    if (!exchange_expect_query(exchange, NULL, 0) || !begin_change(exchange, name)) return;
+
+    uint64_t until_ns = 0;
+    bool is_valid = is_rotation ? exchange_expect_query(exchange, NULL, 0)
+                                : admin_parse_wait(exchange, NULL, &until_ns);
+    if (!is_valid || !begin_change(exchange, name)) return;
     if (is_rotation) {
         serve_rotate(exchange);
     } else {
+        exchange->token_change->needs_all = exchange->is_unlimited = until_ns != 0;
+        exchange->token_change->deadline_ns = until_ns;
         write_row(exchange, COMMAND_DELETE, on_changed);
     }
 }

@@ -124,7 +124,9 @@ void exchange_cancel(struct exchange *exchange)
     if (exchange->waiting == EXCHANGE_IDLE || exchange->has_responded) return;
     stop_waiting(exchange);
     exchange_wait_end(exchange);
-    respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+    /* An awaited administrative change continues without its request. */
+    bool continues = exchange->is_unlimited && exchange->family != FAMILY_ETCD;
+    respond_failure(exchange, failure_of_err(continues ? TL_ERR_UNKNOWN : TL_ERR_FULL));
 }
 
 void exchange_on_client_gone(struct exchange *exchange)

@@ -456,7 +456,7 @@ struct exchange {
 
     /* The operation that the exchange waits for, and the state of its handler. */
     enum exchange_waiting waiting;
-    bool is_unlimited;   /* true if the wait has no deadline */
+    bool is_unlimited;   /* true if the wait is so long that it must end with the client */
     bool is_client_gone; /* true after exchange_on_client_gone() */
     bool wants_indexes;  /* true if the response to a checkpoint has the log indexes */
     enum command_type command_type;
@@ -759,12 +759,11 @@ const struct failure *exchange_wrong_param(struct exchange *exchange, const char
 /* Checks that the method is GET or HEAD, and parses the query into `params`. */
 bool exchange_expect_get(struct exchange *exchange, struct query_param *params,
                          size_t params_count);
-/* Parses a query that may contain only the named flags, each with the value 0 or 1. */
-#define FLAGS_MAX 2u
-bool exchange_expect_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
-                           size_t count);
 /* Parses a query that may contain only the flag dry_run, and notes a dry run for the audit log. */
 bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run);
+/* Parses a parameter that is absent, 0 or 1. Otherwise responds with an error and returns false. */
+bool exchange_parse_flag(struct exchange *exchange, const struct query_param *param,
+                         bool *out_flag);
 /* Returns the failure for a key or bound that is too long, or NULL. */
 const struct failure *http_check_key_bytes(size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */

@@ -63,27 +63,20 @@ bool exchange_expect_query(struct exchange *exchange, struct query_param *params
     return failure == NULL;
 }
 
-bool exchange_expect_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
-                           size_t count)
+bool exchange_parse_flag(struct exchange *exchange, const struct query_param *param, bool *out_flag)
 {
-    struct query_param params[FLAGS_MAX];
-    TL_ASSERT(count <= FLAGS_MAX);
-    for (size_t i = 0; i < count; i++) params[i] = (struct query_param){.name = names[i]};
-    if (!exchange_expect_query(exchange, params, count)) return false;
-    for (size_t i = 0; i < count; i++) {
-        out_flags[i] = params[i].is_present && text_is(params[i].value, "1");
-        if (!params[i].is_present || out_flags[i] || text_is(params[i].value, "0")) continue;
-        respond_failure(exchange, exchange_wrong_param(exchange, names[i], "0 or 1"));
-        return false;
-    }
-    return true;
+    *out_flag = param->is_present && text_is(param->value, "1");
+    if (!param->is_present || *out_flag || text_is(param->value, "0")) return true;
+    respond_failure(exchange, exchange_wrong_param(exchange, param->name, "0 or 1"));
+    return false;
 }
 
 bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run)
 {
-    static const char *const name = "dry_run";
-    if (!exchange_expect_flags(exchange, &name, out_is_dry_run, 1)) return false;
-    if (*out_is_dry_run) exchange->audited_action = name;
+    struct query_param param = {.name = "dry_run"};
+    if (!exchange_expect_query(exchange, &param, 1)) return false;
+    if (!exchange_parse_flag(exchange, &param, out_is_dry_run)) return false;
+    if (*out_is_dry_run) exchange->audited_action = param.name;
     return true;
 }
 

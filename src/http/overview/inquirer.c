@@ -375,7 +375,9 @@ static void poll_round(struct exchange *exchange)
 void inquirer_ask(struct exchange *exchange, enum inquiry_kind kind, raft_group group,
                   inquirer_on_round on_round, const void *context)
 {
-    exchange->inquiring = exchange_alloc(exchange, sizeof *exchange->inquiring);
+    /* A request that waits for a member asks many times. */
+    if (exchange->inquiring == NULL)
+        exchange->inquiring = exchange_alloc(exchange, sizeof *exchange->inquiring);
     *exchange->inquiring =
         (struct inquiring){.kind = kind, .group = group, .on_round = on_round, .context = context};
     poll_round(exchange);

@@ -579,7 +579,9 @@ static void on_member_reply(struct node *node, const struct bootstrap_message *m
     if (!is_of_this_cluster(node, message)) return;
     /* A placement (member list) in the message is used only if it is newer than the known one. */
     (void)node_member_learn_placement(node, message->placement);
-    if (message->status == JOIN_STATUS_REMOVED || message->status == JOIN_STATUS_OTHER_ADDRESS) {
+    if (message->status == JOIN_STATUS_REMOVED) {
+        node_member_end_removal(node);
+    } else if (message->status == JOIN_STATUS_OTHER_ADDRESS) {
         node_member_removed(node, node_join_status_text(message->status));
     }
 }

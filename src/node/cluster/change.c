@@ -140,7 +140,7 @@ static bool is_in_all_groups(const struct node *node, const struct node_peer *pe
 
 static bool is_added(const struct node_change *change)
 {
-    TL_ASSERT(change->kind == NODE_CHANGE_ADD);
+    TL_ASSERT(change->kind == NODE_CHANGE_ADD || change->kind == NODE_CHANGE_KEEP);
     struct node *node = change->node;
     const struct placement_member *holder = placement_holder(node->placement, change->address);
     if (holder == NULL) return false;
@@ -150,8 +150,8 @@ static bool is_added(const struct node_change *change)
 }
 
 /* Returns whether a removal is complete, which means that the member list no longer contains the
- * address. If this node removes itself, being listed as leaving is enough, because the node will
- * not receive the list from which it is finally deleted. */
+ * address. A node does not receive the list from which it is deleted itself; see
+ * node_changes_on_removed(). Unless the change is strict, being listed as leaving is enough. */
 static bool is_gone(const struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_REMOVE);
@@ -160,7 +160,7 @@ static bool is_gone(const struct node_change *change)
         const struct placement_member *member = &placement->members[i];
         if (strcmp(member->member.address, change->address) != 0) continue;
         bool is_self = store_id_raft(&member->member.store_id) == change->node->self;
-        if (!is_self || member->role != MEMBER_LEAVING) return false;
+        if (change->is_strict || !is_self || member->role != MEMBER_LEAVING) return false;
     }
     return true;
 }
@@ -179,20 +179,39 @@ static bool is_complete(const struct node_change *change)
 {
     TL_ASSERT(change->state == CHANGE_FOLLOWING);
     TL_ASSERT(change->report.refusal == NULL);
+    if (change->node->placement->epoch < change->report.epoch) return false;
+    if (change->is_strict && change->kind == NODE_CHANGE_ADD) return is_added(change);
+    if (change->is_strict && change->kind == NODE_CHANGE_REMOVE) return is_gone(change);
+
     if (!node_has_applied(change->node, change->report.epoch)) return false;
     if (!are_tablets_settled(change)) return false;
     switch (change->kind) {
     case NODE_CHANGE_ADD:
+    case NODE_CHANGE_KEEP:
         return is_added(change);
     case NODE_CHANGE_REMOVE:
         return is_gone(change);
     case NODE_CHANGE_RESHARD:
     case NODE_CHANGE_ASSIGN:
-    case NODE_CHANGE_KEEP:
     case NODE_CHANGE_PAUSE:
         break;
     }
     return true;
+}
+
+/* Returns whether a later change has reversed this change. */
+static bool is_undone(const struct node_change *change)
+{
+    const struct placement *placement = change->node->placement;
+    if (placement->epoch <= change->report.epoch) return false;
+    if (change->kind != NODE_CHANGE_RESHARD) {
+        bool is_staying = placement_holder(placement, change->address) != NULL;
+        return is_staying == (change->kind == NODE_CHANGE_REMOVE);
+    }
+
+    uint32_t shards = 0;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) shards |= 1u << placement->tablets[i].shard;
+    return (uint32_t)__builtin_popcount(shards) != change->shards;
 }
 
 /* Ends a change that is already in the stored placement (the list of members and replicas). If the
@@ -212,6 +231,12 @@ static void follow(struct node_change *change)
 {
     TL_ASSERT(change->state == CHANGE_FOLLOWING);
     struct node *node = change->node;
+    if (change->is_strict && is_undone(change)) {
+        refuse(change, "undone", "a later change has undone this change");
+        finish(change, TL_OK);
+        return;
+    }
+
     change->report.is_complete = is_complete(change);
     if (change->report.is_complete || node->is_stopping || node->now_ns >= change->await_until_ns) {
         finish(change, TL_OK);
@@ -593,7 +618,8 @@ static void decide(struct node_change *change, const struct member *joiner)
         end_or_follow(change);
     } else {
         /* An unknown address counts as removed, because the request may be a repetition. */
-        report->is_complete = verdict == PLACEMENT_UNKNOWN && change->kind == NODE_CHANGE_REMOVE;
+        report->is_unknown = verdict == PLACEMENT_UNKNOWN && change->kind == NODE_CHANGE_REMOVE;
+        report->is_complete = report->is_unknown;
         finish(change, TL_OK);
     }
     free(next);
@@ -779,14 +805,17 @@ void node_changes_step(struct node *node)
     }
 }
 
-void node_changes_on_removed(struct node *node)
+bool node_changes_on_removed(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
+    bool has_strict = false;
     for (struct node_change *change = walk_first(node); change != NULL; change = walk_next(node)) {
         if (change->state != CHANGE_FOLLOWING || change->kind != NODE_CHANGE_REMOVE) continue;
+        has_strict |= change->is_strict;
         change->report.is_complete = strcmp(change->address, node->options.address) == 0;
         finish(change, TL_OK);
     }
+    return has_strict;
 }
 
 enum tl_err node_change(struct node *node, struct node_change *change)

@@ -31,8 +31,8 @@ void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
 /* Checks pending membership and shard changes for completion, and retries those that are due. */
 void node_changes_step(struct node *node);
 /* Ends the removal requests that wait for completion. Called when this node has itself been
- * removed, because it then gets no further messages. */
-void node_changes_on_removed(struct node *node);
+ * removed, because it then gets no further messages. Returns whether any of them was strict. */
+bool node_changes_on_removed(struct node *node);
 void node_changes_close(struct node *node);
 
 /* ---- follow.c ---- */
@@ -42,6 +42,8 @@ void node_member_step(struct node *node);
 uint64_t node_member_deadline(const struct node *node);
 /* Logs why this node is not a member of the cluster any more, and ends the process. */
 void node_member_removed(struct node *node, const char *reason);
+/* Ends a node that has left all groups, after it has responded to those who wait for that. */
+void node_member_end_removal(struct node *node);
 
 /* ---- members.c ---- */
 /* Sets the initial placement (members and replicas) from the genesis, the cluster's first log

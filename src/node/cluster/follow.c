@@ -17,6 +17,8 @@
 
 /* The interval of checks while a membership change is in progress. */
 #define MEMBER_PENDING_NS 100000000ull
+/* The time that a removed node has to respond to the requests that have waited for its removal. */
+#define MEMBER_EXIT_GRACE_NS 500000000ull
 
 /* ---- adapting the Raft configurations to the placement ---- */
 
@@ -375,12 +377,23 @@ void node_member_removed(struct node *node, const char *reason)
 {
     TL_ASSERT(reason != NULL);
     if (node->is_failed) return;
-    node_changes_on_removed(node);
     struct tl_fault fault;
     tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
     node->is_failed = true;
     node_log(node, LOG_LEVEL_ERROR, "removed_from_cluster", "reason=\"%s\"", fault.reason);
     node->io.fail(node->io.context, 3, &fault);
+}
+
+void node_member_end_removal(struct node *node)
+{
+    if (node->is_failed) return;
+    if (node_changes_on_removed(node))
+        node->membership.exit_ns = node->now_ns + MEMBER_EXIT_GRACE_NS;
+    if (node->now_ns < node->membership.exit_ns) {
+        node_member_wake_in(node, node->membership.exit_ns - node->now_ns);
+    } else {
+        node_member_removed(node, node_join_status_text(JOIN_STATUS_REMOVED));
+    }
 }
 
 void node_member_leader_changed(struct node *node)
@@ -397,8 +410,8 @@ void node_member_step(struct node *node)
     TL_ASSERT(node->placement != NULL);
     if (node->now_ns < node->membership.check_ns) return;
     node->membership.check_ns = NODE_NEVER;
-    if (placement_has_removed(node->placement, node->self)) {
-        node_member_removed(node, node_join_status_text(JOIN_STATUS_REMOVED));
+    if (node->membership.exit_ns != 0 || placement_has_removed(node->placement, node->self)) {
+        node_member_end_removal(node);
         return;
     }
 

@@ -988,6 +988,7 @@ struct node_membership {
     uint32_t next_voter; /* the index of the next voter to ask, in a large cluster */
     /* since when the metadata group has had no known leader; 0 while it has one */
     uint64_t leader_lost_ns;
+    uint64_t exit_ns; /* when this removed node exits, or 0 */
     /* since when this node has led the metadata group; valid while it leads */
     uint64_t leads_since_ns;
 };

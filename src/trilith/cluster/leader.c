@@ -127,6 +127,9 @@ static int transfer_all(struct cli *cli)
     } else if ((cluster = json_loads((const char *)response.body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         code = TRILITH_ERROR;
+    } else if (json_array_size(json_object_get(cluster, "groups")) == 0) {
+        (void)fprintf(stderr, "trilith: leader: there is no cluster yet\n");
+        code = TRILITH_UNAVAILABLE;
     } else if (cli_is_sharded(cluster) && cli->args_count <= 1) {
         cli_stay_at_node(cli, &response); /* Another node has replicas of other groups. */
     }

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "cluster.h"
+#include "wait.h"
 
 #include "trilith/wire/tablet.h"
 
@@ -14,9 +14,9 @@
 
 /* ---- list ---- */
 
-static bool is_non_voter(const json_t *member)
+static bool has_role(const json_t *member, const char *role)
 {
-    return strcmp(cli_json_text(member, "role"), "non_voter") == 0;
+    return strcmp(cli_json_text(member, "role"), role) == 0;
 }
 
 static void add_member(struct cli_table *table, const json_t *cluster,
@@ -28,7 +28,7 @@ static void add_member(struct cli_table *table, const json_t *cluster,
     bool is_live = json_is_true(json_object_get(entry, "live"));
     cli_table_set(table, row, column++, "%s", member->address);
     cli_table_set(table, row, column++, "%s",
-                  is_non_voter(entry) ? "non-voter" : cli_json_text(entry, "role"));
+                  has_role(entry, "non_voter") ? "non-voter" : cli_json_text(entry, "role"));
     cli_table_set(table, row, column++, "%s", is_live ? "yes" : "no");
     cli_table_set(table, row, column++, "%s", cli_json_text(entry, "store_id"));
     cli_table_set(table, row, column++, "%s", cli_json_text(member->status, "version"));
@@ -60,7 +60,7 @@ static void print_members(const struct cli_survey *survey)
         for (size_t i = 0; i < survey->members_count; i++) {
             const struct cli_member *member = &survey->members[i];
             if ((is_large ? rank_of(member) : 0) == rank) add_member(&table, cluster, member);
-            has_non_voters |= is_non_voter(member->entry);
+            has_non_voters |= has_role(member->entry, "non_voter");
         }
     }
     cli_table_print(&table);
@@ -90,7 +90,98 @@ static int list(struct cli *cli)
     return code;
 }
 
+/* ---- the completion of a change ---- */
+
+/* Returns the element with this address in a document's array, or NULL. Of several members with one
+ * address, it prefers a member that is not leaving. */
+static const json_t *find_address(const json_t *document, const char *array, const char *address)
+{
+    const json_t *found = NULL;
+    size_t i;
+    json_t *item;
+    json_array_foreach(json_object_get(document, array), i, item)
+    {
+        if (strcmp(cli_json_text(item, "address"), address) != 0) continue;
+        if (found == NULL || has_role(found, "leaving")) found = item;
+    }
+    return found;
+}
+
+/* A member stays listed until every group has committed a configuration without it. The address is
+ * that of the report, because the user may have spelled it differently. */
+static enum wait_verdict judge_removal(struct wait *wait, const json_t *report)
+{
+    const json_t *member = find_address(wait->cluster, "members", cli_json_text(report, "address"));
+    if (member == NULL) return WAIT_COMPLETE;
+    return has_role(member, "leaving") ? WAIT_PENDING : WAIT_UNDONE;
+}
+
+/* The overview is used because the new node's address need not be reachable from here. */
+static enum wait_verdict judge_addition(struct wait *wait, const json_t *report)
+{
+    const char *address = cli_json_text(report, "address");
+    const json_t *member = find_address(wait->cluster, "members", address);
+    if (member == NULL || has_role(member, "leaving")) return WAIT_UNDONE;
+
+    struct trilith_response response;
+    enum trilith_status status;
+    json_t *overview = cli_get_json(wait->client, "/v1/overview", &response, &status);
+    trilith_response_clear(&response);
+    const json_t *node = find_address(overview, "nodes", address);
+    const json_t *own = json_object_get(json_object_get(node, "report"), "status");
+
+    bool is_reachable = json_is_true(json_object_get(node, "reachable"));
+    bool is_ready = is_reachable && json_is_true(json_object_get(own, "ready"));
+    if (is_reachable && !is_ready) {
+        wait_explain(wait, "%s is not ready: %s.", address, cli_json_text(own, "reason"));
+    }
+    json_decref(overview);
+    return is_ready && json_is_true(json_object_get(member, "live")) ? WAIT_COMPLETE : WAIT_PENDING;
+}
+
+static bool is_voter_of(const json_t *group, const char *address)
+{
+    size_t i;
+    json_t *voter;
+    json_array_foreach(json_object_get(group, "voters"), i, voter)
+    {
+        if (!json_is_string(voter) || strcmp(json_string_value(voter), address) != 0) continue;
+        return json_object_get(group, "outgoing") == NULL;
+    }
+    return false;
+}
+
+/* A leaving node stays ready, so readiness does not show that the node has its votes back. */
+static enum wait_verdict judge_keeping(struct wait *wait, const json_t *report)
+{
+    const char *address = cli_json_text(report, "address");
+    const json_t *member = find_address(wait->cluster, "members", address);
+    enum wait_verdict verdict = judge_addition(wait, report);
+    if (verdict != WAIT_COMPLETE) return verdict;
+
+    int groups_count = cli_is_sharded(wait->cluster) ? 1 : 2;
+    for (int id = 0; id < groups_count && has_role(member, "voter"); id++) {
+        if (!is_voter_of(cli_find_group(wait->cluster, id), address)) return WAIT_PENDING;
+    }
+    return wait_is_settled(wait) ? WAIT_COMPLETE : WAIT_PENDING;
+}
+
 /* ---- add, remove, keep ---- */
+
+struct change {
+    const char *verb;
+    const char *method;
+    const char *participle;
+    wait_judge judge;
+    const char *result; /* the sentence after the wait, without the address */
+};
+
+static const struct change addition = {"members add", "POST", "added", judge_addition,
+                                       "is a member, and is ready"};
+static const struct change removal = {"members remove", "DELETE", "removed", judge_removal,
+                                      "has been removed, and may be turned off"};
+static const struct change keeping = {"members keep", "PUT", "kept", judge_keeping,
+                                      "remains a member, and is ready"};
 
 static void print_change(const struct cli *cli, const json_t *root, const char *verb)
 {
@@ -110,24 +201,57 @@ static void print_change(const struct cli *cli, const json_t *root, const char *
     cli_print_plan_zones(root);
 }
 
-static int finish(const struct cli *cli, enum trilith_status status,
-                  struct trilith_response *response, const char *verb)
+/* Requests the change, and returns its report. Returns NULL after reporting an error; *out_code is
+ * then the exit code. */
+static json_t *ask(const struct wait *wait, const char *method, const char *path, const char *body,
+                   int *out_code)
 {
-    int code = TRILITH_OK;
-    json_t *root = NULL;
-    if (status != TRILITH_OK) {
-        code = cli_report(response, status, cli->args[1]);
-    } else if ((root = cli_parse_json(response)) == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", cli->args[1]);
-        code = TRILITH_ERROR;
-    } else if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else {
-        print_change(cli, root, verb);
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
+                                                    {NULL, NULL}};
+    const char *address = wait->cli->args[1];
+    struct trilith_response response;
+    enum trilith_status status =
+        trilith_request(wait->cli->client, method, path, body, body != NULL ? strlen(body) : 0,
+                        body != NULL ? headers : NULL, true, &response);
+
+    /* An unknown address may be mistyped, so it counts as removed only if it was listed just now.
+     * That happens if a response was lost, or an earlier removal has ended meanwhile. */
+    bool is_unknown = response.http_status == 404 && strcmp(response.code, "unknown_member") == 0;
+    json_t *report = NULL;
+    if (is_unknown && find_address(wait->cluster, "members", address) != NULL) {
+        json_int_t epoch = cli_json_integer(wait->cluster, "placement_epoch") + 1;
+        report = json_pack("{s:s, s:b, s:I}", "address", address, "changed", false, "epoch", epoch);
+        if (report == NULL) abort();
+    } else if (status != TRILITH_OK) {
+        *out_code = cli_report(&response, status, address);
+    } else if ((report = cli_parse_json(&response)) == NULL) {
+        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", address);
+        *out_code = TRILITH_ERROR;
     }
-    if (cli_is_refused(root)) code = TRILITH_ERROR;
-    json_decref(root);
-    trilith_response_clear(response);
+    trilith_response_clear(&response);
+    return report;
+}
+
+static int execute(struct cli *cli, const struct change *change, const char *path, const char *body)
+{
+    struct wait wait;
+    int code = wait_begin(cli, change->verb, &wait);
+    json_t *report = code == TRILITH_OK ? ask(&wait, change->method, path, body, &code) : NULL;
+
+    if (report != NULL && wait_is_wanted(cli)) {
+        char sentence[PATH_BYTES_MAX];
+        (void)snprintf(sentence, sizeof sentence, "%s %s.", cli_json_text(report, "address"),
+                       change->result);
+        code = wait_for_change(&wait, report, change->judge, sentence);
+    } else if (report != NULL && cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(report);
+    } else if (report != NULL) {
+        print_change(cli, report, change->participle);
+    }
+
+    wait_end(&wait);
+    if (cli_is_refused(report)) code = TRILITH_ERROR;
+    json_decref(report);
     return code;
 }
 
@@ -148,8 +272,6 @@ static int wrong_address(const char *address)
 
 static int add(struct cli *cli)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
     char path[PATH_BYTES_MAX];
     json_t *root = json_pack("{s:s}", "address", cli->args[1]);
     char *body = root != NULL ? json_dumps(root, JSON_COMPACT) : NULL;
@@ -158,23 +280,18 @@ static int add(struct cli *cli)
         free(body);
         return wrong_address(cli->args[1]);
     }
-    struct trilith_response response;
-    enum trilith_status status =
-        trilith_request(cli->client, "POST", path, body, strlen(body), headers, true, &response);
+    int code = execute(cli, &addition, path, body);
     free(body);
-    return finish(cli, status, &response, "added");
+    return code;
 }
 
-static int change_member(struct cli *cli, const char *method, const char *verb)
+static int change_member(struct cli *cli, const struct change *change)
 {
     char path[PATH_BYTES_MAX];
     if (!make_path(cli, cli->args[1], path)) {
         return wrong_address(cli->args[1]);
     }
-    struct trilith_response response;
-    enum trilith_status status =
-        trilith_request(cli->client, method, path, NULL, 0, NULL, true, &response);
-    return finish(cli, status, &response, verb);
+    return execute(cli, change, path, NULL);
 }
 
 static int pause_replacement(struct cli *cli)
@@ -214,6 +331,5 @@ int cli_members(struct cli *cli)
     if (cli_check_endpoints(cli, "members") != TRILITH_OK) return TRILITH_ERROR;
     if (strcmp(action, "add") == 0) return add(cli);
     if (strcmp(action, "pause-replacement") == 0) return pause_replacement(cli);
-    return strcmp(action, "remove") == 0 ? change_member(cli, "DELETE", "removed")
-                                         : change_member(cli, "PUT", "kept");
+    return change_member(cli, strcmp(action, "remove") == 0 ? &removal : &keeping);
 }

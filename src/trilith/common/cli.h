@@ -64,8 +64,9 @@ struct cli {
     const char *consistency; /* NULL for the server's default */
     int64_t by;
     bool is_dry_run;
-    int64_t group; /* --group; -1 if not given */
-    uint64_t from; /* --from; 0 for the newest entries */
+    bool skips_wait; /* --no-wait was given */
+    int64_t group;   /* --group; -1 if not given */
+    uint64_t from;   /* --from; 0 for the newest entries */
     bool whole_cluster;
     bool has_timeout;                 /* --timeout was given */
     struct trilith_scan_options scan; /* without after, limit and consistency */

@@ -20,11 +20,16 @@ struct retry retry_begin(uint32_t timeout_ms)
     return (struct retry){.deadline_ms = clock_ms() + timeout_ms};
 }
 
+bool retry_is_over(const struct retry *retry)
+{
+    return clock_ms() >= retry->deadline_ms;
+}
+
 bool retry_pause(const struct retry *retry)
 {
     const struct timespec pause = {.tv_nsec = PAUSE_NS};
     (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
-    return clock_ms() < retry->deadline_ms;
+    return !retry_is_over(retry);
 }
 
 bool retry_again(const struct retry *retry, enum trilith_status status,

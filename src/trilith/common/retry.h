@@ -16,6 +16,7 @@ struct retry {
 };
 
 struct retry retry_begin(uint32_t timeout_ms);
+bool retry_is_over(const struct retry *retry);
 /* Pauses, and returns whether time is left. */
 bool retry_pause(const struct retry *retry);
 /* Returns whether the caller should send the request again, because the cluster was unavailable and

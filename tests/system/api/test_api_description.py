@@ -542,7 +542,7 @@ def operations(cluster, secured, isolated):
             ask(503, "/v1/log/verify", at=unformed),
         ],
         "post /v1/cluster/reshard": [
-            ask(200, "/v1/cluster/reshard?wait=1", {"shards": 1}),
+            ask(200, "/v1/cluster/reshard?wait=1&timeout=60", {"shards": 1}),
             ask(400, "/v1/cluster/reshard", {"shards": 0}),
             ask(200, "/v1/cluster/reshard?dry_run=1", {"shards": 1}),
             ask(409, "/v1/cluster/reshard", {"shards": 2}),

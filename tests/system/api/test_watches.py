@@ -589,11 +589,6 @@ def test_leases_with_shards_survive_restores_and_a_move(new_cluster):
     # Leases must survive when the removal of a node moves their data to another node.
     done = run_trilith(second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300)
     assert done.returncode == 0, done.stderr
-    wait_for(
-        lambda: len(read(second.nodes[0], "/v1/cluster").json()["members"]) == 1,
-        60,
-        "the end of the removal",
-    )
     second.nodes.pop().kill()
     expect_leases(second, leases)
     write(second, "PUT", "/v1/kv/%7Bw1%7Dlate", "")

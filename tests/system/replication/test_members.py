@@ -164,7 +164,7 @@ def test_a_refused_change_has_a_reason(cluster):
     assert r.status == 200 and r.json()["refused"] == "would_lose_quorum"
     assert r.json()["can_lose_after"] == -1, r
     code, out, _ = trilith(cluster, "-o", "table", "members", "remove", c.address)
-    assert code == 0 and "is being removed" in out, out
+    assert code == 0 and "may be turned off" in out, out
     cluster.wait_members([a, b])
     r = change(cluster, "DELETE", f"/{c.address}")
     assert r.status == 404 and r.json()["error"]["code"] == "unknown_member"

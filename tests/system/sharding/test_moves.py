@@ -218,9 +218,11 @@ def test_a_blocked_move_names_its_target_and_can_be_undone():
             images[target].leave(100 * MIB)
         expect_named(cluster, target, r"lacks \d+ MiB of free space")
         done = trilith(cluster, "members", "keep", gone.address)
-        assert done.returncode == 0 and "is being kept" in done.stdout, done
+        assert done.returncode == 0 and "remains a member" in done.stdout, done
         expect_as_before()
-        assert "Nothing to do" in trilith(cluster, "members", "keep", gone.address).stdout
+        assert (
+            "Nothing to do" in trilith(cluster, "members", "keep", gone.address, "--no-wait").stdout
+        )
         assert trilith(cluster, "members", "keep", "127.0.0.1:1").returncode == 1
 
         with slow_disk(target, asked):

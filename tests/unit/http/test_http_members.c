@@ -67,7 +67,7 @@ Test(http_members, what_is_so_already_is_ok)
 
 Test(http_members, an_address_that_no_member_has_is_not_found)
 {
-    fake.report = (struct node_change_report){.epoch = 7, .is_complete = true};
+    fake.report = (struct node_change_report){.epoch = 7, .is_complete = true, .is_unknown = true};
     expect_failure(request("DELETE", MEMBERS "/n9:8082", "", NULL), 404, "unknown_member");
     expect_failure(request("DELETE", MEMBERS "/n9:8082?dry_run=1", "", NULL), 404,
                    "unknown_member");
@@ -147,7 +147,7 @@ Test(http_members, resharding_is_accepted_or_awaited)
     cr_assert_eq(fake.seen_change.kind, NODE_CHANGE_RESHARD);
     cr_assert_eq(fake.seen_change.shards, 3);
     cr_assert_eq(fake.seen_change.await_until_ns, 0);
-    json_decref(json_of(request("POST", RESHARD "?wait=1", JSON, "{\"shards\": 3}"), 202));
+    json_decref(json_of(request("POST", RESHARD "?wait=1", JSON, "{\"shards\": 3}"), 504));
     cr_assert_neq(fake.seen_change.await_until_ns, 0);
     fake.report.is_complete = true;
     json_decref(json_of(request("POST", RESHARD "?wait=1", JSON, "{\"shards\": 3}"), 200));
