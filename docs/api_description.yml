@@ -1724,6 +1724,10 @@ paths:
                         map_free_bytes: {type: integer, format: int64, nullable: true}
                         fault: {type: string, nullable: true, description: 'down, restarting, slow_disk, diverged, damaged or lagging'}
                         replaced: {type: boolean, description: Whether the cluster has replaced the member and has not found it healthy since}
+                        drained: {type: boolean, description: Whether the member leads only if no other can}
+                        drain_complete: {type: boolean, description: Whether it is drained and known to lead nothing}
+                        log_commit_us: {type: integer, format: int64, nullable: true, description: The median time of its recent log commits}
+                        slow_commits: {type: boolean, description: Whether that time is far above that of the other members}
                   shards:
                     type: array
                     description: All shards, on every node; an unsharded cluster appears as shard 1
@@ -1846,6 +1850,7 @@ paths:
                   dry_run: {type: boolean}
                   changed: {type: boolean}
                   from: {type: string, nullable: true}
+                  returns_to: {type: string, nullable: true, description: The preferred leader if it will take the tablet back}
                   leader: {type: string, nullable: true}
                   refused: {type: string, nullable: true}
                   reason: {type: string, nullable: true}
@@ -1929,6 +1934,54 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
+  /v1/cluster/drains/{address}:
+    parameters:
+      - name: address
+        in: path
+        required: true
+        schema: {type: string}
+    put:
+      operationId: drainMember
+      tags: [node]
+      summary: Keeps all leadership away from a node, unless no other node can lead
+      parameters:
+        - $ref: '#/components/parameters/DryRun'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
+      responses:
+        '200': {$ref: '#/components/responses/MemberChange'}
+        '202': {$ref: '#/components/responses/MemberChange'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: undrainMember
+      tags: [node]
+      summary: Lets a drained node lead again
+      parameters:
+        - $ref: '#/components/parameters/DryRun'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
+      responses:
+        '200': {$ref: '#/components/responses/MemberChange'}
+        '202': {$ref: '#/components/responses/MemberChange'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -2980,7 +3033,7 @@ components:
       in: query
       description: >-
         With 1, the only successful status is 200, which means that the change is complete: a removed node may be turned off, an added
-        or kept node is ready, the tablets have moved, or all members refuse a removed token. The status is 504 (in_progress) if the
+        or kept node is ready, a drained node leads nothing, the tablets have moved, or all members refuse a removed token. The status is 504 (in_progress) if the
         wait ends earlier, and 409 (undone) if a later change of the members or shards reverses this change.
       schema: {type: integer, enum: [0, 1], default: 0}
     WaitTimeout:

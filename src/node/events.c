@@ -38,6 +38,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
     histogram_add(&node->metrics.log_batch_entries, batch->entries_count);
     node_send_record_commit(node, spent_us);
     moving_average_add(&node->health.log_commit_ns, spent_us * 1000);
+    node_commit_times_add(node, spent_us);
 
     for (uint32_t i = 0; i < batch->log.ops_count; i++) {
         const struct log_op *op = &batch->log.ops[i];
@@ -276,6 +277,9 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
     raft_set_peer_unfit(raft, message.from,
                         is_unfit || ((peer->damaged | peer->unchecked) >> group->id & 1) != 0);
+    raft_set_drained(raft, message.from, peer->is_drained);
+    if (message.type == RAFT_TIMEOUT_NOW && node->membership.is_drained)
+        peer->leadership.handed_ns = node->now_ns;
     raft_message(raft, &message);
     return TL_OK;
 }

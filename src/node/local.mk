@@ -8,7 +8,8 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/fetch/view.c src/node/fetch/watch.c src/node/host/core.c \
     src/node/host/host.c src/node/host/log_batch.c \
     src/node/host/prefetch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
-    src/node/open.c src/node/outbox/outbox.c src/node/peers/clocks.c src/node/peers/digests.c \
+    src/node/open.c src/node/outbox/outbox.c src/node/peers/clocks.c \
+    src/node/peers/commit_times.c src/node/peers/digests.c \
     src/node/peers/disk_state.c src/node/peers/formats.c src/node/peers/pace.c \
     src/node/peers/faults.c src/node/peers/reports.c src/node/rules/health.c \
     src/node/rules/placement_heal.c \
@@ -54,6 +55,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_read.c tests/unit/node/test_node_readiness.c \
     tests/unit/node/test_node_records.c tests/unit/node/test_node_replicas.c \
     tests/unit/node/test_node_locks.c tests/unit/node/test_node_pace.c \
+    tests/unit/node/test_node_drain.c \
     tests/unit/node/test_node_recheck.c tests/unit/node/test_node_replace.c \
     tests/unit/node/test_node_report.c tests/unit/node/test_node_shards.c \
     tests/unit/node/test_node_snapshot.c tests/unit/node/test_node_space.c \

@@ -157,6 +157,13 @@ static void describe_members(const struct node *node, const struct node_space *o
         out_status->member_is_up[i] = node_peer_is_up(node, peer);
         out_status->member_faults[i] = node_peer_fault(node, peer);
         out_status->member_is_replaced[i] = is_replaced(node_member_newest(node), i);
+        out_status->member_is_drained[i] = peer->is_drained;
+        out_status->member_is_drain_complete[i] =
+            peer->is_drained && node_leads_nothing_at(node, peer->member.address);
+
+        out_status->member_log_commit_us[i] = node_peer_log_commit_us(node, peer);
+        out_status->member_has_slow_commits[i] =
+            node_peer_has_slow_commits(node, node_member_newest(node), i);
         out_status->member_log_commit_age_ms[i] =
             peer->id == node->self ? out_status->log_commit_age_ms : peer->log_commit_age_ms;
     }

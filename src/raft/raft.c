@@ -538,6 +538,7 @@ void raft_peer_lost(struct raft *raft, raft_id peer_id)
         raft->election_deadline_ns =
             raft->now_ns +
             prng_between(&raft->prng, RAFT_LOST_JITTER_MIN_NS, RAFT_LOST_JITTER_MAX_NS);
+        if (raft->is_drained) raft->election_deadline_ns += RAFT_LOST_JITTER_MAX_NS;
     }
     raft_check(raft);
 }

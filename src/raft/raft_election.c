@@ -61,8 +61,12 @@ bool raft_has_live_leader(const struct raft *raft)
 void raft_reset_election_timer(struct raft *raft)
 {
     raft->is_leader_lost = false;
-    raft->election_deadline_ns = raft->now_ns + raft->election_timeout_ns +
-                                 prng_below(&raft->prng, raft->election_timeout_ns);
+    uint64_t delay_ns = prng_below(&raft->prng, raft->election_timeout_ns);
+    /* A drained node lets the others campaign first, but stays within the usual range, because it
+     * may be the only node that can win. Its retries use the whole range, to end split votes. */
+    if (raft->is_drained && raft->role == RAFT_FOLLOWER)
+        delay_ns = raft->election_timeout_ns - delay_ns / 4;
+    raft->election_deadline_ns = raft->now_ns + raft->election_timeout_ns + delay_ns;
     TL_ASSERT(raft->election_deadline_ns > raft->now_ns);
 }
 

@@ -210,6 +210,7 @@ struct raft_peer {
     bool is_unfit;
 
     bool is_slow;               /* the setting of raft_set_slow() for the peer */
+    bool is_drained;            /* the setting of raft_set_drained() for the peer */
     uint64_t heartbeat_sent_ns; /* when the peer was last sent a heartbeat */
 
     uint64_t backlog_bytes; /* size of the messages that are queued for the peer but not yet sent */
@@ -280,6 +281,7 @@ struct raft {
     struct prng prng;
     uint64_t now_ns;
     bool is_slow;    /* the setting of raft_set_slow() for this node */
+    bool is_drained; /* the setting of raft_set_drained() for this node */
     bool is_started; /* true after the first raft_advance() */
 
     /* The current Raft state in memory, which may be ahead of the disk. */

@@ -34,6 +34,12 @@ static bool has_healthy_disk(const struct raft *raft, const struct raft_peer *pe
            raft->now_ns - peer->disk_heard_ns <= RAFT_DISK_REPORT_NS;
 }
 
+/* Compares two targets whose disks are equally healthy. */
+static bool is_better_target(const struct raft_peer *peer, const struct raft_peer *best)
+{
+    return peer->is_drained != best->is_drained ? best->is_drained : peer->match > best->match;
+}
+
 /* Returns the active voter that can take over leadership soonest, or RAFT_ID_NONE. */
 static raft_id best_target(const struct raft *raft)
 {
@@ -50,7 +56,7 @@ static raft_id best_target(const struct raft *raft)
         if (best != NULL && has_healthy_disk(raft, peer) != has_healthy_disk(raft, best)) {
             is_better = has_healthy_disk(raft, peer);
         } else if (best != NULL) {
-            is_better = peer->match > best->match;
+            is_better = is_better_target(peer, best);
         }
         if (is_better) {
             best = peer;
@@ -122,6 +128,16 @@ void raft_set_peer_unfit(struct raft *raft, raft_id peer_id, bool is_unfit)
     if (peer != NULL) peer->is_unfit = is_unfit;
 }
 
+void raft_set_drained(struct raft *raft, raft_id member, bool is_drained)
+{
+    if (member == raft->self) {
+        raft->is_drained = is_drained;
+        return;
+    }
+    struct raft_peer *peer = raft_peer_find(raft, member);
+    if (peer != NULL) peer->is_drained = is_drained;
+}
+
 /* ---- the disk ---- */
 
 void raft_set_disk_began(struct raft *raft, uint64_t began_ns)
@@ -150,7 +166,7 @@ bool raft_is_disk_stalled(const struct raft *raft)
     return disk_age_ns(raft) > RAFT_DISK_STALLED_NS;
 }
 
-/* Returns the most up-to-date voter that has a healthy disk and all committed entries, or
+/* Returns the best voter that has a healthy disk and all committed entries, or
  * RAFT_ID_NONE. */
 static raft_id healthy_target(const struct raft *raft)
 {
@@ -159,7 +175,7 @@ static raft_id healthy_target(const struct raft *raft)
         const struct raft_peer *peer = &raft->peers[i];
         bool is_fit = may_take_over(raft, peer) && has_healthy_disk(raft, peer) &&
                       peer->match >= raft->commit;
-        if (is_fit && (best == NULL || peer->match > best->match)) {
+        if (is_fit && (best == NULL || is_better_target(peer, best))) {
             best = peer;
         }
     }

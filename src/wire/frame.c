@@ -34,7 +34,7 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define REPORT_NODE_BYTES 48u  /* size of the fields between the entries and the rates */
 #define REPORT_TABLES_BYTES 8u
 #define REPORT_RATES_BYTES (8u * TABLETS_COUNT)
-#define REPORT_HEALTH_BYTES 12u
+#define REPORT_HEALTH_BYTES 16u
 #define REPORT_LAGGING_SHIFT 16u /* the position of `lagging` in the flags of an entry */
 #define REPORT_FLAG_JOINT 1u
 #define REPORT_FLAG_REVISION 2u /* set in every entry */
@@ -438,14 +438,18 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 #define HEALTH_FLAG_SLOW_DISK 1u
 #define HEALTH_FLAG_DIVERGED 2u
 #define HEALTH_FLAG_COPYING 4u
+#define HEALTH_FLAG_LOG_COMMIT 8u /* log_commit_us follows */
+#define HEALTH_FLAGS_ALL 15u
 
 static void write_report_health(struct buf *frame, const struct report_health *health)
 {
     write_u64(frame, health->reserve_bytes);
     write_u16(frame, (uint16_t)((health->has_slow_disk ? HEALTH_FLAG_SLOW_DISK : 0) |
                                 (health->is_diverged ? HEALTH_FLAG_DIVERGED : 0) |
-                                (health->is_copying ? HEALTH_FLAG_COPYING : 0)));
+                                (health->is_copying ? HEALTH_FLAG_COPYING : 0) |
+                                (health->log_commit_us != 0 ? HEALTH_FLAG_LOG_COMMIT : 0)));
     write_u16(frame, health->commit_ms);
+    if (health->log_commit_us != 0) write_u32(frame, health->log_commit_us);
 }
 
 static bool read_report_health(struct reader *reader, struct report_health *out_health)
@@ -456,7 +460,9 @@ static bool read_report_health(struct reader *reader, struct report_health *out_
     out_health->has_slow_disk = (flags & HEALTH_FLAG_SLOW_DISK) != 0;
     out_health->is_diverged = (flags & HEALTH_FLAG_DIVERGED) != 0;
     out_health->is_copying = (flags & HEALTH_FLAG_COPYING) != 0;
-    return flags <= (HEALTH_FLAG_SLOW_DISK | HEALTH_FLAG_DIVERGED | HEALTH_FLAG_COPYING);
+    bool has_log_commit = (flags & HEALTH_FLAG_LOG_COMMIT) != 0;
+    out_health->log_commit_us = has_log_commit ? read_u32(reader) : 0;
+    return flags <= HEALTH_FLAGS_ALL && has_log_commit == (out_health->log_commit_us != 0);
 }
 
 static bool report_has_rates(const struct report *report)

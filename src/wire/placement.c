@@ -11,6 +11,8 @@
 #define TABLET_HEAD_BYTES 2u
 #define REPLICA_BYTES 24u
 #define MEMBER_FLAG_REPLACED 1u
+#define MEMBER_FLAG_DRAINED 2u
+#define MEMBER_FLAGS_ALL (MEMBER_FLAG_REPLACED | MEMBER_FLAG_DRAINED)
 #define FLAG_EXTENDED 1u /* the placement ends with the extension */
 #define EXTENSION_BYTES (TABLETS_COUNT + 8u)
 
@@ -216,7 +218,8 @@ static void write_member(struct buf *buf, const struct placement_member *member)
 {
     write_u8(buf, (uint8_t)member->role);
     write_u8(buf, (uint8_t)member->shard);
-    write_u16(buf, member->is_replaced ? MEMBER_FLAG_REPLACED : 0);
+    write_u16(buf, (uint16_t)((member->is_replaced ? MEMBER_FLAG_REPLACED : 0) |
+                              (member->is_drained ? MEMBER_FLAG_DRAINED : 0)));
     write_u32(buf, 0);
     store_id_write(buf, &member->member.store_id);
     write_block(buf, bytes_of(member->member.address));
@@ -281,10 +284,11 @@ static bool read_member(struct reader *reader, struct placement_member *out_memb
     *out_member = (struct placement_member){.role = (enum member_role)read_u8(reader)};
     out_member->shard = read_u8(reader);
     uint16_t flags = read_u16(reader);
-    out_member->is_replaced = flags == MEMBER_FLAG_REPLACED;
+    out_member->is_replaced = (flags & MEMBER_FLAG_REPLACED) != 0;
+    out_member->is_drained = (flags & MEMBER_FLAG_DRAINED) != 0;
     uint32_t zero_4 = read_u32(reader);
     store_id_read(reader, &out_member->member.store_id);
-    return flags <= MEMBER_FLAG_REPLACED && zero_4 == 0 &&
+    return (flags & ~MEMBER_FLAGS_ALL) == 0 && zero_4 == 0 &&
            address_read(reader, out_member->member.address) &&
            address_read(reader, out_member->member.peer_address);
 }

@@ -94,6 +94,19 @@ static bool has_tentative_writes(const struct sim *sim, const struct sim_node *n
     return status.tentative_count > 0;
 }
 
+/* Returns whether the node is drained, and leads the group although another voter is not. */
+static bool ignores_drain(const struct sim *sim, const struct sim_node *node, raft_group group)
+{
+    if (!members_is_drained(sim, node->id)) return false;
+    struct node_group_status status;
+    node_get_group_status(node->node, group, &status);
+    if (status.raft.role != RAFT_LEADER) return false;
+    for (uint32_t i = 0; i < status.raft.conf.voters_count; i++) {
+        if (!members_is_drained(sim, status.raft.conf.voters[i])) return true;
+    }
+    return false;
+}
+
 /* Returns NULL if the group has recovered from the faults. Otherwise returns a description of the
  * problem, and sets *out_node to the node that has it. */
 static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node)
@@ -119,6 +132,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
         struct node_group_status status;
         host_get_status(node, group, &status);
         if (status.raft.leader == RAFT_ID_NONE) return "knows no leader";
+        if (ignores_drain(sim, node, group)) return "leads although it is drained";
         if (leader == RAFT_ID_NONE) leader = status.raft.leader;
         if (leader != status.raft.leader) return "knows another leader";
         if (status.raft.last != sim->ghosts[group].count) return "has a log of another length";
@@ -137,6 +151,7 @@ static void check_recover(struct sim *sim)
     if (!checkpoints_are_over(sim)) missing = "and others take no checkpoint";
     if (!network_is_whole(sim)) missing = "is not connected";
     if (sim->operator.is_transferring) missing = "is asked to hand over";
+    if (sim->operator.is_draining) missing = "or another is being drained";
     if (replace_may_follow(sim, sim->liveness_stage_ns)) missing = "and others keep moving";
     if (!full_is_over(sim)) missing = "may not have seen yet that there is free space again";
     for (; group < sim->groups_count && missing == NULL; group++) {
@@ -155,7 +170,8 @@ static void check_recover(struct sim *sim)
     }
     const struct swarm *swarm = &sim->swarm;
     bool has_changes = swarm->operator_mean_ns > 0 || swarm->wipe_weight > 0 ||
-                       swarm->rot_weight > 0 || swarm->replace_after_ns > 0;
+                       swarm->rot_weight > 0 || swarm->replace_after_ns > 0 ||
+                       members_is_drained(sim, sim->nodes[node].id);
     uint64_t recover_ns = has_changes ? RECOVER_MEMBERS_NS : RECOVER_NS;
     if (swarm->checkpoint_mean_ns > 0) recover_ns += CHECKPOINT_PAUSE_NS;
     if (sim->now_ns - sim->liveness_stage_ns > recover_ns) {

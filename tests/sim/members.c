@@ -362,6 +362,51 @@ static void ask_for(struct sim *sim, enum node_change_kind kind, const struct si
     host_wake(sim, node);
 }
 
+bool members_is_drained(const struct sim *sim, raft_id store)
+{
+    const struct placement_member *member =
+        sim->placement != NULL ? placement_find(sim->placement, store) : NULL;
+    return member != NULL && member->is_drained;
+}
+
+static void on_drained(struct node_change *change, enum tl_err err)
+{
+    struct sim *sim = change->context;
+    sim->operator.is_draining = false;
+    sim_trace(sim, "the change of the drain of %s ends: %s", change->address, tl_err_name(err));
+    if (err != TL_OK || !change->report.is_changed) return;
+    sim->result->counters.drains_complete +=
+        change->kind == NODE_CHANGE_DRAIN && change->report.is_complete;
+    sim->result->counters.drains_undone += change->kind == NODE_CHANGE_UNDRAIN;
+}
+
+/* In a third of the seeds, drains a random machine or undoes its drain, concurrently with the
+ * operator's other requests. Any number of machines may be drained when the run ends. */
+static void maybe_drain(struct sim *sim)
+{
+    struct sim_operator *asked = &sim->operator;
+    if (sim->options.seed % 3 != 0 || asked->is_draining) return;
+    struct sim_node *node = &sim->nodes[prng_below(&sim->more_random, sim->swarm.nodes_count)];
+    if (!host_has_cluster(node)) return;
+    const struct sim_node *target =
+        &sim->nodes[prng_below(&sim->more_random, sim->swarm.nodes_count)];
+    bool is_drained = members_is_drained(sim, target->id);
+
+    uint64_t deadline_ns = host_node_time(node, sim->now_ns) + CHANGE_TIMEOUT_NS;
+    asked->drain = (struct node_change){
+        .kind = is_drained ? NODE_CHANGE_UNDRAIN : NODE_CHANGE_DRAIN,
+        .deadline_ns = deadline_ns,
+        .await_until_ns = deadline_ns,
+        .on_done = on_drained,
+        .context = sim,
+    };
+    memcpy(asked->drain.address, target->address, sizeof target->address);
+    sim_trace(sim, "n%u is asked to %s %s", node->number, is_drained ? "undrain" : "drain",
+              asked->drain.address);
+    asked->is_draining = node_change(node->node, &asked->drain) == TL_OK;
+    host_wake(sim, node);
+}
+
 static void on_transferred(struct node_leader_transfer *transfer, enum tl_err err)
 {
     struct sim *sim = transfer->context;
@@ -376,6 +421,7 @@ void members_transfer(struct sim *sim, struct sim_node *node, const struct sim_n
 {
     struct sim_operator *asked = &sim->operator;
     if (asked->is_transferring || !host_has_cluster(node)) return;
+    maybe_drain(sim);
     asked->transfer = (struct node_leader_transfer){
         .group = (raft_group)prng_below(&sim->fault_random, sim->groups_count),
         .deadline_ns = host_node_time(node, sim->now_ns) + CHANGE_TIMEOUT_NS,
@@ -446,6 +492,7 @@ void members_on_event(struct sim *sim, const struct sim_event *event)
     push_operator(sim);
     struct sim_node *node = &sim->nodes[prng_below(&sim->fault_random, sim->swarm.nodes_count)];
     if (sim->operator.is_busy || sim_is_quiet(sim)) return;
+    maybe_drain(sim);
     if (sim->swarm.reshard_ppm > 0 && prng_chance(&sim->fault_random, sim->swarm.reshard_ppm)) {
         change_shards(sim, node);
     } else if (has_seat(sim, node)) {

@@ -126,6 +126,8 @@
     X(rollback_messages)        \
     X(transfers_asked)          \
     X(transfers_done)           \
+    X(drains_complete)          \
+    X(drains_undone)            \
     X(hangs)                    \
     X(stalls_judged)            \
     X(hangs_of_all)             \

@@ -424,6 +424,8 @@ struct sim_operator {
     struct node_change change;
     bool is_transferring;
     struct node_leader_transfer transfer;
+    bool is_draining;
+    struct node_change drain;
 };
 
 /* The kinds of events whose n-th occurrence can trigger a fault (moments.c). */
@@ -1051,6 +1053,7 @@ void conf_on_turn(struct sim *sim, struct sim_node *node);
 
 /* ---- membership changes (members.c) ---- */
 void members_init(struct sim *sim);
+bool members_is_drained(const struct sim *sim, raft_id store);
 void members_deinit(struct sim *sim);
 void members_on_event(struct sim *sim, const struct sim_event *event);
 /* Updates the simulator's list of members from a committed entry of the metadata group. */

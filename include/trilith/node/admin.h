@@ -22,6 +22,8 @@ enum node_change_kind {
     NODE_CHANGE_ASSIGN = 4,  /* moves a member to a shard */
     NODE_CHANGE_KEEP = 5,    /* cancels the removal of a member that is up */
     NODE_CHANGE_PAUSE = 6,   /* suspends or resumes the replacement of dead members */
+    NODE_CHANGE_DRAIN = 7,   /* keeps all leadership away from a member */
+    NODE_CHANGE_UNDRAIN = 8,
 };
 
 #define NODE_PAUSE_S_MAX (30u * 24u * 3600u)
@@ -40,7 +42,7 @@ struct node_change_report {
     const char *refusal; /* the reason as a sentence; valid as long as the node_change */
     uint32_t shard;      /* the shard that a refusal refers to; otherwise 0 */
     bool is_complete;    /* true if the change was awaited and all groups have executed it */
-    bool is_unknown;     /* true if no member had the address that was to be removed */
+    bool is_unknown;     /* true if no member had the address to remove, drain or undrain */
 };
 
 /* A request to change the placement (the cluster's members and shards). Lifetime and cancellation
@@ -62,6 +64,7 @@ struct node_change {
      * A change is complete when every member that is up has applied the placement, and
      *   - for an addition, a member with the address is up and votes in every group;
      *   - for a removal, no member has the address;
+     *   - for a drain, every group of the member is known to have another leader;
      *   - in a sharded cluster, the changed tablets have their wanted replicas, except replicas
      *     on members that are not up. */
     uint64_t await_until_ns;
@@ -99,9 +102,10 @@ void node_change_cancel(struct node *node, struct node_change *change);
 /* ---- leadership ---- */
 
 struct node_leader_transfer_report {
-    bool is_changed;          /* true if the transfer succeeded, or if a dry run would start it */
-    raft_id from;             /* the previous leader, or RAFT_ID_NONE if unknown */
-    raft_id to;               /* the new leader; in a dry run, the node that would become leader */
+    bool is_changed;    /* true if the transfer succeeded, or if a dry run would start it */
+    raft_id from;       /* the previous leader, or RAFT_ID_NONE if unknown */
+    raft_id to;         /* the new leader; in a dry run, the node that would become leader */
+    raft_id returns_to; /* the preferred leader if it will undo the transfer, or RAFT_ID_NONE */
     const char *refusal_code; /* static string; NULL if the transfer was not refused */
     const char *refusal;      /* the reason for the refusal, as a sentence */
 };

@@ -62,8 +62,8 @@ const struct placement_member *placement_successor(const struct placement *place
 enum placement_verdict placement_add(struct placement *placement, const struct member *member);
 
 /* Makes the successor `id` the active member of its address, and marks the present one as leaving.
- * The successor votes if its predecessor did. Returns PLACEMENT_UNKNOWN if `id` is not a successor,
- * or its address has no active member. */
+ * The successor inherits the vote and the drain. Returns PLACEMENT_UNKNOWN if `id` is not a
+ * successor, or its address has no active member. */
 enum placement_verdict placement_seat(struct placement *placement, raft_id id);
 
 /* Marks all stores with the address as leaving. Returns PLACEMENT_SAME if they are leaving already.
@@ -75,6 +75,11 @@ enum placement_verdict placement_remove(struct placement *placement, const char 
  * that has already removed it adds it like any other member. Returns PLACEMENT_SAME if its address
  * has an active member. */
 enum placement_verdict placement_keep(struct placement *placement, raft_id id);
+
+/* Sets whether the stores with the address are drained. Returns PLACEMENT_UNKNOWN if no member has
+ * the address. */
+enum placement_verdict placement_drain(struct placement *placement, const char *address,
+                                       bool is_drained);
 
 /* Moves the leaving store `id` to the list of removed stores. Returns PLACEMENT_UNKNOWN if the
  * store is not leaving, or a tablet still lists a replica on it. When there are more than

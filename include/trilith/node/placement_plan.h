@@ -144,6 +144,7 @@ bool placement_forget(struct placement *placement,
  * the first member of the tablet's shard that has a replica. With one leader for a shard, the
  * writes of all its tablets share their frames and their log commits. If these members have zones,
  * the shards take turns among the zones, and the leader is the first member in the shard's zone.
+ * Drained members are left out.
  *
  * A release that changes this rule must add a format version (formats.h), because nodes with the
  * same version must agree on the result (leadership/leader.c). */

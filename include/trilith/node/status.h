@@ -118,6 +118,12 @@ struct node_status {
     /* The member's fault. Only the leader of group 0 knows of restarts and lagging replicas. */
     enum member_fault member_faults[CLUSTER_MEMBERS_MAX];
     bool member_is_replaced[CLUSTER_MEMBERS_MAX]; /* see placement_member.is_replaced */
+    bool member_is_drained[CLUSTER_MEMBERS_MAX];
+    bool member_is_drain_complete[CLUSTER_MEMBERS_MAX]; /* drained, and known to lead nothing */
+    /* The median time of each member's recent log commits, or 0 if unknown, and whether that time
+     * is far above the other members'. */
+    uint32_t member_log_commit_us[CLUSTER_MEMBERS_MAX];
+    bool member_has_slow_commits[CLUSTER_MEMBERS_MAX];
     /* The age of the member's oldest unfinished log commit, from its last message; the current age
      * for this node. */
     uint32_t member_log_commit_age_ms[CLUSTER_MEMBERS_MAX];

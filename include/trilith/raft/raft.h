@@ -290,6 +290,11 @@ void raft_set_peer_disk_age(struct raft *raft, raft_id peer, uint64_t age_ns);
  * state of a peer is reset when it is added again. */
 void raft_set_peer_unfit(struct raft *raft, raft_id peer, bool is_unfit);
 
+/* Sets whether a member, which may be this node, should lead only if no other can. Such a node
+ * campaigns late, and is the last choice when the core picks the target of a transfer. Called
+ * repeatedly, like raft_set_peer_unfit(). */
+void raft_set_drained(struct raft *raft, raft_id member, bool is_drained);
+
 /* Returns the id of the peer with this index, or RAFT_ID_NONE if the core has fewer peers. */
 raft_id raft_peer_at(const struct raft *raft, uint32_t index);
 

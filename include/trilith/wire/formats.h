@@ -17,6 +17,8 @@
 #define FORMATS_NEWEST 7u /* the version of a new cluster */
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
+#define FORMATS_DRAIN 7u /* the first version with drained members and reported log commit times */
+
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)
 

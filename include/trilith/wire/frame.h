@@ -191,6 +191,7 @@ struct request_rate {
 /* The health of a member, as far as the member itself can tell. */
 struct report_health {
     uint64_t reserve_bytes; /* the free space that automatic moves must leave on the member */
+    uint32_t log_commit_us; /* the median time of its recent log commits, or 0 if unknown */
     uint16_t commit_ms;     /* the recent time that the member needs to commit an entry */
     bool has_slow_disk;     /* true if a log commit has recently stalled */
     bool is_diverged;       /* true if the member's state differs from the other replicas' */
@@ -258,8 +259,9 @@ enum transfer_verdict {
     TRANSFER_OTHER = 7,        /* a node other than the target was elected */
     /* The target has no free space for new data. */
     TRANSFER_NO_SPACE = 8,
+    TRANSFER_DRAINED = 9, /* the target is drained */
 };
-#define TRANSFER_VERDICTS_COUNT 9u
+#define TRANSFER_VERDICTS_COUNT 10u
 
 /* A request that the leader transfer its leadership. */
 struct leader_transfer {

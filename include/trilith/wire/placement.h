@@ -30,6 +30,7 @@ struct placement_member {
     /* True from the automatic replacement of the member until the member is healthy or has a shard
      * again. The flag only informs operators. */
     bool is_replaced;
+    bool is_drained; /* true if the member is to lead a group only when no other member can */
 };
 
 static inline bool placement_member_votes(const struct placement_member *member)

@@ -60,6 +60,7 @@ void members_serve(struct exchange *exchange);
 void member_serve(struct exchange *exchange);
 void reshard_serve(struct exchange *exchange);
 void pause_replacement_serve(struct exchange *exchange);
+void drain_serve(struct exchange *exchange);
 void leader_serve(struct exchange *exchange);
 void upgrade_serve(struct exchange *exchange);
 void scrub_serve(struct exchange *exchange);

@@ -26,6 +26,7 @@ static void respond_report(struct exchange *exchange, const struct node_leader_t
     json_put_bool(root, "changed", report->is_changed);
     put_address(root, "from", exchange, report->from);
     put_address(root, "leader", exchange, report->to);
+    put_address(root, "returns_to", exchange, report->returns_to);
     json_put_string(root, "refused", report->refusal_code);
     json_put_string(root, "reason", report->refusal);
     respond_document(exchange, 200, root);

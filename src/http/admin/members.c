@@ -1,7 +1,7 @@
 /* members.c - changes of the members and shards.
  *
- * Serves /v1/cluster/members, /v1/cluster/reshard and /v1/cluster/pause-replacement. It also starts
- * the changes of the older APIs, which respond only when a change is complete.
+ * Serves /v1/cluster/members, drains, reshard and pause-replacement. It also starts the changes of
+ * the older APIs, which respond only when a change is complete.
  */
 
 #include "admin.h"
@@ -76,6 +76,11 @@ static void respond_complete(struct exchange *exchange)
 /* Responds with an error, because a script would take any 2xx status for completion. */
 static void respond_incomplete(struct exchange *exchange)
 {
+    if (exchange->change->kind == NODE_CHANGE_DRAIN) {
+        admin_respond_in_progress(exchange, exchange->change->address, "may still lead");
+        return;
+    }
+
     struct node_obstacle obstacles[CLUSTER_MEMBERS_MAX];
     if (node_get_obstacles(exchange->server->node, obstacles) > 0) {
         admin_respond_in_progress(exchange, obstacles[0].member->address,
@@ -289,13 +294,15 @@ void members_serve(struct exchange *exchange)
     json_decref(root);
 }
 
-void member_serve(struct exchange *exchange)
+/* Serves a path that ends with an address, where PUT and DELETE start opposite changes. */
+static void serve_address(struct exchange *exchange, const char *prefix,
+                          enum node_change_kind put_kind, enum node_change_kind delete_kind)
 {
     if (exchange->method != METHOD_DELETE && exchange->method != METHOD_PUT) {
         respond_method(exchange, "PUT, DELETE");
         return;
     }
-    const struct failure *failure = exchange_parse_short_key(exchange, PREFIX);
+    const struct failure *failure = exchange_parse_short_key(exchange, prefix);
     if (failure == NULL && exchange->request.body.count > 0) {
         failure = failure_of_refusal(REFUSAL_BODY);
     }
@@ -303,8 +310,17 @@ void member_serve(struct exchange *exchange)
         respond_failure(exchange, failure);
         return;
     }
-    start(exchange, exchange->method == METHOD_PUT ? NODE_CHANGE_KEEP : NODE_CHANGE_REMOVE,
-          exchange->key);
+    start(exchange, exchange->method == METHOD_PUT ? put_kind : delete_kind, exchange->key);
+}
+
+void member_serve(struct exchange *exchange)
+{
+    serve_address(exchange, PREFIX, NODE_CHANGE_KEEP, NODE_CHANGE_REMOVE);
+}
+
+void drain_serve(struct exchange *exchange)
+{
+    serve_address(exchange, "/v1/cluster/drains/", NODE_CHANGE_DRAIN, NODE_CHANGE_UNDRAIN);
 }
 
 /* ---- POST /v1/cluster/reshard ---- */

@@ -73,6 +73,7 @@ static const struct route routes[] = {
     {"/v1/cluster/leader", false, FAMILY_CLUSTER, NEED_ADMIN, leader_serve},
     {"/v1/cluster/members", false, FAMILY_CLUSTER, NEED_ADMIN, members_serve},
     {"/v1/cluster/members/", true, FAMILY_CLUSTER, NEED_ADMIN, member_serve},
+    {"/v1/cluster/drains/", true, FAMILY_CLUSTER, NEED_ADMIN, drain_serve},
     {"/v1/cluster/reshard", false, FAMILY_CLUSTER, NEED_ADMIN, reshard_serve},
     {"/v1/cluster/pause-replacement", false, FAMILY_CLUSTER, NEED_ADMIN, pause_replacement_serve},
     {"/v1/cluster/upgrade", false, FAMILY_CLUSTER, NEED_ADMIN, upgrade_serve},

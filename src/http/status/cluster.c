@@ -166,6 +166,12 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_string(member, "space", describe_space(node->member_space_lack[i]));
         json_put_known(member, "free_bytes", node->member_free_bytes[i]);
         json_put_known(member, "map_free_bytes", node->member_map_free_bytes[i]);
+
+        uint32_t commit_us = node->member_log_commit_us[i];
+        json_put_known(member, "log_commit_us", commit_us != 0 ? commit_us : UINT64_MAX);
+        json_put_bool(member, "slow_commits", node->member_has_slow_commits[i]);
+        json_put_bool(member, "drained", node->member_is_drained[i]);
+        json_put_bool(member, "drain_complete", node->member_is_drain_complete[i]);
     }
 }
 

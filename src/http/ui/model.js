@@ -251,8 +251,11 @@ export function describeCluster(overview, previous) {
     };
 }
 
-export const hasSlowDisk = ({fault, report: {status}}) =>
-    fault === "slow_disk" || status.disk.log_commit_slow || status.faults?.slow_disk_ms > 0;
+export const hasSlowDisk = ({fault, member, report: {status}}) =>
+    fault === "slow_disk" ||
+    member?.slow_commits ||
+    status.disk.log_commit_slow ||
+    status.faults?.slow_disk_ms > 0;
 
 /* Returns the snapshots that the node is receiving, each with `group` and `percent`. */
 export function incomingOf(node) {

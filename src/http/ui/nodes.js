@@ -70,6 +70,7 @@ function nodeRow(node, {cluster, nowMs}) {
             node.address,
             node.member?.zone && html("span", {class: "note"}, ` ${node.member.zone}`),
             node.lacksZone && html("span", {class: "note"}, " no zone"),
+            node.member?.drained && html("span", {class: "note"}, " drained"),
         ),
         html(
             "td",

@@ -155,6 +155,7 @@ function checkFaults(cluster) {
     const slow = nodesWhere(cluster, hasSlowDisk);
     const restarting = nodesWhere(cluster, node => node.fault === "restarting");
     const lagging = nodesWhere(cluster, node => node.fault === "lagging");
+    const drained = addressesOf(cluster.nodes.filter(node => node.member?.drained));
     return [
         slow.length > 0 && ["warn", `The disk is slow on ${list(slow)}.`],
         restarting.length > 0 && [
@@ -162,6 +163,7 @@ function checkFaults(cluster) {
             `${subject(restarting, "restarts", "restart")} repeatedly.`,
         ],
         lagging.length > 0 && ["warn", `Replicas make no progress on ${list(lagging)}.`],
+        drained.length > 0 && ["note", `${subject(drained, "is", "are")} drained.`],
     ];
 }
 

@@ -191,6 +191,9 @@ static bool is_complete(const struct node_change *change)
         return is_added(change);
     case NODE_CHANGE_REMOVE:
         return is_gone(change);
+    case NODE_CHANGE_DRAIN:
+        return node_leads_nothing_at(change->node, change->address);
+    case NODE_CHANGE_UNDRAIN:
     case NODE_CHANGE_RESHARD:
     case NODE_CHANGE_ASSIGN:
     case NODE_CHANGE_PAUSE:
@@ -204,6 +207,10 @@ static bool is_undone(const struct node_change *change)
 {
     const struct placement *placement = change->node->placement;
     if (placement->epoch <= change->report.epoch) return false;
+    if (change->kind == NODE_CHANGE_DRAIN || change->kind == NODE_CHANGE_UNDRAIN) {
+        const struct placement_member *holder = placement_holder(placement, change->address);
+        return holder != NULL && holder->is_drained != (change->kind == NODE_CHANGE_DRAIN);
+    }
     if (change->kind != NODE_CHANGE_RESHARD) {
         bool is_staying = placement_holder(placement, change->address) != NULL;
         return is_staying == (change->kind == NODE_CHANGE_REMOVE);
@@ -625,6 +632,35 @@ static void decide(struct node_change *change, const struct member *joiner)
     free(next);
 }
 
+/* Refuses or writes a drain or its undoing, like decide(). Neither moves a replica or a vote. */
+static void decide_drain(struct node_change *change)
+{
+    struct placement *next = node_placement_copy(change->node);
+    enum placement_verdict verdict =
+        placement_drain(next, change->address, change->kind == NODE_CHANGE_DRAIN);
+
+    struct node_change_report *report = &change->report;
+    describe_now(change);
+    if (verdict == PLACEMENT_UNKNOWN) {
+        report->is_unknown = report->is_complete = true;
+    } else if (verdict == PLACEMENT_CHANGED && node_formats(change->node) < FORMATS_DRAIN) {
+        refuse(change, "upgrade_unfinished",
+               "a drain needs format 7; upgrade all members, and run `trilith upgrade finish`");
+    } else {
+        report->is_changed = verdict == PLACEMENT_CHANGED;
+        report->epoch = next->epoch;
+    }
+
+    if (report->refusal != NULL || report->is_unknown) {
+        finish(change, TL_OK);
+    } else if (report->is_changed && !change->is_dry_run) {
+        write_change(change, next);
+    } else {
+        end_or_follow(change);
+    }
+    free(next);
+}
+
 /* ---- reading the placement, asking the new node, and writing the result ---- */
 
 static void begin_asking(struct node_change *change)
@@ -684,7 +720,9 @@ static void on_read(struct node_read *read, enum tl_err err)
     const struct placement_member *holder = placement_holder(node->placement, change->address);
     /* The change may be a retry, so clear the result of the earlier attempt. */
     change->report = (struct node_change_report){.epoch = 0};
-    if (change->kind != NODE_CHANGE_ADD) {
+    if (change->kind == NODE_CHANGE_DRAIN || change->kind == NODE_CHANGE_UNDRAIN) {
+        decide_drain(change);
+    } else if (change->kind != NODE_CHANGE_ADD) {
         decide(change, NULL);
     } else if (holder != NULL) {
         end_with_holder(change, holder);

@@ -59,6 +59,8 @@ static void refresh_peers(struct node *node)
         if (known != NULL) peers[i] = *known;
         peers[i].member = member->member;
         peers[i].role = member->role;
+        peers[i].is_drained = member->is_drained;
+        if (id == node->self) node->membership.is_drained = member->is_drained;
     }
 
     /* No reply is accepted from a removed member, so the writes forwarded to it must not wait. */

@@ -351,7 +351,7 @@ static void heal(struct node *node)
 
 /* Transfers the leadership of group 0 to a voter that hears more members, if a link of this node
  * stays broken. A leader can neither use a member that it does not hear, nor heal the tablets that
- * such a member leads. */
+ * such a member leads. A drained voter is chosen only if it hears more than all others. */
 static void maybe_hand_over(struct node *node)
 {
     uint64_t wait_ns = 2 * health_probation_ns(node->options.replace_after_ns);
@@ -378,8 +378,10 @@ static void maybe_hand_over(struct node *node)
             node_check_successor(&status, peer->id) != TRANSFER_DONE) {
             continue;
         }
-        best = peer;
-        down_count = peer->down_count;
+        bool is_better = best == NULL ||
+                         (peer->down_count != best->down_count ? peer->down_count < best->down_count
+                                                               : best->is_drained);
+        if (is_better) best = peer;
     }
 
     if (best == NULL || raft_transfer(raft, best->id) != TL_OK) return;

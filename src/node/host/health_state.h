@@ -18,8 +18,17 @@ struct peer_observation {
 struct peer_leadership {
     uint64_t slow_ns;        /* the time at which the member last reported a slow log commit */
     uint64_t failed_ns;      /* the time at which a fault last ended the member's leadership */
+    uint64_t handed_ns;      /* the time at which it last handed a group to this drained node */
     uint32_t failures_count; /* the number of recent faults that have ended its leadership */
     bool is_on_probation;    /* true from such a fault until the member has been healthy again */
+};
+
+#define COMMIT_SAMPLES_COUNT 8u
+
+/* The duration of one log commit (peers/commit_times.c). */
+struct commit_sample {
+    uint64_t ended_ns;
+    uint32_t spent_us; /* at least 1; 0 if the sample is unused */
 };
 
 /* The recent events from which a node reports its own health (peers/faults.c). */
@@ -29,6 +38,7 @@ struct node_health {
     uint64_t log_commit_ns; /* the moving average of the time of a log commit */
     uint64_t proposal_ns;   /* the moving average of the time from a proposal to its result */
     uint64_t proposed_ns;   /* the time of the last proposal in that average */
+    struct commit_sample samples[COMMIT_SAMPLES_COUNT]; /* the newest is first */
 };
 
 /* The changes of the placement that this node makes by itself (cluster/replace.c). */

@@ -486,6 +486,7 @@ struct node_peer {
     struct member member;
     raft_id id;
     enum member_role role;
+    bool is_drained; /* see placement_member.is_drained */
     bool is_up[PEER_CLASSES_COUNT];
     uint32_t formats; /* the peer's newest format version; FORMATS_NONE while not connected */
     bool has_clock;
@@ -713,6 +714,9 @@ struct group_transfer {
     /* the earliest time at which a leader without free disk space next tries to transfer
      * leadership */
     uint64_t space_retry_ns;
+    uint64_t drain_retry_ns;       /* the earliest time of a drained leader's next attempt */
+    uint64_t drain_epoch;          /* the epoch of the placement at its last attempt */
+    uint32_t drain_attempts_count; /* the number of its recent attempts */
 };
 
 /* The replica's log (host/core.c). */
@@ -969,6 +973,7 @@ struct node_store {
 struct node_membership {
     /* the revision of the row that stores the cluster layout, or 0 if there is none */
     uint64_t placement_revision;
+    bool is_drained; /* true if this node is a drained member */
     /* true if the row with the cluster layout is undamaged but cannot be decoded, which is then so
      * on every replica */
     bool is_row_invalid;

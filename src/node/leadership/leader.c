@@ -25,6 +25,11 @@
  *    must have the minimum free space plus a margin. The margin, and a pause after each attempt,
  *    keep two nearly full nodes from passing the leadership back and forth. If no transfer is
  *    possible, the node stays leader, serves reads and accepts deletions.
+ *
+ * 6. An operator has drained the node. It still votes and campaigns, and is the last choice in the
+ *    cases 1, 2, 3 and 5, so a drain never leaves a group without a working leader. It transfers
+ *    leadership only to a voter that has no known reason to give it back. In case the leadership
+ *    returns anyway, or the transfer fails, the pause between attempts doubles.
  */
 
 #include "leadership.h"
@@ -46,6 +51,11 @@
 /* How long a preferred leader must have been connected before it gets the leadership, because a
  * member that was down may soon be down again. */
 #define PREFER_UP_NS 10000000000ull
+
+/* The most times that the pause between the attempts of a drained leader doubles. */
+#define DRAIN_DOUBLINGS_MAX 10u
+/* The time after the end of that pause from which earlier attempts are forgotten. */
+#define DRAIN_FORGET_NS 60000000000ull
 
 /* ---- the next leader ---- */
 
@@ -85,6 +95,31 @@ static bool is_table_ready_at(const struct node_group *group, raft_id store)
            (group->id == 0 || peer->rewriting != group->id);
 }
 
+/* Returns whether the member has enough free space, with a margin, to remain leader for a while. */
+static bool has_ample_space(struct node *node, raft_id store)
+{
+    const struct node_space *space = node_space_of(node, store);
+    uint64_t margin = node->options.free_bytes_min / NO_SPACE_MARGIN_SHARE;
+    uint64_t map_margin = TL_MIN(margin, node->options.table_map_bytes / 16);
+    if (space->map_free_bytes <= map_margin) return false;
+    if (space->free_bytes < margin) return false;
+    return space->free_bytes - margin >= node->options.free_bytes_min;
+}
+
+/* Returns a number that is higher if the member's free space makes it a better leader. */
+static uint32_t space_rank(const struct node_group *group, raft_id store)
+{
+    if (node_group_space_lack(group, store, SPACE_NEED_NONE) != TL_OK) return 0;
+    if (node_group_space_lack(group, store, SPACE_NEED_LARGE) != TL_OK) return 1;
+    return has_ample_space(group->node, store) ? 3 : 2;
+}
+
+bool node_member_is_drained(struct node *node, raft_id store)
+{
+    const struct node_peer *peer = node_find_peer(node, store);
+    return peer != NULL && peer->is_drained;
+}
+
 static bool is_better(const struct node_group *group, const struct raft_peer_status *peer,
                       const struct raft_peer_status *best)
 {
@@ -101,6 +136,13 @@ static bool is_better(const struct node_group *group, const struct raft_peer_sta
     bool can_delete = node_group_space_lack(group, store, SPACE_NEED_NONE) == TL_OK;
     if (can_delete != (node_group_space_lack(group, best_store, SPACE_NEED_NONE) == TL_OK))
         return can_delete;
+    bool is_drained = node_member_is_drained(node, store);
+    if (is_drained != node_member_is_drained(node, best_store)) {
+        /* Space comes first, because a full leader needs a successor with ample space. */
+        uint32_t rank = space_rank(group, store);
+        uint32_t best_rank = space_rank(group, best_store);
+        return rank != best_rank ? rank > best_rank : !is_drained;
+    }
     return peer->match > best->match;
 }
 
@@ -119,17 +161,22 @@ static bool stays(const struct node_group *group, raft_id replica)
            raft_id_of_replica(store, listed->joined) == replica;
 }
 
+static bool can_succeed(const struct node_group *group, const struct raft_status *status,
+                        raft_id replica)
+{
+    if (replica == group->replica.id || !stays(group, replica)) return false;
+    raft_id store = node_store_of(group->node, replica);
+    if (node_differs(group->node, store) || node_group_is_damaged_at(group, store)) return false;
+    return node_check_successor(status, replica) == TRANSFER_DONE;
+}
+
 raft_id node_group_successor(struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
-    struct node *node = group->node;
     const struct raft_peer_status *best = NULL;
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
-        if (peer->id == group->replica.id || !stays(group, peer->id)) continue;
-        raft_id store = node_store_of(node, peer->id);
-        if (node_differs(node, store) || node_group_is_damaged_at(group, store)) continue;
-        if (node_check_successor(status, peer->id) != TRANSFER_DONE) continue;
+        if (!can_succeed(group, status, peer->id)) continue;
         if (best == NULL || is_better(group, peer, best)) best = peer;
     }
     return best != NULL ? best->id : RAFT_ID_NONE;
@@ -266,17 +313,6 @@ bool node_group_leave(struct node_group *group, const struct raft_status *status
 
 /* ---- a leader without free space ---- */
 
-/* Returns whether the member has enough free space, with a margin, to remain leader for a while. */
-static bool has_ample_space(struct node *node, raft_id store)
-{
-    const struct node_space *space = node_space_of(node, store);
-    uint64_t margin = node->options.free_bytes_min / NO_SPACE_MARGIN_SHARE;
-    uint64_t map_margin = TL_MIN(margin, node->options.table_map_bytes / 16);
-    if (space->map_free_bytes <= map_margin) return false;
-    if (space->free_bytes < margin) return false;
-    return space->free_bytes - margin >= node->options.free_bytes_min;
-}
-
 void node_group_yield(struct node_group *group)
 {
     struct node *node = group->node;
@@ -313,7 +349,102 @@ void node_group_yield(struct node_group *group)
         (unsigned long long)node->store.space.map_free_bytes);
 }
 
+/* ---- a drained leader ---- */
+
+/* Returns whether the member can lead as well as this drained node, and would remain leader. */
+static bool can_relieve(const struct node_group *group, raft_id store)
+{
+    struct node *node = group->node;
+    const struct node_peer *peer = node_find_peer(node, store);
+    if (peer == NULL || peer->is_drained) return false;
+    if (!is_table_ready_at(group, store) || !has_healthy_disk(node, store)) return false;
+    if (space_rank(group, store) < space_rank(group, node->self)) return false;
+
+    /* A member that has handed a group to a drained node had no choice; it may be stopping. */
+    const struct peer_leadership *past = &peer->leadership;
+    uint64_t faulty_ns = TL_MAX(past->slow_ns, past->failed_ns);
+    faulty_ns = TL_MAX(faulty_ns, past->handed_ns);
+    if (faulty_ns != 0 && node->now_ns < faulty_ns + PREFER_UP_NS) return false;
+
+    /* A leader cannot serve the members that it does not reach. */
+    uint32_t down_count = 0;
+    for (uint32_t i = 0; i < node->peers_count; i++) down_count += node->peers[i].is_gone;
+    return peer->down_count <= down_count;
+}
+
+/* Returns the replica that should take over from this drained leader, or RAFT_ID_NONE. The
+ * preferred leader comes first, which saves a second transfer. */
+static raft_id find_relief(const struct node_group *group, const struct raft_status *status)
+{
+    raft_id preferred = node_preferred_leader(group->node, group->id);
+    const struct raft_peer_status *best = NULL;
+    for (uint32_t i = 0; i < status->peers_count; i++) {
+        const struct raft_peer_status *peer = &status->peers[i];
+        raft_id store = node_store_of(group->node, peer->id);
+        if (!can_relieve(group, store) || !can_succeed(group, status, peer->id)) continue;
+        if (store == preferred) return peer->id;
+        if (best == NULL || is_better(group, peer, best)) best = peer;
+    }
+    return best != NULL ? best->id : RAFT_ID_NONE;
+}
+
+void node_group_drain(struct node_group *group)
+{
+    struct node *node = group->node;
+    raft_set_drained(group->raft, group->replica.id, node->membership.is_drained);
+    if (!node->membership.is_drained || raft_role_of(group->raft) != RAFT_LEADER) return;
+
+    /* A new placement ends the pause, so that an operator's next drain takes effect at once. */
+    struct group_transfer *transfer = &group->transfer;
+    bool is_repeated = transfer->drain_epoch == node->placement->epoch &&
+                       node->now_ns < transfer->drain_retry_ns + DRAIN_FORGET_NS;
+    if (is_repeated && node->now_ns < transfer->drain_retry_ns) return;
+
+    struct raft_status status;
+    raft_get_status(group->raft, &status);
+    if (status.transfer_target != RAFT_ID_NONE) return;
+    raft_id successor = find_relief(group, &status);
+    if (successor == RAFT_ID_NONE) return;
+
+    uint32_t doublings_count =
+        is_repeated ? TL_MIN(transfer->drain_attempts_count, DRAIN_DOUBLINGS_MAX) : 0;
+    transfer->drain_attempts_count = doublings_count + 1;
+    transfer->drain_epoch = node->placement->epoch;
+    transfer->drain_retry_ns = node->now_ns + (handover_interval_ns(group) << doublings_count);
+
+    enum tl_err err = raft_transfer(group->raft, successor);
+    TL_ASSERT(err == TL_OK); /* this node leads, and the successor remains a voter */
+    const struct member *member = node_member(node, node_store_of(node, successor));
+    node_log(node, LOG_LEVEL_INFO, "leadership_handover", "group=%u to=%s reason=drained",
+             group->id, member != NULL ? member->address : "-");
+}
+
+bool node_leads_nothing_at(const struct node *node, const char *address)
+{
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        if (strcmp(peer->member.address, address) != 0) continue;
+        for (uint32_t k = 0; k < node->routes_count; k++) {
+            const struct node_group *group = node->groups[k];
+            if (group->id != 0 && node_is_sharded(node)) {
+                struct report_group report;
+                if (placement_replica(node->placement, group->id, peer->id) == NULL) continue;
+                if (!node_tablet_report(node, group->id, &report)) return false;
+            }
+            if (group->leader.id == RAFT_ID_NONE || group->leader.id == peer->id) return false;
+        }
+    }
+    return true;
+}
+
 /* ---- preferred leaders ---- */
+
+raft_id node_preferred_leader(const struct node *node, raft_group group)
+{
+    if (group == 0 || !node_is_sharded(node)) return RAFT_ID_NONE;
+    const struct tablet_replica *preferred = placement_preferred_leader(node->placement, group);
+    return preferred != NULL ? preferred->store : RAFT_ID_NONE;
+}
 
 void node_group_leader_ends(struct node_group *group)
 {
@@ -351,6 +482,8 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
     const struct node_peer *peer = node_find_peer(node, id);
     if (peer == NULL || !has_proved_itself(node, peer)) return false;
     if (peer->formats < FORMATS_NEWEST) return false; /* an older version */
+    /* A newer placement may have drained the member, which would give the tablet back. */
+    if (peer->placement_epoch > node->placement->epoch) return false;
     return has_healthy_disk(node, id) && node_space_lack(node, id) == TL_OK &&
            !node_differs(node, id) && node_check_successor(status, replica) == TRANSFER_DONE;
 }
@@ -380,6 +513,7 @@ void node_prefer_leaders(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
     if (!node_is_sharded(node) || node->leadership.is_leaving || node->digests.is_diverged) return;
+    if (node->membership.is_drained) return; /* node_group_drain() decides */
     if (node->now_ns < node->leadership.prefer_ns) return;
     node->leadership.prefer_ns = node->now_ns + PREFER_CHECK_NS;
     for (uint32_t i = 0; i < node->peers_count; i++) {

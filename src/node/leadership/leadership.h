@@ -7,14 +7,23 @@
 
 /* ---- leader.c ---- */
 /* Returns the best target for a leadership transfer, which is an active voter that is not being
- * removed, preferably with a fast disk, free space and the longest log. Returns RAFT_ID_NONE if no
- * voter could lead soon. */
+ * removed, preferably with a fast disk, free space, no drain and the longest log. Returns
+ * RAFT_ID_NONE if no voter could lead soon. */
 raft_id node_group_successor(struct node_group *group, const struct raft_status *status);
 /* Transfers the group's leadership if this node lacks free space and another voter has enough. */
 void node_group_yield(struct node_group *group);
+/* Tells the core whether this node is drained. If so, transfers the group's leadership to a voter
+ * that is not drained and can lead as well as this node. */
+void node_group_drain(struct node_group *group);
+bool node_member_is_drained(struct node *node, raft_id store);
+/* Returns whether every group with a replica at the address has a leader elsewhere. An unknown
+ * leader is not enough, because the member may be that leader, or be elected. */
+bool node_leads_nothing_at(const struct node *node, const char *address);
 /* Transfers the leadership of one data group to the replica that the cluster layout prefers as its
  * leader, if there is such a group. Does nothing unless the keys are split over several groups. */
 void node_prefer_leaders(struct node *node);
+/* Returns the store of the group's preferred leader, or RAFT_ID_NONE if the group has none. */
+raft_id node_preferred_leader(const struct node *node, raft_group group);
 /* Records whether a fault has ended the leadership of the group's last known leader. */
 void node_group_leader_ends(struct node_group *group);
 /* Transfers the group's leadership if this leader is being removed. Returns true if a leadership

@@ -95,6 +95,7 @@ static const struct {
     [TRANSFER_NO_SPACE] = {"no_space",
                            "the node has no free space for new data: its file system is "
                            "nearly full, or its --map-size is reached"},
+    [TRANSFER_DRAINED] = {"drained", "the node is drained; run `trilith members undrain` first"},
 };
 
 static enum transfer_verdict verdict_of(const struct node_leader_transfer_report *report)
@@ -116,6 +117,8 @@ static void finish_with(struct node_leader_transfer *transfer, enum transfer_ver
     struct node_leader_transfer_report *report = &transfer->report;
     report->is_changed = verdict == TRANSFER_DONE;
     report->to = to;
+    raft_id preferred = node_preferred_leader(transfer->node, transfer->group);
+    report->returns_to = report->is_changed && preferred != to ? preferred : RAFT_ID_NONE;
     report->refusal_code = refusals[verdict].code;
     report->refusal = refusals[verdict].reason;
     finish(transfer, TL_OK);
@@ -167,6 +170,9 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
     if (target != RAFT_ID_NONE) verdict = node_check_successor(&status, target);
     if (verdict == TRANSFER_DONE && node_space_lack(node, node_store_of(node, target)) != TL_OK) {
         verdict = TRANSFER_NO_SPACE;
+    }
+    if (verdict == TRANSFER_DONE && node_member_is_drained(node, node_store_of(node, target))) {
+        verdict = transfer->target != RAFT_ID_NONE ? TRANSFER_DRAINED : TRANSFER_NO_SUCCESSOR;
     }
     if (may_be_temporary(transfer, verdict)) return;
 

@@ -46,6 +46,7 @@ void node_report_health(struct node *node, struct report *report)
     uint64_t commit_ns = TL_MAX(node->health.log_commit_ns, node->health.proposal_ns);
     report->health = (struct report_health){
         .commit_ms = (uint16_t)TL_MIN(commit_ns / 1000000, UINT16_MAX),
+        .log_commit_us = node_commit_times_median_us(node),
         .reserve_bytes = node_space_now(node)->reserve_bytes,
         .has_slow_disk = is_recent(node, node->health.stalled_ns),
         .is_diverged = node->digests.is_diverged,

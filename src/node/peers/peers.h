@@ -24,6 +24,18 @@ uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_u
  * token may still belong to an entry that this node has not received yet. */
 bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us);
 
+/* ---- commit_times.c ---- */
+/* Records the duration of a log commit that has just ended. */
+void node_commit_times_add(struct node *node, uint64_t spent_us);
+/* Returns the median time of this node's recent log commits, or 0 if there were too few. */
+uint32_t node_commit_times_median_us(const struct node *node);
+/* Returns the median that the member has reported, or 0 if it has none or is down. */
+uint32_t node_peer_log_commit_us(const struct node *node, const struct node_peer *peer);
+/* Returns whether the member at this position of the newest placement commits far more slowly than
+ * at least half of the other members of its shard. */
+bool node_peer_has_slow_commits(const struct node *node, const struct placement *placement,
+                                uint32_t position);
+
 /* ---- digests.c ---- */
 /* Discards the hashes of this replica's applied state. Called when the replica is opened or a
  * snapshot replaces its state. */

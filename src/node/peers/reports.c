@@ -462,6 +462,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
     const struct node_peer *self = node_find_peer(node, node->self);
     bool lists_down = self != NULL && node_peer_votes(self);
     uint32_t down_count = lists_down ? report->down_count : 0;
+    uint32_t log_commit_us = report->health.log_commit_us;
     report->unchecked = (uint32_t)node_find_unchecked(node);
     report->rewriting = node->snapshots.rewriting;
 
@@ -479,6 +480,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         /* The leader of group 0 may be a voter that is yet to be demoted. */
         bool may_decide = node_peer_votes(peer) || peer->id == node->groups[0]->leader.id;
         report->down_count = may_decide ? down_count : 0;
+        report->health.log_commit_us = peer->formats >= FORMATS_DRAIN ? log_commit_us : 0;
         node->metrics.frames_sent_count++;
         peer->pace.is_due = false;
         /* A lost report is not sent again, because the next one replaces it. */

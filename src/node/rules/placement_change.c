@@ -170,6 +170,7 @@ enum placement_verdict placement_seat(struct placement *placement, raft_id id)
     TL_ASSERT(holder != learner);
     holder->role = MEMBER_LEAVING;
     learner->role = MEMBER_ACTIVE;
+    learner->is_drained = holder->is_drained;
     learner->member.is_non_voting = holder->member.is_non_voting;
     /* Move the new member to the old member's slot in the list. Both have the same address, which
      * thus keeps its position in the list of members that clients see. */
@@ -223,6 +224,22 @@ static bool has_replica(const struct placement *placement, raft_id store)
         if (placement_replica(placement, tablet, store) != NULL) return true;
     }
     return false;
+}
+
+enum placement_verdict placement_drain(struct placement *placement, const char *address,
+                                       bool is_drained)
+{
+    bool is_known = false;
+    bool is_changed = false;
+    for (uint32_t i = 0; i < placement->members_count; i++) {
+        struct placement_member *member = &placement->members[i];
+        if (strcmp(member->member.address, address) != 0) continue;
+        is_known = true;
+        is_changed |= member->is_drained != is_drained;
+        member->is_drained = is_drained;
+    }
+    if (!is_known) return PLACEMENT_UNKNOWN;
+    return is_changed ? changed(placement) : PLACEMENT_SAME;
 }
 
 enum placement_verdict placement_settle(struct placement *placement, raft_id id)

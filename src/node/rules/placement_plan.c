@@ -941,7 +941,7 @@ const struct tablet_replica *placement_preferred_leader(const struct placement *
     } firsts[RAFT_MEMBERS_MAX];
     uint32_t count = 0;
     for (uint32_t i = 0; i < placement->members_count; i++) {
-        if (placement->members[i].shard != led->shard) continue;
+        if (placement->members[i].shard != led->shard || placement->members[i].is_drained) continue;
         uint32_t at = find_replica(led, store_at(placement, i));
         if (at == led->replicas_count || led->replicas[at].left != 0) continue;
         const char *zone = placement->members[i].member.zone;

@@ -105,6 +105,9 @@ const char *cli_describe_fault(const struct json_t *member);
 /* Returns whether the member does not respond, is not ready, warns, is full, has a fault or has
  * been replaced. */
 bool cli_has_problem(const struct cli_member *member);
+#define CLI_DRAIN_TEXT_BYTES 512u
+/* Returns whether the member is drained or has slow log commits. If so, out_text describes that. */
+bool cli_describe_drain(const struct json_t *member, char out_text[CLI_DRAIN_TEXT_BYTES]);
 /* Prints a table with the totals of each zone. */
 void cli_print_zones(const struct cli_survey *survey);
 /* Prints whether the cluster survives the loss of a zone, and which members have no zone. Prints

@@ -90,7 +90,8 @@ static json_t *find_successor(struct cli *cli, long long group, int *out_code)
     return NULL;
 }
 
-static int transfer(struct cli *cli, long long group)
+/* Transfers one group. Sets *is_temporary if its preferred leader will take it back. */
+static int transfer(struct cli *cli, long long group, bool *is_temporary)
 {
     const char *address = cli->args_count > 1 ? cli->args[1] : NULL;
     int code = TRILITH_OK;
@@ -104,6 +105,7 @@ static int transfer(struct cli *cli, long long group)
     json_t *root = ask(cli, group, address, cli->is_dry_run, &code);
     if (root != NULL && cli->format != CLI_FORMAT_JSON) {
         print_transfer(cli, group, root);
+        *is_temporary |= json_is_string(json_object_get(root, "returns_to"));
     } else if (root != NULL) {
         cli_print_json(root);
     }
@@ -115,7 +117,7 @@ static int transfer(struct cli *cli, long long group)
 }
 
 /* Transfers all groups one after the other, because each has its own leader. */
-static int transfer_all(struct cli *cli)
+static int transfer_all(struct cli *cli, bool *is_temporary)
 {
     struct trilith_response response;
     enum trilith_status status =
@@ -139,7 +141,8 @@ static int transfer_all(struct cli *cli)
     json_t *group;
     json_array_foreach(json_object_get(cluster, "groups"), i, group)
     {
-        int next = transfer(cli, (long long)json_integer_value(json_object_get(group, "group")));
+        int next = transfer(cli, (long long)json_integer_value(json_object_get(group, "group")),
+                            is_temporary);
         if (code == TRILITH_OK) code = next;
     }
     json_decref(cluster);
@@ -170,7 +173,15 @@ int cli_leader(struct cli *cli)
     if (code != TRILITH_OK) return code;
     struct cli asking = *cli;
     if (client != NULL) asking.client = client;
-    code = cli->group >= 0 ? transfer(&asking, (long long)cli->group) : transfer_all(&asking);
+
+    bool is_temporary = false;
+    code = cli->group >= 0 ? transfer(&asking, (long long)cli->group, &is_temporary)
+                           : transfer_all(&asking, &is_temporary);
+    if (is_temporary) {
+        (void)puts("Tablets soon return to their preferred leader. To keep the leadership away "
+                   "from a node, use `trilith members drain`.");
+    }
+
     trilith_client_destroy(client);
     cli_stay_at_node(cli, NULL);
     return code;

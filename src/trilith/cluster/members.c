@@ -1,4 +1,4 @@
-/* members.c - members list, add, remove, keep: the members of the cluster. */
+/* members.c - members list, add, remove, keep, drain, undrain: the members of the cluster. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -10,6 +10,7 @@
 #include "trilith/wire/tablet.h"
 
 #define PATH "/v1/cluster/members"
+#define DRAINS_PATH "/v1/cluster/drains"
 #define PATH_BYTES_MAX 512u
 
 /* ---- list ---- */
@@ -64,6 +65,10 @@ static void print_members(const struct cli_survey *survey)
         }
     }
     cli_table_print(&table);
+    for (size_t i = 0; i < survey->members_count; i++) {
+        char text[CLI_DRAIN_TEXT_BYTES];
+        if (cli_describe_drain(survey->members[i].entry, text)) (void)puts(text);
+    }
 
     if (is_large) {
         (void)printf("\n");
@@ -166,7 +171,31 @@ static enum wait_verdict judge_keeping(struct wait *wait, const json_t *report)
     return wait_is_settled(wait) ? WAIT_COMPLETE : WAIT_PENDING;
 }
 
-/* ---- add, remove, keep ---- */
+/* All members have to know of a drain, because any of them might hand a group to the node. */
+static enum wait_verdict judge_drain(struct wait *wait, const json_t *report)
+{
+    const char *address = cli_json_text(report, "address");
+    const json_t *member = find_address(wait->cluster, "members", address);
+    if (!json_is_true(json_object_get(member, "drained"))) return WAIT_UNDONE;
+    if (!json_is_true(json_object_get(member, "drain_complete"))) {
+        wait_explain(wait,
+                     "%s may still lead, because no other node has taken over all its groups.",
+                     address);
+        return WAIT_PENDING;
+    }
+    return json_is_true(json_object_get(wait->cluster, "placement_applied")) ? WAIT_COMPLETE
+                                                                             : WAIT_PENDING;
+}
+
+static enum wait_verdict judge_undrain(struct wait *wait, const json_t *report)
+{
+    const json_t *member = find_address(wait->cluster, "members", cli_json_text(report, "address"));
+    if (member == NULL || json_is_true(json_object_get(member, "drained"))) return WAIT_UNDONE;
+    return json_is_true(json_object_get(wait->cluster, "placement_applied")) ? WAIT_COMPLETE
+                                                                             : WAIT_PENDING;
+}
+
+/* ---- add, remove, keep, drain, undrain ---- */
 
 struct change {
     const char *verb;
@@ -182,6 +211,10 @@ static const struct change removal = {"members remove", "DELETE", "removed", jud
                                       "has been removed, and may be turned off"};
 static const struct change keeping = {"members keep", "PUT", "kept", judge_keeping,
                                       "remains a member, and is ready"};
+static const struct change drain = {"members drain", "PUT", "drained", judge_drain,
+                                    "is drained, and leads nothing"};
+static const struct change undrain = {"members undrain", "DELETE", "undrained", judge_undrain,
+                                      "may lead again"};
 
 static void print_change(const struct cli *cli, const json_t *root, const char *verb)
 {
@@ -257,9 +290,10 @@ static int execute(struct cli *cli, const struct change *change, const char *pat
 
 /* Builds the request path for a member. Returns false if the address would need URL escapes, which
  * no valid address does. */
-static bool make_path(const struct cli *cli, const char *address, char out_path[PATH_BYTES_MAX])
+static bool make_path(const struct cli *cli, const char *base, const char *address,
+                      char out_path[PATH_BYTES_MAX])
 {
-    int length = snprintf(out_path, PATH_BYTES_MAX, PATH "%s%s%s", address[0] != '\0' ? "/" : "",
+    int length = snprintf(out_path, PATH_BYTES_MAX, "%s%s%s%s", base, address[0] != '\0' ? "/" : "",
                           address, cli->is_dry_run ? "?dry_run=1" : "");
     return length > 0 && (size_t)length < PATH_BYTES_MAX && strpbrk(address, "?#% ") == NULL;
 }
@@ -276,7 +310,7 @@ static int add(struct cli *cli)
     json_t *root = json_pack("{s:s}", "address", cli->args[1]);
     char *body = root != NULL ? json_dumps(root, JSON_COMPACT) : NULL;
     json_decref(root);
-    if (body == NULL || !make_path(cli, "", path)) {
+    if (body == NULL || !make_path(cli, PATH, "", path)) {
         free(body);
         return wrong_address(cli->args[1]);
     }
@@ -285,10 +319,10 @@ static int add(struct cli *cli)
     return code;
 }
 
-static int change_member(struct cli *cli, const struct change *change)
+static int change_member(struct cli *cli, const char *base, const struct change *change)
 {
     char path[PATH_BYTES_MAX];
-    if (!make_path(cli, cli->args[1], path)) {
+    if (!make_path(cli, base, cli->args[1], path)) {
         return wrong_address(cli->args[1]);
     }
     return execute(cli, change, path, NULL);
@@ -331,5 +365,7 @@ int cli_members(struct cli *cli)
     if (cli_check_endpoints(cli, "members") != TRILITH_OK) return TRILITH_ERROR;
     if (strcmp(action, "add") == 0) return add(cli);
     if (strcmp(action, "pause-replacement") == 0) return pause_replacement(cli);
-    return change_member(cli, strcmp(action, "remove") == 0 ? &removal : &keeping);
+    if (strcmp(action, "drain") == 0) return change_member(cli, DRAINS_PATH, &drain);
+    if (strcmp(action, "undrain") == 0) return change_member(cli, DRAINS_PATH, &undrain);
+    return change_member(cli, PATH, strcmp(action, "remove") == 0 ? &removal : &keeping);
 }

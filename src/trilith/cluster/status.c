@@ -148,6 +148,8 @@ static void note_health(struct notes *notes, const struct cli_member *member)
 {
     const char *fault = cli_describe_fault(member->entry);
     if (fault != NULL) note(notes, "%s %s.\n", member->address, fault);
+    char drain[CLI_DRAIN_TEXT_BYTES];
+    if (cli_describe_drain(member->entry, drain)) note(notes, "%s\n", drain);
     if (!json_is_true(json_object_get(member->entry, "replaced"))) return;
     if (json_is_true(json_object_get(member->entry, "live"))) {
         note(notes, "%s has been replaced, and becomes a spare when it is healthy.\n",

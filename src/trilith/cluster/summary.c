@@ -48,6 +48,23 @@ const char *cli_describe_fault(const json_t *member)
     return NULL;
 }
 
+bool cli_describe_drain(const json_t *member, char out_text[CLI_DRAIN_TEXT_BYTES])
+{
+    const char *address = cli_json_text(member, "address");
+    bool is_drained = json_is_true(json_object_get(member, "drained"));
+    if (!json_is_true(json_object_get(member, "slow_commits"))) {
+        (void)snprintf(out_text, CLI_DRAIN_TEXT_BYTES,
+                       "%s is drained: it leads only if no other node can.", address);
+        return is_drained;
+    }
+    (void)snprintf(out_text, CLI_DRAIN_TEXT_BYTES,
+                   "%s %sneeds %llu ms for a log commit, far longer than other nodes.%s", address,
+                   is_drained ? "is drained, and " : "",
+                   cli_json_number(member, "log_commit_us") / 1000,
+                   is_drained ? "" : " `trilith members drain` keeps the leadership away from it.");
+    return true;
+}
+
 bool cli_has_problem(const struct cli_member *member)
 {
     const json_t *status = member->status;
@@ -55,6 +72,8 @@ bool cli_has_problem(const struct cli_member *member)
            json_object_get(status, "warning") != NULL || cli_damaged_groups(status) != 0 ||
            cli_is_out_of_space(json_object_get(status, "disk")) || member->denial != NULL ||
            cli_describe_fault(member->entry) != NULL ||
+           json_is_true(json_object_get(member->entry, "drained")) ||
+           json_is_true(json_object_get(member->entry, "slow_commits")) ||
            json_is_true(json_object_get(member->entry, "replaced"));
 }
 

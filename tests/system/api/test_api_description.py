@@ -52,6 +52,7 @@ VALUE_BYTES_MAX = 65536
 CLUSTER_CHANGES = (
     "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
     "put /v1/cluster/members/{address}, post /v1/cluster/reshard, "
+    "put /v1/cluster/drains/{address}, delete /v1/cluster/drains/{address}, "
     "post /v1/cluster/pause-replacement, post /v1/cluster/upgrade"
 )
 RESTORE_STEPS = ", ".join(
@@ -100,6 +101,8 @@ STATUSES_NOT_TRIED = (
         "another member would have to end, as it does in test_overview.py",
         "post /v1/faults/fail-process",
     ),
+    ("409", "another request would have to undo the change", "delete /v1/cluster/drains/{address}"),
+    ("409", "the cluster would need an older format", "put /v1/cluster/drains/{address}"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     (
         "500",
@@ -548,6 +551,17 @@ def operations(cluster, secured, isolated):
             ask(409, "/v1/cluster/reshard", {"shards": 2}),
             ask(503, "/v1/cluster/reshard", {"shards": 1}, unformed),
         ],
+        **{
+            f"{method} /v1/cluster/drains/{{address}}": [
+                ask(200, f"/v1/cluster/drains/{small.address}?dry_run=1&wait=1", at=small),
+                ask(202, f"/v1/cluster/drains/{small.address}", at=small),
+                ask(400, "/v1/cluster/drains/nowhere"),
+                ask(404, "/v1/cluster/drains/nowhere:1"),
+                ask(414, f"/v1/cluster/drains/{long_key}"),
+                ask(503, f"/v1/cluster/drains/{one.address}", at=unformed),
+            ]
+            for method in ("put", "delete")
+        },
         "post /v1/cluster/pause-replacement": [
             ask(400, "/v1/cluster/pause-replacement", {"seconds": 2592001}),
             ask(409, "/v1/cluster/pause-replacement", {"seconds": 60}),

@@ -77,6 +77,7 @@ def check_formats(node, member=None):
         ["txn", "{}"],
         ["leader", "transfer", member],
         ["members", "keep", member, "--dry-run"],
+        ["members", "drain", member, "--dry-run"],
         ["scrub"],
         ["upgrade", "finish"],
         ["fault", "slowDisk", "0"],

@@ -292,6 +292,9 @@ def test_the_replacement_of_a_dead_node_is_shown(browser, new_cluster):
     assert run_trilith([asked], "members", "pause-replacement", "--for", "0").returncode == 0
     browser.wait_summary("warn", f"{victim.address} has been replaced.")
     browser.wait("#nodes", "replaced", f"{spare.address} no zone")
+    assert run_trilith([asked], "members", "drain", spare.address).returncode == 0
+    browser.wait_summary("warn", f"{spare.address} is drained.")
+    browser.wait("#nodes", "no zone drained")
     browser.inspect("healing")
 
 

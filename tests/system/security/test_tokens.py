@@ -387,6 +387,7 @@ def test_the_audit_names_clients_dry_runs_and_deletions_of_all_keys(node, root, 
             root.request("POST", "/v1/cluster/leader" + query, {})
         root.request("POST", "/v1/cluster/reshard?dry_run=1", {"shards": 2})
         root.request("DELETE", "/v1/cluster/members/nowhere:1?dry_run=1")
+        root.request("PUT", "/v1/cluster/drains/nowhere:1?dry_run=1")
         for query in ("prefix=a", "start=a", "end=a", "all=1", "start=%00"):
             expect(root.request("DELETE", "/v1/kv?" + query), 200)
         grpc.must("delete", key=b"\0", range_end=b"a")
@@ -407,13 +408,14 @@ def test_the_audit_names_clients_dry_runs_and_deletions_of_all_keys(node, root, 
         own, other, third = (
             "%s:%d" % client.sock.getsockname() for client in (root, grpc, refused)
         )
-    assert [(client, path, action) for client, _, path, _, action in lines[:4]] == [
+    assert [(client, path, action) for client, _, path, _, action in lines[:5]] == [
         (own, "/v1/cluster/leader", "dry_run"),
         (own, "/v1/cluster/leader", ""),
         (own, "/v1/cluster/reshard", "dry_run"),
         (own, "/v1/cluster/members/nowhere:1", "dry_run"),
+        (own, "/v1/cluster/drains/nowhere:1", "dry_run"),
     ]
-    assert lines[4:] == [
+    assert lines[5:] == [
         (*line, "delete_all")
         for line in (
             *[(own, "root", "/v1/kv", "200")] * 2,
