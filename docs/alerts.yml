@@ -30,6 +30,15 @@ groups:
           summary: "{{ $value }} tablets of shard {{ $labels.shard }} have no leader"
           description: "Requests for their keys fail until a majority of their replicas is up and connected. `trilith status` shows the nodes."
 
+      - alert: TrilithNodeMustReturn
+        # An isolated node misses all others, so the alert fires only if no node sees all quorums.
+        expr: max by (job, member) (trilith_must_return) and on (job) max by (job) (trilith_can_lose) < 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A group has no quorum, and needs its voter {{ $labels.member }}"
+          description: "Start or reconnect the node with its data directory, even if the node is being removed."
+
       - alert: TrilithCannotLoseNode
         # Clusters of one or two nodes are excluded, because they can never lose a node.
         expr: min by (job) (trilith_can_lose) < 1 and max by (job) (trilith_members) > 2

@@ -1754,11 +1754,13 @@ paths:
                           items: {type: integer}
                         without_quorum:
                           type: array
-                          description: Tablets in without_leader that have too few connected replicas
+                          description: Tablets in without_leader that have too few connected voters
                           items: {type: integer}
                         keys: {type: integer, format: int64, nullable: true}
                         bytes: {type: integer, format: int64, nullable: true, description: The size of one copy of the tables}
                         can_lose: {type: integer}
+                        voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
+                        must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
                         replicas_to_fill:
                           type: integer
                           description: Replicas, on members that are up, that should vote but do not vote yet
@@ -1810,14 +1812,18 @@ paths:
                           enum: [ok, disk_full, map_full]
                           description: Present only on the group's leader; ok, or the error with which it refuses new data
                         can_lose: {type: integer}
+                        voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
+                        must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
                   can_lose:
                     type: integer
                     nullable: true
                     description: How many more voters may fail; negative if voters are missing; null until the cluster has formed
+                  voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
+                  must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
                   survives_zone_loss:
                     type: boolean
                     nullable: true
-                    description: Whether every group has a majority of its voters outside of each zone; null if no member has a zone
+                    description: Whether every group has a majority of its voters outside of each zone; null if no member has a zone, or if voters_known is false
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '421': {$ref: '#/components/responses/UnknownHost'}

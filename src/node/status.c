@@ -104,7 +104,6 @@ uint32_t node_get_tablets(const struct node *node,
         status->leader = group->leader.id;
         bool is_fresh = node_tablet_report(node, group->id, &report);
         status->has_quorum = group->leader.id != RAFT_ID_NONE && is_fresh && report.can_lose >= 0;
-        status->can_lose = report.can_lose;
         node_tablet_sum_rates(node, status);
 
         /* Without a recent status report from the group's leader, use the local replica's row count

@@ -15,7 +15,7 @@ libwire_a_SOURCES = src/wire/attempt.c include/trilith/wire/attempt.h \
     include/trilith/wire/conf_entry.h include/trilith/wire/digest_report.h \
     include/trilith/wire/entry.h include/trilith/wire/fetch.h include/trilith/wire/frame.h \
     include/trilith/wire/frame_parts.h include/trilith/wire/genesis.h \
-    include/trilith/wire/member_set.h \
+    include/trilith/wire/member_set.h src/wire/quorum.c include/trilith/wire/quorum.h \
     include/trilith/wire/placement.h include/trilith/wire/raft_message.h \
     include/trilith/wire/row.h include/trilith/wire/snapshot_chunk.h include/trilith/wire/tablet.h \
     include/trilith/wire/txn.h
@@ -29,7 +29,7 @@ tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/wire/test_comma
     tests/unit/wire/test_placement.c tests/unit/wire/test_raft_message.c \
     tests/unit/wire/test_row.c tests/unit/wire/test_snapshot_chunk.c tests/unit/wire/test_tablet.c \
     tests/unit/wire/test_attempt.c tests/unit/wire/test_inquiry.c tests/unit/wire/test_token.c \
-    tests/unit/wire/test_schedule.c \
+    tests/unit/wire/test_schedule.c tests/unit/wire/test_quorum.c \
     tests/unit/wire/test_txn.c tests/unit/wire/test_wire_fuzz.c tests/unit/wire/wire_samples.c \
     tests/fuzz/fuzz_wire.h tests/unit/wire/wire_samples.h
 tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \

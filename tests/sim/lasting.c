@@ -378,7 +378,14 @@ void lasting_check(struct sim *sim)
                      problem);
         return;
     }
-    if (is_last) {
+
+    uint32_t steady = find_members_with(sim, LASTING_NONE) |
+                      find_members_with(sim, LASTING_ISOLATED) |
+                      find_members_with(sim, LASTING_BROKEN_LINK);
+    const char *wrong = tolerance_find_wrong_report(sim, ~steady);
+    if (wrong != NULL) {
+        if (is_late) sim_fail(sim, "[143] round %u: %s", lasting.round, wrong);
+    } else if (is_last) {
         sim->is_over = true;
     } else {
         begin_round(sim);

@@ -274,7 +274,14 @@ static void check_rest(struct sim *sim)
         }
     }
     if (since_ns > REST_NS) watchers_check_caught_up(sim);
-    if (is_whole && since_ns > REST_NS) sim->is_over = true;
+    if (!is_whole || since_ns <= REST_NS) return;
+
+    const char *wrong = tolerance_find_wrong_report(sim, 0);
+    if (wrong == NULL) {
+        sim->is_over = true;
+    } else if (since_ns > rest_ns + REST_NS) {
+        sim_fail(sim, "[143] at rest, %s", wrong);
+    }
 }
 
 void liveness_check(struct sim *sim)

@@ -6,6 +6,8 @@
 
 #include "lasting.h"
 
+#include <stdio.h>
+
 bool tolerance_is_below(struct tolerance a, struct tolerance b)
 {
     if (a.zones_count != b.zones_count) return a.zones_count < b.zones_count;
@@ -59,4 +61,75 @@ struct tolerance tolerance_find_best(const struct sim *sim, uint32_t healthy, ui
         if (tolerance_is_below(best, found)) best = found;
     }
     return best;
+}
+
+/* ---- the nodes' own reports ---- */
+
+static uint32_t find_connected(const struct sim *sim, uint32_t number)
+{
+    uint32_t found = 0;
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        if (network_connects(sim, number, i)) found |= 1u << i;
+    }
+    return found;
+}
+
+/* Returns whether the node's report for a group is true. With a broken link, the node may count the
+ * machines that it reaches, or those that the leader reaches. */
+static bool is_report_true(struct sim *sim, const struct sim_node *node, raft_group group,
+                           struct quorum report, uint32_t doubtful)
+{
+    uint32_t own = find_connected(sim, node->number);
+    /* An isolated node may have an old configuration, but must not feel safe. */
+    if (own == 1u << node->number && report.is_lost) return report.can_lose < 0;
+
+    uint32_t leaders = own;
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        if (host_leads(sim, &sim->nodes[i], group)) leaders = find_connected(sim, i);
+    }
+    /* A node that the leader does not reach cannot follow the changes of the voters. */
+    if ((leaders >> node->number & 1) == 0 && own != 1u << node->number) return true;
+    if ((leaders & own) == 0) return report.can_lose <= 0;
+
+    int32_t least = tolerance_of_group(sim, group, own & leaders & ~doubtful).nodes_count;
+    int32_t most = tolerance_of_group(sim, group, own | leaders).nodes_count;
+    return report.can_lose >= least && report.can_lose <= most && !report.is_unknown &&
+           (report.is_lost ? least < 0 : most >= 0);
+}
+
+const char *tolerance_find_wrong_report(struct sim *sim, uint32_t doubtful)
+{
+    static char text[96];
+    if (sim->swarm.nodes_count > 32) return NULL; /* the bit masks are too small */
+
+    uint32_t leaders = 0;
+    bool survives_zone = true;
+    for (raft_group g = 0; g < sim->groups_count; g++) {
+        survives_zone &= tolerance_of_group(sim, g, UINT32_MAX).zones_count > 0;
+        for (uint32_t i = 0; i < sim->swarm.nodes_count; i++)
+            leaders |= (uint32_t)host_leads(sim, &sim->nodes[i], g) << i;
+    }
+
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        const struct sim_node *node = &sim->nodes[i];
+        struct node_tolerance all;
+        if (!node->is_wanted || (doubtful >> i & 1) != 0 || !network_connects(sim, i, i) ||
+            !node_get_tolerance(node->node, &all)) {
+            continue;
+        }
+
+        for (raft_group g = 0; g < sim->groups_count; g++) {
+            struct quorum report = node_get_quorum(node->node, g);
+            if (is_report_true(sim, node, g, report, doubtful)) continue;
+            (void)snprintf(text, sizeof text, "node %u wrongly reports that group %u can lose %d",
+                           i, g, report.can_lose);
+            return text;
+        }
+
+        if (all.zones == NODE_ZONES_NONE || (leaders & ~find_connected(sim, i)) != 0) continue;
+        if ((all.zones == NODE_ZONES_SURVIVED) == survives_zone) continue;
+        (void)snprintf(text, sizeof text, "node %u is wrong about the loss of a zone", i);
+        return text;
+    }
+    return NULL;
 }

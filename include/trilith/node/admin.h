@@ -32,8 +32,7 @@ enum node_change_kind {
 struct node_change_report {
     bool is_changed; /* false if the change was refused, or there was nothing to change */
     uint64_t epoch;  /* the placement's epoch after the change */
-    /* The number of voters that may still fail, given the members that are up. A negative value is
-     * the number of voters missing for a quorum. */
+    /* quorum.can_lose of the real voters, and of the voters after all planned moves. */
     int32_t can_lose_before;
     int32_t can_lose_after;
     enum node_zone_survival zone_survival; /* the value for the placement after the change */

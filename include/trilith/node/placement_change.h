@@ -155,15 +155,4 @@ bool placement_has_forgotten(const struct placement *placement, raft_group table
 bool placement_is_gone(const struct placement *placement, raft_id id,
                        const struct raft_conf *const *groups, uint32_t groups_count);
 
-/* Returns how many voters may still fail, which is the number of voters that satisfy is_able()
- * beyond a majority. A negative result is the number missing for a quorum. */
-int32_t placement_can_lose(const struct placement *placement,
-                           bool (*is_able)(const void *context, raft_id id), const void *context);
-
-/* Returns the minimum of placement_can_lose() and of the same count for each placed tablet,
- * assuming that the tablet has its wanted replicas. */
-int32_t placement_all_can_lose(const struct placement *placement,
-                               bool (*is_able)(const void *context, raft_id id),
-                               const void *context);
-
 #endif

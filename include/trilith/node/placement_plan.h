@@ -37,6 +37,7 @@
 #define TL_PLACEMENT_PLAN_H
 
 #include "trilith/wire/placement.h"
+#include "trilith/wire/quorum.h"
 
 /* The size of a table relative to its snapshot, at most, unless it has many long keys. The table is
  * larger because its pages are not full. */
@@ -114,12 +115,9 @@ struct plan_result placement_plan_members(struct placement *placement,
 /* Returns whether an active member has a zone. */
 bool placement_has_zones(const struct placement *placement);
 
-/* Returns NULL if every group, with the voters that the placement wants, keeps its quorum after the
- * loss of any one zone. Otherwise returns a member of a zone whose loss would stop a group, and
- * stores that group in *out_group. The member's zone is "" if the member is a zone of its own. In a
- * cluster without shards the group is always 0. */
-const struct member *placement_find_critical_zone(const struct placement *placement,
-                                                  raft_group *out_group);
+/* Predicts the tolerance of all groups for the time when they have the voters that the placement
+ * wants, if the members in `able` work. */
+struct quorum placement_predict(const struct placement *placement, struct member_set able);
 
 /* Assigns a member whose removal was canceled to the smallest shard of which it still has a
  * replica. placement_plan_members() completes the change. */

@@ -8,6 +8,7 @@
 #define TL_NODE_STATUS_H
 
 #include "trilith/node/node.h"
+#include "trilith/wire/quorum.h"
 #include "trilith/wire/schedule.h"
 
 #define NODE_TEXT_BYTES 1024u /* size of a status message, including its NUL */
@@ -196,8 +197,7 @@ struct node_tablet_status {
     uint64_t reads_per_s;
     uint64_t writes_per_s;
     uint64_t rows_count;
-    uint64_t bytes;   /* size of the tablet's table */
-    int32_t can_lose; /* voters that may still fail; if negative, voters missing for a quorum */
+    uint64_t bytes; /* size of the tablet's table */
     /* The number of wanted replicas that do not vote yet, excluding those on members that are
      * down. */
     uint32_t filling_count;
@@ -222,13 +222,23 @@ struct node_obstacle {
 uint32_t node_get_obstacles(const struct node *node,
                             struct node_obstacle out_obstacles[CLUSTER_MEMBERS_MAX]);
 
-/* Whether every group of a placement keeps its quorum if any one zone is lost. */
+/* Whether every group keeps its quorum if any one zone is lost. */
 enum node_zone_survival {
-    NODE_ZONES_NONE, /* no member has a zone, or the node has no cluster yet */
+    NODE_ZONES_NONE, /* no member has a zone, or the voters of a group are unknown */
     NODE_ZONES_SURVIVED,
     NODE_ZONES_NOT_SURVIVED
 };
-enum node_zone_survival node_get_zone_survival(const struct node *node);
+
+/* The tolerance of all groups, by their real voters. Members are numbered as in node_status. */
+struct node_tolerance {
+    struct quorum quorum;
+    enum node_zone_survival zones;
+};
+/* Judges all groups. Returns false if the node has no cluster yet; the result then has no zones and
+ * names no member. */
+bool node_get_tolerance(const struct node *node, struct node_tolerance *out_tolerance);
+/* Judges one group of the cluster, without zones. The group need not have a replica here. */
+struct quorum node_get_quorum(const struct node *node, raft_group group);
 
 #define NODE_TRANSFERS_MAX 4u
 

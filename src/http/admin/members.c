@@ -61,15 +61,13 @@ static void respond_complete(struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
     struct node_change *change = exchange->change;
-    struct node_status node;
-    node_get_status(server->node, &node);
 
     /* A node that has left the groups knows only the plan. */
     bool has_left =
         change->kind == NODE_CHANGE_REMOVE && strcmp(change->address, server->options.address) == 0;
-    int64_t count;
-    if (!has_left && cluster_can_lose(server, &node, &count))
-        change->report.can_lose_after = (int32_t)count;
+    struct node_tolerance now;
+    if (!has_left && node_get_tolerance(server->node, &now))
+        change->report.can_lose_after = now.quorum.can_lose;
     respond_report(exchange, change);
 }
 

@@ -7,131 +7,22 @@
 
 #include <jansson.h>
 
-/* A voter counts as caught up if it lacks at most this many entries. The leader sends them from
- * memory, so the voter can complete a quorum after one round trip. */
-#define CAUGHT_UP_ENTRIES_MAX 1024u
-
-/* This node's information about the voters of a group. A leader relies on the voters'
- * acknowledgements; other nodes rely on the state of their own connections. */
-struct knowledge {
-    const struct node_status *node;
-    const struct raft_status *raft;
-    const struct node_group_status *group;
-    raft_id self;
-};
-
-static bool is_live(const struct node_status *node, raft_id id)
+/* Adds an array with the addresses of a set of members. */
+static void put_member_set(json_t *object, const char *name, const struct http_server *server,
+                           const struct node_status *node, struct member_set set)
 {
-    for (uint32_t i = 0; i < node->members_count; i++) {
-        if (!shard_is_on_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
-        return describe_is_live(node, i);
-    }
-    return false;
+    raft_id ids[CLUSTER_MEMBERS_MAX] = {0};
+    uint32_t count = 0;
+    MEMBER_SET_FOR_EACH (member, set) ids[count++] = store_id_raft(&node->members[member].store_id);
+    json_put_addresses(object, name, server, ids, count);
 }
 
-static bool is_voter(const struct raft_conf *conf, raft_id id)
+static void put_quorum(json_t *object, const struct http_server *server,
+                       const struct node_status *node, struct quorum quorum)
 {
-    for (uint32_t i = 0; i < conf->voters_count; i++) {
-        if (conf->voters[i] == id) return true;
-    }
-    return false;
-}
-
-/* Returns whether the replica has diverged. A diverged replica still stores the log and votes, but
- * serves no requests. */
-static bool has_diverged(const struct knowledge *knowledge, raft_id id)
-{
-    const struct node_group_status *group = knowledge->group;
-    if (group->digests == NODE_DIGESTS_DIVERGED) {
-        return shard_is_on_store(knowledge->node, id, knowledge->self);
-    }
-    const struct raft_conf *conf = &knowledge->raft->conf;
-    uint32_t voters_count = 0;
-    bool is_found = false;
-    for (uint32_t i = 0; i < group->differing_count; i++) {
-        if (is_voter(conf, group->differing[i])) voters_count++;
-        if (group->differing[i] == id) is_found = true;
-    }
-    /* Without a majority with equal states, the correct state is not known. */
-    return is_found && voters_count + conf->voters_count / 2 + 1 <= conf->voters_count;
-}
-
-/* Returns whether the member lacks free space. Such a member has all data, but may fail at the next
- * write. */
-static bool lacks_space(const struct node_status *node, raft_id id)
-{
-    for (uint32_t i = 0; i < node->members_count; i++) {
-        if (!shard_is_on_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
-        return node->member_space_lack[i] != TL_OK;
-    }
-    return false;
-}
-
-static bool is_damaged(const struct knowledge *knowledge, raft_id id)
-{
-    for (uint32_t i = 0; i < knowledge->group->damaged_count; i++) {
-        if (shard_is_on_store(knowledge->node, id, knowledge->group->damaged[i])) return true;
-    }
-    return false;
-}
-
-static bool is_able(const struct knowledge *knowledge, raft_id id)
-{
-    const struct raft_status *raft = knowledge->raft;
-    if (has_diverged(knowledge, id) || is_damaged(knowledge, id) ||
-        lacks_space(knowledge->node, id))
-        return false;
-    if (shard_is_on_store(knowledge->node, id, knowledge->self)) {
-        return !raft->is_installing && raft->last + CAUGHT_UP_ENTRIES_MAX >= raft->leader_commit;
-    }
-    if (raft->role != RAFT_LEADER) return is_live(knowledge->node, id);
-    for (uint32_t i = 0; i < raft->peers_count; i++) {
-        const struct raft_peer_status *peer = &raft->peers[i];
-        if (peer->id != id) continue;
-        /* A new leader has no acknowledgements yet. Until they arrive, rely on the connection. */
-        if (peer->is_awaited) return is_live(knowledge->node, id);
-        raft_index last = peer->state == RAFT_PROBE ? peer->next - 1 : peer->match;
-        return peer->is_recently_active && peer->state != RAFT_NEEDS_SNAPSHOT &&
-               last + CAUGHT_UP_ENTRIES_MAX >= raft->commit;
-    }
-    return false;
-}
-
-/* Returns how many more voters may fail. A negative result is the number that a quorum lacks. */
-static int64_t can_lose_of(const struct knowledge *knowledge, const raft_id *voters,
-                           uint32_t voters_count)
-{
-    uint32_t able_count = 0;
-    for (uint32_t i = 0; i < voters_count; i++) {
-        if (is_able(knowledge, voters[i])) able_count++;
-    }
-    return (int64_t)able_count - (int64_t)(voters_count / 2 + 1);
-}
-
-/* A joint configuration needs a quorum of both its halves. */
-int64_t cluster_group_can_lose(const struct http_server *server, const struct node_status *node,
-                               const struct node_group_status *group)
-{
-    const struct knowledge knowledge = {
-        .node = node, .raft = &group->raft, .group = group, .self = node_self(server->node)};
-    const struct raft_conf *conf = &group->raft.conf;
-    int64_t count = can_lose_of(&knowledge, conf->voters, conf->voters_count);
-    if (conf->outgoing_count == 0) return count;
-    return TL_MIN(count, can_lose_of(&knowledge, conf->outgoing, conf->outgoing_count));
-}
-
-/* Every member has a replica of group 0; the other groups are counted through their shards. */
-bool cluster_can_lose(const struct http_server *server, const struct node_status *node,
-                      int64_t *out_count)
-{
-    struct node_group_status status;
-    if (!describe_group(server, node, 0, &status)) return false;
-    int64_t least = cluster_group_can_lose(server, node, &status);
-    struct shard_status shards[SHARDS_MAX];
-    uint32_t count = shards_get_status(server, node, shards);
-    for (uint32_t i = 0; i < count; i++) least = TL_MIN(least, shards[i].can_lose);
-    *out_count = least;
-    return true;
+    json_put_i64(object, "can_lose", quorum.can_lose);
+    json_put_bool(object, "voters_known", !quorum.is_unknown);
+    if (quorum.is_lost) put_member_set(object, "must_return", server, node, quorum.must_return);
 }
 
 /* Adds the value, or null if it is UINT64_MAX, which means unknown. */
@@ -236,7 +127,7 @@ static void put_group(json_t *array, const struct http_server *server,
 
     json_put_digests(group, server, &status);
     json_put_addresses(group, "damaged", server, status.damaged, status.damaged_count);
-    json_put_i64(group, "can_lose", cluster_group_can_lose(server, node, &status));
+    put_quorum(group, server, node, node_get_quorum(server->node, id));
 }
 
 /* ---- shards ---- */
@@ -249,13 +140,7 @@ static void put_members_of_shard(json_t *object, const struct http_server *serve
     uint32_t count = shard_members(node, shard->shard, members);
     for (uint32_t i = 0; i < count; i++) ids[i] = store_id_raft(&members[i]->store_id);
     json_put_addresses(object, "members", server, ids, count);
-
-    count = 0;
-    for (uint32_t i = 0; i < node->members_count; i++) {
-        if (!member_set_has(shard->guests, i)) continue;
-        ids[count++] = store_id_raft(&node->members[i].store_id);
-    }
-    json_put_addresses(object, "guests", server, ids, count);
+    put_member_set(object, "guests", server, node, shard->guests);
 
     json_t *leaders = json_put_array(object, "leaders");
     for (uint32_t i = 0; i < node->members_count; i++) {
@@ -284,7 +169,7 @@ static void put_shards(json_t *root, const struct http_server *server,
 
         json_put_known(object, "keys", shard->has_sizes ? shard->rows_count : UINT64_MAX);
         json_put_known(object, "bytes", shard->has_sizes ? shard->bytes : UINT64_MAX);
-        json_put_i64(object, "can_lose", shard->can_lose);
+        put_quorum(object, server, node, shard->quorum);
         json_put_u64(object, "replicas_to_fill", shard->filling_count);
         json_put_u64(object, "bytes_to_fill", shard->filling_bytes);
         json_put_bool(object, "settled", shard->is_settled);
@@ -366,6 +251,8 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
 {
     struct node_status node;
     node_get_status(server->node, &node);
+    struct node_tolerance tolerance;
+    bool has_cluster = node_get_tolerance(server->node, &tolerance);
 
     json_t *root = json_object();
     json_put_store_id(root, "cluster_id", &node.cluster_id);
@@ -383,7 +270,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
         put_shards(root, server, &node);
         put_obstacles(root, server);
         put_backups(root, &node);
-        json_put_zone_survival(root, node_get_zone_survival(server->node));
+        json_put_zone_survival(root, tolerance.zones);
     }
 
     put_replacement(root, &node.replacement);
@@ -394,11 +281,10 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
         put_group(groups, server, &node, node.groups[i], is_brief);
     }
 
-    int64_t count;
-    if (cluster_can_lose(server, &node, &count)) {
-        json_put_i64(root, "can_lose", count);
+    if (has_cluster) {
+        put_quorum(root, server, &node, tolerance.quorum);
     } else {
-        json_put_string(root, "can_lose", NULL); /* there is no cluster yet */
+        json_put_string(root, "can_lose", NULL);
     }
     return root;
 }

@@ -84,9 +84,9 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     if (exchange->server->tokens.state == TOKENS_UNCONFIRMED) {
         json_put_string(root, "tokens", TOKENS_UNCONFIRMED_TEXT);
     }
-    int64_t can_lose;
-    if (cluster_can_lose(exchange->server, &health->node, &can_lose)) {
-        json_put_i64(root, "can_lose", can_lose);
+    struct node_tolerance tolerance;
+    if (node_get_tolerance(exchange->server->node, &tolerance)) {
+        json_put_i64(root, "can_lose", tolerance.quorum.can_lose);
     }
 
     respond_document(exchange, readiness->is_ready ? 200 : 503, root);

@@ -269,21 +269,31 @@ static void add_node(struct text *text, const struct http_server *server,
                 metrics->messages_ignored_count);
 
     add_readiness(text, server);
-    int64_t can_lose;
-    if (cluster_can_lose(server, node, &can_lose)) {
+    struct node_tolerance tolerance;
+    if (node_get_tolerance(server->node, &tolerance)) {
         add_head(text, "can_lose", "gauge",
                  "Voters that may fail before writes stop, as seen by this node. If negative, the "
                  "number that a quorum lacks.");
         text_add_string(text, "trilith_can_lose ");
-        text_add_i64(text, can_lose);
+        text_add_i64(text, tolerance.quorum.can_lose);
         text_add_string(text, "\n");
     }
 
-    enum node_zone_survival survival = node_get_zone_survival(server->node);
-    if (survival != NODE_ZONES_NONE) {
+    add_head(text, "must_return", "gauge", "1 for each missing voter of a group without a quorum.");
+    MEMBER_SET_FOR_EACH (member, tolerance.quorum.must_return) {
+        /* Two stores have the same address while one replaces the other. */
+        char store[HASH_TEXT_BYTES];
+        store_id_format(&node->members[member].store_id, store);
+        const char *address = node->members[member].address;
+        int length = (int)strcspn(address, "\"\\"); /* no host name needs an escape */
+        text_printf(text, "trilith_must_return{member=\"%.*s\",store=\"%s\"} 1\n", length, address,
+                    store);
+    }
+
+    if (tolerance.zones != NODE_ZONES_NONE) {
         add_gauge(text, "survives_zone_loss",
                   "Whether every group has a majority of its voters outside of each zone.",
-                  survival == NODE_ZONES_SURVIVED ? 1 : 0);
+                  tolerance.zones == NODE_ZONES_SURVIVED ? 1 : 0);
     }
 
     add_gauge(text, "set_aside", "Whether the folder set-aside holds the files of a damaged store.",
@@ -526,7 +536,7 @@ static int64_t count_without_quorum(const struct shard_status *shard)
 
 static int64_t can_lose_of(const struct shard_status *shard)
 {
-    return shard->can_lose;
+    return shard->quorum.can_lose;
 }
 
 static int64_t keys_of(const struct shard_status *shard)
@@ -552,7 +562,7 @@ static void add_shards(struct text *text, struct http_server *server,
                      "Tablets of a shard without a known leader with a quorum.", shards, count,
                      count_without_leader);
     add_shard_values(text, "shard_tablets_without_quorum",
-                     "Tablets of a shard with too few connected replicas.", shards, count,
+                     "Tablets of a shard with too few connected voters.", shards, count,
                      count_without_quorum);
     add_shard_values(text, "shard_can_lose",
                      "Voters that may fail before a tablet of the shard stops.", shards, count,

@@ -13,45 +13,17 @@ static uint32_t member_at(const struct node_status *node, raft_id id)
     return at;
 }
 
-/* Returns the number of the tablet's replicas minus a majority. If is_live is set, only live
- * replicas count; if has_space is set, only those with free space. */
-static int64_t count_spare(const struct node_status *node, const struct node_tablet_status *tablet,
-                           bool is_live, bool has_space)
-{
-    int64_t count = 0;
-    for (uint32_t i = 0; i < tablet->replicas_count; i++) {
-        uint32_t at = member_at(node, tablet->replicas[i]);
-        if (at == node->members_count) continue;
-        if (is_live && !describe_is_live(node, at)) continue;
-        if (has_space && node->member_space_lack[at] != TL_OK) continue;
-        count++;
-    }
-    return count - (int64_t)(tablet->replicas_count / 2 + 1);
-}
-
-/* Returns how many more voters of the tablet may fail. Only its leader knows which voters are
- * active. Without a recent report, the members that this node considers live are counted. */
-static int64_t tablet_can_lose(const struct http_server *server, const struct node_status *node,
-                               const struct node_tablet_status *tablet)
-{
-    struct node_group_status group;
-    bool is_known_here =
-        !node->is_sharded || shard_is_on_store(node, tablet->leader, node_self(server->node));
-    if (is_known_here && describe_group(server, node, tablet->group, &group)) {
-        return cluster_group_can_lose(server, node, &group);
-    }
-    int64_t spare_count = count_spare(node, tablet, !tablet->has_quorum, true);
-    return tablet->has_quorum ? TL_MIN(spare_count, tablet->can_lose) : spare_count;
-}
-
 static void add_tablet(struct shard_status *shard, const struct http_server *server,
                        const struct node_status *node, const struct node_tablet_status *tablet)
 {
     uint32_t bit = 1u << tablet->group;
     shard->tablets |= bit;
-    if (!tablet->has_quorum) {
+
+    struct quorum quorum = node_get_quorum(server->node, tablet->group);
+    quorum_merge(&shard->quorum, quorum);
+    if (!tablet->has_quorum || quorum.is_lost) {
         shard->without_leader |= bit;
-        if (count_spare(node, tablet, true, false) < 0) shard->without_quorum |= bit;
+        if (quorum.is_lost) shard->without_quorum |= bit;
     } else {
         uint32_t at = member_at(node, tablet->leader);
         if (at < node->members_count) shard->led_counts[at]++;
@@ -64,7 +36,6 @@ static void add_tablet(struct shard_status *shard, const struct http_server *ser
             member_set_add(&shard->guests, at);
     }
 
-    shard->can_lose = TL_MIN(shard->can_lose, tablet_can_lose(server, node, tablet));
     shard->has_sizes = shard->has_sizes && tablet->has_sizes;
     shard->rows_count += tablet->rows_count;
     shard->bytes += tablet->bytes;
@@ -101,13 +72,11 @@ static uint32_t get_tablets(const struct http_server *server, const struct node_
         .leader = group.raft.leader,
         .has_quorum = group.raft.has_quorum && group.raft.leader != RAFT_ID_NONE,
         .has_sizes = true,
-        .replicas_count = group.raft.conf.voters_count,
         .rows_count = group.state.rows_count,
         .bytes = group.map_used_bytes,
         .filling_count = joining_count,
         .is_settled = joining_count + group.raft.conf.outgoing_count == 0,
     };
-    memcpy(tablet->replicas, group.raft.conf.voters, sizeof tablet->replicas);
     return 1;
 }
 
@@ -121,7 +90,7 @@ uint32_t shards_get_status(const struct http_server *server, const struct node_s
         if ((node->shards & (1u << id)) == 0) continue;
         struct shard_status *shard = &out_shards[count++];
         *shard = (struct shard_status){
-            .shard = id, .can_lose = INT64_MAX, .has_sizes = true, .is_settled = true};
+            .shard = id, .quorum = QUORUM_OF_NONE, .has_sizes = true, .is_settled = true};
         for (uint32_t i = 0; i < tablets_count; i++) {
             if (tablets[i].shard == id) add_tablet(shard, server, node, &tablets[i]);
         }

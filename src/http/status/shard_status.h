@@ -17,11 +17,11 @@ struct shard_status {
     uint32_t shard;
     uint32_t tablets;
     uint32_t without_leader;  /* tablets without a known leader that has a quorum */
-    uint32_t without_quorum;  /* tablets in without_leader with too few connected replicas */
+    uint32_t without_quorum;  /* tablets in without_leader with too few connected voters */
     struct member_set guests; /* the members outside the shard that hold one of its replicas */
     uint32_t led_counts[CLUSTER_MEMBERS_MAX]; /* the number of tablets that each member leads */
-    int64_t can_lose; /* how many more voters may fail; see cluster_can_lose() */
-    bool has_sizes;   /* true if rows_count and bytes are known for every tablet */
+    struct quorum quorum;                     /* the merged results of the tablets */
+    bool has_sizes; /* true if rows_count and bytes are known for every tablet */
     uint64_t rows_count;
     uint64_t bytes;         /* total size of the tablets' tables */
     uint32_t filling_count; /* replicas still waiting for their data; filling_bytes is its size */

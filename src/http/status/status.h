@@ -61,7 +61,7 @@ void json_put_i64(struct json_t *object, const char *name, int64_t value);
 void json_put_bool(struct json_t *object, const char *name, bool value);
 /* Adds a string, or null if `value` is NULL. */
 void json_put_string(struct json_t *object, const char *name, const char *value);
-/* Adds `survives_zone_loss`, which is null if no member has a zone. */
+/* Adds `survives_zone_loss`, which is null for NODE_ZONES_NONE. */
 void json_put_zone_survival(struct json_t *object, enum node_zone_survival survival);
 void json_put_shard(struct json_t *object, uint32_t shard); /* adds `shard`, or null for 0 */
 /* Adds a set of groups, in which bit n is group n, as an array of their numbers. */
@@ -80,17 +80,6 @@ void json_put_addresses(struct json_t *object, const char *name, const struct ht
 void text_add_document(struct text *text, const struct json_t *json);
 /* Responds with a JSON document, and releases `json`. */
 void respond_document(struct exchange *exchange, int status, struct json_t *json);
-
-/* ---- cluster.c ---- */
-
-/* Computes how many more voters may fail, as the minimum over all groups. A negative count is the
- * number of voters that a quorum lacks. Returns false if the node has no cluster yet. */
-bool cluster_can_lose(const struct http_server *server, const struct node_status *node,
-                      int64_t *out_count);
-/* Returns how many more voters of one group may fail. The group must have a replica on this
- * node. */
-int64_t cluster_group_can_lose(const struct http_server *server, const struct node_status *node,
-                               const struct node_group_status *group);
 
 /* ---- the documents of /v1/status, /v1/cluster and /v1/tablets; the caller releases them ---- */
 

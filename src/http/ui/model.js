@@ -109,8 +109,8 @@ export function replicaOf(node, id) {
 }
 
 /* The state of a group is "led", "electing" (a majority is connected but has no leader yet) or
- * "lost". `tablet` is the element of /v1/tablets, which stands in if no replica reports. */
-function describeGroup(id, nodes, tablet, nonVoters) {
+ * "lost". `tablet` and `shard` are the reference report's, and stand in if no replica reports. */
+function describeGroup(id, nodes, tablet, shard, nonVoters) {
     const nodeAt = address => nodes.find(node => node.address === address);
     const replicas = nodes
         .filter(node => node.isReporting)
@@ -123,19 +123,20 @@ function describeGroup(id, nodes, tablet, nonVoters) {
         nodes.some(other => other.isReporting && isLinked(other, nodeAt(leader)));
     const witness = best(replicas, replica => [
         isLed(replica),
+        replica.voters_known ?? true,
         replica.term,
         replica.role === "leader",
         replica.last,
+        replica.can_lose,
     ]);
     const voters = witness?.voters ?? [];
     const learners = witness?.learners ?? [];
-    const canWin = ({node}) =>
-        voters.map(nodeAt).filter(voter => voter && isLinked(node, voter)).length >=
-        majorityOf(voters.length);
+    const verdict = witness ?? shard;
+    const canElect = verdict?.voters_known ? !verdict.must_return : verdict?.can_lose >= 0;
     const leader = (witness ? isLed(witness) && witness.leader : tablet?.leader) || null;
     return {
         id,
-        state: leader ? "led" : replicas.some(canWin) ? "electing" : "lost",
+        state: leader ? "led" : canElect ? "electing" : "lost",
         leader,
         term: witness?.term,
         voters,
@@ -143,7 +144,8 @@ function describeGroup(id, nodes, tablet, nonVoters) {
         learners: learners.filter(address => !nonVoters.includes(address)), // They will vote.
         nonVoters: learners.filter(address => nonVoters.includes(address)),
         peers: witness?.peers ?? [],
-        canLose: witness?.can_lose,
+        canLose: verdict?.can_lose,
+        mustReturn: (!leader && verdict?.must_return) || [],
         refusesData: (witness?.space ?? "ok") !== "ok",
         intentAgeMs: largest(replicas.map(replica => replica.intent_age_ms)) ?? 0,
         replicas,
@@ -213,6 +215,7 @@ export function describeCluster(overview, previous) {
             id,
             nodes,
             tablets.find(({tablet}) => tablet === id),
+            cluster.shards.find(shard => shard.tablets.includes(id)),
             isSharded && id !== MEMBERS_GROUP ? [] : nonVoters,
         ),
     );
@@ -232,16 +235,14 @@ export function describeCluster(overview, previous) {
         isSharded,
         isLarge: cluster.members.length > SMALL_NODES_MAX,
         zones: zonesOf(nodes),
-        survivesZoneLoss: cluster.survives_zone_loss ?? null, // Null without zones.
+        survivesZoneLoss: cluster.survives_zone_loss ?? null, // Null without zones, or if unknown.
         // Without any schedule, one row says that there is no backup.
         backups: cluster.backups?.length ? cluster.backups : [{name: "", last: null}],
         archives: cluster.archives ?? [],
         groups,
         dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),
         shards: cluster.shards,
-        canLose: isFormed
-            ? Math.min(...groups.map(group => group.canLose ?? cluster.can_lose))
-            : null,
+        canLose: isFormed ? Math.min(...groups.map(group => group.canLose)) : null,
         epoch: cluster.placement_epoch,
         isMoving: isMoving(cluster, groups, previous),
         replicasToFill: sum(cluster.shards.map(shard => shard.replicas_to_fill)),

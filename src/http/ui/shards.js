@@ -15,7 +15,7 @@ function shardCondition(shard, groups, isMoving) {
     if (isMoving && !shard.settled) return ["busy", "tablets are moving"];
     if (having("electing") > 0)
         return ["warn", `${plural(having("electing"), "tablet")} without a leader`];
-    const canLose = Math.min(...groups.map(group => group.canLose ?? shard.can_lose));
+    const canLose = Math.min(...groups.map(group => group.canLose));
     return canLose > 0
         ? ["good", `can lose ${plural(canLose, "node")}`]
         : ["warn", "cannot lose a node"];

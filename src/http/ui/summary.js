@@ -231,6 +231,11 @@ function describeLimit({isSharded, canLose, groups, shards}, isTroubled) {
     return ["note", `The tolerance is limited by ${names.filter(Boolean).join(" and by ")}.`];
 }
 
+function describeMustReturn({groups}) {
+    const names = [...new Set(groups.flatMap(group => group.mustReturn))];
+    return names.length > 0 && ["note", `Nodes that must return with their data: ${list(names)}.`];
+}
+
 function describeRecovery({isSharded, groups, dataGroups}) {
     const isLost = group => group.state === "lost";
     if (!groups.some(isLost)) return null;
@@ -303,6 +308,7 @@ function collectFindings(cluster, elections) {
     findings.push(
         describeTolerance(cluster, isTroubled()),
         describeLimit(cluster, isTroubled()),
+        describeMustReturn(cluster),
         describeRecovery(cluster),
         describeZones(cluster, isTroubled()),
         describeMissingZones(cluster),

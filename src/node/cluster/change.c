@@ -27,6 +27,7 @@
  */
 
 #include "../host/list.h"
+#include "../rules/zones.h"
 #include "cluster.h"
 
 #include <stdlib.h>
@@ -345,26 +346,43 @@ static void refuse_by_plan(struct node_change *change, struct plan_result result
     change->report.shard = result.shard;
 }
 
-static bool is_able(const void *context, raft_id id)
+static bool is_able(const struct node_change *change, raft_id id)
 {
-    const struct node_change *change = context;
     const struct node *node = change->node;
     if (id == node->self || id == change->joiner_id) return true;
     const struct node_peer *peer = node_find_peer((struct node *)node, id);
     return peer != NULL && peer->is_up[PEER_CLASS_RAFT];
 }
 
+/* Reports the present tolerance, and predicts that of the placement `next`. Returns whether group 0
+ * would have a quorum. */
+static bool describe_tolerance(struct node_change *change, const struct placement *next)
+{
+    struct member_set up = {0}, able = {0};
+    for (uint32_t i = 0; i < next->members_count; i++) {
+        raft_id id = store_id_raft(&next->members[i].member.store_id);
+        if (!is_able(change, id)) continue;
+        member_set_add(&up, i);
+        if (node_space_lack(change->node, id) == TL_OK) member_set_add(&able, i);
+    }
+
+    struct node_tolerance now;
+    if (node_get_tolerance(change->node, &now))
+        change->report.can_lose_before = now.quorum.can_lose;
+    struct quorum after = placement_predict(next, able);
+    change->report.can_lose_after = after.can_lose;
+    change->report.zone_survival = node_zone_survival_of(next, after);
+
+    const struct voters voters = {.halves = {zones_voters_of(next, 0)}};
+    return !quorum_judge(&voters, up, able, NULL).is_lost;
+}
+
 /* Fills in the result of a request that changes nothing, from the current members and replicas. */
 static void describe_now(struct node_change *change)
 {
     const struct placement *placement = change->node->placement;
-    int32_t can_lose = placement_all_can_lose(placement, is_able, change);
-    change->report = (struct node_change_report){
-        .epoch = placement->epoch,
-        .can_lose_before = can_lose,
-        .can_lose_after = can_lose,
-        .zone_survival = node_zone_survival_of(placement),
-    };
+    change->report = (struct node_change_report){.epoch = placement->epoch};
+    (void)describe_tolerance(change, placement); /* nothing can be refused */
 }
 
 /* Returns whether the voter whose address the change names is reachable. Only the removal of a
@@ -564,7 +582,6 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     change->joiner_id = joiner != NULL ? store_id_raft(&joiner->store_id) : RAFT_ID_NONE;
     struct member_outlook outlook;
     node_member_get_outlook(node, change->joiner_id, &outlook);
-    report->can_lose_before = placement_all_can_lose(next, is_able, change);
 
     bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_able(change);
     bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
@@ -573,14 +590,13 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
                                          ? plan_members(change, next, joiner, &outlook.plan)
                                          : plan_shards(change, next, &outlook.plan);
 
-    report->can_lose_after = placement_all_can_lose(next, is_able, change);
-    report->zone_survival = node_zone_survival_of(next);
+    bool keeps_quorum = describe_tolerance(change, next);
     report->epoch = next->epoch;
     TL_ASSERT(report->epoch >= node->placement->epoch);
     report->is_changed = verdict == PLACEMENT_CHANGED;
 
     /* An unreachable voter may be removed even if no majority remains; see is_holder_able(). */
-    if (report->is_changed && takes_away && placement_can_lose(next, is_able, change) < 0) {
+    if (report->is_changed && takes_away && !keeps_quorum) {
         refuse(change, "would_lose_quorum",
                "the remaining voters that respond would not be a majority");
     }

@@ -81,8 +81,9 @@ struct member_outlook {
  * because it contains pointers to itself. */
 void node_member_get_outlook(const struct node *node, raft_id joiner,
                              struct member_outlook *out_outlook);
-/* Returns whether the placement survives the loss of any one zone. */
-enum node_zone_survival node_zone_survival_of(const struct placement *placement);
+/* Returns what a result for all groups of the placement says about zones. */
+enum node_zone_survival node_zone_survival_of(const struct placement *placement,
+                                              struct quorum quorum);
 /* Returns a copy of the applied placement (members and replicas), which the caller frees. */
 struct placement *node_placement_copy(const struct node *node);
 /* Proposes a new placement (members and replicas) that this node, not an operator, has decided on.

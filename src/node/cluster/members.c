@@ -13,6 +13,7 @@
  * peers are the members of the hint if there is one, or else of the applied placement.
  */
 
+#include "../rules/zones.h"
 #include "cluster.h"
 
 #include <stdlib.h>
@@ -353,17 +354,24 @@ static uint32_t count_awaited(const struct node *node, raft_id store)
     return count;
 }
 
-enum node_zone_survival node_zone_survival_of(const struct placement *placement)
+enum node_zone_survival node_zone_survival_of(const struct placement *placement,
+                                              struct quorum quorum)
 {
-    if (!placement_has_zones(placement)) return NODE_ZONES_NONE;
-    raft_group group;
-    bool survives = placement_find_critical_zone(placement, &group) == NULL;
-    return survives ? NODE_ZONES_SURVIVED : NODE_ZONES_NOT_SURVIVED;
+    if (!placement_has_zones(placement) || quorum.is_unknown) return NODE_ZONES_NONE;
+    return quorum.depends_on_zone ? NODE_ZONES_NOT_SURVIVED : NODE_ZONES_SURVIVED;
 }
 
-enum node_zone_survival node_get_zone_survival(const struct node *node)
+bool node_get_tolerance(const struct node *node, struct node_tolerance *out_tolerance)
 {
-    return node->placement != NULL ? node_zone_survival_of(node->placement) : NODE_ZONES_NONE;
+    *out_tolerance = (struct node_tolerance){.quorum = QUORUM_OF_NONE};
+    if (node->groups_count == 0) return false;
+
+    struct zones zones;
+    zones_init(&zones, node_member_newest(node));
+    for (uint32_t i = 0; i < node->routes_count; i++)
+        quorum_merge(&out_tolerance->quorum, node_group_judge(node->groups[i], zones.of));
+    out_tolerance->zones = node_zone_survival_of(node_member_newest(node), out_tolerance->quorum);
+    return true;
 }
 
 uint32_t node_get_obstacles(const struct node *node,

@@ -244,7 +244,10 @@ void node_describe_non_members(const struct node *node, char *out_text, size_t t
     uint32_t count = TL_MIN(node->options.seeds_count, node->bootstrap.seeds_count);
     for (uint32_t i = 0; i < count; i++) {
         const char *address = node->bootstrap.seeds[i].member.address;
-        if (placement_holder(node_member_newest(node), address) != NULL) continue;
+        bool is_member = false; /* a leaving member counts, because it may still vote */
+        for (uint32_t k = 0; k < node->peers_count; k++)
+            is_member |= strcmp(node->peers[k].member.address, address) == 0;
+        if (is_member) continue;
         at += text_format(
             out_text + at, text_bytes - at, "%s%s",
             at == 0 ? "--view names nodes that are not members of this cluster: " : ", ", address);

@@ -18,29 +18,17 @@ static bool is_healthy(const struct node_group *group, raft_id store)
            node->now_ns < node_peer_current_ns(peer) + node->options.election_timeout_ns;
 }
 
-static bool has_quorum_without(const struct node_group *group, const raft_id *voters,
-                               uint32_t voters_count, raft_id damaged)
-{
-    uint32_t healthy_count = 0;
-    for (uint32_t i = 0; i < voters_count; i++) {
-        raft_id store = node_store_of(group->node, voters[i]);
-        if (store != damaged && is_healthy(group, store)) healthy_count++;
-    }
-    return healthy_count > voters_count / 2;
-}
-
 static bool can_group_spare(const struct node_group *group, raft_id damaged)
 {
     if (group->leader.id == damaged || !node_group_reaches_leader(group)) return false;
-    if (group->id > 0 && node_is_sharded(group->node)) {
-        struct report_group report;
-        return node_tablet_report(group->node, group->id, &report) && !report.is_joint &&
-               has_quorum_without(group, report.replicas, report.voters_count, damaged);
+
+    struct voters voters = node_group_voters(group);
+    struct member_set all = voters_all(&voters), healthy = {0};
+    MEMBER_SET_FOR_EACH (member, all) {
+        raft_id store = group->node->peers[member].id;
+        if (store != damaged && is_healthy(group, store)) member_set_add(&healthy, member);
     }
-    const struct raft_conf *conf = raft_newest_conf(group->raft);
-    return has_quorum_without(group, conf->voters, conf->voters_count, damaged) &&
-           (conf->outgoing_count == 0 ||
-            has_quorum_without(group, conf->outgoing, conf->outgoing_count, damaged));
+    return !quorum_judge(&voters, healthy, healthy, NULL).is_lost;
 }
 
 bool node_can_spare(struct node *node, const struct store_id *store_id)

@@ -296,10 +296,10 @@ static bool is_fresh(const struct node_group *group)
                group->leader.caught_up_ns + FRESH_NS + raft_heartbeat_pause_ns(group->raft);
 }
 
-/* Lists the ids of the nodes that have a replica of the group, and returns their number. If
- * has_leaving is set, includes replicas that are being removed, which may still be the only ones
+/* Lists the ids of the nodes that have a replica of the group, and returns their number. This
+ * includes replicas that are being removed, which may still be the only ones
  * with the group's rows. */
-static uint32_t list_stores(const struct node *node, raft_group group, bool has_leaving,
+static uint32_t list_stores(const struct node *node, raft_group group,
                             raft_id out_stores[CLUSTER_MEMBERS_MAX])
 {
     TL_ASSERT(node->placement != NULL);
@@ -311,8 +311,7 @@ static uint32_t list_stores(const struct node *node, raft_group group, bool has_
     TL_ASSERT(group <= TABLETS_COUNT);
     const struct tablet *tablet = &node->placement->tablets[group - 1];
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
-        const struct tablet_replica *replica = &tablet->replicas[i];
-        if (replica->left == 0 || has_leaving) out_stores[count++] = replica->store;
+        out_stores[count++] = tablet->replicas[i].store;
     }
     return count;
 }
@@ -332,14 +331,17 @@ static bool is_responsive(struct node *node, raft_id store)
 
 static bool hears_quorum(struct node *node, raft_group group)
 {
-    raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, group, false, stores);
-    uint32_t heard_count = 0;
-    for (uint32_t i = 0; i < count; i++) {
-        bool is_heard = stores[i] == node->self || is_responsive(node, stores[i]);
-        heard_count += is_heard || node_pace_is_awaited(node, stores[i]) ? 1 : 0;
+    /* If the voters are unknown, a majority of the replicas is reason enough to wait. */
+    struct voters voters = node_group_voters(node_find_route(node, group));
+    voters.is_unknown = false;
+
+    struct member_set all = voters_all(&voters), heard = {0};
+    MEMBER_SET_FOR_EACH (member, all) {
+        raft_id store = node->peers[member].id;
+        if (store == node->self || is_responsive(node, store) || node_pace_is_awaited(node, store))
+            member_set_add(&heard, member);
     }
-    return heard_count > count / 2;
+    return !quorum_judge(&voters, heard, heard, NULL).is_lost;
 }
 
 static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id store)
@@ -360,7 +362,7 @@ static bool is_damaged_everywhere(struct node *node, const struct node_fetch *fe
     const struct node_group *group = node_find_group(node, fetch->fetch.group);
     if (group != NULL ? !is_damaged_here(group, fetch) : fetch->damaged_at == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, fetch->fetch.group, true, stores);
+    uint32_t count = list_stores(node, fetch->fetch.group, stores);
     for (uint32_t i = 0; i < count; i++) {
         const struct node_peer *peer = node_find_peer(node, stores[i]);
         if (peer == NULL || stores[i] == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
@@ -385,7 +387,7 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
     raft_id stores[CLUSTER_MEMBERS_MAX];
     raft_group group = fetch->fetch.group;
-    uint32_t count = list_stores(node, group, true, stores);
+    uint32_t count = list_stores(node, group, stores);
     if (count == 0) return RAFT_ID_NONE;
     raft_id leader = leader_of(node, group);
     if (fetch->asked == RAFT_ID_NONE && may_ask(node, fetch, leader)) return leader;
@@ -512,7 +514,7 @@ static void read_here(struct node *node, struct node_fetch *fetch)
 }
 
 /* Returns true if the read request should fail because it has waited NODE_LEADER_WAIT_NS and a
- * majority of the group's replicas is unreachable. */
+ * majority of the group's voters is unreachable. */
 static bool should_abort(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
@@ -534,7 +536,7 @@ static bool has_events_here(const struct node *node, const struct node_fetch *fe
 static bool is_compacted_everywhere(struct node *node, const struct node_fetch *fetch)
 {
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, fetch->fetch.group, true, stores);
+    uint32_t count = list_stores(node, fetch->fetch.group, stores);
     uint32_t askable_count = 0;
     for (uint32_t i = 0; i < count; i++) askable_count += may_ask(node, fetch, stores[i]) ? 1 : 0;
     if (askable_count > 0) return fetch->compacted_count >= askable_count;
@@ -565,7 +567,7 @@ static bool awaits_frames(struct node *node, const struct node_fetch *fetch)
     node_pace_need(node, leader);
     if (group == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, group, true, stores);
+    uint32_t count = list_stores(node, group, stores);
     bool needs_all = fetch->fetch.is_at || fetch->fetch.kind == FETCH_EVENTS;
     bool is_waiting = false;
     for (uint32_t i = 0; i < count; i++) {

@@ -405,18 +405,17 @@ bool node_is_claimed(const struct node *node)
     return node->peers_count == 1 && node->now_ns < node->readiness.claimed_until_ns;
 }
 
+static bool is_connected(const void *context, raft_id store)
+{
+    const struct node *node = context;
+    const struct node_peer *peer = node_find_peer((struct node *)node, store);
+    return store == node->self || (peer != NULL && peer->is_up[PEER_CLASS_RAFT]);
+}
+
 bool node_reaches_quorum(const struct node *node)
 {
-    uint32_t reached_count = 0;
-    uint32_t voters_count = 0;
-    for (uint32_t i = 0; i < node->peers_count; i++) {
-        const struct node_peer *peer = &node->peers[i];
-        if (!node_peer_votes(peer)) continue;
-        voters_count++;
-        if (peer->id == node->self || peer->is_up[PEER_CLASS_RAFT]) reached_count++;
-    }
-    TL_ASSERT(reached_count <= voters_count);
-    return reached_count > voters_count / 2;
+    return node->groups_count > 0 &&
+           raft_conf_has_quorum(raft_newest_conf(node->groups[0]->raft), is_connected, node);
 }
 
 bool node_is_restoring(const struct node *node)

@@ -178,6 +178,14 @@ bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
 bool node_group_is_healthy_at(const struct node_group *group, const struct node_peer *peer);
 bool node_group_has_healthy_peer(const struct node_group *group);
 
+/* ---- voters.c; the sets contain positions in node->peers ---- */
+/* Returns the group's real voters, from the leader's report or the newest configuration of this
+ * node's replica, which may not be committed. If neither is current, the result has is_unknown and
+ * every replica that the placement lists. The group need not have a replica on this node. */
+struct voters node_group_voters(const struct node_group *group);
+/* Judges the group by its real voters and their present state. See quorum_judge() for `zones`. */
+struct quorum node_group_judge(const struct node_group *group, const uint8_t *zones);
+
 /* ---- formats.c ---- */
 /* Returns the newest format version that the member supports, or 0 if it is not connected. */
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer);

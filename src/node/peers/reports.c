@@ -41,17 +41,6 @@ static bool is_up_at(const struct node *node, const struct node_peer *peer, uint
     return peer->id == node->self || now_ns < node_peer_current_ns(peer) + span_ns;
 }
 
-/* Returns true if this leader is in contact with the replica. Just after an election the replica
- * may not have had time to reply; any recent message from its node then counts as contact. */
-static bool is_replica_active(struct node *node, const struct raft_peer_status *replica)
-{
-    if (!replica->is_awaited) return replica->is_recently_active;
-    TL_ASSERT(!replica->is_recently_active);
-    const struct node_peer *peer = node_find_peer(node, node_store_of(node, replica->id));
-    return peer != NULL && peer->is_up[PEER_CLASS_RAFT] &&
-           node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
-}
-
 /* ---- damaged tables ---- */
 
 bool node_group_is_damaged_at(const struct node_group *group, raft_id store)
@@ -87,28 +76,6 @@ static uint64_t find_damaged(const struct node *node)
 
 /* ---- the report of a tablet ---- */
 
-/* Returns the number of voters that may fail while the group keeps its quorum, or a negative number
- * if the quorum is lost. A voter with damaged data still votes, so it counts when deciding whether
- * there is a quorum; it is then subtracted from the result, down to a minimum of 0. */
-static int32_t count_spare(const struct node_group *group, const struct raft_status *status)
-{
-    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks its peers */
-    int32_t heard_count = 0;
-    int32_t damaged_count = 0;
-    for (uint32_t i = 0; i < status->conf.voters_count; i++) {
-        bool is_heard = status->conf.voters[i] == group->replica.id;
-        for (uint32_t k = 0; k < status->peers_count && !is_heard; k++) {
-            const struct raft_peer_status *peer = &status->peers[k];
-            is_heard = peer->id == status->conf.voters[i] && is_replica_active(group->node, peer);
-        }
-        raft_id store = node_store_of(group->node, status->conf.voters[i]);
-        heard_count += is_heard ? 1 : 0;
-        damaged_count += is_heard && node_group_is_damaged_at(group, store) ? 1 : 0;
-    }
-    int32_t spare_count = heard_count - (int32_t)(status->conf.voters_count / 2 + 1);
-    return spare_count < 0 ? spare_count : TL_MAX(spare_count - damaged_count, 0);
-}
-
 static void name_replicas(const struct raft_conf *conf, struct report_group *report)
 {
     report->voters_count = conf->voters_count;
@@ -136,12 +103,13 @@ void node_group_report(const struct node_group *group, struct report_group *out_
     TL_ASSERT(group->raft != NULL);
     struct raft_status status;
     raft_get_status(group->raft, &status);
+    struct quorum quorum = node_group_judge(group, NULL);
     *out_report = (struct report_group){
         .group = group->id,
         .term = status.term,
         .epoch = status.is_conf_committed ? status.conf.epoch : 0,
         .is_joint = status.conf.outgoing_count > 0,
-        .can_lose = count_spare(group, &status),
+        .can_lose = quorum.is_lost ? quorum.can_lose : TL_MAX(quorum.can_lose, 0),
         .rows_count = group->state.group.rows_count,
         .revision = group->state.group.revision,
         .bytes = table_data_bytes(group->storage.table),

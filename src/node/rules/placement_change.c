@@ -660,36 +660,3 @@ bool placement_has_forgotten(const struct placement *placement, raft_group table
     const struct tablet_replica *listed = placement_replica(placement, tablet, store);
     return listed == NULL || listed->joined != joined;
 }
-
-int32_t placement_can_lose(const struct placement *placement,
-                           bool (*is_able)(const void *context, raft_id id), const void *context)
-{
-    int32_t able_count = 0;
-    int32_t voters_count = 0;
-    for (uint32_t i = 0; i < placement->members_count; i++) {
-        if (!placement_member_votes(&placement->members[i])) continue;
-        voters_count++;
-        able_count += is_able(context, id_of(&placement->members[i]));
-    }
-    TL_ASSERT(voters_count > 0);
-    return able_count - (voters_count / 2 + 1);
-}
-
-int32_t placement_all_can_lose(const struct placement *placement,
-                               bool (*is_able)(const void *context, raft_id id),
-                               const void *context)
-{
-    int32_t least = placement_can_lose(placement, is_able, context);
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        const struct tablet *tablet = &placement->tablets[i];
-        int32_t able_count = 0;
-        int32_t voters_count = 0;
-        for (uint32_t k = 0; k < tablet->replicas_count; k++) {
-            if (tablet->replicas[k].left != 0) continue;
-            voters_count++;
-            able_count += is_able(context, tablet->replicas[k].store);
-        }
-        if (voters_count > 0) least = TL_MIN(least, able_count - (voters_count / 2 + 1));
-    }
-    return least;
-}

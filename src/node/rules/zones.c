@@ -33,8 +33,7 @@ struct census {
     uint8_t counts[CLUSTER_MEMBERS_MAX];
     uint32_t size;
     uint32_t zones_count;
-    uint32_t largest;        /* the highest of the counts */
-    uint32_t largest_member; /* a member of the zone with that count */
+    uint32_t largest; /* the highest of the counts */
 };
 
 static struct census census_of(const struct zones *zones, struct member_set group)
@@ -44,9 +43,7 @@ static struct census census_of(const struct zones *zones, struct member_set grou
         uint32_t count = ++census.counts[zones->of[member]];
         census.size++;
         census.zones_count += count == 1;
-        if (count <= census.largest) continue;
-        census.largest = count;
-        census.largest_member = member;
+        census.largest = TL_MAX(census.largest, count);
     }
     return census;
 }
@@ -308,17 +305,15 @@ struct member_set zones_voters_of(const struct placement *placement, raft_group 
     return voters;
 }
 
-const struct member *placement_find_critical_zone(const struct placement *placement,
-                                                  raft_group *out_group)
+struct quorum placement_predict(const struct placement *placement, struct member_set able)
 {
     struct zones zones;
     zones_init(&zones, placement);
+    struct quorum total = QUORUM_OF_NONE;
     raft_group last = genesis_is_sharded(&placement->genesis) ? TABLETS_COUNT : 0;
     for (raft_group group = 0; group <= last; group++) {
-        struct census census = census_of(&zones, zones_voters_of(placement, group));
-        if (spread_of(census.size, census.largest) == SPREAD_QUORUM) continue;
-        *out_group = group;
-        return &placement->members[census.largest_member].member;
+        const struct voters voters = {.halves = {zones_voters_of(placement, group)}};
+        quorum_merge(&total, quorum_judge(&voters, able, able, zones.of));
     }
-    return NULL;
+    return total;
 }

@@ -17,7 +17,7 @@
 
 #include "cluster.h"
 
-#include "trilith/wire/conf_entry.h"
+#include "trilith/wire/quorum.h"
 #include "trilith/wire/tablet.h"
 
 #define VERB "members can-stop"
@@ -54,17 +54,6 @@ static const json_t *find_only(const json_t *array, const char *address)
     return found;
 }
 
-static bool lists(const json_t *addresses, const char *address)
-{
-    size_t i;
-    json_t *item;
-    json_array_foreach(addresses, i, item)
-    {
-        if (json_is_string(item) && strcmp(json_string_value(item), address) == 0) return true;
-    }
-    return false;
-}
-
 /* Returns the reason why the replica at this address does not count toward the quorum, or NULL if
  * it counts. */
 static const char *find_defect(const struct check *check, const struct cli_member *leader,
@@ -83,7 +72,7 @@ static const char *find_defect(const struct check *check, const struct cli_membe
     if (!json_is_true(json_object_get(member->status, "ready"))) return "it is not ready";
     if (cli_find_group(member->cluster, id) == NULL) return "it has no replica";
     const json_t *group = cli_find_group(leader->cluster, id);
-    if (lists(json_object_get(group, "differing"), address))
+    if (cli_lists(json_object_get(group, "differing"), address))
         return "its state differs from the leader's";
 
     /* A group that is already full must not prevent the restarts that give it more space. */
@@ -115,17 +104,6 @@ static bool is_stopped(const struct check *check, const char *address)
     return member != NULL && strcmp(cli_zone_of(member->entry), check->zone) == 0;
 }
 
-static bool lists_stopped(const struct check *check, const json_t *addresses)
-{
-    size_t i;
-    json_t *item;
-    json_array_foreach(addresses, i, item)
-    {
-        if (json_is_string(item) && is_stopped(check, json_string_value(item))) return true;
-    }
-    return false;
-}
-
 /* Returns whether some member to be stopped has a replica of the group, or may have one. Every
  * member has a replica of group 0. */
 static bool is_involved(const struct check *check, uint32_t id)
@@ -139,54 +117,59 @@ static bool is_involved(const struct check *check, uint32_t id)
     return false;
 }
 
-/* Returns the largest number of the members that are connected to one of them, which could be their
- * leader. Adds the members that lack a connection to `uncounted`. */
-static size_t count_connected(const struct cli_member *const *members, size_t count,
-                              json_t *uncounted)
+/* Returns the voters in a group's entry, as positions in the survey. */
+static struct voters read_voters(const struct cli_survey *survey, const json_t *group)
 {
-    size_t most = 0;
-    for (size_t i = 0; i < count; i++) {
-        size_t connected = 0;
-        for (size_t k = 0; k < count; k++)
-            connected += i == k || !cli_is_link_down(members[i], members[k]);
-        if (connected < count) {
-            cli_json_put(uncounted, members[i]->address,
-                         json_string("its link to another voter is broken"));
+    struct voters voters = {0};
+    for (uint32_t half = 0; half < 2; half++) {
+        const json_t *addresses = json_object_get(group, half == 0 ? "voters" : "outgoing");
+        for (uint32_t i = 0; i < TL_MIN(survey->members_count, CLUSTER_MEMBERS_MAX); i++) {
+            const struct cli_member *member = &survey->members[i];
+            if (cli_lists(addresses, member->address) &&
+                cli_survey_find(survey, member->address) == member)
+                member_set_add(&voters.halves[half], i);
         }
-        if (connected > most) most = connected;
+        voters.unlisted_counts[half] =
+            (uint32_t)json_array_size(addresses) - member_set_count(voters.halves[half]);
     }
-    return most;
+    return voters;
 }
 
-/* Checks whether one set of voters (one half of a joint configuration) keeps its majority without
- * the members to be stopped. */
+/* Checks whether a configuration keeps its quorum without the members to be stopped. */
 static enum obstacle check_voters(struct check *check, const struct cli_member *leader, uint32_t id,
-                                  const json_t *voters)
+                                  struct voters voters)
 {
-    if (!lists_stopped(check, voters)) return NO_OBSTACLE;
+    const struct cli_member *members = check->survey.members;
+    struct member_set all = voters_all(&voters), staying = {0}, counted = {0};
+    MEMBER_SET_FOR_EACH (i, all) {
+        if (!is_stopped(check, members[i].address)) member_set_add(&staying, i);
+    }
+    if (member_set_equal(staying, all)) return NO_OBSTACLE;
 
     json_t *uncounted = json_object();
-    const struct cli_member *counted[CLUSTER_MEMBERS_MAX];
-    size_t count = 0;
-    size_t i;
-    json_t *voter;
-    json_array_foreach(voters, i, voter)
-    {
-        const char *address = json_string_value(voter); /* NULL if the store was removed */
-        if (address == NULL || is_stopped(check, address)) continue;
-        const char *defect = find_defect(check, leader, id, address);
-        if (defect != NULL) {
-            cli_json_put(uncounted, address, json_string(defect));
-        } else if (count < CLUSTER_MEMBERS_MAX) {
-            counted[count++] = cli_survey_find(&check->survey, address);
-        }
+    MEMBER_SET_FOR_EACH (i, staying) {
+        const char *defect = find_defect(check, leader, id, members[i].address);
+        if (defect == NULL) member_set_add(&counted, i);
+        if (defect != NULL) cli_json_put(uncounted, members[i].address, json_string(defect));
     }
 
-    bool keeps_quorum = count_connected(counted, count, uncounted) > json_array_size(voters) / 2;
+    /* Some voter must be connected to a quorum, so that it can lead. */
+    bool keeps_quorum = false;
+    MEMBER_SET_FOR_EACH (i, counted) {
+        struct member_set linked = counted;
+        MEMBER_SET_FOR_EACH (k, counted) {
+            if (i == k || !cli_is_link_down(&members[i], &members[k])) continue;
+            member_set_remove(&linked, k);
+            cli_json_put(uncounted, members[i].address,
+                         json_string("its link to another voter is broken"));
+        }
+        keeps_quorum |= !quorum_judge(&voters, linked, linked, NULL).is_lost;
+    }
+
     if (!keeps_quorum) (void)json_object_update(check->uncounted, uncounted);
     json_decref(uncounted);
     if (keeps_quorum) return NO_OBSTACLE;
-    return count == 0 ? LOSES_LAST_COPY : LOSES_QUORUM;
+    return member_set_is_empty(counted) ? LOSES_LAST_COPY : LOSES_QUORUM;
 }
 
 static enum obstacle check_group(struct check *check, uint32_t id)
@@ -204,12 +187,8 @@ static enum obstacle check_group(struct check *check, uint32_t id)
         const struct cli_member *member = &survey->members[i];
         if (member != leader && find_defect(check, leader, id, member->address) != NULL) continue;
         const json_t *group = cli_find_group(member->cluster, id);
-        static const char *const halves[] = {"voters", "outgoing"};
-        for (size_t k = 0; k < 2; k++) {
-            enum obstacle obstacle =
-                check_voters(check, leader, id, json_object_get(group, halves[k]));
-            if (obstacle > worst) worst = obstacle;
-        }
+        enum obstacle obstacle = check_voters(check, leader, id, read_voters(survey, group));
+        if (obstacle > worst) worst = obstacle;
     }
     return worst;
 }

@@ -45,24 +45,78 @@ static bool is_reached(const struct cli_survey *survey, long long group)
     return cli_survey_leader(survey, group) != NULL;
 }
 
-static void correct_group(const struct cli_survey *survey, json_t *group)
+/* Returns the group's entry in the document of the member that can judge the group best: its
+ * leader, or else the replica with the longest log. Returns NULL if no such member responds. */
+static const json_t *find_witness(const struct cli_survey *survey, long long id)
 {
-    static const char *const names[] = {"leader", "can_lose", "space"};
-    long long id = cli_json_integer(group, "group");
-    if (is_reached(survey, id)) cli_json_put(group, "has_quorum", json_true());
     const struct cli_member *leader = cli_survey_leader(survey, id);
-    for (size_t i = 0; leader != NULL && i < sizeof names / sizeof names[0]; i++) {
-        json_t *value = json_object_get(cli_find_group(leader->cluster, id), names[i]);
-        if (value != NULL) cli_json_put(group, names[i], json_incref(value));
+    if (leader != NULL) return cli_find_group(leader->cluster, id);
+
+    const json_t *best = NULL;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *group = cli_find_group(survey->members[i].cluster, id);
+        if (!json_is_true(json_object_get(group, "voters_known"))) continue;
+        long long lead = cli_json_integer(group, "last") - cli_json_integer(best, "last");
+        if (lead == 0)
+            lead = cli_json_integer(group, "can_lose") - cli_json_integer(best, "can_lose");
+        if (best == NULL || lead > 0) best = group;
+    }
+    return best;
+}
+
+bool cli_lists(const json_t *addresses, const char *address)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(addresses, i, item)
+    {
+        if (json_is_string(item) && strcmp(json_string_value(item), address) == 0) return true;
+    }
+    return false;
+}
+
+/* Prepares the tolerance of a group, a shard or the cluster for merge_tolerance(). */
+static void reset_tolerance(json_t *total)
+{
+    cli_json_put(total, "can_lose", json_integer(INT_MAX));
+    cli_json_put(total, "voters_known", json_true());
+    (void)json_object_del(total, "must_return");
+}
+
+/* Adds a node's result for one part to `total`, which is as weak as its weakest part. */
+static void merge_tolerance(json_t *total, const json_t *part, bool may_be_lost)
+{
+    long long can_lose = cli_json_integer(part, "can_lose");
+    if (can_lose < cli_json_integer(total, "can_lose"))
+        cli_json_put(total, "can_lose", json_integer(can_lose));
+    if (json_is_false(json_object_get(part, "voters_known")))
+        cli_json_put(total, "voters_known", json_false());
+
+    const json_t *addresses = json_object_get(part, "must_return");
+    if (addresses == NULL || !may_be_lost) return;
+    if (json_object_get(total, "must_return") == NULL)
+        cli_json_put(total, "must_return", json_array());
+    json_t *all = json_object_get(total, "must_return");
+    for (size_t i = 0; i < json_array_size(addresses); i++) {
+        json_t *item = json_array_get(addresses, i);
+        if (json_is_string(item) && !cli_lists(all, json_string_value(item)))
+            (void)json_array_append(all, item);
     }
 }
 
-/* Removes the tablets whose leader some member reaches from a JSON array of tablet numbers. */
-static void remove_reached(const struct cli_survey *survey, json_t *tablets)
+static void correct_group(const struct cli_survey *survey, json_t *group)
 {
-    for (size_t i = json_array_size(tablets); i > 0; i--) {
-        if (!is_reached(survey, json_integer_value(json_array_get(tablets, i - 1)))) continue;
-        (void)json_array_remove(tablets, i - 1);
+    static const char *const names[] = {"leader", "space"};
+    long long id = cli_json_integer(group, "group");
+    if (is_reached(survey, id)) cli_json_put(group, "has_quorum", json_true());
+    const json_t *witness = find_witness(survey, id);
+    if (witness == NULL) return;
+
+    reset_tolerance(group);
+    merge_tolerance(group, witness, !is_reached(survey, id));
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        json_t *value = json_object_get(witness, names[i]);
+        if (value != NULL) cli_json_put(group, names[i], json_incref(value));
     }
 }
 
@@ -85,33 +139,38 @@ bool cli_is_out_of_space(const json_t *object)
     return space != NULL && strcmp(space, "ok") != 0; /* only leaders send it for a group */
 }
 
-/* Corrects a shard's entry with the reports of its tablets' leaders. A tablet whose leader does not
- * respond keeps the values of the first node. */
+/* Corrects a shard's entry with the reports of its tablets' witnesses. A tablet without a witness
+ * keeps the values of the first node. */
 static void correct_shard(const struct cli_survey *survey, json_t *shard)
 {
     uint64_t tablets = cli_group_set(json_object_get(shard, "tablets"));
     uint64_t unled = cli_group_set(json_object_get(shard, "without_leader"));
+    uint64_t lost = cli_group_set(json_object_get(shard, "without_quorum"));
+    json_t *first = json_copy(shard);
+    if (tablets != 0) reset_tolerance(shard);
 
-    /* A shard can lose only as many nodes as its weakest tablet. */
-    long long least = tablets != 0 ? LLONG_MAX : cli_json_integer(shard, "can_lose");
     for (; tablets != 0; tablets &= tablets - 1) {
         int tablet = __builtin_ctzll(tablets);
+        uint64_t bit = UINT64_C(1) << tablet;
         const struct cli_member *leader = cli_survey_leader(survey, tablet);
-        const json_t *source = leader != NULL ? cli_find_group(leader->cluster, tablet) : shard;
-        if (cli_json_integer(source, "can_lose") < least)
-            least = cli_json_integer(source, "can_lose");
-
-        if (leader == NULL) continue;
-        if (cli_is_out_of_space(source)) {
-            cli_json_put(shard, "space", json_incref(json_object_get(source, "space")));
-        }
-        if ((unled >> tablet & 1) != 0)
+        if (leader != NULL && (unled & bit) != 0)
             count_leader(json_object_get(shard, "leaders"), leader->address);
+
+        const json_t *witness = find_witness(survey, tablet);
+        if (witness != NULL)
+            lost = json_object_get(witness, "must_return") != NULL ? lost | bit : lost & ~bit;
+        if (is_reached(survey, tablet)) {
+            unled &= ~bit;
+            lost &= ~bit;
+        }
+        merge_tolerance(shard, witness != NULL ? witness : first, (lost & bit) != 0);
+        if (cli_is_out_of_space(witness))
+            cli_json_put(shard, "space", json_incref(json_object_get(witness, "space")));
     }
 
-    cli_json_put(shard, "can_lose", json_integer((json_int_t)least));
-    remove_reached(survey, json_object_get(shard, "without_leader"));
-    remove_reached(survey, json_object_get(shard, "without_quorum"));
+    cli_json_put(shard, "without_leader", cli_group_array(unled | lost));
+    cli_json_put(shard, "without_quorum", cli_group_array(lost));
+    json_decref(first);
 }
 
 /* Returns a field of the member as `viewer` reports it, or NULL if the viewer does not know the
@@ -197,22 +256,19 @@ int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_su
     /* The cluster's tolerance is computed again, because the corrections may change that of any
      * group or shard. */
     json_t *cluster = out_survey->cluster;
-    long long least = LLONG_MAX;
+    if (cli_find_group(cluster, 0) != NULL) reset_tolerance(cluster);
     size_t i;
     json_t *part;
     json_array_foreach(json_object_get(cluster, "groups"), i, part)
     {
         correct_group(out_survey, part);
-        long long can_lose = cli_json_integer(part, "can_lose");
-        if (can_lose < least) least = can_lose;
+        merge_tolerance(cluster, part, true);
     }
     json_array_foreach(json_object_get(cluster, "shards"), i, part)
     {
         correct_shard(out_survey, part);
-        long long can_lose = cli_json_integer(part, "can_lose");
-        if (can_lose < least) least = can_lose;
+        merge_tolerance(cluster, part, true);
     }
-    if (least != LLONG_MAX) cli_json_put(cluster, "can_lose", json_integer((json_int_t)least));
 
     for (i = 0; i < out_survey->members_count; i++)
         correct_member(out_survey, &out_survey->members[i]);
@@ -247,6 +303,27 @@ void cli_print_obstacle(FILE *file, const json_t *obstacle)
                       "`trilith reshard` or `trilith members keep`.\n",
                       (cli_json_number(obstacle, "missing_bytes") + (1u << 20) - 1) >> 20);
     }
+}
+
+void cli_print_must_return(const json_t *cluster)
+{
+    size_t count = 0;
+    size_t i;
+    json_t *member;
+    json_array_foreach(json_object_get(cluster, "members"), i, member)
+    {
+        const char *address = cli_json_text(member, "address");
+        const char *role = cli_json_text(member, "role");
+        /* A learner shares its address with the store that it is to replace. */
+        if (!cli_lists(json_object_get(cluster, "must_return"), address) ||
+            strcmp(role, "learner") == 0)
+            continue;
+        (void)printf("%s%s%s", count++ == 0 ? "Nodes that must return with their data: " : ", ",
+                     address, strcmp(role, "leaving") == 0 ? " (its removal is not finished)" : "");
+    }
+    if (count > 0) (void)printf(".\n");
+    if (count > 0 && json_is_false(json_object_get(cluster, "voters_known")))
+        (void)printf("The voters of some tablets are unknown, so fewer nodes may suffice.\n");
 }
 
 void cli_print_shard_problems(const json_t *cluster)

@@ -74,6 +74,10 @@ bool cli_is_out_of_space(const struct json_t *object);
 /* Returns whether some group refuses new data for lack of space. */
 bool cli_is_full(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
+/* Returns whether a JSON array contains the address. */
+bool cli_lists(const struct json_t *addresses, const char *address);
+/* Prints the missing voters of the groups without a quorum, if there are any. */
+void cli_print_must_return(const struct json_t *cluster);
 /* Prints a sentence for each shard without a quorum or a leader. */
 void cli_print_shard_problems(const struct json_t *cluster);
 /* Prints why a replica move is blocked and how to fix that, for an element of the cluster's

@@ -184,6 +184,7 @@ static void print_table(const struct cli *cli, const json_t *cluster)
         (void)printf("There is no cluster yet.\n");
     }
     cli_print_shard_problems(cluster);
+    cli_print_must_return(cluster);
 }
 
 /* ---- tablets ---- */

@@ -446,6 +446,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
         (void)printf("There is no leader: writes wait for an election.\n");
     }
 
+    cli_print_must_return(cluster);
     const char *recovery = find_recovery(cluster);
     if (recovery != NULL) {
         (void)printf(

@@ -514,7 +514,9 @@ def operations(cluster, secured, isolated):
             ask(400, "/v1/events?limit=0"),
         ],
         "get /v1/tablets": [ask(200, "/v1/tablets", at=node) for node in cluster.nodes],
-        "get /v1/cluster": [ask(200, "/v1/cluster", at=node) for node in cluster.nodes],
+        "get /v1/cluster": [
+            ask(200, "/v1/cluster", at=node) for node in (*cluster.nodes, isolated)
+        ],
         "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)]
         + [lambda: status_without_secret_file(isolated)],
         "get /admin/status": [ask(200, "/admin/status", at=node) for node in cluster.nodes],

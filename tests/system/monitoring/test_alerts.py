@@ -33,6 +33,7 @@ LOST_MAJORITY = {
     "TrilithNotReady",
     "TrilithWithoutLeader",
     "TrilithCannotLoseNode",
+    "TrilithNodeMustReturn",
 }
 
 # For each alert, the patterns of the time series to change, and the values that must raise the
@@ -123,6 +124,7 @@ def has_noticed(node):
         found["trilith_ready"] == 0
         and found['trilith_shard_tablets_without_leader{shard="1"}'] == 1
         and found["trilith_can_lose"] < 0
+        and any(name.startswith("trilith_must_return") for name in found)
     )
 
 
@@ -172,7 +174,7 @@ def test_each_alert_fires_only_for_its_cause(scraped, tmp_path):
     with open(RULES) as file:
         text = file.read()
     names = [rule["alert"] for group in yaml.safe_load(text)["groups"] for rule in group["rules"]]
-    assert sorted(names) == sorted(CAUSES)
+    assert sorted(names) == sorted({*CAUSES, *LOST_MAJORITY})
     metrics = {"up", *METRIC.findall(text)}
     cases = [
         case("healthy", healthy, {}, (), metrics),
@@ -268,7 +270,7 @@ def test_promtool_accepts_the_metrics(new_cluster, options):
 
 
 def test_each_documented_metric_exists(scraped):
-    known = {series.split("{")[0] for series in scraped["healthy"]}
+    known = {series.split("{")[0] for series in [*scraped["healthy"], *scraped["lost"]]}
     # The documentation refers to a histogram metric by its name without the suffix _bucket.
     known |= {re.sub("_bucket$", "", name) for name in known}
     with open(os.path.join(ROOT, "include", "trilith", "client.h")) as file:

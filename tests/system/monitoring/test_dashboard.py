@@ -196,7 +196,7 @@ def test_a_lost_quorum_is_shown(browser, new_cluster):
     for node in cluster.nodes[2:]:
         node.kill()
     browser.wait_summary(
-        "bad", "No quorum", "3 of 5 nodes are unreachable", "After a lost majority"
+        "bad", "No quorum", "3 of 5 nodes are unreachable", "must return", "After a lost majority"
     )
     browser.show("raft")
     browser.wait("#raft-state", "No replica that reports is the leader.")

@@ -76,6 +76,7 @@ void fake_reset(void)
     set_member(1, "two.test:8082");
     set_member(2, "three.test:8083");
     set_group();
+    for (uint32_t i = 0; i < NODE_GROUPS_MAX; i++) fake.quorums[i].can_lose = 1;
     fake.group.is_filled = true;
 }
 
@@ -1052,8 +1053,16 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     return TL_OK;
 }
 
-enum node_zone_survival node_get_zone_survival(const struct node *node)
+struct quorum node_get_quorum(const struct node *node, raft_group group)
 {
     (void)node;
-    return fake.zone_survival;
+    return fake.quorums[group];
+}
+
+bool node_get_tolerance(const struct node *node, struct node_tolerance *out_tolerance)
+{
+    *out_tolerance = (struct node_tolerance){.quorum = QUORUM_OF_NONE};
+    for (raft_group group = 0; group < NODE_GROUPS_MAX; group++)
+        quorum_merge(&out_tolerance->quorum, node_get_quorum(node, group));
+    return fake.status.groups_count > 0;
 }

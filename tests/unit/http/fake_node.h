@@ -64,7 +64,7 @@ struct fake_node {
     enum tl_err view_err;        /* the error that view_get() returns */
     bool is_damaged;             /* whether a read error has been reported to the node */
     struct node_readiness readiness;
-    enum node_zone_survival zone_survival;
+    struct quorum quorums[NODE_GROUPS_MAX];
     uint64_t age_ms;
     uint64_t applied_revision;
     uint64_t applied_time_us;

@@ -158,37 +158,8 @@ static long long can_lose(void)
 Test(http_server, cluster_reports_what_can_be_lost)
 {
     cr_assert_eq(can_lose(), 1);
-    fake.group.raft.peers[0].is_recently_active = false;
-    cr_assert_eq(can_lose(), 0, "as leader by what peers acknowledge");
-    fake.group.raft.peers[1].state = RAFT_NEEDS_SNAPSHOT;
+    fake.quorums[1].can_lose = -1;
     cr_assert_eq(can_lose(), -1);
-    fake.group.raft.role = RAFT_FOLLOWER;
-    cr_assert_eq(can_lose(), 1, "as follower by connections");
-    fake.status.member_is_connected[2] = false;
-    cr_assert_eq(can_lose(), 0);
-    fake.group.raft.leader_commit = fake.group.raft.last + 1025;
-    cr_assert_eq(can_lose(), -1, "this node lacks too much itself");
-    fake.group.raft.leader_commit = fake.group.raft.last;
-    fake.group.raft.is_installing = true;
-    cr_assert_eq(can_lose(), -1);
-}
-
-Test(http_server, a_new_leader_counts_the_peers_that_cannot_have_replied_yet)
-{
-    struct raft_status *raft = &fake.group.raft;
-    raft->last = raft->commit = 5000;
-    for (uint32_t i = 0; i < raft->peers_count; i++) {
-        raft->peers[i] = (struct raft_peer_status){
-            .id = raft->peers[i].id, .next = 5001, .state = RAFT_PROBE, .is_awaited = true};
-    }
-    cr_assert_eq(can_lose(), 1);
-    fake.status.member_is_connected[2] = false;
-    cr_assert_eq(can_lose(), 0);
-    raft->peers[0].is_awaited = false;
-    raft->peers[0].is_recently_active = true;
-    cr_assert_eq(can_lose(), 0, "it has replied to a heartbeat, and is flushing the first entry");
-    raft->peers[0].next = 100;
-    cr_assert_eq(can_lose(), -1, "it has rejected that entry");
 }
 
 Test(http_server, before_there_is_a_cluster_can_lose_is_unknown)
@@ -205,19 +176,9 @@ Test(http_server, can_lose_is_a_metric_to_be_alarmed_by)
 {
     struct response *response = request("GET", "/metrics", "", NULL);
     cr_assert_not_null(strstr(body_of(response), "\ntrilith_can_lose 1\n"));
-    fake.group.raft.peers[0].is_recently_active = false;
-    fake.group.raft.peers[1].is_recently_active = false;
+    fake.quorums[0].can_lose = -1;
     response = request("GET", "/metrics", "", NULL);
     cr_assert_not_null(strstr(body_of(response), "\ntrilith_can_lose -1\n"));
-}
-
-Test(http_server, cluster_that_is_joint_can_lose_what_both_halves_can)
-{
-    struct raft_conf *conf = &fake.group.raft.conf;
-    conf->outgoing_count = 2;
-    conf->outgoing[0] = conf->voters[0];
-    conf->outgoing[1] = conf->voters[1];
-    cr_assert_eq(can_lose(), 0);
 }
 
 Test(http_server, cluster_lists_members_and_leaders)
@@ -253,10 +214,6 @@ Test(http_server, a_replica_that_differs_is_named)
         cr_assert_str_eq(json_string_value(json_array_get(differing, 0)), "three.test:8083");
         json_decref(root);
     }
-    cr_assert_eq(can_lose(), 0, "it would not serve");
-    fake.group.raft.conf.voters_count = 2;
-    fake.group.differing[0] = store_id_raft(&fake.status.members[1].store_id);
-    cr_assert_eq(can_lose(), 0, "of two nodes it is unknown which one is wrong");
 }
 
 Test(http_server, a_diverged_node_reports_it_on_every_page)

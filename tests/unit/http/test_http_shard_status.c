@@ -55,11 +55,10 @@ Test(http_shard_status, a_cluster_without_shards_is_one)
     expect(shard(0), "bytes", "8192");
     expect(shard(0), "can_lose", "1");
     fake.group.raft.has_quorum = false;
-    fake.status.member_is_connected[1] = false;
     expect(shard(0), "without_leader", "[1]");
     expect(shard(0), "without_quorum", "[]");
     expect(shard(0), "leaders", "[]");
-    fake.status.member_is_connected[2] = false;
+    fake.quorums[1].is_lost = true;
     expect(shard(0), "without_quorum", "[1]");
 }
 
@@ -111,7 +110,10 @@ Test(http_shard_status, what_a_tablet_lacks_its_shard_names)
     fake.tablets[1].leader = RAFT_ID_NONE;
     expect(shard(1), "without_leader", "[2]");
     expect(shard(1), "without_quorum", "[]");
-    fake.status.member_is_connected[1] = false;
+    fake.quorums[2] = (struct quorum){.is_lost = true, .can_lose = -1, .must_return = {{2}}};
+    expect(shard(1), "must_return", "[\"two.test:8082\"]");
+    cr_assert_null(json_object_get(shard(0), "must_return"));
+    expect_metric("\ntrilith_must_return{member=\"two.test:8082\",");
     expect(shard(1), "without_quorum", "[2]");
     expect(shard(1), "can_lose", "-1");
     expect(shard(0), "can_lose", "1");
@@ -121,29 +123,6 @@ Test(http_shard_status, what_a_tablet_lacks_its_shard_names)
     expect_metric("\ntrilith_shard_can_lose{shard=\"3\"} -1\n");
     expect_metric("\ntrilith_shard_tablets_without_quorum{shard=\"3\"} 1\n");
     expect_metric("\ntrilith_shard_tablets_without_leader{shard=\"1\"} 0\n");
-}
-
-Test(http_shard_status, a_tablet_elsewhere_can_lose_what_its_leader_reports)
-{
-    fake_shard();
-    for (uint32_t at = 1; at < TABLETS_COUNT; at += 2) {
-        struct node_tablet_status *tablet = &fake.tablets[at];
-        for (uint32_t i = 0; i < 3; i++) {
-            tablet->replicas[i] = store_id_raft(&fake.status.members[i].store_id);
-        }
-        tablet->replicas_count = 3;
-        tablet->can_lose = 1;
-    }
-    /* A replica adds to fault tolerance if its leader reaches it, even if the reporting node does
-     * not. */
-    fake.status.member_is_connected[2] = false;
-    expect(shard(1), "can_lose", "1");
-    fake.tablets[5].can_lose = 0;
-    expect(shard(1), "can_lose", "0");
-    fake.tablets[5].can_lose = 1;
-    fake.status.member_space_lack[2] = TL_ERR_NO_SPACE;
-    /* A member with a full disk does not add to fault tolerance. */
-    expect(shard(1), "can_lose", "0");
 }
 
 Test(http_shard_status, a_shard_says_what_is_still_to_be_filled)

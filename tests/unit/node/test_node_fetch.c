@@ -862,3 +862,19 @@ Test(node_fetch, a_read_of_a_past_revision_continues_in_later_turns)
     cr_assert_eq(site->node->fetches.undo_bytes, NODE_UNDO_BYTES_MAX);
     cluster_destroy(cluster);
 }
+
+Test(node_fetch, non_voters_are_no_reason_to_wait)
+{
+    struct cluster *cluster = cluster_create(3);
+    for (uint32_t i = 1; i < 3; i++) cluster->sites[i].options.is_non_voting = true;
+    cluster_form(cluster);
+    for (uint32_t i = 1; i < 3; i++) cluster->sites[i].lacks_data_group = true;
+    site_kill(&cluster->sites[0]);
+
+    static struct query query;
+    uint64_t began_ns = cluster->now_ns;
+    cr_assert_eq(start(&query, &cluster->sites[1], of_row("stone"), 10 * CLUSTER_S), TL_OK);
+    expect_end(cluster, &query, TL_ERR_NO_QUORUM);
+    cr_assert_lt(cluster->now_ns - began_ns, 5 * CLUSTER_S);
+    cluster_destroy(cluster);
+}

@@ -261,6 +261,70 @@ Test(node_replicas, a_new_leader_reports_a_loss_only_if_there_is_one)
     cluster_destroy(cluster);
 }
 
+static bool is_joint(void *site)
+{
+    return raft_newest_conf(group_of(site)->raft)->outgoing_count > 0;
+}
+
+Test(node_replicas, a_joint_configuration_needs_its_outgoing_voters)
+{
+    struct cluster *cluster = form(3);
+    move(cluster, 3);
+    struct site *leader = holder(cluster), *other = &cluster->sites[1 - leader->place];
+    cluster->sites[2].holds_snapshots = true;
+    plan(cluster, bit(leader) | 4);
+    cluster->sites[2].holds_snapshots = false;
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_joint, leader));
+    site_kill(other);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+
+    struct quorum quorum = node_get_quorum(leader->node, TABLET);
+    cr_assert(quorum.is_lost && !quorum.is_unknown && quorum.can_lose == -1);
+    cr_assert_eq(member_set_count(quorum.must_return), 1);
+    cr_assert_eq(leader->node->peers[member_set_next(&quorum.must_return, 0)].id, other->id);
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_node_without_a_replica_is_pessimistic_after_a_restart)
+{
+    struct cluster *cluster = form(3);
+    move(cluster, 3);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+    struct site *stranger = &cluster->sites[2];
+    cr_assert_not(holds(stranger) || node_get_quorum(stranger->node, TABLET).is_lost);
+
+    site_kill(&cluster->sites[0]);
+    for (int is_restarted = 0; is_restarted < 2; is_restarted++) {
+        cluster_pass(cluster, 3 * CLUSTER_S);
+        struct quorum quorum = node_get_quorum(stranger->node, TABLET);
+        cr_assert(quorum.is_lost && quorum.is_unknown == is_restarted);
+        cr_assert_eq(member_set_count(quorum.must_return), 1);
+        site_kill(stranger);
+        site_start(stranger);
+    }
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_voter_that_lags_or_has_diverged_adds_no_tolerance)
+{
+    struct cluster *cluster = form(3);
+    move(cluster, 7);
+    cluster_pass(cluster, CLUSTER_S);
+    struct site *leader = holder(cluster), *slow = &cluster->sites[(leader->place + 1) % 3];
+    struct site *third = &cluster->sites[(leader->place + 2) % 3];
+    cr_assert_eq(node_get_quorum(leader->node, TABLET).can_lose, 1);
+    node_find_peer(leader->node, slow->id)->reported.is_diverged = true;
+    cr_assert_eq(node_get_quorum(leader->node, TABLET).can_lose, 0);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(node_get_quorum(third->node, TABLET).can_lose, 1);
+
+    slow->holds_log = true;
+    for (uint32_t i = 0; i < 1100; i++) cr_assert_eq(site_put(leader, "key", "1", NULL), TL_OK);
+    cluster_pass(cluster, CLUSTER_S / 5);
+    cr_assert_eq(node_get_quorum(third->node, TABLET).can_lose, 0, "only the leader sees the lag");
+    cluster_destroy(cluster);
+}
+
 Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_space)
 {
     /* The free disk space that a node requires (free_bytes_min). */

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "trilith/node/placement_change.h"
+#include "trilith/node/placement_plan.h"
 #include "trilith/base/prng.h"
 
 #define GROUPS_COUNT 3u
@@ -166,38 +167,40 @@ Test(placement_change, addresses_stand_in_the_order_in_which_they_came)
     expect_order("acdb");
 }
 
-/* Reports a member as reachable if its id is below the number that `context` points to. */
-static bool is_below(const void *context, raft_id id)
+/* Predicts the tolerance if the members with ids below `end` work. */
+static int32_t can_lose(uint32_t end)
 {
-    return id < *(const uint32_t *)context;
+    return placement_predict(&placement, (struct member_set){{(1u << (end - 1)) - 1}}).can_lose;
 }
 
 Test(placement_change, says_how_many_may_still_fail)
 {
     start(5);
     uint32_t end = 6;
-    cr_assert_eq(placement_can_lose(&placement, is_below, &end), 2);
+    cr_assert_eq(can_lose(end), 2);
     end = 4;
-    cr_assert_eq(placement_can_lose(&placement, is_below, &end), 0);
+    cr_assert_eq(can_lose(end), 0);
     end = 3;
-    cr_assert_eq(placement_can_lose(&placement, is_below, &end), -1);
+    cr_assert_eq(can_lose(end), -1);
     placement.members[4].role = MEMBER_LEAVING;
     placement.members[3].role = MEMBER_SUCCESSOR;
-    cr_assert_eq(placement_can_lose(&placement, is_below, &end), 0, "two of three");
+    cr_assert_eq(can_lose(end), 0, "two of three");
 }
 
 Test(placement_change, tablets_can_lose_fewer_than_the_members)
 {
     start(5);
     uint32_t end = 6;
-    cr_assert_eq(placement_all_can_lose(&placement, is_below, &end), 2);
-    placement.tablets[7] = (struct tablet){
+    cr_assert_eq(can_lose(end), 2);
+    placement.genesis.shards_count = 1;
+    placement.tablets[0] = (struct tablet){
         .replicas_count = 4,
         .replicas = {{.store = 1, .left = 1}, {.store = 2}, {.store = 3}, {.store = 5}},
     };
-    cr_assert_eq(placement_all_can_lose(&placement, is_below, &end), 1);
+    for (uint32_t i = 1; i < TABLETS_COUNT; i++) placement.tablets[i] = placement.tablets[0];
+    cr_assert_eq(can_lose(end), 1);
     end = 3;
-    cr_assert_eq(placement_all_can_lose(&placement, is_below, &end), -1, "one of three");
+    cr_assert_eq(can_lose(end), -1, "one of three");
 }
 
 /* ---- Raft configurations derived from the member list ---- */
@@ -510,9 +513,9 @@ Test(placement_change, a_non_voting_member_counts_for_no_quorum)
     cr_assert_eq(add_non_voting(2, 'b'), PLACEMENT_CHANGED);
     cr_assert_eq(add_non_voting(3, 'c'), PLACEMENT_CHANGED);
     uint32_t end = 4;
-    cr_assert_eq(placement_can_lose(&placement, is_below, &end), 0);
+    cr_assert_eq(can_lose(end), 0);
     end = 2;
-    cr_assert_eq(placement_can_lose(&placement, is_below, &end), 0);
+    cr_assert_eq(can_lose(end), 0);
     cr_assert_eq(placement_remove(&placement, "a:1"), PLACEMENT_LAST);
     cr_assert_eq(placement_remove(&placement, "b:1"), PLACEMENT_CHANGED);
 }

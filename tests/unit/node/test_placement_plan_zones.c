@@ -212,8 +212,7 @@ static uint32_t count_shards(void)
 
 static bool is_safe(void)
 {
-    raft_group group;
-    return placement_find_critical_zone(&placement, &group) == NULL;
+    return !placement_predict(&placement, (struct member_set){0}).depends_on_zone;
 }
 
 /* Fills `zones` with `count` random zones of uneven sizes. */
@@ -315,7 +314,13 @@ static void check_step(void)
 
 static bool has_voters_up(const struct placement *in)
 {
-    return placement_can_lose(in, is_up, NULL) >= 0;
+    uint32_t up_count = 0;
+    for (uint32_t i = 0; i < in->members_count; i++) {
+        const struct placement_member *member = &in->members[i];
+        up_count +=
+            placement_member_votes(member) && is_up(NULL, store_id_raft(&member->member.store_id));
+    }
+    return 2 * up_count > placement_voters_count(in);
 }
 
 static void check_voters(void)
@@ -426,9 +431,7 @@ Test(placement_zones, reshard_repairs_the_spread_after_members_get_zones)
         form("---------", 3 - replicas_count, replicas_count);
         cr_assert(!placement_has_zones(&placement));
         for (uint32_t i = 0; i < 9; i++) placement.members[i].member.zone[0] = "abc"[i / 3];
-        raft_group group;
-        cr_assert_str_eq(placement_find_critical_zone(&placement, &group)->zone, "a");
-        cr_assert_eq(group, 1);
+        cr_assert_not(is_safe());
         cr_assert_eq(reshard(3), PLAN_CHANGED);
         cr_assert(placement_has_zones(&placement) && is_safe() && !has_guests());
         cr_assert_eq(reshard(3), PLAN_SAME);
