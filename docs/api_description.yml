@@ -1728,6 +1728,7 @@ paths:
                         drain_complete: {type: boolean, description: Whether it is drained and known to lead nothing}
                         log_commit_us: {type: integer, format: int64, nullable: true, description: The median time of its recent log commits}
                         slow_commits: {type: boolean, description: Whether that time is far above that of the other members}
+                        demoted: {type: boolean, description: Whether other members have the votes of this member until it returns}
                   shards:
                     type: array
                     description: All shards, on every node; an unsharded cluster appears as shard 1

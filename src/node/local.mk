@@ -12,7 +12,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/peers/commit_times.c src/node/peers/digests.c \
     src/node/peers/disk_state.c src/node/peers/formats.c src/node/peers/pace.c \
     src/node/peers/faults.c src/node/peers/reports.c src/node/rules/health.c \
-    src/node/rules/placement_heal.c \
+    src/node/rules/placement_heal.c src/node/rules/placement_demote.c src/node/rules/healer.h \
     src/node/peers/space.c src/node/replica/apply.c src/node/replica/flush.c \
     src/node/replica/lifecycle.c src/node/requests/expiry.c src/node/requests/forward.c \
     src/node/fetch/checkpoint.c src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
@@ -63,7 +63,8 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_time.c tests/unit/node/test_node_traits.c \
     tests/unit/node/test_node_write.c \
     tests/unit/node/test_placement_change.c tests/unit/node/test_placement_plan.c \
-    tests/unit/node/test_health.c tests/unit/node/test_placement_heal.c \
+    tests/unit/node/test_health.c tests/unit/node/test_node_demote.c \
+    tests/unit/node/test_placement_heal.c \
     tests/unit/node/test_placement_plan_zones.c \
     tests/unit/node/test_placement_replicas.c tests/unit/node/test_send_rate.c \
     tests/lib/lmdb_fault.h tests/lib/tmpdir.h tests/unit/node/node_cluster.h

@@ -163,6 +163,8 @@ static void describe_members(const struct node *node, const struct node_space *o
         out_status->member_log_commit_us[i] = node_peer_log_commit_us(node, peer);
         out_status->member_has_slow_commits[i] =
             node_peer_has_slow_commits(node, node_member_newest(node), i);
+        out_status->member_is_demoted[i] =
+            peer->role == MEMBER_ACTIVE && node_member_newest(node)->members[i].is_demoted;
         out_status->member_log_commit_age_ms[i] =
             peer->id == node->self ? out_status->log_commit_age_ms : peer->log_commit_age_ms;
     }

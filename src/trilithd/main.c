@@ -475,6 +475,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     memcpy(pump_options.node.zone, options->zone, sizeof options->zone);
     pump_options.node.is_non_voting = options->is_non_voting;
     pump_options.node.replace_after_ns = options->replace_after_ns;
+    pump_options.node.remove_after_ns = options->remove_after_ns;
     pump_options.node.awaits_restore = options->awaits_restore;
 
     pump_options.node.flush_bytes = options->flush_bytes;

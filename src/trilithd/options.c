@@ -521,6 +521,28 @@ static enum tl_err get_membership(struct settings *settings, struct options *opt
                            after->source, after->text);
 }
 
+/* Reads --remove-after. The options that it depends on must have their final values. */
+static enum tl_err get_remove_after(struct settings *settings, struct options *options)
+{
+    enum tl_err err =
+        get_time(settings, SETTING_REMOVE_AFTER, 0, 0, 365 * DAY_NS, &options->remove_after_ns);
+    if (err != TL_OK || options->remove_after_ns == 0) return err;
+
+    const struct setting *after = &settings->all[SETTING_REMOVE_AFTER];
+    if (options->has_tentative_writes) {
+        return settings_refuse(settings,
+                               "%s cannot be used with tentative writes, because a dead member may "
+                               "have the only copy of a write",
+                               after->source);
+    }
+    if (options->remove_after_ns >= TL_MAX(options->replace_after_ns, REPLACE_AFTER_MIN_NS))
+        return TL_OK;
+    return settings_refuse(
+        settings,
+        "%s: \"%s\" is too short; give at least the time of --replace-after, or 0 for never",
+        after->source, after->text);
+}
+
 /* ---- other options ---- */
 
 static enum tl_err get_data_dir(struct settings *settings, struct options *options)
@@ -829,6 +851,9 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
     if (err == TL_OK) {
         set_client_defaults(&settings, &options);
         err = get_limits(&settings, &options);
+    }
+    if (err == TL_OK) {
+        err = get_remove_after(&settings, &options);
     }
 
     settings_clear(&settings);

@@ -69,6 +69,7 @@ struct options {
     char zone[ZONE_BYTES_MAX];
     bool is_non_voting;
     uint64_t replace_after_ns;
+    uint64_t remove_after_ns;
     bool awaits_restore;
     uint64_t scrub_interval_ns;
     uint64_t defrag_after_ns;

@@ -73,8 +73,14 @@ static const struct {
         {"replace-after",
          "TIME",
          {NULL, NULL},
-         "With --shards: move the replicas of a member that has been down or unhealthy for so "
-         "long to other members; 0 never does (10m; 0 with SOCKET_ADDRESS)"},
+         "With --shards: replace a member that has been down or unhealthy for so long. 0 never "
+         "does, and in any cluster keeps new nodes from getting the votes of dead ones (10m; 0 "
+         "with SOCKET_ADDRESS)"},
+    [SETTING_REMOVE_AFTER] = {"remove-after",
+                              "TIME",
+                              {NULL, NULL},
+                              "Remove a member that has been down for so long and has no vote any "
+                              "more; 0 never does (0)"},
     [SETTING_AWAIT_RESTORE] = {"await-restore",
                                NULL,
                                {NULL, NULL},

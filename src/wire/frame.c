@@ -434,6 +434,7 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 #define REPORT_FLAG_SLOW 1u
 #define REPORT_FLAG_ASKING 2u
 #define REPORT_FLAG_HEALTH 4u
+#define REPORT_FLAG_TIMES 8u
 
 #define HEALTH_FLAG_SLOW_DISK 1u
 #define HEALTH_FLAG_DIVERGED 2u
@@ -478,15 +479,16 @@ struct buf *report_encode(const struct report *report)
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     TL_ASSERT(report->down_count <= CLUSTER_MEMBERS_MAX);
     uint32_t group_bytes = report_group_bytes(report);
-    struct buf *frame =
-        frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                    report->down_count * sizeof report->down[0] + REPORT_NODE_BYTES +
-                    REPORT_HEALTH_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
+    struct buf *frame = frame_begin(
+        REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
+        report->down_count * (sizeof report->down[0] + sizeof report->unhealthy_s[0]) +
+        REPORT_NODE_BYTES + REPORT_HEALTH_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
 
     write_u64(frame, report->placement_epoch);
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |
-                              (report->is_asking ? REPORT_FLAG_ASKING : 0) | REPORT_FLAG_HEALTH));
+                              (report->is_asking ? REPORT_FLAG_ASKING : 0) |
+                              (report->has_times ? REPORT_FLAG_TIMES : 0) | REPORT_FLAG_HEALTH));
     write_u16(frame, (uint16_t)report->down_count);
     write_u32(frame, group_bytes);
     write_u64(frame, report->tentative_count);
@@ -494,7 +496,10 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
-    for (uint32_t i = 0; i < report->down_count; i++) write_u64(frame, report->down[i]);
+    for (uint32_t i = 0; i < report->down_count; i++) {
+        write_u64(frame, report->down[i]);
+        if (report->has_times) write_u32(frame, report->unhealthy_s[i]);
+    }
 
     write_u64(frame, report->reached);
     write_u64(frame, report->damaged);
@@ -557,8 +562,10 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     uint32_t flags = read_u8(&reader);
     report.is_slow = (flags & REPORT_FLAG_SLOW) != 0;
     report.is_asking = (flags & REPORT_FLAG_ASKING) != 0;
+    report.has_times = (flags & REPORT_FLAG_TIMES) != 0;
     report.down_count = read_u16(&reader);
-    if ((flags & ~(REPORT_FLAG_SLOW | REPORT_FLAG_ASKING)) != REPORT_FLAG_HEALTH ||
+    if ((flags & ~(REPORT_FLAG_SLOW | REPORT_FLAG_ASKING | REPORT_FLAG_TIMES)) !=
+            REPORT_FLAG_HEALTH ||
         report.down_count > CLUSTER_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
@@ -573,7 +580,10 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     for (uint32_t i = 0; i < report.groups_count; i++) {
         if (!report_group_decode(&reader, group_bytes, &report.groups[i])) return TL_ERR_INVALID;
     }
-    for (uint32_t i = 0; i < report.down_count; i++) report.down[i] = read_u64(&reader);
+    for (uint32_t i = 0; i < report.down_count; i++) {
+        report.down[i] = read_u64(&reader);
+        if (report.has_times) report.unhealthy_s[i] = read_u32(&reader);
+    }
 
     report.reached = read_u64(&reader);
     report.damaged = read_u64(&reader);

@@ -12,7 +12,8 @@
 #define REPLICA_BYTES 24u
 #define MEMBER_FLAG_REPLACED 1u
 #define MEMBER_FLAG_DRAINED 2u
-#define MEMBER_FLAGS_ALL (MEMBER_FLAG_REPLACED | MEMBER_FLAG_DRAINED)
+#define MEMBER_FLAG_DEMOTED 4u
+#define MEMBER_FLAGS_ALL (MEMBER_FLAG_REPLACED | MEMBER_FLAG_DRAINED | MEMBER_FLAG_DEMOTED)
 #define FLAG_EXTENDED 1u /* the placement ends with the extension */
 #define EXTENSION_BYTES (TABLETS_COUNT + 8u)
 
@@ -39,6 +40,7 @@ void placement_from_genesis(struct placement *placement, const struct genesis *g
     placement->genesis = *genesis;
     placement->members_count = genesis->members_count;
     placement->removed_count = 0;
+    placement->voters_min = 0;
     placement->shards = 0;
     memset(placement->tablets, 0, sizeof placement->tablets);
     memset(placement->vacancies, 0, sizeof placement->vacancies);
@@ -133,7 +135,8 @@ static bool shards_are_valid(const struct placement *placement, uint32_t active_
 bool placement_is_valid(const struct placement *placement)
 {
     if (placement->members_count < 1 || placement->members_count > CLUSTER_MEMBERS_MAX ||
-        placement->removed_count > PLACEMENT_REMOVED_MAX) {
+        placement->removed_count > PLACEMENT_REMOVED_MAX ||
+        placement->voters_min >= placement->genesis.members_count) {
         return false;
     }
 
@@ -219,7 +222,8 @@ static void write_member(struct buf *buf, const struct placement_member *member)
     write_u8(buf, (uint8_t)member->role);
     write_u8(buf, (uint8_t)member->shard);
     write_u16(buf, (uint16_t)((member->is_replaced ? MEMBER_FLAG_REPLACED : 0) |
-                              (member->is_drained ? MEMBER_FLAG_DRAINED : 0)));
+                              (member->is_drained ? MEMBER_FLAG_DRAINED : 0) |
+                              (member->is_demoted ? MEMBER_FLAG_DEMOTED : 0)));
     write_u32(buf, 0);
     store_id_write(buf, &member->member.store_id);
     write_block(buf, bytes_of(member->member.address));
@@ -256,7 +260,8 @@ struct buf *placement_encode(const struct placement *placement)
 
     write_u8(buf, format_of(&placement->genesis));
     write_u8(buf, is_extended ? FLAG_EXTENDED : 0);
-    write_u16(buf, 0);
+    write_u8(buf, placement->voters_min);
+    write_u8(buf, 0);
     write_u32(buf, placement->shards);
     write_u64(buf, placement->epoch);
     write_u32(buf, placement->members_count);
@@ -286,6 +291,7 @@ static bool read_member(struct reader *reader, struct placement_member *out_memb
     uint16_t flags = read_u16(reader);
     out_member->is_replaced = (flags & MEMBER_FLAG_REPLACED) != 0;
     out_member->is_drained = (flags & MEMBER_FLAG_DRAINED) != 0;
+    out_member->is_demoted = (flags & MEMBER_FLAG_DEMOTED) != 0;
     uint32_t zero_4 = read_u32(reader);
     store_id_read(reader, &out_member->member.store_id);
     return (flags & ~MEMBER_FLAGS_ALL) == 0 && zero_4 == 0 &&
@@ -324,7 +330,8 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
     struct reader reader = reader_make(source);
     uint8_t format = read_u8(&reader);
     uint8_t flags = read_u8(&reader);
-    uint16_t zero_2 = read_u16(&reader);
+    out_placement->voters_min = read_u8(&reader);
+    uint8_t zero = read_u8(&reader);
     out_placement->shards = read_u32(&reader);
     out_placement->epoch = read_u64(&reader);
     out_placement->members_count = read_u32(&reader);
@@ -333,7 +340,7 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
 
     /* The counts are checked here, before placement_is_valid(), because the loops below fill arrays
      * of a fixed size. */
-    if (reader.failed || flags > FLAG_EXTENDED || zero_2 != 0 ||
+    if (reader.failed || flags > FLAG_EXTENDED || zero != 0 ||
         out_placement->members_count > CLUSTER_MEMBERS_MAX ||
         out_placement->removed_count > PLACEMENT_REMOVED_MAX ||
         genesis_decode(genesis, &out_placement->genesis) != TL_OK ||

@@ -100,7 +100,7 @@ long-transactions: OPTIONS = -k bank --set faults=40 --set backups=50
 long-undelete: OPTIONS = -k large_deletion --set keys=50000
 long-upgrade: OPTIONS = --set rounds=5
 
-long_targets = $(LONG_TESTS:%=long-%) long-links check-scale
+long_targets = $(LONG_TESTS:%=long-%) long-links check-scale check-exchange
 check-long: $(long_targets)
 # scripts/release runs each of these targets as a step of its own, so that it can resume between them.
 list-long:
@@ -128,6 +128,11 @@ check-scale: $(system_test_needs)
 	$(run_scale)distant_zones.py --measure --tier 3
 	$(in_memory) $(run_bench)scale_cost.py
 .PHONY: check-scale
+
+# Exchanges all machines of eight clusters twice, with the default times. This takes half an hour.
+check-exchange: $(system_test_needs)
+	$(run_scale)exchange.py --tier 3 $(OPTIONS)
+.PHONY: check-exchange
 
 # ---- tests that need a special build ----
 check-crash-points: $(system_test_needs)

@@ -67,10 +67,12 @@ struct node_change {
      *   - in a sharded cluster, the changed tablets have their wanted replicas, except replicas
      *     on members that are not up. */
     uint64_t await_until_ns;
-    /* True if the awaited change is refused with "undone" when a later change reverses it. A strict
-     * addition or removal waits only for its own member. Without this flag, as in the older APIs,
-     * a node's removal of itself is complete while the node is still leaving. */
-    bool is_strict;
+    /* True for the rules of the older APIs:
+     *   - A removal leaves no vacancy. A node's removal of itself is complete while it is leaving.
+     *   - An addition does not wait for the demotion of a dead voter.
+     *   - Both wait for all members and tablets, and otherwise only for their own member.
+     *   - An awaited change is not refused with "undone" when a later change reverses it. */
+    bool is_older_api;
     void (*on_done)(struct node_change *change, enum tl_err err);
     void *context;
     /* The result; valid in on_done if err is TL_OK. */

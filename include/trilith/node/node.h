@@ -211,6 +211,7 @@ struct node_options {
     bool awaits_restore;          /* --await-restore */
     uint64_t scrub_interval_ns;   /* --scrub-interval; default 24 h; 0 to scrub only on request */
     uint64_t replace_after_ns;    /* --replace-after; default 10 min; 0 to replace no member */
+    uint64_t remove_after_ns;     /* --remove-after; default 0, to remove no member */
     uint64_t defrag_after_ns;     /* --defrag-after; 0 to rewrite tables only on request */
     bool skips_start_check;       /* --skip-start-check */
     /* The highest format version of a new cluster; default FORMATS_NEWEST, less in tests. */

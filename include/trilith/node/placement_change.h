@@ -45,6 +45,13 @@ const struct tablet_replica *placement_replica(const struct placement *placement
                                                raft_id store);
 /* Returns the number of members that should vote in group 0. */
 uint32_t placement_voters_count(const struct placement *placement);
+/* Returns the number of voters below which none is demoted in a cluster without --shards. It is at
+ * least three, and leaves at most one demotion for each node that has joined. */
+uint32_t placement_voters_min(const struct placement *placement);
+/* Returns whether the store is not among those that formed the cluster. */
+bool placement_has_joined(const struct placement *placement, const struct store_id *id);
+/* Returns whether the store should vote in the group. */
+bool placement_wants_vote(const struct placement *placement, raft_group group, raft_id store);
 uint32_t placement_active_count(const struct placement *placement);
 /* Returns whether the placement lists a replica of the group on the store. */
 bool placement_gives(const struct placement *placement, raft_id store, raft_group group);
@@ -100,6 +107,7 @@ struct placement_outlook {
     /* Returns whether a learner in `conf` has caught up, so that it may become a voter. */
     bool (*is_ready)(const void *context, raft_id id);
     const void *context;
+    bool expects_demotion; /* true if a voter is down, and is demoted unless it returns soon */
 };
 
 /* Derives the next configuration that a group's leader proposes, with the placement's epoch.

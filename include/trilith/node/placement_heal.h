@@ -1,4 +1,4 @@
-/* placement_heal.h - moves a sharded cluster towards the best placement that its members allow.
+/* placement_heal.h - moves a cluster towards the best placement that its members allow.
  *
  * Role:       Decides all changes of replicas and voters that no operator has requested, and does
  *             no I/O. The decision depends only on the present placement and the present states of
@@ -13,6 +13,10 @@
  *      group that has a quorum the best tolerance that the trusted members allow.
  *   2. No step lowers the tolerance of a group, or uses a member's reserve of disk space.
  *   3. The shards and their tablets stay the same, and only a lost member leaves its shard.
+ *   4. An absent member is demoted if another member can vote in its place. It keeps its data until
+ *      it is lost, and gets its votes back when it is healthy. No group shrinks below three voters.
+ *
+ * In a cluster that was not formed with --shards, only votes move.
  */
 
 #ifndef TL_PLACEMENT_HEAL_H
@@ -24,7 +28,7 @@
 /* The state of a member, from the worst to the best. */
 enum heal_state {
     HEAL_LOST,       /* unhealthy for so long that the member is to be replaced */
-    HEAL_ABSENT,     /* unhealthy for so long that the member is to lose its vote in group 0 */
+    HEAL_ABSENT,     /* unhealthy for so long that the member is to lose its votes */
     HEAL_FAULTY,     /* not known to work at present */
     HEAL_RECOVERING, /* working, but not yet for long enough to be healthy */
     HEAL_HEALTHY,    /* fit to become a voter of group 0 */
@@ -34,8 +38,13 @@ enum heal_state {
 /* The input of a step. The arrays are indexed like placement.members. */
 struct heal_outlook {
     const struct plan_outlook *plan; /* the tablets and the free space */
-    /* False if the only permitted change is the exchange of voters of group 0. */
+    /* The permitted changes. Exchanges of voters in group 0 of a sharded cluster, and the return
+     * of votes to demoted members, are always permitted. */
     bool moves_replicas;
+    bool demotes;
+    /* The recovering members that have caught up, and that are on probation only because they are
+     * new. They may get the votes of an absent member. */
+    struct member_set joiners;
     enum heal_state states[CLUSTER_MEMBERS_MAX];
     /* The number of each member's recent losses. Members with fewer losses are preferred. */
     uint32_t losses_counts[CLUSTER_MEMBERS_MAX];
@@ -57,6 +66,8 @@ enum heal_obstacle {
 struct heal_step {
     struct member_set replaced;  /* the lost members whose last replicas move away */
     struct member_set recovered; /* the members that are no longer marked as replaced */
+    struct member_set restored;  /* the members that are no longer demoted, and not lost */
+    struct member_set relieved;  /* the demoted members whose replicas go to stand-ins */
     struct member_set recruited; /* the spares that join a shard */
     struct member_set sources;   /* the members that lose a replica */
     struct member_set targets;   /* the members that gain a replica */
@@ -64,7 +75,7 @@ struct heal_step {
     struct member_set demoted;   /* the former voters of group 0 */
     enum heal_obstacle obstacle; /* the most urgent obstacle of a tablet that has not changed */
     uint32_t blocked_shard;      /* the shard of that tablet */
-    uint32_t blocked_member;     /* a lost member with a replica of that tablet, or MEMBER_NONE */
+    uint32_t blocked_member; /* an absent member with a replica of that tablet, or MEMBER_NONE */
 };
 
 /* Moves each group one step towards its best placement, and describes the step in *out_step.

@@ -16,7 +16,8 @@
  *              does not refuse for lack of space; the caller asks placement_missing_bytes().
  *   Zones      come before all of the above; see below.
  *   Voters     of group 0 are the largest set of at most GROUP_0_VOTERS_MAX members that survives
- *              the loss of any zone, or else as many as possible, spread evenly.
+ *              the loss of any zone, or else as many as possible, spread evenly. Members without
+ *              replicas are fewer than half of the voters, unless there are only three voters.
  *
  * A group survives the loss of any zone if each zone has fewer than half of its voters. Such a
  * group exists exactly if there are members in three zones. So if the members that are up are in at
@@ -30,7 +31,7 @@
  * With --replicas the number of shards follows from the number of members: the smallest that can
  * hold all of them, but at most TABLETS_COUNT; further members belong to no shard. With --shards an
  * operator sets the number of shards, and a new member belongs to no shard until the operator
- * assigns it or divides the members again.
+ * assigns it or divides the members again, or until the member fills a vacancy.
  */
 
 #ifndef TL_PLACEMENT_PLAN_H
@@ -55,6 +56,8 @@ struct plan_outlook {
     const void *context;
     uint64_t tablet_bytes[TABLETS_COUNT]; /* the size of each tablet; group n is at index n - 1 */
     uint64_t free_bytes_min;              /* the free space that each member has to keep */
+    /* True if placement_heal() finds stand-ins for members that are down, and fills vacancies. */
+    bool heals;
 };
 
 enum plan_verdict {
@@ -105,10 +108,10 @@ struct plan_result placement_plan_assign(struct placement *placement, const char
 
 /* Adjusts shards and replicas after a function of placement_change.h has changed the members,
  * before the placement is written; the epoch is unchanged. A store that has replaced another store
- * gets the old store's shard, and a new replica for each of its replicas. A shard without members
- * gets a member that is up, preferably one without a shard, or else one from a shard with more than
- * two. After a verdict other than PLAN_CHANGED and PLAN_SAME, the caller must not write the
- * placement. */
+ * gets the old store's shard, and a new replica for each of its replicas. Spares fill the vacancies
+ * of a shard that loses a member. A shard without members gets a member that is up, preferably one
+ * without a shard, or else one from a shard with more than two. After a verdict other than
+ * PLAN_CHANGED and PLAN_SAME, the caller must not write the placement. */
 struct plan_result placement_plan_members(struct placement *placement,
                                           const struct plan_outlook *outlook);
 
@@ -119,8 +122,12 @@ bool placement_has_zones(const struct placement *placement);
  * wants, if the members in `able` work. */
 struct quorum placement_predict(const struct placement *placement, struct member_set able);
 
-/* Assigns a member whose removal was canceled to the smallest shard of which it still has a
- * replica. placement_plan_members() completes the change. */
+/* Adds a vacancy to the shard of a member that is about to be removed, so that the shard keeps its
+ * size. Does nothing in a cluster that was not formed with --shards. */
+void placement_plan_vacancy(struct placement *placement, const char *address);
+
+/* Assigns a member whose removal was canceled to a shard of which it still has a replica: a shard
+ * with a vacancy, or else the smallest. placement_plan_members() completes the change. */
 void placement_plan_return(struct placement *placement, raft_id store);
 
 /* Returns how much free space the store lacks for the replicas that it has still to receive, or 0.
@@ -131,8 +138,8 @@ uint64_t placement_missing_bytes(const struct placement *placement, raft_id stor
 
 /* Deletes replicas that are being removed from the tablets' lists once is_gone() is true for them,
  * which means that the tablet has a committed configuration without them that is not joint and
- * whose epoch is not below their `left`. Returns whether the placement changed; if so, the epoch
- * has risen by one. */
+ * whose epoch is not below their `left`. The replicas of a demoted member stay unless the list is
+ * nearly full. Returns whether the placement changed; if so, the epoch has risen by one. */
 bool placement_forget(struct placement *placement,
                       bool (*is_gone)(const void *context, raft_group tablet,
                                       const struct tablet_replica *replica),

@@ -116,7 +116,7 @@ struct node_status {
     /* True if the member sent a message within 5 s, or within 1 s if it refuses connections; always
      * true for this node. */
     bool member_is_up[CLUSTER_MEMBERS_MAX];
-    /* The member's fault. Only the leader of group 0 knows of restarts and lagging replicas. */
+    /* The member's fault. Only the voters of group 0 know of restarts and lagging replicas. */
     enum member_fault member_faults[CLUSTER_MEMBERS_MAX];
     bool member_is_replaced[CLUSTER_MEMBERS_MAX]; /* see placement_member.is_replaced */
     bool member_is_drained[CLUSTER_MEMBERS_MAX];
@@ -125,6 +125,8 @@ struct node_status {
      * is far above the other members'. */
     uint32_t member_log_commit_us[CLUSTER_MEMBERS_MAX];
     bool member_has_slow_commits[CLUSTER_MEMBERS_MAX];
+    /* True if other members have, or are getting, the member's votes. */
+    bool member_is_demoted[CLUSTER_MEMBERS_MAX];
     /* The age of the member's oldest unfinished log commit, from its last message; the current age
      * for this node. */
     uint32_t member_log_commit_age_ms[CLUSTER_MEMBERS_MAX];

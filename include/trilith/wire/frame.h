@@ -205,7 +205,11 @@ struct report {
     bool is_asking; /* true if the sender asks for reports at the full rate */
     uint32_t down_count;
     raft_id down[CLUSTER_MEMBERS_MAX]; /* the members that the sender sees as down */
-    uint64_t placement_epoch;          /* epoch of the placement that the sender has applied */
+    /* For each of those members, how long it has been unhealthy, or 0 if the sender does not know.
+     * The times are encoded only if has_times is set, which needs FORMATS_DEMOTION. */
+    uint32_t unhealthy_s[CLUSTER_MEMBERS_MAX];
+    bool has_times;
+    uint64_t placement_epoch; /* epoch of the placement that the sender has applied */
     uint64_t tentative_count; /* tentative writes that the sender has yet to send (outbox.h) */
     /* the tablets for which the sender reaches a leader that has a quorum; bit n is for group n */
     uint64_t reached;

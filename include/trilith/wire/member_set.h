@@ -34,6 +34,14 @@ static inline void member_set_remove(struct member_set *set, uint32_t member)
     set->words[member / 64] &= ~(UINT64_C(1) << member % 64);
 }
 
+/* Returns the set that has only this member. */
+static inline struct member_set member_set_of(uint32_t member)
+{
+    struct member_set set = {0};
+    member_set_add(&set, member);
+    return set;
+}
+
 static inline uint32_t member_set_count(struct member_set set)
 {
     uint32_t count = 0;
@@ -72,6 +80,12 @@ static inline struct member_set member_set_minus(struct member_set a, struct mem
 {
     for (uint32_t i = 0; i < MEMBER_SET_WORDS; i++) a.words[i] &= ~b.words[i];
     return a;
+}
+
+/* Returns whether every member of `subset` is in the set. */
+static inline bool member_set_contains(struct member_set set, struct member_set subset)
+{
+    return member_set_is_empty(member_set_minus(subset, set));
 }
 
 /* Returns the set without the member `out`, and with the member `in`. */

@@ -15,6 +15,7 @@
 
 #define PLACEMENT_KEY "placement"
 #define PLACEMENT_REMOVED_MAX 4096u
+#define FORMATS_DEMOTION 7u /* the first format version with is_demoted and voters_min */
 
 /* The stage of a store's membership. These numbers are stored. */
 enum member_role {
@@ -31,6 +32,9 @@ struct placement_member {
      * again. The flag only informs operators. */
     bool is_replaced;
     bool is_drained; /* true if the member is to lead a group only when no other member can */
+    /* True while other members have this member's votes (placement_heal.h). Without shards the
+     * member is_non_voting meanwhile. With shards its removed replicas stay listed. */
+    bool is_demoted;
 };
 
 static inline bool placement_member_votes(const struct placement_member *member)
@@ -70,13 +74,16 @@ struct placement {
     struct placement_member members[CLUSTER_MEMBERS_MAX];
     uint32_t removed_count;
     raft_id removed[PLACEMENT_REMOVED_MAX]; /* removed stores, which may not rejoin; oldest first */
+    /* The fewest voters that any joiner has found, if those were fewer than the voters of the
+     * genesis; otherwise 0. */
+    uint8_t voters_min;
+    /* The wall-clock time until which no dead member is replaced, in microseconds; 0 if none. */
+    uint64_t paused_until_us;
     /* These fields are zero unless the cluster is sharded (genesis_is_sharded). */
     uint32_t shards; /* bit set of the existing shards: bit n is shard n, 1 ... TABLETS_COUNT */
     struct tablet tablets[TABLETS_COUNT]; /* tablets[n - 1] describes group n */
-    /* For each shard, by its number, the dead members for which no spare has joined it yet. */
+    /* For each shard, by its number, the dead or removed members whose place no spare has yet. */
     uint8_t vacancies[TABLETS_COUNT + 1];
-    /* The wall-clock time until which no dead member is replaced, in microseconds; 0 if none. */
-    uint64_t paused_until_us;
 };
 
 /* Size limit of an encoded placement, which must fit into a bootstrap message. */

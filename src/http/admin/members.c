@@ -175,10 +175,17 @@ static void on_changed(struct exchange *exchange, enum tl_err err)
 static void start_with_query(struct exchange *exchange, struct node_change *change)
 {
     if (!admin_parse_wait(exchange, &change->is_dry_run, &change->await_until_ns)) return;
-    change->is_strict = true;
     /* Abandoned waits must not use up NODE_CHANGES_MAX. */
     exchange->is_unlimited = change->await_until_ns != 0;
     exchange_change(exchange, change, on_changed);
+}
+
+static void start_for_older_api(struct exchange *exchange, struct node_change *change,
+                                exchange_on_changed on_done)
+{
+    change->is_older_api = true;
+    change->await_until_ns = http_now_ns() + AWAIT_NS;
+    exchange_change(exchange, change, on_done);
 }
 
 /* Creates a change for the node that `text` names, in the form of --view. Returns the error if the
@@ -215,8 +222,7 @@ const struct failure *members_change(struct exchange *exchange, enum node_change
     struct node_change *change;
     const struct failure *failure = make_change(exchange, kind, address, &change);
     if (failure != NULL) return failure;
-    change->await_until_ns = http_now_ns() + AWAIT_NS;
-    exchange_change(exchange, change, on_done);
+    start_for_older_api(exchange, change, on_done);
     return NULL;
 }
 
@@ -232,8 +238,7 @@ static struct node_change *make_reshard(struct exchange *exchange, uint32_t shar
 void members_reshard(struct exchange *exchange, uint32_t shards_count, exchange_on_changed on_done)
 {
     struct node_change *change = make_reshard(exchange, shards_count);
-    change->await_until_ns = http_now_ns() + AWAIT_NS;
-    exchange_change(exchange, change, on_done);
+    start_for_older_api(exchange, change, on_done);
 }
 
 const struct failure *members_assign(struct exchange *exchange, struct bytes address,
@@ -243,8 +248,7 @@ const struct failure *members_assign(struct exchange *exchange, struct bytes add
     const struct failure *failure = make_change(exchange, NODE_CHANGE_ASSIGN, address, &change);
     if (failure != NULL) return failure;
     change->shards = shard;
-    change->await_until_ns = http_now_ns() + AWAIT_NS;
-    exchange_change(exchange, change, on_done);
+    start_for_older_api(exchange, change, on_done);
     return NULL;
 }
 

@@ -51,6 +51,7 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_bool(member, "live", describe_is_live(node, i));
         json_put_string(member, "fault", member_fault_name(node->member_faults[i]));
         json_put_bool(member, "replaced", node->member_is_replaced[i]);
+        json_put_bool(member, "demoted", node->member_is_demoted[i]);
         json_put_known(member, "format_version",
                        node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
 

@@ -170,10 +170,12 @@ function checkFaults(cluster) {
 function checkReplacement({nodes, replacement}) {
     const {reason, advice, next, next_in_ms: nextInMs, paused_until_ms: untilMs} = replacement;
     const replaced = addressesOf(nodes.filter(node => node.member?.replaced));
+    const demoted = addressesOf(nodes.filter(node => node.member?.demoted));
     return [
         reason ? ["warn", reason] : untilMs && ["note", "The replacement of dead nodes is paused."],
         advice && ["warn", `Action needed: ${advice}`],
         replaced.length > 0 && ["note", `${subject(replaced, "has", "have")} been replaced.`],
+        demoted.length > 0 && ["note", `${subject(demoted, "has", "have")} been demoted.`],
         next && ["note", `Next step, in ${duration(nextInMs)}: ${next}`],
     ];
 }

@@ -218,6 +218,7 @@ void node_bootstrap_written(struct node *node)
         node_fail(node, &fault);
         return;
     }
+    node->readiness.is_joiner = placement_has_joined(node->placement, &node->store.id);
     if (node->peers_count == 1) node->readiness.alone_since_ns = TL_MAX(node->now_ns, 1u);
     char cluster_id[HASH_TEXT_BYTES];
     store_id_format(&node->bootstrap.genesis.cluster_id, cluster_id);

@@ -41,8 +41,8 @@ enum change_state {
 };
 
 #define CHANGE_NO_QUORUM "shard_without_quorum"
-/* How long a membership or shard change waits for a shard (a set of nodes) to regain its quorum. */
-#define CHANGE_ELECTION_NS 1000000000ull
+/* The number of election timeouts for which a change waits for a shard to regain its quorum. */
+#define CHANGE_ELECTION_TIMEOUTS 4u
 /* The delay before a blocked membership or shard change is tried again. */
 #define CHANGE_RETRY_NS 200000000ull
 /* The interval at which a written membership or shard change is checked for completion. Polling is
@@ -122,9 +122,9 @@ static void check_again(struct node *node, uint64_t time_ns)
     node->changes.check_ns = TL_MIN(node->changes.check_ns, time_ns);
 }
 
-/* Returns whether the member is a voter, or a learner if it is not meant to vote, in every Raft
- * group that spans all members. The tablets of a sharded cluster are not checked here. */
-static bool is_in_all_groups(const struct node *node, const struct node_peer *peer)
+/* Returns whether the member is a voter, or at least a learner unless must_vote is set, in every
+ * Raft group that spans all members. The tablets of a sharded cluster are not checked here. */
+static bool is_in_all_groups(const struct node *node, raft_id id, bool must_vote)
 {
     TL_ASSERT(node->groups_count > 0);
     uint32_t groups_count = node_is_sharded(node) ? 1 : node->groups_count;
@@ -132,8 +132,8 @@ static bool is_in_all_groups(const struct node *node, const struct node_peer *pe
         struct raft_status status;
         raft_get_status(node->groups[i]->raft, &status);
         bool is_final = status.is_conf_committed && status.conf.outgoing_count == 0;
-        bool is_in = node_peer_votes(peer) ? raft_conf_is_voter(&status.conf, peer->id)
-                                           : raft_conf_is_member(&status.conf, peer->id);
+        bool is_in = must_vote ? raft_conf_is_voter(&status.conf, id)
+                               : raft_conf_is_member(&status.conf, id);
         if (!is_final || !is_in) return false;
     }
     return true;
@@ -147,12 +147,15 @@ static bool is_added(const struct node_change *change)
     if (holder == NULL) return false;
     raft_id id = store_id_raft(&holder->member.store_id);
     const struct node_peer *peer = node_find_peer(node, id);
-    return peer != NULL && node_peer_is_up(node, peer) && is_in_all_groups(node, peer);
+    if (peer == NULL || !node_peer_is_up(node, peer)) return false;
+    /* The joiner may stay a learner for a minute, until a dead voter is demoted. */
+    bool may_learn = change->is_older_api && node_find_departing_voter(node, 1) != NULL;
+    return is_in_all_groups(node, peer->id, node_peer_votes(peer) && !may_learn);
 }
 
 /* Returns whether a removal is complete, which means that the member list no longer contains the
  * address. A node does not receive the list from which it is deleted itself; see
- * node_changes_on_removed(). Unless the change is strict, being listed as leaving is enough. */
+ * node_changes_on_removed(). For the older APIs, being listed as leaving is enough. */
 static bool is_gone(const struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_REMOVE);
@@ -161,7 +164,7 @@ static bool is_gone(const struct node_change *change)
         const struct placement_member *member = &placement->members[i];
         if (strcmp(member->member.address, change->address) != 0) continue;
         bool is_self = store_id_raft(&member->member.store_id) == change->node->self;
-        if (change->is_strict || !is_self || member->role != MEMBER_LEAVING) return false;
+        if (!change->is_older_api || !is_self || member->role != MEMBER_LEAVING) return false;
     }
     return true;
 }
@@ -181,8 +184,8 @@ static bool is_complete(const struct node_change *change)
     TL_ASSERT(change->state == CHANGE_FOLLOWING);
     TL_ASSERT(change->report.refusal == NULL);
     if (change->node->placement->epoch < change->report.epoch) return false;
-    if (change->is_strict && change->kind == NODE_CHANGE_ADD) return is_added(change);
-    if (change->is_strict && change->kind == NODE_CHANGE_REMOVE) return is_gone(change);
+    if (!change->is_older_api && change->kind == NODE_CHANGE_ADD) return is_added(change);
+    if (!change->is_older_api && change->kind == NODE_CHANGE_REMOVE) return is_gone(change);
 
     if (!node_has_applied(change->node, change->report.epoch)) return false;
     if (!are_tablets_settled(change)) return false;
@@ -239,7 +242,7 @@ static void follow(struct node_change *change)
 {
     TL_ASSERT(change->state == CHANGE_FOLLOWING);
     struct node *node = change->node;
-    if (change->is_strict && is_undone(change)) {
+    if (!change->is_older_api && is_undone(change)) {
         refuse(change, "undone", "a later change has undone this change");
         finish(change, TL_OK);
         return;
@@ -484,6 +487,8 @@ static enum placement_verdict plan_members(struct node_change *change, struct pl
                                            const struct plan_outlook *outlook)
 {
     TL_ASSERT((joiner != NULL) == (change->kind == NODE_CHANGE_ADD));
+    if (change->kind == NODE_CHANGE_REMOVE && !change->is_older_api)
+        placement_plan_vacancy(next, change->address);
     enum placement_verdict verdict =
         change->kind == NODE_CHANGE_ADD      ? node_member_add(change->node, next, joiner)
         : change->kind == NODE_CHANGE_REMOVE ? placement_remove(next, change->address)
@@ -512,12 +517,9 @@ static enum placement_verdict plan_pause(struct node_change *change, struct plac
 {
     TL_ASSERT(change->pause_s <= NODE_PAUSE_S_MAX);
     const struct node *node = change->node;
-    if (next->genesis.shards_count == 0) {
-        refuse(change, "no_replacement", "only a cluster formed with --shards replaces members");
-    }
     uint64_t until_us =
         change->pause_s > 0 ? node_clock_us(node) + change->pause_s * 1000000ull : 0;
-    if (change->report.refusal != NULL || until_us == next->paused_until_us) return PLACEMENT_SAME;
+    if (until_us == next->paused_until_us) return PLACEMENT_SAME;
     next->paused_until_us = until_us;
     next->epoch++;
     return PLACEMENT_CHANGED;
@@ -862,14 +864,14 @@ void node_changes_step(struct node *node)
 bool node_changes_on_removed(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
-    bool has_strict = false;
+    bool has_waiter = false;
     for (struct node_change *change = walk_first(node); change != NULL; change = walk_next(node)) {
         if (change->state != CHANGE_FOLLOWING || change->kind != NODE_CHANGE_REMOVE) continue;
-        has_strict |= change->is_strict;
+        has_waiter |= !change->is_older_api;
         change->report.is_complete = strcmp(change->address, node->options.address) == 0;
         finish(change, TL_OK);
     }
-    return has_strict;
+    return has_waiter;
 }
 
 enum tl_err node_change(struct node *node, struct node_change *change)
@@ -883,7 +885,8 @@ enum tl_err node_change(struct node *node, struct node_change *change)
     change->report = (struct node_change_report){.epoch = 0};
     change->joiner_id = RAFT_ID_NONE;
     change->tablets = 0;
-    change->quorum_until_ns = node->now_ns + CHANGE_ELECTION_NS;
+    change->quorum_until_ns =
+        node->now_ns + CHANGE_ELECTION_TIMEOUTS * node->options.election_timeout_ns;
     enum tl_err err = read_placement(change);
     if (err != TL_OK) return err;
     list_push(&node->changes.list, change);

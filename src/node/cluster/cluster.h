@@ -31,7 +31,8 @@ void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
 /* Checks pending membership and shard changes for completion, and retries those that are due. */
 void node_changes_step(struct node *node);
 /* Ends the removal requests that wait for completion. Called when this node has itself been
- * removed, because it then gets no further messages. Returns whether any of them was strict. */
+ * removed, because it then gets no further messages. Returns whether any was not from an older
+ * API. */
 bool node_changes_on_removed(struct node *node);
 void node_changes_close(struct node *node);
 
@@ -100,13 +101,21 @@ void node_joiner_replied(struct node *node, const char *peer_address,
                          const struct bootstrap_message *message);
 
 /* ---- replace.c ---- */
-/* Moves the cluster one step towards its best placement. This node must lead group 0. */
+/* Observes the members once a second. The leader of group 0 then moves the cluster one step towards
+ * its best placement. */
 void node_replacement_step(struct node *node);
-/* Forgets the health of the members. Called when the leader of group 0 changes. */
+/* Withdraws the published obstacle and forecast. Called when the leader of group 0 changes. */
 void node_replacement_reset(struct node *node);
 /* Handles the end of a write that node_member_write_next() has begun. */
 void node_replacement_written(struct node *node, bool is_written);
 bool node_replacement_is_paused(const struct node *node);
+/* Returns whether absent members are demoted, except during a pause. */
+bool node_demotes_members(const struct node *node);
+/* Returns whether this node will get a further vote once it counts as healthy. */
+bool node_expects_vote(const struct node *node);
+/* Returns a member that is down, that votes in one of the first groups_count groups, and that loses
+ * this vote unless it returns. Returns NULL if there is none. */
+const struct member *node_find_departing_voter(const struct node *node, uint32_t groups_count);
 /* Writes --zone to the placement if the placement has another zone for this node. */
 void node_record_zone(struct node *node);
 

@@ -100,6 +100,18 @@ static bool is_settled(const struct placement *placement, const struct raft_conf
     return true;
 }
 
+/* Returns whether a voter is down, and will be demoted unless it returns. A voter that only this
+ * node cannot hear will not be demoted. */
+static bool expects_demotion(struct node *node)
+{
+    const struct member *member = node_find_departing_voter(node, followers_count(node));
+    struct node_peer *peer =
+        member != NULL ? node_find_peer(node, store_id_raft(&member->store_id)) : NULL;
+    if (peer == NULL || !node_peer_votes(peer)) return false;
+    return peer->observation.hidden_ns == 0 ||
+           node->now_ns < peer->observation.hidden_ns + MEMBER_SEAT_SILENT_NS;
+}
+
 static void follow(struct node_group *group, struct knowledge *knowledge)
 {
     TL_ASSERT(group->id < followers_count(group->node));
@@ -124,6 +136,7 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
         .groups_count = followers_count(node),
         .is_ready = is_caught_up,
         .context = status,
+        .expects_demotion = status->conf.learners_count > 0 && expects_demotion(node),
     };
     struct raft_conf target;
     if (placement_follow(node->placement, &outlook, &target)) propose(group, &target);
@@ -281,7 +294,6 @@ static void lead_cluster(struct node *node, struct knowledge *knowledge)
     bool can_write = !node->membership.is_writing && !node->is_stopping;
     struct placement *next = can_write ? next_placement(node, knowledge) : NULL;
     if (next != NULL) node_member_write_next(node, next);
-    node_replacement_step(node);
 }
 
 /* ---- a member without a leader ---- */
@@ -436,6 +448,7 @@ void node_member_step(struct node *node)
         node_member_wake_in(node, MEMBER_PENDING_NS);
     }
     free(knowledge);
+    if (!node->is_failed) node_replacement_step(node);
     if (!node->is_failed) node_record_zone(node);
 }
 

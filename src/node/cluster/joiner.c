@@ -180,6 +180,20 @@ static enum join_status check_replacement(struct node *node, const char *address
     return is_half_of_a_group(node, id) ? JOIN_STATUS_TWO_VOTERS : JOIN_STATUS_NONE;
 }
 
+/* Returns whether a tablet with fewer than three replicas has no leader yet, although they are all
+ * up. A plan would leave out that tablet, which needs the joiner. */
+static bool is_small_tablet_electing(const struct node *node, const struct plan_outlook *outlook)
+{
+    for (raft_group id = 1; id <= TABLETS_COUNT && node_is_sharded(node); id++) {
+        const struct tablet *tablet = &node->placement->tablets[id - 1];
+        bool is_electing = tablet->replicas_count < 3 && !outlook->has_quorum(outlook->context, id);
+        for (uint32_t i = 0; i < tablet->replicas_count && is_electing; i++)
+            is_electing = outlook->is_up(outlook->context, tablet->replicas[i].store);
+        if (is_electing) return true;
+    }
+    return false;
+}
+
 enum join_status node_joiner_admit(struct node *node, struct member *member)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -198,6 +212,7 @@ enum join_status node_joiner_admit(struct node *node, struct member *member)
 
     /* A change that cannot be written now is not queued, because the joiner repeats its request. */
     bool is_now = verdict == PLACEMENT_CHANGED && !node->membership.is_writing &&
+                  !is_small_tablet_electing(node, &outlook.plan) &&
                   plan_is_accepted(placement_plan_members(next, &outlook.plan));
     if (is_now) {
         node_log(node, LOG_LEVEL_INFO, "member_admitted", "address=%s epoch=%llu", member->address,

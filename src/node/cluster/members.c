@@ -279,6 +279,13 @@ enum placement_verdict node_member_add(const struct node *node, struct placement
     } else if (node_is_sharded(node)) {
         member.is_non_voting = placement_voters_count(next) >= GROUP_0_VOTERS_MAX;
     }
+
+    /* After removals the cluster is smaller than its genesis, and the joiner counts from there. */
+    uint32_t voters_count = placement_voters_count(next);
+    if (node_formats(node) >= FORMATS_DEMOTION && voters_count < placement_voters_min(next) &&
+        voters_count < next->genesis.members_count) {
+        next->voters_min = (uint8_t)voters_count;
+    }
     return placement_add(next, &member);
 }
 
@@ -328,7 +335,8 @@ void node_member_get_outlook(const struct node *node, raft_id joiner,
                  .is_filled = is_filled,
                  .free_bytes = free_bytes_of,
                  .context = out_outlook,
-                 .free_bytes_min = node->options.free_bytes_min},
+                 .free_bytes_min = node->options.free_bytes_min,
+                 .heals = node->placement->genesis.shards_count > 0 && node_demotes_members(node)},
         .node = node,
         .joiner = joiner,
     };

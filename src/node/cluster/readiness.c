@@ -9,6 +9,10 @@
  * service. A node that replaces a member at the same address has no exemptions, and also waits
  * until the old member has left every group.
  *
+ * Automation stops the next machine when a new machine is ready. So a joiner also waits while a
+ * voter is down whose vote it can get, and a node waits for the votes that it gets after its
+ * probation.
+ *
  * Once it has been ready, the node stays ready while it knows a leader with a quorum in at least
  * one data group. Replicas that are still catching up and groups without a quorum are only
  * reported.
@@ -31,6 +35,8 @@
  * MEMBER_ASK_INTERVAL_NS. */
 #define CLAIM_WAIT_NS (MEMBER_ASK_INTERVAL_NS * 3 / 2)
 #define CLAIM_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 5)
+/* The longest wait of a starting node for votes that are due to it, in probation times. */
+#define VOTE_WAIT_PROBATIONS 3u
 
 static uint64_t bit_of(raft_group group)
 {
@@ -115,6 +121,25 @@ static bool has_predecessor(const struct node *node)
     return false;
 }
 
+/* Returns whether this node has just joined. A joiner that has restarted cannot know that, so a
+ * node whose vote is not among those that the cluster needs counts too. */
+static bool is_joiner(const struct node *node)
+{
+    const struct placement *placement = node->placement;
+    const struct placement_member *self = placement_find(placement, node->self);
+    if (self == NULL || self->role != MEMBER_ACTIVE) return false;
+    if (self->is_demoted) return true;
+    if (!node_is_sharded(node) && self->member.is_non_voting) return false;
+    if (node->readiness.is_joiner) return true;
+    if (placement->genesis.shards_count > 0) return self->shard == 0;
+
+    uint32_t earlier_count = 0;
+    for (const struct placement_member *other = placement->members; other < self; other++)
+        earlier_count += placement_member_votes(other);
+    return earlier_count >= placement_voters_min(placement) &&
+           placement_has_joined(placement, &node->store.id);
+}
+
 /* ---- deciding whether the node is ready ---- */
 
 static const char *find_process_obstacle(const struct node *node)
@@ -169,6 +194,30 @@ static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
                       lack);
 }
 
+/* Sets readiness->reason, and returns true, if a starting node is yet to get a vote. */
+static bool awaits_vote(const struct node *node, struct node_readiness *readiness)
+{
+    const struct member *departing =
+        is_joiner(node) ? node_find_departing_voter(node, node->routes_count) : NULL;
+    if (departing != NULL) {
+        (void)text_format(
+            readiness->reason, sizeof readiness->reason,
+            "%s does not respond and still votes; waiting until it returns or loses its vote%s",
+            departing->address,
+            node_replacement_is_paused(node) ? ", but replacements are paused" : "");
+        return true;
+    }
+
+    /* This wait is limited, because the leader may know of faults that this node cannot see. */
+    uint64_t since_ns = node->readiness.led_since_ns;
+    uint64_t wait_ns = VOTE_WAIT_PROBATIONS * health_probation_ns(node->options.replace_after_ns);
+    if ((readiness->without_leader & bit_of(0)) != 0 && since_ns == 0) return false;
+    if ((since_ns != 0 && node->now_ns >= since_ns + wait_ns) || !node_expects_vote(node))
+        return false;
+    set_reason(readiness, "this node gets its votes when it has been healthy for long enough");
+    return true;
+}
+
 /* Sets readiness->reason if a starting node is not ready yet. Returns true if the node lacks only
  * leaders of groups outside its own shard (set of nodes), for which it waits a limited time. */
 static bool assess_start(const struct node *node, struct wanted wanted,
@@ -181,6 +230,11 @@ static bool assess_start(const struct node *node, struct wanted wanted,
     uint64_t optional = state->is_replacing ? 0 : readiness->without_leader & ~wanted.own;
 
     const char *obstacle = find_member_obstacle(node, readiness);
+    bool has_caught_up =
+        ((readiness->catching_up | readiness->without_leader) & lacking & ~optional) == 0;
+    if (obstacle == NULL && has_caught_up && !has_predecessor(node) && awaits_vote(node, readiness))
+        return false;
+
     if (obstacle != NULL) {
         set_reason(readiness, obstacle);
     } else if ((lacking & ~optional) != 0) {
@@ -220,6 +274,8 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
                           node->readiness.claimed_by);
     } else if ((data_groups & ~out_readiness->without_leader) == 0) {
         set_group_reason(out_readiness, data_groups);
+    } else if (node->now_ns < node->readiness.check_ns) {
+        set_reason(out_readiness, node->readiness.reason);
     } else if (!node->readiness.has_started) {
         waits_for_leaders = assess_start(node, wanted, out_readiness);
     }
@@ -276,7 +332,7 @@ void node_readiness_on_foreign_message(struct node *node, const struct bootstrap
 void node_readiness_step(struct node *node)
 {
     struct node_readiness_state *state = &node->readiness;
-    if (state->has_started) return;
+    if (state->has_started || node->now_ns < state->check_ns) return;
     state->is_replacing = state->is_replacing || has_predecessor(node);
     struct node_readiness readiness;
     if (!assess(node, &readiness)) {
@@ -284,7 +340,16 @@ void node_readiness_step(struct node *node)
     } else if (state->waits_since_ns == 0) {
         state->waits_since_ns = TL_MAX(node->now_ns, 1u);
     }
+
+    bool has_leader = node->groups_count > 0 && (readiness.without_leader & bit_of(0)) == 0;
+    if (has_leader && state->led_since_ns == 0) state->led_since_ns = TL_MAX(node->now_ns, 1u);
+    /* A wait that is not for a group is long, and its check may run the planner. */
+    if (has_leader && !readiness.is_ready && readiness.group == UINT32_MAX) {
+        state->check_ns = node->now_ns + MEMBER_RETRY_NS;
+        (void)text_format(state->reason, sizeof state->reason, "%s", readiness.reason);
+    }
     if (!readiness.is_ready) return;
+
     state->has_started = true;
     node_log(node, LOG_LEVEL_INFO, "ready", NULL);
     char non_members[NODE_TEXT_BYTES];

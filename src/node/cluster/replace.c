@@ -1,13 +1,14 @@
 /* replace.c - the changes of the placement that no operator has requested: the steps of
- * placement_heal(), and the recording of a member's zone.
+ * placement_heal(), the removal of dead members, and the recording of a member's zone.
  *
- * The leader of group 0 checks the members once a second. It keeps no durable state: each decision
- * is one conditional write of the placement, and a new leader counts all times from its election.
+ * The voters of group 0 check the members once a second, and their leader decides. It keeps no
+ * durable state: each decision is one conditional write of the placement.
  * The decisions affect only where replicas are, so a wrong one costs copying, but never data.
  *
  * A member is lost when it has not been healthy for --replace-after. Two things delay its
  * replacement: an operator's pause, and an outage, in which a quarter of the members is down. An
- * outage suggests a failure of the network or of a zone, whose members may return one by one.
+ * outage suggests a failure of the network or of a zone, whose members may return one by one. A
+ * demotion deletes nothing, and so only the pause delays it.
  *
  * The status predicts the next step by running the same planner for future times.
  */
@@ -35,8 +36,7 @@ bool node_replacement_is_paused(const struct node *node)
 static bool has_wanted_replica(const struct placement *placement, raft_id store)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        const struct tablet_replica *replica = placement_replica(placement, tablet, store);
-        if (replica != NULL && replica->left == 0) return true;
+        if (placement_wants_vote(placement, tablet, store)) return true;
     }
     return false;
 }
@@ -57,7 +57,7 @@ static bool is_outage(const struct node *node)
     struct member_set down = {0};
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
-        bool is_down = !node_peer_is_up(node, peer) || node_is_reported_down(node, peer->id);
+        bool is_down = !node_peer_is_up(node, peer) || node_is_reported_down(node, peer->id, NULL);
         if (peer->role == MEMBER_ACTIVE) member_set_add(is_down ? &down : &up, i);
     }
     uint32_t down_count = 0;
@@ -76,7 +76,8 @@ static bool waits_for_outage(const struct node *node, const struct health *healt
     uint64_t after_ns = node->options.replace_after_ns;
     uint64_t outage_ns = node->replacement.outage_ns;
     uint64_t at_ns = node->now_ns + ahead_ns;
-    if (outage_ns == 0 || at_ns >= health->since_ns + OUTAGE_DELAY_FACTOR * after_ns) return false;
+    uint64_t unhealthy_ns = health->unhealthy_ns + (at_ns - health->faulty_ns);
+    if (outage_ns == 0 || unhealthy_ns >= OUTAGE_DELAY_FACTOR * after_ns) return false;
     return outage_ns == node->now_ns || at_ns < outage_ns + after_ns;
 }
 
@@ -85,6 +86,11 @@ static bool waits_for_outage(const struct node *node, const struct health *healt
 static bool replaces_members(const struct node *node)
 {
     return node->placement->genesis.shards_count > 0 && node->options.replace_after_ns > 0;
+}
+
+bool node_demotes_members(const struct node *node)
+{
+    return node->options.replace_after_ns > 0 && node_formats(node) >= FORMATS_DEMOTION;
 }
 
 /* Returns whether the replica is known to have its data. While a tablet changes its configuration,
@@ -108,6 +114,7 @@ static void predict(const struct member_outlook *present, uint64_t ahead_ns,
     *out_outlook = (struct heal_outlook){
         .plan = &present->plan,
         .moves_replicas = replaces_members(node) && !is_paused,
+        .demotes = node_demotes_members(node) && !is_paused,
     };
 
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -120,12 +127,18 @@ static void predict(const struct member_outlook *present, uint64_t ahead_ns,
         out_outlook->states[i] = state;
         out_outlook->losses_counts[i] = health->losses_count;
         out_outlook->reserve_bytes[i] = peer->reported.reserve_bytes;
+
+        bool has_failed = health->fault != MEMBER_FAULT_NONE || health->losses_count > 0 ||
+                          node->placement->members[i].is_replaced;
+        if (!has_failed &&
+            (peer->id == node->self || peer->placement_epoch == node->placement->epoch))
+            member_set_add(&out_outlook->joiners, i);
     }
 }
 
 static bool is_same_outlook(const struct heal_outlook *a, const struct heal_outlook *b)
 {
-    return a->moves_replicas == b->moves_replicas &&
+    return a->moves_replicas == b->moves_replicas && a->demotes == b->demotes &&
            memcmp(a->states, b->states, sizeof a->states) == 0;
 }
 
@@ -137,7 +150,124 @@ static bool try_step(const struct node *node, const struct heal_outlook *outlook
     (void)placement_heal(next, outlook, out_step);
     free(next);
     return !member_set_is_empty(member_set_union(out_step->sources, out_step->targets)) ||
-           !member_set_is_empty(member_set_union(out_step->promoted, out_step->demoted));
+           !member_set_is_empty(member_set_union(out_step->promoted, out_step->demoted)) ||
+           !member_set_is_empty(out_step->replaced);
+}
+
+/* ---- votes that are about to move ---- */
+
+/* Returns whether the member votes in the group, or may do so for all that this node knows. */
+static bool may_be_voter(const struct node *node, raft_group id, raft_id store)
+{
+    if (id == 0 || !node_is_sharded(node)) {
+        struct raft_status status;
+        raft_get_status(node->groups[id]->raft, &status);
+        return raft_conf_is_voter(&status.conf, store) ||
+               (!status.is_conf_committed && raft_conf_is_member(&status.conf, store));
+    }
+    const struct tablet_replica *replica = placement_replica(node->placement, id, store);
+    if (replica == NULL) return false;
+    struct report_group report;
+    (void)node_tablet_report(node, id, &report); /* an outdated report is good enough */
+    return report.is_joint || report.epoch < replica->left ||
+           node_tablet_is_filled(node, id, replica);
+}
+
+/* Returns whether most of the members that should vote in the tablet are up. Unlike the reports of
+ * a leader, this does not change during an election. */
+static bool can_have_quorum(const void *context, raft_group tablet)
+{
+    const struct member_outlook *outlook = context;
+    const struct tablet *listed = &outlook->node->placement->tablets[tablet - 1];
+    int32_t surplus = 0;
+    for (uint32_t i = 0; i < listed->replicas_count; i++) {
+        if (listed->replicas[i].left != 0) continue;
+        surplus += outlook->plan.is_up(outlook, listed->replicas[i].store) ? 1 : -1;
+    }
+    return surplus > 0;
+}
+
+static uint64_t unlimited_bytes(const void *context, raft_id store)
+{
+    (void)context;
+    (void)store;
+    return UINT64_MAX;
+}
+
+/* Returns the members that this node does not hear. */
+static struct member_set find_down(const struct member_outlook *present)
+{
+    const struct placement *placement = present->node->placement;
+    struct member_set down = {0};
+    for (uint32_t i = 0; i < placement->members_count; i++) {
+        raft_id store = store_id_raft(&placement->members[i].member.store_id);
+        if (!present->plan.is_up(present, store)) member_set_add(&down, i);
+    }
+    return down;
+}
+
+/* Returns the placement after the step that the leader will take when the members that are up are
+ * trusted, and the others have down_state. The caller frees the result. */
+static struct placement *anticipate(struct member_outlook *present, enum heal_state down_state,
+                                    bool moves_replicas)
+{
+    present->plan.has_quorum = can_have_quorum;
+    struct heal_outlook outlook = {
+        .plan = &present->plan, .moves_replicas = moves_replicas, .demotes = true};
+    struct placement *next = node_placement_copy(present->node);
+    struct member_set down = find_down(present);
+    for (uint32_t i = 0; i < next->members_count; i++)
+        outlook.states[i] = member_set_has(down, i) ? down_state : HEAL_TRUSTED;
+
+    struct heal_step step;
+    (void)placement_heal(next, &outlook, &step);
+    return next;
+}
+
+bool node_expects_vote(const struct node *node)
+{
+    const struct placement_member *self = placement_find(node->placement, node->self);
+    if (self == NULL || !node_demotes_members(node)) return false;
+    bool may_get_replicas =
+        self->shard == 0 && replaces_members(node) && !node_replacement_is_paused(node);
+    if (!may_get_replicas && !self->is_demoted && !self->member.is_non_voting) return false;
+
+    struct member_outlook present;
+    node_member_get_outlook(node, RAFT_ID_NONE, &present);
+    struct placement *next = anticipate(&present, HEAL_FAULTY, may_get_replicas);
+    bool expects = false;
+    for (raft_group id = 0; id < node->routes_count; id++) {
+        expects |= placement_wants_vote(next, id, node->self) &&
+                   !placement_wants_vote(node->placement, id, node->self);
+    }
+    free(next);
+    return expects;
+}
+
+const struct member *node_find_departing_voter(const struct node *node, uint32_t groups_count)
+{
+    if (!node_demotes_members(node)) return NULL;
+    struct member_outlook present;
+    node_member_get_outlook(node, RAFT_ID_NONE, &present);
+    struct member_set down = find_down(&present);
+    if (member_set_is_empty(down)) return NULL;
+
+    /* A pause and a lack of space only delay the demotion, and do not make the next failure
+     * safe. */
+    present.plan.free_bytes = unlimited_bytes;
+    struct placement *next = anticipate(&present, HEAL_ABSENT, false);
+
+    const struct placement_member *members = node->placement->members;
+    const struct member *found = NULL;
+    MEMBER_SET_FOR_EACH (i, down) {
+        raft_id store = store_id_raft(&members[i].member.store_id);
+        for (raft_group id = 0; id < groups_count && found == NULL; id++) {
+            if (!placement_wants_vote(next, id, store) && may_be_voter(node, id, store))
+                found = &members[i].member;
+        }
+    }
+    free(next);
+    return found;
 }
 
 /* ---- descriptions ---- */
@@ -161,10 +291,15 @@ static const char *describe_step(const struct node *node, const struct heal_step
 {
     text[0] = '\0';
     bool has_replaced = !member_set_is_empty(step->replaced);
-    bool has_targets = !member_set_is_empty(step->targets);
-    if (has_replaced && has_targets) {
-        append_members(node, "The cluster replaces", step->replaced, "", text);
-        append_members(node, "by", step->targets, ".", text);
+    bool has_relieved = !member_set_is_empty(step->relieved);
+    struct member_set heirs = member_set_is_empty(step->targets) ? step->recruited : step->targets;
+    if (has_replaced && (!member_set_is_empty(heirs) || member_set_is_empty(step->sources))) {
+        append_members(node, "The cluster replaces", step->replaced,
+                       member_set_is_empty(heirs) ? "." : "", text);
+        append_members(node, "by", heirs, ".", text);
+    } else if (has_relieved) {
+        append_members(node, "The tablets demote", step->relieved, ".", text);
+        append_members(node, "Replicas are added on", step->targets, ".", text);
     } else {
         append_members(node, "Replicas are added on", step->targets, ".", text);
         append_members(node, "Replicas are removed from", step->sources, ".", text);
@@ -172,10 +307,15 @@ static const char *describe_step(const struct node *node, const struct heal_step
 
     bool has_moves = text[0] != '\0';
     if (!has_replaced) append_members(node, "A vacancy is filled by", step->recruited, ".", text);
-    append_members(node, "The membership group promotes", step->promoted, ".", text);
-    append_members(node, "The membership group demotes", step->demoted, ".", text);
+    append_members(node, "Votes return to", step->restored, ".", text);
+    bool is_sharded = node_is_sharded(node);
+    append_members(node, is_sharded ? "The membership group promotes" : "The cluster promotes",
+                   step->promoted, ".", text);
+    append_members(node, is_sharded ? "The membership group demotes" : "The cluster demotes",
+                   step->demoted, ".", text);
 
     if (has_replaced) return "member_replaced";
+    if (has_relieved) return "member_demoted";
     if (!member_set_is_empty(step->recruited)) return "shard_refilled";
     if (text[0] != '\0') return has_moves ? "replicas_moved" : "voters_changed";
     append_members(node, "The cluster keeps", step->recovered, " as a healthy spare.", text);
@@ -338,7 +478,8 @@ static void heal(struct node *node)
     struct placement *next = node_placement_copy(node);
     bool is_changed = placement_heal(next, &outlook, &step);
 
-    publish_obstacle(node, &outlook, &step);
+    /* A stand-in may remove the obstacle that the same step has met. */
+    if (member_set_is_empty(step.relieved)) publish_obstacle(node, &outlook, &step);
     clear_forecast(&node->replacement.status);
     if (is_changed) {
         node->metrics.replacements_count += member_set_count(step.replaced);
@@ -346,6 +487,50 @@ static void heal(struct node *node)
     } else {
         free(next);
         publish_forecast(node, &present, outlook, step);
+    }
+}
+
+/* Returns whether the member has been down for --remove-after, and no group needs it. */
+static bool may_remove(const struct node *node, const struct node_peer *peer)
+{
+    const struct health *health = &peer->observation.health;
+    uint64_t after_ns = node->options.remove_after_ns;
+    if (peer->role != MEMBER_ACTIVE || peer->tentative_count > 0) return false;
+    if (health->fault != MEMBER_FAULT_DOWN || health->faulty_ns != node->now_ns) return false;
+    /* The time of bad health includes other faults, during which the member was heard. */
+    bool was_heard = peer->verified_incarnation != 0 && node->now_ns < peer->heard_ns + after_ns;
+    if (health->unhealthy_ns < after_ns || was_heard || waits_for_outage(node, health, 0))
+        return false;
+    if (placement_successor(node->placement, peer->member.address) != NULL) return false;
+
+    for (raft_group id = 0; id < node->routes_count; id++) {
+        if (placement_wants_vote(node->placement, id, peer->id) || may_be_voter(node, id, peer->id))
+            return false;
+    }
+    return true;
+}
+
+static void maybe_remove_dead(struct node *node)
+{
+    if (node->options.remove_after_ns == 0 || node_replacement_is_paused(node)) return;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        if (!may_remove(node, &node->peers[i])) continue;
+        const char *address = node->peers[i].member.address;
+        struct member_outlook outlook;
+        node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
+
+        struct placement *next = node_placement_copy(node);
+        placement_plan_vacancy(next, address);
+        if (placement_remove(next, address) != PLACEMENT_CHANGED ||
+            !plan_is_accepted(placement_plan_members(next, &outlook.plan))) {
+            free(next);
+            continue;
+        }
+        (void)text_format(node->replacement.proposal, sizeof node->replacement.proposal,
+                          "The cluster removes %s, which has been down for --remove-after.",
+                          address);
+        propose(node, next, "dead_member_removed");
+        return;
     }
 }
 
@@ -393,25 +578,47 @@ static void maybe_hand_over(struct node *node)
 
 void node_replacement_reset(struct node *node)
 {
-    for (uint32_t i = 0; i < node->peers_count; i++) node_faults_reset(node, &node->peers[i]);
-    node->replacement.outage_ns = 0;
+    /* A new leader first needs the tablets' reports, and the newest placement. */
     node->replacement.check_ns = node->now_ns + CHECK_INTERVAL_NS;
     set_obstacle(node, &obstacles[HEAL_NO_OBSTACLE], MEMBER_NONE, 0);
     clear_forecast(&node->replacement.status);
 }
 
+/* Updates the members' health, if this node votes in group 0 and that group has a leader. Returns
+ * false otherwise. */
+static bool observe(struct node *node)
+{
+    struct node_replacement *replacement = &node->replacement;
+    bool is_observer = node_is_observer(node, node->self);
+
+    /* During a longer gap in the observations, a member may have become healthy unnoticed. */
+    uint64_t gap_ns = health_probation_ns(node->options.replace_after_ns);
+    if (!is_observer || replacement->observed_ns == 0 ||
+        node->now_ns > replacement->observed_ns + gap_ns) {
+        for (uint32_t i = 0; i < node->peers_count; i++) node_faults_reset(node, &node->peers[i]);
+        replacement->observed_ns = replacement->outage_ns = 0;
+    }
+    if (!is_observer || !node_group_reaches_leader(node->groups[0])) return false;
+
+    replacement->observed_ns = node->now_ns;
+    node_faults_observe(node);
+    if (is_outage(node)) replacement->outage_ns = node->now_ns;
+    return true;
+}
+
 void node_replacement_step(struct node *node)
 {
     struct node_replacement *replacement = &node->replacement;
-    if (!node_is_sharded(node)) return;
+    if (replacement->observed_ns == 0 && !node_is_observer(node, node->self)) return;
     bool is_check_due = node->now_ns >= replacement->check_ns;
     if (is_check_due) replacement->check_ns = node->now_ns + CHECK_INTERVAL_NS;
     node_member_wake_in(node, replacement->check_ns - node->now_ns);
-    if (!is_check_due) return;
-    node_faults_observe(node);
-    if (is_outage(node)) replacement->outage_ns = node->now_ns;
+    if (!is_check_due || !observe(node)) return;
+
+    if (raft_role_of(node->groups[0]->raft) != RAFT_LEADER) return;
     if (node->membership.is_writing || node->membership.hint != NULL || node->is_stopping) return;
     heal(node);
+    if (!node->membership.is_writing) maybe_remove_dead(node);
     if (!node->membership.is_writing && replaces_members(node)) maybe_hand_over(node);
 }
 

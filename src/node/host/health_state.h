@@ -5,7 +5,7 @@
 
 #include "../rules/health.h"
 
-/* The observations of a member by the leader of group 0 (peers/faults.c). */
+/* The observations of a member by a voter of group 0 (peers/faults.c). */
 struct peer_observation {
     struct health health;
     uint64_t incarnation;  /* the member's process at the last check, or 0 if unknown */
@@ -44,7 +44,9 @@ struct node_health {
 /* The changes of the placement that this node makes by itself (cluster/replace.c). */
 struct node_replacement {
     struct node_replacement_status status;
-    uint64_t check_ns;  /* when this leader of group 0 next checks the members */
+    uint64_t check_ns; /* when this node next checks the members */
+    uint64_t
+        observed_ns;    /* when this node last observed the members; 0 if it has no observations */
     uint64_t outage_ns; /* when a quarter of the members was last down, or 0 */
     uint64_t zone_ns;   /* when this node next tries to record its zone, or 0 */
     /* The log event and the description of the change that is being written; NULL if none is. */

@@ -533,7 +533,8 @@ struct node_peer {
     /* the id of the peer's process whose disk was found to be an outdated copy, or 0 */
     uint64_t refused_incarnation;
     uint32_t down_count;
-    raft_id down[CLUSTER_MEMBERS_MAX]; /* the members that the peer last reported as down */
+    raft_id down[CLUSTER_MEMBERS_MAX];         /* the members that the peer last reported as down */
+    uint32_t unhealthy_s[CLUSTER_MEMBERS_MAX]; /* the reported time for each of those members */
 };
 
 /* A ring of one member's last DIGEST_POINTS_MAX digests, which are hashes of its applied state at
@@ -1005,10 +1006,14 @@ struct node_readiness_state {
     /* true once this process has seen an older member with this node's address, which this node is
      * therefore replacing */
     bool is_replacing;
+    bool is_joiner; /* true if this process has added its store to an existing cluster */
     /* since when the starting node has lacked only leaders for groups outside its own shard (set of
      * nodes); it waits for those for a limited time before it reports itself ready */
     uint64_t waits_since_ns;
-    uint64_t alone_since_ns; /* when this process formed a one-node cluster */
+    uint64_t led_since_ns;        /* when the starting node first knew a leader of group 0, or 0 */
+    uint64_t check_ns;            /* the earliest time of the starting node's next check */
+    char reason[NODE_TEXT_BYTES]; /* why the node is not ready until check_ns */
+    uint64_t alone_since_ns;      /* when this process formed a one-node cluster */
     /* until when this node assumes that it belongs to another cluster, which has contacted it and
      * lists its address as a member */
     uint64_t claimed_until_ns;

@@ -1,8 +1,10 @@
 /* faults.c - finds the faults that keep a member from doing its work.
  *
  * A member reports the faults of its own disk and data. The voters of group 0 report which members
- * are down, and the leader of each tablet reports which replicas lag. The leader of group 0
+ * are down, and the leader of each tablet reports which replicas lag. Each voter of group 0
  * combines these reports once a second, and rules/health.h derives each member's health from them.
+ * The voters also tell each other how long a member has been unhealthy, so that the time survives
+ * elections, restarts and the exchange of all voters.
  */
 
 #include "peers.h"
@@ -13,6 +15,8 @@
 #define RECENT_NS (NODE_REPORT_SLOW_NS + 500000000ull)
 /* The shortest time for which a replica may lag without progress. */
 #define LAGGING_MIN_NS 10000000000ull
+/* How long a member remains down without a majority for that, as while another voter restarts. */
+#define HIDDEN_DOWN_NS 10000000000ull
 
 const char *member_fault_name(enum member_fault fault)
 {
@@ -76,7 +80,7 @@ enum member_fault node_peer_fault(const struct node *node, const struct node_pee
     return find_reported_fault(node, peer);
 }
 
-/* ---- the observations of the leader of group 0 ---- */
+/* ---- the observations of a voter of group 0 ---- */
 
 /* Returns the members whose wanted replica of the tablet lags behind a leader with a quorum. */
 static struct member_set find_lagging(struct node *node, raft_group tablet)
@@ -198,28 +202,30 @@ static void track(const struct node *node, bool holds, uint64_t *since_ns)
 
 void node_faults_observe(struct node *node)
 {
-    struct member_set stalled = find_stalled(node);
+    struct member_set stalled = node_is_sharded(node) ? find_stalled(node) : (struct member_set){0};
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
         struct peer_observation *seen = &peer->observation;
 
-        /* Only a majority of the voters can declare a member down, because this leader's own link
+        /* Only a majority of the voters can declare a member down, because this node's own link
          * may be the broken one. */
         bool is_up = node_peer_is_up(node, peer);
-        bool is_down = !is_up && node_is_reported_down(node, peer->id);
+        uint64_t lasted_ns = 0;
+        bool is_down = !is_up && node_is_reported_down(node, peer->id, &lasted_ns);
         track(node, !is_up && !is_down, &seen->hidden_ns);
         track(node, member_set_has(stalled, i), &seen->lagging_ns);
+        bool is_in_doubt = seen->hidden_ns != 0 && node->now_ns < seen->hidden_ns + HIDDEN_DOWN_NS;
+        if (is_in_doubt && seen->health.is_faulty) continue;
 
         enum member_fault fault = is_down ? MEMBER_FAULT_DOWN : find_reported_fault(node, peer);
         if (observe_restart(node, peer)) fault = MEMBER_FAULT_RESTARTING;
 
         /* Lag is recognized late, so the fault counts from its beginning. */
-        uint64_t began_ns = node->now_ns;
         if (fault == MEMBER_FAULT_NONE && has_lagged_too_long(node, seen)) {
             fault = MEMBER_FAULT_LAGGING;
-            began_ns = seen->lagging_ns;
+            lasted_ns = node->now_ns - seen->lagging_ns;
         }
-        health_observe(&seen->health, fault, began_ns, node->now_ns,
+        health_observe(&seen->health, fault, lasted_ns, node->now_ns,
                        node->options.replace_after_ns);
     }
 }

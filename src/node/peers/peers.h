@@ -94,10 +94,10 @@ static inline void moving_average_add(uint64_t *average, uint64_t sample)
 {
     *average = (3 * *average + sample) / 4;
 }
-/* Returns the member's present or recurring fault. Only the leader of group 0 in a sharded cluster
- * knows of restarts and of lagging replicas. */
+/* Returns the member's present or recurring fault. Only the voters of group 0 know of restarts and
+ * of lagging replicas. */
 enum member_fault node_peer_fault(const struct node *node, const struct node_peer *peer);
-/* Updates the health of all members. The leader of group 0 calls this function once a second. */
+/* Updates the health of all members. Each voter of group 0 calls this function once a second. */
 void node_faults_observe(struct node *node);
 /* Begins the observation of a member, which is then neither faulty nor healthy yet. */
 void node_faults_reset(const struct node *node, struct node_peer *peer);
@@ -164,9 +164,12 @@ TL_MUST_CHECK enum tl_err node_on_report(struct node *node, struct node_peer *pe
 /* Records that a frame from the peer has arrived. */
 void node_peer_hear(struct node *node, struct node_peer *peer);
 bool node_peer_is_up(const struct node *node, const struct node_peer *peer);
+/* Returns whether the member votes in group 0, and therefore observes the health of all members. */
+bool node_is_observer(const struct node *node, raft_id store);
 /* Returns true if a majority of the voters of group 0, which may include this node, have recently
- * reported the member as down. Only voters and the leader get these reports. */
-bool node_is_reported_down(const struct node *node, raft_id id);
+ * reported the member as down. Then sets *out_unhealthy_ns, unless that is NULL, to the longest
+ * time of bad health that another voter has reported. Only voters get these reports. */
+bool node_is_reported_down(const struct node *node, raft_id id, uint64_t *out_unhealthy_ns);
 /* Returns true if this node, and every member that is up and not being removed, has applied version
  * `epoch` or later of the placement (the list of members and replicas). */
 bool node_has_applied(const struct node *node, uint64_t epoch);

@@ -388,7 +388,11 @@ static void check_presence(struct node *node, struct report *report)
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
         bool is_gone = !is_up_at(node, peer, node->now_ns);
-        if (is_gone) report->down[report->down_count++] = peer->id;
+        if (is_gone) {
+            uint64_t unhealthy_s = peer->observation.health.unhealthy_ns / 1000000000;
+            report->unhealthy_s[report->down_count] = (uint32_t)TL_MIN(unhealthy_s, UINT32_MAX);
+            report->down[report->down_count++] = peer->id;
+        }
         if (is_gone == peer->is_gone) continue;
         peer->is_gone = is_gone;
         node_log(node, is_gone ? LOG_LEVEL_WARN : LOG_LEVEL_INFO,
@@ -427,10 +431,8 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         node->reports.slow_ns = node->now_ns + NODE_REPORT_SLOW_NS - REPORT_LATE_NS;
     }
 
-    const struct node_peer *self = node_find_peer(node, node->self);
-    bool lists_down = self != NULL && node_peer_votes(self);
-    uint32_t down_count = lists_down ? report->down_count : 0;
     uint32_t log_commit_us = report->health.log_commit_us;
+    uint32_t down_count = node_is_observer(node, node->self) ? report->down_count : 0;
     report->unchecked = (uint32_t)node_find_unchecked(node);
     report->rewriting = node->snapshots.rewriting;
 
@@ -445,10 +447,9 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         if (!is_for_all && !peer->pace.is_due && (stays_slow || !is_round)) continue;
 
         report->is_asking = node->now_ns < peer->pace.needed_until_ns;
-        /* The leader of group 0 may be a voter that is yet to be demoted. */
-        bool may_decide = node_peer_votes(peer) || peer->id == node->groups[0]->leader.id;
-        report->down_count = may_decide ? down_count : 0;
         report->health.log_commit_us = peer->formats >= FORMATS_DRAIN ? log_commit_us : 0;
+        report->down_count = node_is_observer(node, peer->id) ? down_count : 0;
+        report->has_times = report->down_count > 0 && peer->formats >= FORMATS_DEMOTION;
         node->metrics.frames_sent_count++;
         peer->pace.is_due = false;
         /* A lost report is not sent again, because the next one replaces it. */
@@ -518,6 +519,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     memcpy(peer->rates, report.rates, sizeof peer->rates);
     peer->down_count = report.down_count;
     memcpy(peer->down, report.down, report.down_count * sizeof report.down[0]);
+    memcpy(peer->unhealthy_s, report.unhealthy_s, report.down_count * sizeof report.unhealthy_s[0]);
 
     /* The pace comes first, because the tablets' reports age from the end of the announced
      * pause. */
@@ -539,27 +541,39 @@ bool node_peer_is_up(const struct node *node, const struct node_peer *peer)
     return is_up_at(node, peer, node_monotonic_ns(node));
 }
 
-/* Returns whether the voter's recent report lists the member as down. */
-static bool reports_down(const struct node *node, const struct node_peer *voter, raft_id id)
+bool node_is_observer(const struct node *node, raft_id store)
+{
+    return raft_conf_is_voter(raft_newest_conf(node->groups[0]->raft), store);
+}
+
+/* Returns whether the voter's recent report lists the member as down. If so, raises *unhealthy_s to
+ * the reported time. */
+static bool reports_down(const struct node *node, const struct node_peer *voter, raft_id id,
+                         uint32_t *unhealthy_s)
 {
     if (voter->id == node->self) return !is_store_up(node, id);
     if (node->now_ns >= node_peer_current_ns(voter) + REPORT_FRESH_NS) return false;
     for (uint32_t i = 0; i < voter->down_count; i++) {
-        if (voter->down[i] == id) return true;
+        if (voter->down[i] != id) continue;
+        *unhealthy_s = TL_MAX(*unhealthy_s, voter->unhealthy_s[i]);
+        return true;
     }
     return false;
 }
 
-bool node_is_reported_down(const struct node *node, raft_id id)
+bool node_is_reported_down(const struct node *node, raft_id id, uint64_t *out_unhealthy_ns)
 {
-    uint32_t voters_count = 0;
+    const struct raft_conf *conf = raft_newest_conf(node->groups[0]->raft);
     uint32_t down_count = 0;
-    for (uint32_t i = 0; i < node->peers_count; i++) {
-        if (!node_peer_votes(&node->peers[i])) continue;
-        voters_count++;
-        down_count += reports_down(node, &node->peers[i], id) ? 1 : 0;
+    uint32_t unhealthy_s = 0;
+    for (uint32_t i = 0; i < conf->voters_count; i++) {
+        const struct node_peer *voter = node_find_peer((struct node *)node, conf->voters[i]);
+        down_count += voter != NULL && reports_down(node, voter, id, &unhealthy_s) ? 1 : 0;
     }
-    return down_count > voters_count / 2;
+
+    bool is_down = down_count > conf->voters_count / 2;
+    if (is_down && out_unhealthy_ns != NULL) *out_unhealthy_ns = unhealthy_s * 1000000000ull;
+    return is_down;
 }
 
 bool node_has_applied(const struct node *node, uint64_t epoch)

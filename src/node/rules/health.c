@@ -11,10 +11,9 @@ uint64_t health_probation_ns(uint64_t replace_after_ns)
     return replace_after_ns > 0 ? TL_MIN(replace_after_ns, PROBATION_MAX_NS) : PROBATION_MAX_NS;
 }
 
-void health_observe(struct health *health, enum member_fault fault, uint64_t began_ns,
+void health_observe(struct health *health, enum member_fault fault, uint64_t lasted_ns,
                     uint64_t now_ns, uint64_t replace_after_ns)
 {
-    TL_ASSERT(began_ns <= now_ns);
     bool was_faulty = health->is_faulty;
     health->is_faulty = fault != MEMBER_FAULT_NONE;
 
@@ -30,17 +29,16 @@ void health_observe(struct health *health, enum member_fault fault, uint64_t beg
         return;
     }
 
-    if (health->fault == MEMBER_FAULT_NONE) {
-        health->since_ns = began_ns;
-    } else if (!was_faulty) {
-        health->relapses_count++;
+    if (health->fault != MEMBER_FAULT_NONE) {
+        health->unhealthy_ns += now_ns - health->faulty_ns;
+        health->relapses_count += !was_faulty;
     }
+    health->unhealthy_ns = TL_MAX(health->unhealthy_ns, lasted_ns);
     health->fault = fault;
     health->faulty_ns = now_ns;
 
     /* A period of bad health counts as one loss, however long it lasts. */
-    if (health->is_lost || replace_after_ns == 0 || now_ns < health->since_ns + replace_after_ns)
-        return;
+    if (health->is_lost || replace_after_ns == 0 || health->unhealthy_ns < replace_after_ns) return;
     health->is_lost = true;
     health->losses_count = TL_MIN(health->losses_count, HEALTH_DOUBLINGS_MAX) + 1;
 }
@@ -52,7 +50,7 @@ enum heal_state health_state(const struct health *health, uint64_t now_ns, uint6
     if (health->is_faulty || health->relapses_count >= RELAPSES_MIN) {
         /* Only an observed fault makes a member lost, because the last restart may have helped. */
         uint64_t last_ns = ahead_ns > 0 ? now_ns + ahead_ns : health->faulty_ns;
-        uint64_t unhealthy_ns = last_ns - health->since_ns;
+        uint64_t unhealthy_ns = health->unhealthy_ns + (last_ns - health->faulty_ns);
         if (replace_after_ns > 0 && unhealthy_ns >= replace_after_ns) return HEAL_LOST;
         return unhealthy_ns >= probation_ns ? HEAL_ABSENT : HEAL_FAULTY;
     }

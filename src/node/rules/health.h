@@ -20,19 +20,19 @@
 struct health {
     enum member_fault fault; /* the last fault, or MEMBER_FAULT_NONE once the member is healthy */
     bool is_faulty;          /* true if the last observation has found a fault */
-    bool is_lost;            /* true if there was a fault replace_after_ns after since_ns */
-    uint64_t since_ns;       /* the time of the first fault since the member was last healthy */
+    bool is_lost;            /* true if unhealthy_ns has reached replace_after_ns */
+    uint64_t unhealthy_ns;   /* the time from the first fault since good health to the last fault */
     uint64_t faulty_ns;      /* the time of the last fault, or of the start of the observations */
-    uint32_t relapses_count; /* the number of faults that began after since_ns */
+    uint32_t relapses_count; /* the number of faults that began after the first */
     uint32_t losses_count;   /* the number of recent times that the member was lost */
 };
 
 /* Returns the probation time: a minute, or replace_after_ns if that is less and not 0. */
 uint64_t health_probation_ns(uint64_t replace_after_ns);
 
-/* Records the member's present fault, which may be MEMBER_FAULT_NONE. The fault has lasted since
- * began_ns, which is at most now_ns. */
-void health_observe(struct health *health, enum member_fault fault, uint64_t began_ns,
+/* Records the member's present fault, which may be MEMBER_FAULT_NONE. A member with a fault has
+ * been unhealthy for at least lasted_ns, which may exceed the age of this process. */
+void health_observe(struct health *health, enum member_fault fault, uint64_t lasted_ns,
                     uint64_t now_ns, uint64_t replace_after_ns);
 
 /* Returns the state that the member will have ahead_ns after the last observation, which was made

@@ -3,7 +3,7 @@
 
 #include "trilith/node/placement_change.h"
 
-#include "zones.h"
+#include "plan.h"
 
 static raft_id id_of(const struct placement_member *member)
 {
@@ -91,6 +91,33 @@ uint32_t placement_voters_count(const struct placement *placement)
     return count;
 }
 
+uint32_t placement_voters_min(const struct placement *placement)
+{
+    uint32_t count = placement->voters_min;
+    for (uint32_t i = 0; i < placement->genesis.members_count && placement->voters_min == 0; i++) {
+        count += !placement->genesis.members[i].is_non_voting;
+    }
+    return TL_MAX(count, REPLICAS_UP_MIN);
+}
+
+bool placement_has_joined(const struct placement *placement, const struct store_id *id)
+{
+    for (uint32_t i = 0; i < placement->genesis.members_count; i++) {
+        if (store_id_equal(&placement->genesis.members[i].store_id, id)) return false;
+    }
+    return true;
+}
+
+bool placement_wants_vote(const struct placement *placement, raft_group group, raft_id store)
+{
+    if (group == 0 || !genesis_is_sharded(&placement->genesis)) {
+        const struct placement_member *member = placement_find(placement, store);
+        return member != NULL && placement_member_votes(member);
+    }
+    const struct tablet_replica *replica = placement_replica(placement, group, store);
+    return replica != NULL && replica->left == 0;
+}
+
 uint32_t placement_active_count(const struct placement *placement)
 {
     uint32_t count = 0;
@@ -172,6 +199,7 @@ enum placement_verdict placement_seat(struct placement *placement, raft_id id)
     learner->role = MEMBER_ACTIVE;
     learner->is_drained = holder->is_drained;
     learner->member.is_non_voting = holder->member.is_non_voting;
+    learner->is_demoted = holder->is_demoted && !genesis_is_sharded(&placement->genesis);
     /* Move the new member to the old member's slot in the list. Both have the same address, which
      * thus keeps its position in the list of members that clients see. */
     const struct placement_member joiner = *learner;
@@ -464,6 +492,28 @@ static struct member_set find_voters(const struct placement *placement, raft_gro
     return voters;
 }
 
+static bool keeps_all_voters(const struct raft_conf *conf, const struct raft_conf *target)
+{
+    for (uint32_t i = 0; i < conf->voters_count; i++) {
+        if (!is_voter(target, conf->voters[i])) return false;
+    }
+    return true;
+}
+
+static void withdraw_promotions(const struct raft_conf *conf, struct raft_conf *target)
+{
+    uint32_t kept_count = 0;
+    for (uint32_t i = 0; i < target->voters_count; i++) {
+        raft_id id = target->voters[i];
+        if (is_voter(conf, id)) {
+            target->voters[kept_count++] = id;
+        } else {
+            target->learners[target->learners_count++] = id;
+        }
+    }
+    target->voters_count = kept_count;
+}
+
 /* Withdraws the promotions of `target` if they would leave half of the voters in one zone until
  * further learners have caught up. For example, a group in three zones grows from three voters to
  * five in one change. */
@@ -488,17 +538,7 @@ static void keep_spread(const struct placement *placement, const struct placemen
         zones_spread(&zones, wanted) != SPREAD_QUORUM) {
         return;
     }
-
-    uint32_t kept_count = 0;
-    for (uint32_t i = 0; i < target->voters_count; i++) {
-        raft_id id = target->voters[i];
-        if (is_voter(conf, id)) {
-            target->voters[kept_count++] = id;
-        } else {
-            target->learners[target->learners_count++] = id;
-        }
-    }
-    target->voters_count = kept_count;
+    withdraw_promotions(conf, target);
 }
 
 bool placement_follow(const struct placement *placement, const struct placement_outlook *outlook,
@@ -524,6 +564,11 @@ bool placement_follow(const struct placement *placement, const struct placement_
 
     if (!keep_voters(placement, outlook, &target)) return false;
     keep_spread(placement, outlook, &target);
+    /* Beside a dead voter, a fourth voter would only be another node that must not fail. */
+    bool becomes_even =
+        conf->voters_count % 2 == 1 && target.voters_count == conf->voters_count + 1;
+    if (outlook->expects_demotion && becomes_even && keeps_all_voters(conf, &target))
+        withdraw_promotions(conf, &target);
 
     bool is_same =
         has_same_ids(conf->voters, conf->voters_count, target.voters, target.voters_count) &&

@@ -2,18 +2,7 @@
 
 #include "trilith/node/placement_heal.h"
 
-#include "plan.h"
-
-struct healer {
-    struct plan plan;
-    const struct placement *placement;
-    const struct heal_outlook *outlook;
-    /* For each state, the active members that have this state or a better one. */
-    struct member_set at_least[HEAL_TRUSTED + 1];
-    struct member_set lost;
-    enum spread best_spread; /* the spread that would be possible if all members were healthy */
-    struct heal_step *step;
-};
+#include "healer.h"
 
 static void healer_init(struct healer *healer, const struct placement *placement,
                         const struct heal_outlook *outlook, struct heal_step *step)
@@ -31,65 +20,20 @@ static void healer_init(struct healer *healer, const struct placement *placement
         /* A loss weighs more than any load, so a target that has failed is tried last. */
         plan->loads[member] += outlook->losses_counts[member] * (TABLETS_COUNT + 1);
     }
-    healer->best_spread = zones_best_spread(&plan->zones, plan->members);
+
     healer->lost = member_set_minus(plan->members, healer->at_least[HEAL_ABSENT]);
-}
-
-/* ---- tolerance ---- */
-
-/* Compares the tolerance of two groups, as strcmp() does, if only members in `state` or a better
- * state vote. Tolerance beyond that of size_max voters does not count. */
-static int32_t compare(const struct healer *healer, struct member_set a, struct member_set b,
-                       enum heal_state state, uint32_t size_max)
-{
-    const struct zones *zones = &healer->plan.zones;
-    return zones_tolerance(zones, a, healer->at_least[state], size_max) -
-           zones_tolerance(zones, b, healer->at_least[state], size_max);
-}
-
-/* Returns whether the change keeps the tolerance, both if the recovering members fail again and if
- * they do not. */
-static bool is_harmless(const struct healer *healer, struct member_set from, struct member_set to,
-                        uint32_t size_max)
-{
-    return compare(healer, to, from, HEAL_RECOVERING, size_max) >= 0 &&
-           compare(healer, to, from, HEAL_HEALTHY, size_max) >= 0;
+    healer->absent = member_set_minus(plan->members, healer->at_least[HEAL_FAULTY]);
+    if (outlook->demotes) {
+        struct member_set joiners =
+            member_set_both(outlook->joiners, healer->at_least[HEAL_RECOVERING]);
+        healer->available = member_set_union(healer->at_least[HEAL_TRUSTED],
+                                             member_set_minus(joiners, plan->demoted));
+    }
+    /* A member that is down keeps its rank in plan_select() until it is lost. */
+    plan->up = healer->at_least[HEAL_ABSENT];
 }
 
 /* ---- the best replicas of a tablet ---- */
-
-/* Returns at most `size` members of the pool that have the spread. Members of the tablet's shard
- * are preferred, then members that need no copy, and then members with few replicas. */
-static struct member_set select_group(const struct plan *plan, uint32_t tablet,
-                                      struct member_set pool, uint32_t size, enum spread spread)
-{
-    struct member_set held = member_set_both(plan->held[tablet], pool);
-    struct member_set own = member_set_both(plan->own[plan->tablets[tablet]], pool);
-    uint32_t limit = zones_limit(spread, size);
-    struct member_set group = {0};
-    zones_fill(&plan->zones, &group, member_set_both(own, held), size, limit, NULL);
-    zones_fill(&plan->zones, &group, own, size, limit, NULL);
-    zones_fill(&plan->zones, &group, held, size, limit, plan->loads);
-    /* Growing to an even size gains no tolerance, and so is not worth a new guest. */
-    if (size % 2 == 0 && size > member_set_count(plan->held[tablet])) return group;
-    struct member_set filled = member_set_both(plan->filled[tablet], pool);
-    zones_fill(&plan->zones, &group, filled, size, limit, plan->loads);
-    zones_fill(&plan->zones, &group, pool, size, limit, plan->loads);
-    return group;
-}
-
-/* Returns the group with the best spread and then the largest size, or the empty set if the pool
- * has too few members. */
-static struct member_set select_best(const struct plan *plan, uint32_t tablet,
-                                     struct member_set pool, uint32_t size_max)
-{
-    enum spread spread = zones_best_spread(&plan->zones, pool);
-    for (uint32_t size = size_max; size >= REPLICAS_UP_MIN; size--) {
-        struct member_set group = select_group(plan, tablet, pool, size, spread);
-        if (member_set_count(group) == size) return group;
-    }
-    return (struct member_set){0};
-}
 
 /* Returns the replicas that the tablet should have if only `targets` can receive a copy. */
 static struct member_set find_desired(const struct healer *healer, uint32_t tablet,
@@ -98,14 +42,15 @@ static struct member_set find_desired(const struct healer *healer, uint32_t tabl
     const struct plan *plan = &healer->plan;
     struct member_set held = plan->held[tablet];
     struct member_set pool = member_set_union(member_set_minus(held, healer->lost), targets);
-    struct member_set best = select_best(plan, tablet, pool, size_max);
+    enum spread spread = zones_best_spread(&plan->zones, pool);
+    struct member_set best = plan_select(plan, tablet, pool, spread, size_max, size_max);
     if (member_set_is_empty(best)) return held;
     if (member_set_count(best) >= TL_MIN(member_set_count(held), size_max)) return best;
     /* A lost member may return with its data, so a tablet shrinks only to gain tolerance. If the
      * target of a move is lost, the tolerance is still that of the voters before the move. */
     struct member_set filled = plan->filled[tablet];
     struct member_set voters = member_set_is_empty(member_set_minus(held, filled)) ? held : filled;
-    return compare(healer, best, voters, HEAL_ABSENT, size_max) > 0 ? best : held;
+    return healer_compare(healer, best, voters, HEAL_ABSENT, size_max) > 0 ? best : held;
 }
 
 /* Returns the replicas after one step from `held` towards `desired`, or `held` if no step is
@@ -126,11 +71,11 @@ static struct member_set find_step(const struct healer *healer, struct member_se
         MEMBER_SET_FOR_EACH (out, dropped) {
             MEMBER_SET_FOR_EACH (in, added) {
                 struct member_set next = member_set_exchange(held, out, in);
-                if (is_harmless(healer, held, next, size_max)) return next;
+                if (healer_is_harmless(healer, held, next, size_max)) return next;
             }
         }
     }
-    return is_harmless(healer, held, desired, size_max) ? desired : held;
+    return healer_is_harmless(healer, held, desired, size_max) ? desired : held;
 }
 
 /* Returns whether the tablet waits for a copy that is still expected to complete. */
@@ -138,6 +83,7 @@ static bool is_moving(const struct healer *healer, uint32_t tablet)
 {
     const struct plan *plan = &healer->plan;
     struct member_set unfilled = member_set_minus(plan->held[tablet], plan->filled[tablet]);
+    if (!member_set_equal(plan->replicas[tablet], plan->held[tablet])) return true;
     return !member_set_is_empty(unfilled) &&
            member_set_is_empty(member_set_both(unfilled, healer->lost));
 }
@@ -149,7 +95,7 @@ static bool is_complete(const struct healer *healer, uint32_t tablet, uint32_t s
     struct member_set held = plan->held[tablet];
     return member_set_count(held) == size_max &&
            member_set_is_empty(member_set_minus(held, plan->own[plan->tablets[tablet]])) &&
-           zones_spread(&plan->zones, held) == healer->best_spread;
+           zones_spread(&plan->zones, held) == zones_best_spread(&plan->zones, plan->members);
 }
 
 /* Plans the next step of the tablet. If there is none, returns what would block the replacement
@@ -175,79 +121,34 @@ static enum heal_obstacle heal_tablet(struct healer *healer, uint32_t tablet, ui
             return HEAL_NOT_HEALTHY;
         if (member_set_is_empty(member_set_minus(others, with_space))) return HEAL_NO_MEMBER;
         desired = find_desired(healer, tablet, others, size_max);
-        bool is_better = compare(healer, desired, held, HEAL_ABSENT, size_max) > 0;
+        bool is_better = healer_compare(healer, desired, held, HEAL_ABSENT, size_max) > 0;
         return is_better ? HEAL_NO_SPACE : HEAL_NO_MEMBER;
     }
 
     struct member_set next = find_step(healer, held, desired, size_max);
     if (member_set_equal(next, held)) return HEAL_NOT_HEALTHY;
-
-    /* The replicas that are still leaving may fill the tablet's list, so that the step has to wait
-     * for their removal. */
-    plan_set_replicas(plan, tablet, next);
-    if (plan_check_tablet(plan, healer->placement, tablet) == PLAN_CHANGED) return HEAL_NO_OBSTACLE;
-    plan_set_replicas(plan, tablet, held);
-    return HEAL_MOVING;
-}
-
-/* Adds the changes or the obstacle of a tablet to the description of the step. */
-static void record_tablet(struct healer *healer, uint32_t tablet, enum heal_obstacle obstacle)
-{
-    struct heal_step *step = healer->step;
-    struct member_set held = healer->plan.held[tablet];
-    struct member_set next = healer->plan.replicas[tablet];
-    step->sources = member_set_union(step->sources, member_set_minus(held, next));
-    step->targets = member_set_union(step->targets, member_set_minus(next, held));
-    struct member_set lost = member_set_both(held, healer->lost);
-    bool is_needed = !member_set_is_empty(lost) || obstacle == HEAL_NO_SPACE;
-    if (!is_needed || obstacle <= step->obstacle) return;
-    step->obstacle = obstacle;
-    step->blocked_shard = healer->plan.tablets[tablet];
-    step->blocked_member = member_set_next(&lost, 0);
+    return plan_try_replicas(plan, healer->placement, tablet, next) ? HEAL_NO_OBSTACLE
+                                                                    : HEAL_MOVING;
 }
 
 /* ---- shards ---- */
 
-/* Returns the members that are planned to hold any tablet of the bit mask. */
-static struct member_set find_holders(const struct plan *plan, uint32_t tablets)
-{
-    struct member_set holders = {0};
-    for (; tablets != 0; tablets &= tablets - 1) {
-        holders = member_set_union(holders, plan->replicas[__builtin_ctz(tablets)]);
-    }
-    return holders;
-}
-
-/* Adds spares to the shard's members until there are `size`. A spare of a crowded zone does not
- * join, so that the place remains free for a member of the missing zone. Until then, that spare
- * can be a guest. `lost` are the members whose places are to be filled. */
+/* Adds spares to the shard's members until there are `size`. `lost` are the members whose places
+ * are to be filled, preferably by members of the same zone. */
 static void recruit(struct healer *healer, uint32_t shard, uint32_t size, struct member_set lost)
 {
     struct plan *plan = &healer->plan;
-    struct member_set *own = &plan->own[shard];
-    if (member_set_count(*own) >= size) return;
-
-    uint32_t tablets = plan_tablets_of(plan, shard);
-    struct member_set spares =
-        member_set_both(member_set_both(plan_unassigned(plan), healer->at_least[HEAL_TRUSTED]),
-                        plan_find_space(plan, tablets, true));
+    struct member_set trusted = healer->at_least[HEAL_TRUSTED];
     struct member_set neighbors = {0};
     MEMBER_SET_FOR_EACH (member, lost) {
-        neighbors = member_set_union(neighbors, zones_neighbors(&plan->zones, spares, member));
+        neighbors = member_set_union(neighbors, zones_neighbors(&plan->zones, trusted, member));
     }
-    MEMBER_SET_FOR_EACH (member, spares) {
+    MEMBER_SET_FOR_EACH (member, trusted) {
         if (healer->outlook->losses_counts[member] > 0) member_set_remove(&neighbors, member);
     }
 
-    /* A shard of even size may have one more member in a zone than can hold a replica. */
-    uint32_t limit = zones_limit(healer->best_spread, TL_MAX(size, REPLICAS_UP_MIN) | 1);
-    const struct member_set choices[] = {member_set_both(spares, find_holders(plan, tablets)),
-                                         neighbors, spares};
-    for (uint32_t i = 0; i < TL_COUNT_OF(choices); i++) {
-        zones_fill(&plan->zones, own, choices[i], size, limit, plan->loads);
-    }
-    healer->step->recruited =
-        member_set_union(healer->step->recruited, member_set_both(*own, spares));
+    struct member_set recruited = plan_recruit(plan, shard, size, trusted, neighbors);
+    healer->step->recruited = member_set_union(healer->step->recruited, recruited);
 }
 
 static void heal_shard(struct healer *healer, uint32_t shard)
@@ -257,65 +158,61 @@ static void heal_shard(struct healer *healer, uint32_t shard)
     uint32_t tablets = plan_tablets_of(plan, shard);
     uint32_t size = member_set_count(*own) + plan->vacancies[shard];
     uint32_t size_max = plan_replicas_max(plan, shard);
-    struct member_set lost =
-        member_set_both(member_set_both(*own, healer->lost), find_holders(plan, tablets));
+
+    struct member_set with_data = member_set_union(plan_holders(plan, tablets), plan->demoted);
+    struct member_set lost = member_set_both(member_set_both(*own, healer->lost), with_data);
     *own = member_set_minus(*own, lost);
-    if (!plan_has_stuck_tablet(plan, shard)) recruit(healer, shard, size, lost);
+    recruit(healer, shard, size, lost);
+
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if (plan->tablets[i] == shard) record_tablet(healer, i, heal_tablet(healer, i, size_max));
+        if (plan->tablets[i] != shard) continue;
+        enum heal_obstacle obstacle = heal_tablet(healer, i, size_max);
+        struct member_set blocked = member_set_both(plan->held[i], healer->lost);
+        if (!member_set_is_empty(blocked) || obstacle == HEAL_NO_SPACE)
+            heal_step_block(healer->step, obstacle, shard, member_set_next(&blocked, 0));
     }
+
     /* A lost member stays in its shard until a spare has its place or its replicas have moved. */
-    lost = member_set_both(lost, find_holders(plan, tablets));
+    lost = member_set_both(lost, plan_holders(plan, tablets));
     zones_fill(&plan->zones, own, lost, size, size, NULL);
     plan->vacancies[shard] = (uint8_t)(size - member_set_count(*own));
 }
 
-/* ---- group 0 ---- */
-
-/* Exchanges each absent voter for a healthy member that is either in the same zone, or in a zone
- * that then has fewer than half of the voters. Without such a member the voter is demoted, if three
- * voters and their spread remain. */
-static struct member_set drop_absent(const struct healer *healer, struct member_set voters)
-{
-    const struct zones *zones = &healer->plan.zones;
-    struct member_set healthy = healer->at_least[HEAL_HEALTHY];
-    struct member_set absent = member_set_minus(voters, healer->at_least[HEAL_FAULTY]);
-    MEMBER_SET_FOR_EACH (member, absent) {
-        uint32_t size = member_set_count(voters);
-        struct member_set next = voters;
-        member_set_remove(&next, member);
-        zones_fill(zones, &next, zones_neighbors(zones, healthy, member), size, size, NULL);
-        zones_fill(zones, &next, healthy, size, zones_limit(SPREAD_QUORUM, size), NULL);
-        bool may_shrink = healer->outlook->moves_replicas && size > REPLICAS_UP_MIN &&
-                          zones_spread(zones, next) >= zones_spread(zones, voters);
-        if (member_set_count(next) == size || may_shrink) voters = next;
-    }
-    return voters;
-}
-
-static struct member_set heal_voters(struct healer *healer)
-{
-    struct member_set voters = zones_voters_of(healer->placement, 0);
-    struct member_set healthy = healer->at_least[HEAL_HEALTHY];
-    /* Unlike an absent voter, a lost voter does not stay for the sake of its zone. */
-    struct member_set kept = member_set_minus(voters, healer->lost);
-    bool has_enough = member_set_count(member_set_union(kept, healthy)) >= REPLICAS_UP_MIN;
-    if (!has_enough || !healer->outlook->moves_replicas) kept = voters;
-    struct member_set next = drop_absent(healer, voters_choose(&healer->plan.zones, kept, healthy));
-    if (!is_harmless(healer, voters, next, GROUP_0_VOTERS_MAX)) next = drop_absent(healer, voters);
-    if (!is_harmless(healer, voters, next, GROUP_0_VOTERS_MAX)) return voters;
-    healer->step->promoted = member_set_minus(next, voters);
-    healer->step->demoted = member_set_minus(voters, next);
-    return next;
-}
-
 /* ---- the step ---- */
+
+/* Plans the next replicas of all tablets, and describes the changes in the step. */
+static void heal_replicas(struct healer *healer)
+{
+    struct plan *plan = &healer->plan;
+    struct heal_step *step = healer->step;
+    struct member_set demoted = plan->demoted;
+    healer_restore_replicas(healer);
+    step->restored = member_set_minus(demoted, plan->demoted);
+
+    if (healer->outlook->moves_replicas) {
+        for (uint32_t shards = plan->shards; shards != 0; shards &= shards - 1) {
+            heal_shard(healer, (uint32_t)__builtin_ctz(shards));
+        }
+        plan->demoted = member_set_minus(plan->demoted, healer->lost);
+    }
+    if (healer->outlook->demotes) healer_demote_replicas(healer);
+
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        step->sources =
+            member_set_union(step->sources, member_set_minus(plan->held[i], plan->replicas[i]));
+        step->targets =
+            member_set_union(step->targets, member_set_minus(plan->replicas[i], plan->held[i]));
+    }
+    struct member_set with_data = member_set_union(plan_holders(plan, ALL_TABLETS), plan->demoted);
+    struct member_set emptied =
+        member_set_minus(member_set_union(step->sources, demoted), with_data);
+    step->replaced = member_set_both(emptied, healer->lost);
+    step->relieved = member_set_both(step->sources, plan->demoted);
+}
 
 static void mark_replaced(struct healer *healer, struct placement *placement)
 {
     struct heal_step *step = healer->step;
-    step->replaced = member_set_minus(member_set_both(step->sources, healer->lost),
-                                      find_holders(&healer->plan, (1u << TABLETS_COUNT) - 1));
     MEMBER_SET_FOR_EACH (member, step->replaced) {
         placement->members[member].is_replaced = true;
     }
@@ -330,15 +227,13 @@ bool placement_heal(struct placement *placement, const struct heal_outlook *outl
 {
     struct healer healer;
     healer_init(&healer, placement, outlook, out_step);
+    if (genesis_is_sharded(&placement->genesis)) heal_replicas(&healer);
+    struct member_set voters = healer_choose_voters(&healer);
+
     uint64_t epoch = placement->epoch + 1;
-    if (outlook->moves_replicas) {
-        for (uint32_t shards = placement->shards; shards != 0; shards &= shards - 1) {
-            heal_shard(&healer, (uint32_t)__builtin_ctz(shards));
-        }
-        plan_write(&healer.plan, placement, epoch);
-    }
+    plan_write(&healer.plan, placement, epoch);
     mark_replaced(&healer, placement);
-    if (voters_write(placement, heal_voters(&healer)) || !member_set_is_empty(out_step->recovered))
+    if (voters_write(placement, voters) || !member_set_is_empty(out_step->recovered))
         placement->epoch = epoch;
     if (placement->epoch != epoch) return false;
     TL_ASSERT(placement_is_valid(placement));

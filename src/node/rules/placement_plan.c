@@ -145,7 +145,16 @@ uint32_t plan_replicas_max(const struct plan *plan, uint32_t shard)
     return TL_MIN(TL_MAX(size, REPLICAS_UP_MIN), TABLET_REPLICAS_MAX);
 }
 
-bool plan_has_stuck_tablet(const struct plan *plan, uint32_t shard)
+struct member_set plan_holders(const struct plan *plan, uint32_t tablets)
+{
+    struct member_set holders = {0};
+    for (; tablets != 0; tablets &= tablets - 1) {
+        holders = member_set_union(holders, plan->replicas[__builtin_ctz(tablets)]);
+    }
+    return holders;
+}
+
+static bool has_stuck_tablet(const struct plan *plan, uint32_t shard)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (plan->tablets[i] == shard && plan->is_stuck[i]) return true;
@@ -213,8 +222,7 @@ static void mix_shards(struct plan *plan)
     if (!plan->has_zones) return;
     struct member_set movable = plan->up;
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
-        if (plan_has_stuck_tablet(plan, shard))
-            movable = member_set_minus(movable, plan->own[shard]);
+        if (has_stuck_tablet(plan, shard)) movable = member_set_minus(movable, plan->own[shard]);
     }
     plan->own[0] = plan_unassigned(plan);
     zones_mix_shards(&plan->zones, plan->own, plan->homes, movable);
@@ -306,11 +314,46 @@ static void fill_empty_shards(struct plan *plan)
         struct member_set spare = find_spare(plan, member_set_both(plan->up, with_space));
         if (member_set_is_empty(spare)) spare = find_spare(plan, plan->up);
         for (uint32_t other = 1; other <= TABLETS_COUNT; other++) {
+            if (member_set_is_empty(member_set_both(plan->own[other], spare))) continue;
             plan->own[other] = member_set_minus(plan->own[other], spare);
+            /* The member fills a vacancy, and so leaves one. */
+            if (plan->vacancies[shard] > 0) plan->vacancies[other]++;
         }
         plan->own[shard] = spare;
     }
     plan_check(plan);
+}
+
+struct member_set plan_recruit(struct plan *plan, uint32_t shard, uint32_t size,
+                               struct member_set candidates, struct member_set preferred)
+{
+    if (size_of(plan, shard) >= size || has_stuck_tablet(plan, shard))
+        return (struct member_set){0};
+    uint32_t tablets = plan_tablets_of(plan, shard);
+    struct member_set spares = member_set_both(member_set_both(plan_unassigned(plan), candidates),
+                                               plan_find_space(plan, tablets, true));
+
+    /* A shard of even size may have one more member in a zone than can hold a replica. */
+    enum spread spread = zones_best_spread(&plan->zones, plan->members);
+    uint32_t limit = zones_limit(spread, TL_MAX(size, REPLICAS_UP_MIN) | 1);
+    const struct member_set choices[] = {plan_holders(plan, tablets), preferred, spares};
+    for (uint32_t i = 0; i < TL_COUNT_OF(choices); i++) {
+        zones_fill(&plan->zones, &plan->own[shard], member_set_both(spares, choices[i]), size,
+                   limit, plan->loads);
+    }
+    return member_set_both(plan->own[shard], spares);
+}
+
+/* Fills the shard's vacancies with spares that are up. A spare that the cluster has replaced
+ * earlier must become healthy first. */
+static void fill_vacancies(struct plan *plan, const struct placement *placement, uint32_t shard)
+{
+    struct member_set candidates = plan->up;
+    MEMBER_SET_FOR_EACH (member, plan->up) {
+        if (placement->members[member].is_replaced) member_set_remove(&candidates, member);
+    }
+    uint32_t size = member_set_count(plan->homes[shard]) + plan->vacancies[shard];
+    (void)plan_recruit(plan, shard, size, candidates, candidates);
 }
 
 /* Removes a vacancy for each member by which a shard has grown. */
@@ -358,18 +401,26 @@ static void spread_tablets(struct plan *plan)
     }
 }
 
-void plan_set_replicas(struct plan *plan, uint32_t tablet, struct member_set replicas)
+/* Sets the planned replicas of the tablet, and updates the loads of the members. */
+static void plan_set_replicas(struct plan *plan, uint32_t tablet, struct member_set replicas)
 {
     MEMBER_SET_FOR_EACH (member, plan->replicas[tablet]) plan->loads[member]--;
     plan->replicas[tablet] = replicas;
     MEMBER_SET_FOR_EACH (member, replicas) plan->loads[member]++;
 }
 
+/* Returns the members of the tablet's shard, except those that have lost their vote in it. */
+static struct member_set able_own(const struct plan *plan, uint32_t tablet)
+{
+    TL_ASSERT(tablet < TABLETS_COUNT);
+    return member_set_minus(plan->own[plan->tablets[tablet]],
+                            member_set_minus(plan->demoted, plan->held[tablet]));
+}
+
 /* Returns the members of the tablet's shard that hold its replicas if zones do not matter. */
 static struct member_set own_replicas(const struct plan *plan, uint32_t tablet)
 {
-    TL_ASSERT(tablet < TABLETS_COUNT);
-    return set_first(plan->own[plan->tablets[tablet]], TABLET_REPLICAS_MAX);
+    return set_first(able_own(plan, tablet), TABLET_REPLICAS_MAX);
 }
 
 /* Returns the tablet's earlier guests that can remain guests if zones do not matter. */
@@ -379,12 +430,13 @@ static struct member_set remaining_guests(const struct plan *plan, uint32_t tabl
     return plan->is_stuck[tablet] ? guests : member_set_both(guests, plan->up);
 }
 
-/* Returns the number of the tablet's guests that stand in for dead members of its shard. */
+/* Returns the number of the tablet's guests that stand in for missing members of its shard. */
 static uint32_t count_stand_ins(const struct plan *plan, uint32_t tablet)
 {
     uint32_t shard = plan->tablets[tablet];
     struct member_set guests = member_set_minus(plan->guests[tablet], plan->own[shard]);
-    return TL_MIN(member_set_count(guests), plan->vacancies[shard]);
+    struct member_set demoted = member_set_minus(plan->own[shard], able_own(plan, tablet));
+    return TL_MIN(member_set_count(guests), plan->vacancies[shard] + member_set_count(demoted));
 }
 
 /* Chooses the replicas of a tablet without regard to zones: the members of its shard, and guests
@@ -427,7 +479,7 @@ static void place_plainly(struct plan *plan, uint32_t tablet)
 static struct member_set select_own(const struct plan *plan, uint32_t tablet,
                                     struct member_set pool, uint32_t size, uint32_t limit)
 {
-    struct member_set own = member_set_both(plan->own[plan->tablets[tablet]], pool);
+    struct member_set own = member_set_both(able_own(plan, tablet), pool);
     struct member_set held = member_set_both(own, plan->held[tablet]);
     struct member_set group = {0};
     zones_fill(&plan->zones, &group, member_set_both(held, plan->up), size, limit, NULL);
@@ -449,6 +501,7 @@ static void select_guests(const struct plan *plan, uint32_t tablet, struct membe
         member_set_both(own, plan->held[tablet]),
         member_set_both(guests, plan->filled[tablet]),
         guests,
+        member_set_both(able, member_set_minus(plan->filled[tablet], plan->held[tablet])),
         able,
         plan->held[tablet],
         pool,
@@ -459,19 +512,20 @@ static void select_guests(const struct plan *plan, uint32_t tablet, struct membe
     }
 }
 
-/* Returns the largest group of members from the pool that has the spread, or the empty set. The
- * group has guests only to reach REPLICAS_UP_MIN members, or as stand-ins for dead members. */
-static struct member_set select_replicas(const struct plan *plan, uint32_t tablet,
-                                         struct member_set pool, enum spread spread)
+struct member_set plan_select(const struct plan *plan, uint32_t tablet, struct member_set pool,
+                              enum spread spread, uint32_t size_max, uint32_t wanted_size)
 {
-    uint32_t stand_ins_count = count_stand_ins(plan, tablet);
-    uint32_t most =
-        TL_MIN(size_of(plan, plan->tablets[tablet]) + stand_ins_count, TABLET_REPLICAS_MAX);
-    for (uint32_t size = TL_MAX(most, REPLICAS_UP_MIN); size >= REPLICAS_UP_MIN; size--) {
+    struct member_set held = plan->held[tablet];
+    for (uint32_t size = size_max; size >= REPLICAS_UP_MIN; size--) {
         uint32_t limit = zones_limit(spread, size);
         struct member_set group = select_own(plan, tablet, pool, size, limit);
-        if (size > REPLICAS_UP_MIN && member_set_count(group) + stand_ins_count < size) continue;
-        select_guests(plan, tablet, pool, size, limit, &group);
+        bool needs_guests = member_set_count(group) + count_stand_ins(plan, tablet) < size;
+        if (needs_guests && size > TL_MAX(wanted_size, REPLICAS_UP_MIN)) continue;
+
+        /* Growing to an even size gains no tolerance, and so is not worth a new guest. */
+        bool is_useless = size % 2 == 0 && size > member_set_count(held);
+        select_guests(plan, tablet, is_useless ? member_set_both(pool, held) : pool, size, limit,
+                      &group);
         if (member_set_count(group) == size) return group;
     }
     return (struct member_set){0};
@@ -492,20 +546,22 @@ static bool may_stay(const struct plan *plan, uint32_t tablet, struct member_set
 /* Chooses replicas of the tablet that have the spread, and of which a majority is up. Returns false
  * if there are none. A replica that is down stays if the spread needs it, so a plan that is made
  * while a zone is down does not abandon that zone. */
-static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread spread)
+static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread spread,
+                           uint32_t wanted_size)
 {
     TL_ASSERT(!plan->is_stuck[tablet]);
     struct member_set before = plan->replicas[tablet];
     plan_set_replicas(plan, tablet, (struct member_set){0});
     struct member_set pool = member_set_union(plan->up, plan->held[tablet]);
-    struct member_set group = select_replicas(plan, tablet, pool, spread);
+    uint32_t size_max = plan_replicas_max(plan, plan->tablets[tablet]);
+    struct member_set group = plan_select(plan, tablet, pool, spread, size_max, wanted_size);
 
     if (!member_set_is_empty(group) && !member_set_is_majority(plan->up, group)) {
         if (may_stay(plan, tablet, group, spread)) {
             plan_set_replicas(plan, tablet, plan->held[tablet]);
             return true;
         }
-        group = select_replicas(plan, tablet, plan->up, spread);
+        group = plan_select(plan, tablet, plan->up, spread, size_max, wanted_size);
     }
     if (member_set_is_empty(group)) {
         plan_set_replicas(plan, tablet, before);
@@ -525,48 +581,52 @@ static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread sprea
 
 /* Returns the tablet's probable replicas, which give the members their loads while the guests of
  * other tablets are chosen. For a tablet without a quorum the result is final. */
-static struct member_set first_replicas(const struct plan *plan, uint32_t tablet,
-                                        uint32_t old_shard)
+static struct member_set first_replicas(const struct plan *plan, uint32_t tablet)
 {
     struct member_set own = own_replicas(plan, tablet);
-    if (plan->has_zones && plan->is_stuck[tablet]) {
-        bool is_same = member_set_equal(plan->own[plan->tablets[tablet]], plan->homes[old_shard]);
-        if (is_same) return plan->held[tablet];
-    } else if (plan->has_zones) {
+    if (plan->has_zones && !plan->is_stuck[tablet]) {
         uint32_t size = TL_MAX(member_set_count(own), REPLICAS_UP_MIN);
         own = select_own(plan, tablet, plan->members, size, zones_limit(SPREAD_QUORUM, size));
     }
     return member_set_union(own, remaining_guests(plan, tablet));
 }
 
-/* Keeps the present replicas of a tablet whose shard is unchanged, if their tolerance exceeds that
- * of the planned replicas. Otherwise a plan would undo the work of placement_heal(). */
-static void keep_better(struct plan *plan, uint32_t tablet, uint32_t old_shard)
+/* Returns whether the tablet's shard has the same members as its shard before the plan. */
+static bool has_same_members(const struct plan *plan, const struct placement *placement,
+                             uint32_t tablet)
 {
-    uint32_t shard = plan->tablets[tablet];
-    uint32_t size_max = plan_replicas_max(plan, shard);
+    return member_set_equal(plan->own[plan->tablets[tablet]],
+                            plan->homes[placement->tablets[tablet].shard]);
+}
+
+/* Returns whether the plan does not choose the tablet's replicas anew. */
+static bool is_untouched(const struct plan *plan, const struct placement *placement,
+                         uint32_t tablet)
+{
     struct member_set held = plan->held[tablet];
-    if (shard != old_shard || !member_set_equal(plan->own[shard], plan->homes[shard])) return;
-    if (member_set_count(held) < REPLICAS_UP_MIN || member_set_count(held) > size_max) return;
-    if (zones_tolerance(&plan->zones, held, plan->members, size_max) >
-        zones_tolerance(&plan->zones, plan->replicas[tablet], plan->members, size_max)) {
-        plan_set_replicas(plan, tablet, held);
-    }
+    if (!has_same_members(plan, placement, tablet)) return false;
+    if (plan->is_stuck[tablet]) return true;
+    if (!plan->leaves_down || member_set_contains(plan->up, held)) return false;
+    return member_set_count(held) >= REPLICAS_UP_MIN && member_set_is_majority(plan->up, held) &&
+           member_set_contains(held, member_set_both(own_replicas(plan, tablet), plan->up));
 }
 
 static void place_replicas(struct plan *plan, const struct placement *placement)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        plan_set_replicas(plan, i, first_replicas(plan, i, placement->tablets[i].shard));
+        bool stays = is_untouched(plan, placement, i);
+        plan_set_replicas(plan, i, stays ? plan->held[i] : first_replicas(plan, i));
     }
+
     bool uses_zones = plan->has_zones && plan->replicas_count != 1;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if (plan->is_stuck[i]) continue;
-        if (uses_zones && place_in_zones(plan, i, SPREAD_QUORUM)) {
-            keep_better(plan, i, placement->tablets[i].shard);
-        } else if (!uses_zones || !place_in_zones(plan, i, SPREAD_COPY)) {
-            place_plainly(plan, i);
-        }
+        if (plan->is_stuck[i] || is_untouched(plan, placement, i)) continue;
+        /* A tablet of an unchanged shard keeps the size that placement_heal() has given it. */
+        uint32_t wanted_size =
+            has_same_members(plan, placement, i) ? member_set_count(plan->held[i]) : 0;
+        bool is_placed = uses_zones && (place_in_zones(plan, i, SPREAD_QUORUM, wanted_size) ||
+                                        place_in_zones(plan, i, SPREAD_COPY, wanted_size));
+        if (!is_placed) place_plainly(plan, i);
     }
 }
 
@@ -634,7 +694,6 @@ static void record_space(struct plan *plan, const struct placement *placement,
 void plan_init(struct plan *plan, const struct placement *placement,
                const struct plan_outlook *outlook)
 {
-    TL_ASSERT(genesis_is_sharded(&placement->genesis));
     *plan = (struct plan){
         .shards = placement->shards,
         .replicas_count = placement->genesis.replicas_count,
@@ -645,6 +704,7 @@ void plan_init(struct plan *plan, const struct placement *placement,
         add_seat(&plan->own[placement->members[i].shard], placement, i);
         if (placement->members[i].role != MEMBER_ACTIVE) continue;
         member_set_add(&plan->members, i);
+        if (placement->members[i].is_demoted) member_set_add(&plan->demoted, i);
         bool is_up = outlook == NULL || outlook->is_up(outlook->context, store_at(placement, i));
         if (is_up) member_set_add(&plan->up, i);
     }
@@ -652,6 +712,7 @@ void plan_init(struct plan *plan, const struct placement *placement,
 
     zones_init(&plan->zones, placement);
     plan->has_zones = zones_are_shared(&plan->zones, plan->members);
+    if (!genesis_is_sharded(&placement->genesis)) return;
 
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         plan->tablets[i] = placement->tablets[i].shard;
@@ -667,8 +728,9 @@ void plan_init(struct plan *plan, const struct placement *placement,
     if (outlook != NULL) record_space(plan, placement, outlook);
 }
 
-enum plan_verdict plan_check_tablet(const struct plan *plan, const struct placement *placement,
-                                    uint32_t i)
+/* Returns why the tablet cannot get its planned replicas, or PLAN_CHANGED if it can. */
+static enum plan_verdict plan_check_tablet(const struct plan *plan,
+                                           const struct placement *placement, uint32_t i)
 {
     const struct tablet *tablet = &placement->tablets[i];
     if (member_set_is_empty(plan->replicas[i])) return PLAN_NO_QUORUM;
@@ -680,6 +742,16 @@ enum plan_verdict plan_check_tablet(const struct plan *plan, const struct placem
         listed_count += find_replica(tablet, store_at(placement, member)) == tablet->replicas_count;
     }
     return listed_count > RAFT_MEMBERS_MAX ? PLAN_MOVES_PENDING : PLAN_CHANGED;
+}
+
+bool plan_try_replicas(struct plan *plan, const struct placement *placement, uint32_t tablet,
+                       struct member_set replicas)
+{
+    struct member_set before = plan->replicas[tablet];
+    plan_set_replicas(plan, tablet, replicas);
+    if (plan_check_tablet(plan, placement, tablet) == PLAN_CHANGED) return true;
+    plan_set_replicas(plan, tablet, before);
+    return false;
 }
 
 static void add_replica(struct tablet *tablet, raft_id store, uint64_t epoch)
@@ -749,8 +821,12 @@ bool plan_write(const struct plan *plan, struct placement *placement, uint64_t e
     is_changed |= memcmp(placement->vacancies, plan->vacancies, sizeof plan->vacancies) != 0;
     memcpy(placement->vacancies, plan->vacancies, sizeof plan->vacancies);
     for (uint32_t i = 0; i < placement->members_count; i++) {
-        is_changed |= set_number(&placement->members[i].shard, shard_of(plan, i));
-        if (placement->members[i].shard != 0) placement->members[i].is_replaced = false;
+        struct placement_member *member = &placement->members[i];
+        is_changed |= set_number(&member->shard, shard_of(plan, i));
+        if (member->shard != 0) member->is_replaced = false;
+        if (member->role != MEMBER_ACTIVE) continue;
+        is_changed |= member->is_demoted != member_set_has(plan->demoted, i);
+        member->is_demoted = member_set_has(plan->demoted, i);
     }
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         struct tablet *tablet = &placement->tablets[i];
@@ -777,7 +853,7 @@ static struct plan_result plan_finish(struct plan *plan, struct placement *place
     bool is_changed = plan_write(plan, placement, epoch);
     if (outlook != NULL) {
         struct member_set voters = zones_voters_of(placement, 0);
-        is_changed |= voters_write(placement, voters_choose(&plan->zones, voters, plan->up));
+        is_changed |= voters_write(placement, voters_choose(plan, voters, plan->up));
     }
     if (is_changed) placement->epoch = epoch;
     TL_ASSERT(placement_is_valid(placement));
@@ -827,6 +903,7 @@ struct plan_result placement_plan_reshard(struct placement *placement, uint32_t 
         if (!plan.is_stuck[i]) plan.held[i] = member_set_both(plan.held[i], plan.up);
     }
     memset(plan.vacancies, 0, sizeof plan.vacancies);
+    plan.demoted = (struct member_set){0};
     divide_members(&plan, shards_count);
     return plan_finish(&plan, placement, placement->epoch + 1, outlook);
 }
@@ -848,6 +925,7 @@ struct plan_result placement_plan_assign(struct placement *placement, const char
         return (struct plan_result){PLAN_SHARD_TOO_SMALL, member->shard};
     }
     member_set_add(&plan.own[shard], moved);
+    member_set_remove(&plan.demoted, moved);
     return plan_finish(&plan, placement, placement->epoch + 1, outlook);
 }
 
@@ -857,7 +935,17 @@ struct plan_result placement_plan_members(struct placement *placement,
     if (!genesis_is_sharded(&placement->genesis)) return refuse(PLAN_SAME);
     struct plan plan;
     plan_init(&plan, placement, outlook);
+    plan.leaves_down = outlook->heals;
     if (plan.replicas_count > 0) pack_members(&plan);
+
+    /* The replicas of a leaving member move now, and should not move twice. Other vacancies can
+     * wait for placement_heal(), which knows the health and the free space of a joiner. */
+    for (uint32_t i = 0; i < placement->members_count; i++) {
+        const struct placement_member *member = &placement->members[i];
+        if (member->shard != 0 && (member->role == MEMBER_LEAVING || !outlook->heals))
+            fill_vacancies(&plan, placement, member->shard);
+    }
+
     fill_empty_shards(&plan);
     for (uint32_t i = 0; i < placement->members_count; i++) {
         uint32_t shard = placement->members[i].shard; /* the member's shard before this change */
@@ -870,27 +958,34 @@ struct plan_result placement_plan_members(struct placement *placement,
 
 /* ---- other functions of the placement ---- */
 
-static uint32_t count_members(const struct placement *placement, uint32_t shard)
+void placement_plan_vacancy(struct placement *placement, const char *address)
 {
-    uint32_t count = 0;
+    const struct placement_member *member = placement_holder(placement, address);
+    if (placement->genesis.shards_count > 0 && member != NULL && member->shard != 0)
+        placement->vacancies[member->shard]++;
+}
+
+/* Returns a number that is lowest for the shard that needs another member most. */
+static uint32_t rank_for_return(const struct placement *placement, uint32_t shard)
+{
+    uint32_t rank = placement->vacancies[shard] > 0 ? 0 : CLUSTER_MEMBERS_MAX;
     for (uint32_t i = 0; i < placement->members_count; i++)
-        count += placement->members[i].shard == shard;
-    return count;
+        rank += placement->members[i].shard == shard;
+    return rank;
 }
 
 void placement_plan_return(struct placement *placement, raft_id store)
 {
-    const struct genesis *genesis = &placement->genesis;
-    if (!genesis_is_sharded(genesis) || genesis->replicas_count > 0) return;
-    uint32_t smallest = 0;
+    if (placement->genesis.shards_count == 0) return;
+    uint32_t best = 0;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         uint32_t shard = placement->tablets[tablet - 1].shard;
         if (placement_replica(placement, tablet, store) == NULL) continue;
-        if (smallest == 0 || count_members(placement, shard) < count_members(placement, smallest)) {
-            smallest = shard;
-        }
+        if (best == 0 || rank_for_return(placement, shard) < rank_for_return(placement, best))
+            best = shard;
     }
-    placement->members[placement_find(placement, store) - placement->members].shard = smallest;
+    placement->members[placement_find(placement, store) - placement->members].shard = best;
+    if (placement->vacancies[best] > 0) placement->vacancies[best]--;
 }
 
 uint64_t placement_missing_bytes(const struct placement *placement, raft_id store,
@@ -908,6 +1003,19 @@ uint64_t placement_missing_bytes(const struct placement *placement, raft_id stor
     return needed_bytes - TL_MIN(needed_bytes, outlook->free_bytes(outlook->context, store));
 }
 
+/* Returns whether a removed replica stays listed, and so keeps its data, for the return of its
+ * member. The oldest such replicas make way if the list gets too full for further stand-ins. */
+static bool is_retained(const struct placement *placement, const struct tablet *tablet,
+                        const struct tablet_replica *replica)
+{
+    const struct placement_member *member = placement_find(placement, replica->store);
+    if (member == NULL || member->role != MEMBER_ACTIVE || !member->is_demoted) return false;
+    uint32_t newer_count = 0;
+    for (uint32_t i = 0; i < tablet->replicas_count; i++)
+        newer_count += tablet->replicas[i].left == 0 || tablet->replicas[i].left >= replica->left;
+    return newer_count <= RAFT_MEMBERS_MAX - REPLICAS_UP_MIN;
+}
+
 bool placement_forget(struct placement *placement,
                       bool (*is_gone)(const void *context, raft_group tablet,
                                       const struct tablet_replica *replica),
@@ -916,10 +1024,12 @@ bool placement_forget(struct placement *placement,
     bool is_changed = false;
     for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
         struct tablet *tablet = &placement->tablets[group - 1];
+        const struct tablet before = *tablet;
         uint32_t kept_count = 0;
         for (uint32_t i = 0; i < tablet->replicas_count; i++) {
             const struct tablet_replica *replica = &tablet->replicas[i];
-            if (replica->left != 0 && is_gone(context, group, replica)) continue;
+            bool may_go = replica->left != 0 && !is_retained(placement, &before, replica);
+            if (may_go && is_gone(context, group, replica)) continue;
             tablet->replicas[kept_count++] = *replica;
         }
         is_changed |= set_number(&tablet->replicas_count, kept_count);

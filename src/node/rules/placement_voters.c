@@ -8,22 +8,46 @@ struct electorate {
     const struct zones *zones;
     struct member_set voters; /* the present voters */
     struct member_set up;
+    struct member_set idle; /* the members without replicas */
 };
 
-/* Returns at most `size` members, at most `limit` of them from one zone. The present voters are
- * preferred, and a member that is down never becomes a voter. */
-static struct member_set select_voters(const struct electorate *electorate, uint32_t size,
-                                       uint32_t limit)
+/* Returns how many of `size` voters may be idle. Operators stop idle members without a thought,
+ * so such members must not be able to take the quorum with them. */
+static uint32_t idle_max(uint32_t size)
+{
+    return size <= REPLICAS_UP_MIN ? size : (size - 1) / 2;
+}
+
+/* Adds members that are not excluded, as zones_fill() does. The present voters are preferred, and a
+ * member that is down never becomes a voter. */
+static void fill_voters(const struct electorate *electorate, struct member_set *voters,
+                        struct member_set excluded, uint32_t size, uint32_t limit)
 {
     const struct member_set choices[] = {
         member_set_both(electorate->voters, electorate->up),
         electorate->voters,
         electorate->up,
     };
-    struct member_set voters = {0};
     for (uint32_t i = 0; i < TL_COUNT_OF(choices); i++) {
-        zones_fill(electorate->zones, &voters, choices[i], size, limit, NULL);
+        zones_fill(electorate->zones, voters, member_set_minus(choices[i], excluded), size, limit,
+                   NULL);
     }
+}
+
+/* Returns at most `size` members, at most `limit` of them from one zone, and at most idle_max() of
+ * them idle. */
+static struct member_set select_voters(const struct electorate *electorate, uint32_t size,
+                                       uint32_t limit)
+{
+    const struct member_set none = {0};
+    struct member_set voters = none;
+    fill_voters(electorate, &voters, none, size, limit);
+    if (2 * member_set_count(member_set_both(voters, electorate->idle)) < size) return voters;
+
+    voters = none;
+    fill_voters(electorate, &voters, electorate->idle, size, limit);
+    size = TL_MIN(size, member_set_count(voters) + idle_max(size));
+    fill_voters(electorate, &voters, none, size, limit);
     return voters;
 }
 
@@ -38,8 +62,9 @@ static bool is_safe(const struct electorate *electorate, struct member_set voter
  * as many voters as possible, with as few as possible in one zone. */
 static struct member_set spread_voters(const struct electorate *electorate)
 {
-    uint32_t most = TL_MIN(member_set_count(member_set_union(electorate->voters, electorate->up)),
-                           GROUP_0_VOTERS_MAX);
+    uint32_t most = GROUP_0_VOTERS_MAX;
+    while (member_set_count(select_voters(electorate, most, most)) < most) most--;
+
     for (uint32_t size = most; size >= 3; size--) {
         struct member_set voters =
             select_voters(electorate, size, zones_limit(SPREAD_QUORUM, size));
@@ -69,10 +94,27 @@ void placement_plan_genesis(struct genesis *genesis)
     }
 }
 
-struct member_set voters_choose(const struct zones *zones, struct member_set voters,
+static struct member_set find_idle(const struct plan *plan)
+{
+    return member_set_minus(plan->members, plan_holders(plan, ALL_TABLETS));
+}
+
+struct member_set voters_choose(const struct plan *plan, struct member_set voters,
                                 struct member_set up)
 {
-    return spread_voters(&(struct electorate){.zones = zones, .voters = voters, .up = up});
+    struct electorate electorate = {&plan->zones, voters, up, find_idle(plan)};
+    struct member_set chosen = spread_voters(&electorate);
+    if (is_safe(&electorate, chosen)) return chosen;
+
+    /* So many members with replicas are down that the quorum needs the idle members. */
+    electorate.idle = (struct member_set){0};
+    return spread_voters(&electorate);
+}
+
+bool voters_depend_on_idle(const struct plan *plan, struct member_set voters)
+{
+    uint32_t idle_count = member_set_count(member_set_both(voters, find_idle(plan)));
+    return idle_count > idle_max(member_set_count(voters));
 }
 
 bool voters_write(struct placement *placement, struct member_set voters)

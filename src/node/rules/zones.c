@@ -293,14 +293,8 @@ struct member_set zones_voters_of(const struct placement *placement, raft_group 
 {
     struct member_set voters = {0};
     for (uint32_t i = 0; i < placement->members_count; i++) {
-        const struct placement_member *member = &placement->members[i];
-        bool is_voter = placement_member_votes(member);
-        if (group > 0) {
-            const struct tablet_replica *replica =
-                placement_replica(placement, group, store_id_raft(&member->member.store_id));
-            is_voter = replica != NULL && replica->left == 0;
-        }
-        if (is_voter) member_set_add(&voters, i);
+        raft_id store = store_id_raft(&placement->members[i].member.store_id);
+        if (placement_wants_vote(placement, group, store)) member_set_add(&voters, i);
     }
     return voters;
 }

@@ -150,8 +150,19 @@ static void note_health(struct notes *notes, const struct cli_member *member)
     if (fault != NULL) note(notes, "%s %s.\n", member->address, fault);
     char drain[CLI_DRAIN_TEXT_BYTES];
     if (cli_describe_drain(member->entry, drain)) note(notes, "%s\n", drain);
+
+    bool is_live = json_is_true(json_object_get(member->entry, "live"));
+    bool is_demoted = json_is_true(json_object_get(member->entry, "demoted"));
+    if (is_demoted && is_live) {
+        note(notes, "%s is demoted, and votes again when it is healthy and the zones allow it.\n",
+             member->address);
+    } else if (is_demoted) {
+        note(notes, "%s is demoted. If it will not return, run `trilith members remove %s`.\n",
+             member->address, member->address);
+    }
+
     if (!json_is_true(json_object_get(member->entry, "replaced"))) return;
-    if (json_is_true(json_object_get(member->entry, "live"))) {
+    if (is_live) {
         note(notes, "%s has been replaced, and becomes a spare when it is healthy.\n",
              member->address);
     } else {

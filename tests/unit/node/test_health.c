@@ -22,7 +22,7 @@ static enum heal_state observe(enum member_fault fault, uint32_t seconds)
 {
     for (uint32_t i = 0; i < seconds; i++) {
         now_ns += SECOND_NS;
-        health_observe(&health, fault, now_ns, now_ns, AFTER_S * SECOND_NS);
+        health_observe(&health, fault, 0, now_ns, AFTER_S * SECOND_NS);
     }
     return state_in(0);
 }

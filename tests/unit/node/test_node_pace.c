@@ -184,12 +184,12 @@ Test(node_pace, a_new_leader_is_reported_at_once_and_voters_agree_that_the_old_i
     for (uint32_t i = 0; i < NODES; i++) {
         if (&cluster->sites[i] != old) cr_assert_neq(leader_at(&cluster->sites[i], tablet()), old);
     }
-    cr_assert_not(node_is_reported_down(voter->node, old->id));
+    cr_assert_not(node_is_reported_down(voter->node, old->id, NULL));
     cluster_cut(cluster, voter->place, site->place);
     cluster_pass(cluster, 8 * CLUSTER_S);
-    cr_assert(node_is_reported_down(voter->node, old->id));
+    cr_assert(node_is_reported_down(voter->node, old->id, NULL));
     cr_assert_not(node_peer_is_up(voter->node, node_find_peer(voter->node, site->id)));
-    cr_assert_not(node_is_reported_down(voter->node, site->id), "only one voter misses it");
+    cr_assert_not(node_is_reported_down(voter->node, site->id, NULL), "only one voter misses it");
     cluster_destroy(cluster);
 }
 

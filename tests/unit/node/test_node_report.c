@@ -116,6 +116,7 @@ static void start(struct request *request, struct site *at, enum node_change_kin
         .kind = kind,
         .deadline_ns = now_ns + 5 * CLUSTER_S,
         .await_until_ns = now_ns + 60 * CLUSTER_S,
+        .is_older_api = true,
     };
     cr_assert_eq(request_change(request, at, change, about), TL_OK);
 }

@@ -124,6 +124,7 @@ static struct node_change_report change(struct site *at, enum node_change_kind k
         .shards = shards,
         .deadline_ns = now_ns + 5 * CLUSTER_S,
         .await_until_ns = now_ns + 60 * CLUSTER_S,
+        .is_older_api = true,
     };
     struct request request;
     cr_assert_eq(request_change(&request, at, change, about), TL_OK);

@@ -1,4 +1,5 @@
-/* Tests placement_heal() against all short sequences of failures, returns, joins and restarts.
+/* Tests placement_heal() against all short sequences of failures, returns, joins at new addresses,
+ * removals and restarts.
  *
  * The test has its own model of the groups' voters, and finds the best tolerance by brute force.
  * `make check-healing` runs longer sequences, through the variables HEAL_EVENTS and HEAL_OVERLAPS.
@@ -24,8 +25,9 @@ static struct world {
     struct placement placement;
     uint16_t voters[1 + TABLETS_COUNT]; /* the current voters of each Raft group */
     enum heal_state states[NODES_MAX];
+    uint32_t joiners;                  /* the nodes that have joined, and have not failed since */
     uint32_t sizes[1 + TABLETS_COUNT]; /* the most voters that each group is configured to have */
-    char history[160];                 /* the simulated events, printed if the test fails */
+    char history[200];                 /* the simulated events, printed if the test fails */
 } world;
 
 static uint64_t *seen; /* a hash table of the states that were explored */
@@ -53,6 +55,16 @@ static uint32_t alive(void)
     uint32_t nodes = 0;
     for (uint32_t i = 0; i < world.placement.members_count; i++) {
         nodes |= (uint32_t)(world.states[i] >= HEAL_RECOVERING) << i;
+    }
+    return nodes;
+}
+
+/* Returns the members that are not being removed. A removed member keeps its place in the list. */
+static uint32_t staying(void)
+{
+    uint32_t nodes = 0;
+    for (uint32_t i = 0; i < world.placement.members_count; i++) {
+        nodes |= (uint32_t)(world.placement.members[i].role == MEMBER_ACTIVE) << i;
     }
     return nodes;
 }
@@ -91,12 +103,27 @@ static int32_t tolerance(uint32_t voters, uint32_t size)
     return TL_MIN(can_lose, (int32_t)(size - 1) / 2) + (survives ? ZONE_WEIGHT : 0);
 }
 
-static int32_t best_tolerance(uint32_t size)
+static uint32_t without_replicas(void)
+{
+    uint32_t nodes = staying();
+    for (raft_group group = 1; group <= TABLETS_COUNT; group++)
+        nodes &= ~(uint32_t)wanted_voters(group);
+    return nodes;
+}
+
+static bool has_too_many(uint32_t voters, uint32_t idle)
+{
+    return count(voters) > 3 && 2 * count(voters & idle) >= count(voters);
+}
+
+/* Returns the best tolerance of a group in which the `idle` nodes are a minority. */
+static int32_t best_tolerance(uint32_t size, uint32_t idle)
 {
     int32_t best = 0;
-    uint32_t nodes = alive();
+    uint32_t nodes = alive() & staying();
     for (uint32_t voters = nodes; voters != 0; voters = (voters - 1) & nodes) {
-        int32_t value = count(voters) <= (int32_t)size ? tolerance(voters, size) : 0;
+        if (count(voters) > (int32_t)size || has_too_many(voters, idle)) continue;
+        int32_t value = tolerance(voters, size);
         best = TL_MAX(best, value);
     }
     return best;
@@ -132,8 +159,11 @@ static uint64_t free_bytes(const void *context, raft_id store)
     return UINT64_MAX;
 }
 
-static const struct plan_outlook plan = {
-    .is_up = is_up, .has_quorum = has_quorum, .is_filled = is_filled, .free_bytes = free_bytes};
+static const struct plan_outlook plan = {.is_up = is_up,
+                                         .has_quorum = has_quorum,
+                                         .is_filled = is_filled,
+                                         .free_bytes = free_bytes,
+                                         .heals = true};
 
 /* Simulates configuration changes: each Raft group with a quorum promotes its running learners, and
  * drops the voters that are no longer assigned to it once enough voters remain. */
@@ -155,7 +185,8 @@ static void complete_moves(void)
 static bool apply_step(void)
 {
     if (!is_majority_alive(world.voters[0])) return false;
-    struct heal_outlook outlook = {.plan = &plan, .moves_replicas = true};
+    struct heal_outlook outlook = {
+        .plan = &plan, .moves_replicas = true, .demotes = true, .joiners = {{world.joiners}}};
     memcpy(outlook.states, world.states, sizeof world.states);
     uint16_t before[1 + TABLETS_COUNT];
     uint32_t shards[NODES_MAX];
@@ -167,10 +198,21 @@ static bool apply_step(void)
     for (raft_group group = 0; group <= TABLETS_COUNT; group++) {
         uint32_t after = wanted_voters(group);
         if (after == before[group]) continue;
-        CHECK(is_majority_alive(world.voters[group]) && count(after) >= 3);
-        CHECK(tolerance(after, world.sizes[group]) >= tolerance(before[group], world.sizes[group]));
-        for (uint32_t added = after & ~(uint32_t)before[group]; added != 0; added &= added - 1) {
+        CHECK(is_majority_alive(world.voters[group]) &&
+              count(after) >= TL_MIN(3, count(before[group])));
+        CHECK(tolerance(after, world.sizes[group]) >=
+                  tolerance(before[group], world.sizes[group]) ||
+              (group == 0 && has_too_many(before[0], without_replicas())));
+
+        uint32_t added = after & ~(before[group] | world.joiners | world.voters[group]);
+        for (; added != 0; added &= added - 1)
             CHECK(world.states[__builtin_ctz(added)] == HEAL_TRUSTED);
+        /* A member of the shard that is only absent keeps its data, unless the zones improve. */
+        for (uint32_t gone = before[group] & ~after; gone != 0 && group > 0; gone &= gone - 1) {
+            const struct placement_member *member = &world.placement.members[__builtin_ctz(gone)];
+            if (world.states[__builtin_ctz(gone)] != HEAL_ABSENT || member->member.zone[0] != '\0')
+                continue;
+            CHECK(member->is_demoted || member->shard != world.placement.tablets[group - 1].shard);
         }
     }
     for (uint32_t i = 0; i < world.placement.members_count; i++) {
@@ -200,22 +242,36 @@ static bool change_states(enum heal_state from, enum heal_state to)
     return is_changed;
 }
 
+/* Checks that no group depends on each of its running voters while a healthy node is unused. */
+static void check_votes_moved(void)
+{
+    uint32_t unused = without_replicas() & alive() & world.joiners;
+    if (unused == 0 || !is_majority_alive(world.voters[0])) return;
+    for (raft_group group = 0; group <= TABLETS_COUNT; group++) {
+        uint32_t voters = world.voters[group];
+        if (count(voters) < 3 || !is_majority_alive(voters) || (unused & ~voters) == 0) continue;
+        CHECK(tolerance(voters, world.sizes[group]) >= 1);
+    }
+}
+
 static void check_converged(void)
 {
+    if (is_majority_alive(world.voters[0]))
+        CHECK(!has_too_many(wanted_voters(0), without_replicas()));
     int32_t best = 0;
     for (raft_group group = 0; group <= TABLETS_COUNT; group++) {
         if (!is_majority_alive(world.voters[0]) || !is_majority_alive(world.voters[group]))
             continue;
         uint32_t size = world.sizes[group];
-        if (group == 0 || size != world.sizes[group - 1] ||
+        if (group <= 1 || size != world.sizes[group - 1] ||
             !is_majority_alive(world.voters[group - 1])) {
-            best = best_tolerance(size);
+            best = best_tolerance(size, group == 0 ? without_replicas() : 0);
         }
         CHECK(tolerance(world.voters[group], size) >= best);
     }
 }
 
-/* ---- simulated failures, recoveries, joins and restarts ---- */
+/* ---- simulated failures, recoveries, joins, removals and restarts ---- */
 
 static struct member make_member(uint32_t position, char zone)
 {
@@ -267,32 +323,37 @@ static bool join(char zone)
     member.is_non_voting = placement_voters_count(&world.placement) >= GROUP_0_VOTERS_MAX;
     world.states[position] = HEAL_RECOVERING;
     CHECK(placement_add(&world.placement, &member) == PLACEMENT_CHANGED);
-    uint32_t shards[NODES_MAX];
-    for (uint32_t i = 0; i <= position; i++) shards[i] = world.placement.members[i].shard;
-    if (!plan_is_accepted(placement_plan_members(&world.placement, &plan))) return false;
-    /* When a node joins, members may move to an empty shard. Expect fewer voters in the shards that
-     * they leave. */
-    for (uint32_t i = 0; i <= position; i++) {
-        for (uint32_t k = 0; k < TABLETS_COUNT && shards[i] != world.placement.members[i].shard;
-             k++)
-            world.sizes[k + 1] -=
-                world.placement.tablets[k].shard == shards[i] && world.sizes[k + 1] > 3;
-    }
-    return true;
+    world.joiners |= 1u << position;
+    return plan_is_accepted(placement_plan_members(&world.placement, &plan));
 }
 
-/* Simulates the node failure, recovery, join or cluster restart that `number` selects. Returns
- * false if that event is impossible in the current state. */
+/* Removes a member, unless the cluster would refuse that. */
+static bool remove_member(uint32_t position)
+{
+    if ((staying() >> position & 1) == 0 || !is_majority_alive(world.voters[0])) return false;
+    record("remove-", (char)('0' + position));
+    const char *address = world.placement.members[position].member.address;
+    placement_plan_vacancy(&world.placement, address);
+    return placement_remove(&world.placement, address) == PLACEMENT_CHANGED &&
+           plan_is_accepted(placement_plan_members(&world.placement, &plan)) &&
+           is_majority_alive(wanted_voters(0));
+}
+
+/* Simulates the node failure, recovery, cluster restart, removal or join that `number` selects.
+ * Returns false if that event is impossible in the current state. */
 static bool apply_event(uint32_t number, const char *joining_zones)
 {
-    if (number > NODES_MAX) return join(joining_zones[number - NODES_MAX - 1]);
+    if (number > 2 * NODES_MAX) return join(joining_zones[number - 2 * NODES_MAX - 1]);
+    if (number > NODES_MAX) return remove_member(number - NODES_MAX - 1);
     if (number == NODES_MAX) {
         record("restart", '\0');
         (void)change_states(HEAL_TRUSTED, HEAL_RECOVERING);
         (void)change_states(HEAL_LOST, HEAL_FAULTY);
+        (void)change_states(HEAL_ABSENT, HEAL_FAULTY);
         return true;
     }
-    if (number >= world.placement.members_count) return false;
+    if ((staying() >> number & 1) == 0) return false;
+    world.joiners &= ~(1u << number);
     bool dies = world.states[number] >= HEAL_RECOVERING;
     record(dies ? "die-" : "return-", (char)('0' + number));
     world.states[number] = dies ? HEAL_FAULTY : HEAL_RECOVERING;
@@ -312,8 +373,9 @@ static bool is_explored(uint32_t events_count)
     }
     for (uint32_t i = 0; i < world.placement.members_count; i++) {
         const struct placement_member *member = &world.placement.members[i];
-        key[1 + TABLETS_COUNT + i] =
-            member->shard << 16 | (uint32_t)member->member.zone[0] << 8 | (world.states[i] + 1);
+        key[1 + TABLETS_COUNT + i] = (uint32_t)member->role << 26 | (world.joiners >> i & 1) << 25 |
+                                     (uint32_t)member->is_demoted << 24 | member->shard << 16 |
+                                     (uint32_t)member->member.zone[0] << 8 | (world.states[i] + 1);
     }
     uint64_t hash = XXH3_64bits(key, sizeof key) >> 8;
     uint64_t *slot = &seen[hash % SEEN_SLOTS];
@@ -322,7 +384,7 @@ static bool is_explored(uint32_t events_count)
     return false;
 }
 
-/* Tries all sequences of `events_count` failures, recoveries, joins and restarts. With
+/* Tries all sequences of `events_count` failures, recoveries, joins, removals and restarts. With
  * has_overlaps, events also occur before the cluster has finished reacting to the previous
  * event. */
 static void explore(uint32_t events_count, const char *joining_zones, bool has_overlaps)
@@ -331,13 +393,18 @@ static void explore(uint32_t events_count, const char *joining_zones, bool has_o
     struct world *start = malloc(sizeof *start);
     CHECK(start != NULL);
     *start = world;
-    for (uint32_t number = 0; number <= NODES_MAX + strlen(joining_zones);
+    for (uint32_t number = 0; number <= 2 * NODES_MAX + strlen(joining_zones);
          number++, world = *start) {
         if (!apply_event(number, joining_zones)) continue;
         states_count++;
         apply_steps();
         if (has_overlaps) explore(events_count - 1, joining_zones, true);
-        if (change_states(HEAL_FAULTY, HEAL_ABSENT)) apply_steps();
+        if (change_states(HEAL_FAULTY, HEAL_ABSENT)) {
+            record("absent", '\0');
+            apply_steps();
+            check_votes_moved();
+            if (has_overlaps) explore(events_count - 1, joining_zones, true);
+        }
         (void)change_states(HEAL_RECOVERING, HEAL_TRUSTED);
         (void)change_states(HEAL_ABSENT, HEAL_LOST);
         record("due", '\0');

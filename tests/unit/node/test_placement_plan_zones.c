@@ -83,7 +83,7 @@ static uint64_t free_bytes(const void *context, raft_id store)
     return lacks_space[store >> RAFT_ID_REPLICA_BITS] ? 0 : UINT64_MAX;
 }
 
-static const struct plan_outlook outlook = {
+static struct plan_outlook outlook = {
     .is_up = is_up, .has_quorum = has_quorum, .is_filled = is_filled, .free_bytes = free_bytes};
 
 /* Forms a cluster that has a member for each letter of `zones`. */
@@ -296,6 +296,25 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
         if (largest > 0) CHECK(has_guests() == !search_division(zones, shards, sizes));
         CHECK(reshard(count_shards()) == PLAN_SAME);
     }
+}
+
+/* The first placement is not stored: every version derives it from the genesis, and must agree. */
+Test(placement_zones, the_first_placements_are_those_of_format_6)
+{
+    uint64_t sum = 0;
+    for (seed = 1; seed <= 3000; seed++) {
+        struct prng prng;
+        prng_init(&prng, seed);
+        char zones[31];
+        uint32_t count = (uint32_t)prng_between(&prng, 2, sizeof zones - 1);
+        random_zones(&prng, zones, count);
+        uint32_t number = (uint32_t)prng_between(&prng, 1, TL_MIN(count / 2, TABLET_REPLICAS_MAX));
+        form(zones, seed % 2 * number, (1 - seed % 2) * number);
+        struct buf *encoded = placement_encode(&placement);
+        for (size_t i = 0; i < encoded->count; i++) sum = sum * 31 + encoded->data[i];
+        buf_release(encoded);
+    }
+    cr_assert_eq(sum, UINT64_C(18385210733450963838));
 }
 
 /* ---- random sequences of membership changes ---- */
@@ -564,6 +583,7 @@ Test(placement_zones, guests_stand_in_until_the_dead_member_returns)
 
 Test(placement_zones, later_plans_keep_the_guests_of_a_large_shard)
 {
+    outlook.heals = true;
     form("----------", 2, 0);
     cr_assert_eq(replace(1), PLAN_CHANGED);
     cr_assert_eq(join(11, NO_ZONE), PLAN_SAME);

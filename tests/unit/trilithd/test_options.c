@@ -222,6 +222,8 @@ static const struct {
     {A "--zone " LONGEST_ZONE "x", "1 to 63"},
     {A "--non-voting=maybe", "--non-voting"},
     {A "--replace-after 10", "--replace-after"},
+    {A "--remove-after 9m", "--remove-after"},
+    {A "--remove-after 1h --tentative-writes", "tentative writes"},
     {A "--replace-after 4s", "--replace-after"},
     {A "--replace-after 8761h", "--replace-after"},
     {A "--tentative-writes=off", "--tentative-writes"},

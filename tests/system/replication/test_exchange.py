@@ -1,0 +1,186 @@
+"""Tests that machines can be exchanged by automation that sees only exit codes and readiness.
+
+The settings and commands are those of docs/operations/autoscaling.md. Clients write during all
+exchanges, and no acknowledged write may be lost.
+"""
+
+import contextlib
+import itertools
+import os
+import re
+import subprocess
+import textwrap
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lib.cluster import BUILD, ROOT, wait_for, wait_output
+from lib.load import Load
+from lib.old_version import expect, groups_of, wait_equal
+from lib.scale import PROBES, ZONES, view_of
+
+pytestmark = [pytest.mark.needs("curl"), pytest.mark.timing("default"), pytest.mark.slow]
+
+
+class Group:
+    """An autoscaling group that follows the manual. Nodes are ended with SIGKILL."""
+
+    def __init__(self, new_cluster, shards, zones=False, options=()):
+        with open(f"{ROOT}/docs/operations/autoscaling.md") as page:
+            blocks = re.findall(r"```\w+\n(.*?) *```", page.read(), re.DOTALL)
+        self.settings, self.launch_hook, self.termination_hook = map(textwrap.dedent, blocks)
+
+        self.cluster = new_cluster(3 * max(shards, 1), options, start=False)
+        if zones:
+            self.cluster.spread_over(*ZONES)
+        for node in self.cluster.nodes:
+            node.start(["--shards", str(shards)] if shards else [])
+        self.cluster.wait_ready()
+        self.name = f"shards={shards} zones={zones}"
+        wait_for(lambda: self.shape()["can_lose"] == 1, 20, "the first leaders")
+        self.first_shape = self.shape()
+
+    def expand(self, text, node):
+        text = text.replace("trilith.internal:8080", self.cluster.nodes[0].address)
+        return text.replace("$ADDRESS", node.address)
+
+    def run_hook(self, hook, node):
+        env = {**os.environ, "PATH": f"{BUILD}:{os.environ['PATH']}"}
+        command = ["sh", "-c", self.expand(hook, node)]
+        done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=300)
+        assert done.returncode == 0, done
+
+    def launch(self, like):
+        """Starts a new machine in the zone of the node `like`, and waits for the launch hook."""
+        node = self.cluster.add(self.cluster.nodes[0])
+        node.env.update(like.env)
+        with open(f"{node.dir}.conf", "w") as file:
+            file.write(self.expand(self.settings, node))
+        self.run_hook(self.launch_hook, node.start(["--config", file.name]))
+        return node
+
+    def end(self, node, has_hook=False):
+        if has_hook:
+            self.run_hook(self.termination_hook, node)
+        node.kill()
+        self.cluster.drop(node)
+
+    def exchange_all(self, launches_first, has_hook):
+        for old in list(self.cluster.nodes):
+            if launches_first:
+                self.launch(old)
+            self.end(old, has_hook)
+            if not launches_first:
+                self.launch(old)
+            self.write_everywhere()
+
+    def write_everywhere(self):
+        node = self.cluster.nodes[0]
+        for key in PROBES:
+            wait_for(lambda: node.put(key, "value").status in (200, 201), 20, f"a write of {key}")
+
+    def shape(self):
+        """Returns the tolerance and the balance of the running nodes."""
+        view = view_of(self.cluster.nodes[0])
+        running = {node.address for node in self.cluster.nodes}
+        return {
+            "can_lose": view["can_lose"],
+            "survives_zone_loss": view["survives_zone_loss"],
+            "replicas": [len(groups_of(node)) for node in self.cluster.nodes],
+            "voters": sorted([a in running for a in g["voters"]] for g in view["groups"]),
+            "shards": [[a in running for a in s["members"]] for s in view.get("shards") or []],
+        }
+
+    def wait_first_shape(self, timeout=60):
+        def is_restored():
+            time.sleep(0.5)
+            return self.shape() == self.first_shape
+
+        try:
+            wait_for(is_restored, timeout, f"the first shape with {self.name}")
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.shape()}, not {self.first_shape}") from None
+
+    @contextlib.contextmanager
+    def load(self):
+        with Load(self.cluster, clients=3, pause=0.1) as load:
+            load.wait_progress()
+            yield
+            load.wait_progress()
+        load.check(self.cluster.nodes[0])
+        wait_equal(self.cluster)
+
+
+def at_once(scenario, cases):
+    """Runs the scenario for all cases concurrently, because it mostly waits for timers."""
+    with ThreadPoolExecutor(len(cases)) as pool:
+        for future in [pool.submit(scenario, *case) for case in cases]:
+            future.result()
+
+
+def test_a_second_machine_may_end_when_the_new_one_is_ready(new_cluster):
+    def scenario(group):
+        first, second, _ = group.cluster.nodes
+        with group.load():
+            group.end(first)
+            group.launch(first)
+            group.end(second)
+            group.write_everywhere()
+        wait_output(group.cluster.nodes, ["status"], 0, f"{first.address} is demoted")
+        group.run_hook(group.termination_hook, first)
+
+    at_once(scenario, [[Group(new_cluster, shards)] for shards in (0, 1)])
+
+
+def test_all_spares_may_end_at_once(new_cluster):
+    group = Group(new_cluster, 1)
+    spares = [group.launch(node) for node in list(group.cluster.nodes)]
+    for spare in spares:
+        group.end(spare)
+    for spare in spares:
+        expect(0, "", group.cluster.nodes, "members", "remove", spare.address)
+    group.wait_first_shape()
+
+
+def test_removals_do_not_shrink_the_shards(new_cluster):
+    group = Group(new_cluster, 2)
+    with group.load():
+        group.exchange_all(launches_first=True, has_hook=True)
+        group.wait_first_shape()
+
+        dead = group.cluster.nodes[0]
+        group.end(dead)
+        group.run_hook(group.termination_hook, dead)
+        group.launch(dead)
+        group.wait_first_shape()
+
+
+def test_dead_members_leave_the_list(new_cluster):
+    def scenario(group, launches_first):
+        with group.load():
+            group.exchange_all(launches_first, has_hook=False)
+            group.cluster.wait_members(group.cluster.nodes)
+            group.wait_first_shape()
+
+    options = ["--replace-after", "5s", "--remove-after", "5s"]
+    at_once(scenario, [[Group(new_cluster, n, True, options), n == 0] for n in (0, 1)])
+
+
+@pytest.mark.tier(3)
+@pytest.mark.parametrize("has_hook", [True, False], ids=["hook", "no_hook"])
+def test_all_machines_are_exchanged_twice(new_cluster, has_hook):
+    def scenario(group, launches_first):
+        began = time.monotonic()
+        with group.load():
+            for _ in range(2):
+                group.exchange_all(launches_first, has_hook)
+            exchanged = time.monotonic()
+            group.wait_first_shape(300)
+        print(
+            f"{group.name} {launches_first=} {has_hook=}: exchanged in {exchanged - began:.0f} s, "
+            f"as at first {time.monotonic() - exchanged:.0f} s later"
+        )
+
+    cases = itertools.product((0, 2), (False, True), (False, True))
+    at_once(scenario, [[Group(new_cluster, n, zones), order] for n, zones, order in cases])

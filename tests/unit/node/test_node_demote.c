@@ -1,0 +1,314 @@
+/* Tests that new nodes get the votes of dead nodes, and of what follows a demotion. */
+
+#include <criterion/criterion.h>
+
+#include "node_cluster.h"
+#include "src/node/cluster/cluster.h"
+
+TestSuite(node_demote, .timeout = 600);
+
+#define MINUTE_NS (60 * CLUSTER_S)
+#define MARGIN_NS (12 * CLUSTER_S) /* the time to notice a failure and to change the voters */
+
+/* Creates a cluster with the default times, in which node i is in the zone zones[i], if any. */
+static struct cluster *create(uint32_t nodes_count, uint16_t shards_count, const char *zones)
+{
+    struct cluster *cluster = cluster_create(nodes_count);
+    for (uint32_t i = 0; i < nodes_count; i++)
+        cluster->sites[i].options.shards_count = shards_count;
+    for (uint32_t i = 0; zones[i] != '\0'; i++) cluster->sites[i].options.zone[0] = zones[i];
+    return cluster;
+}
+
+static struct cluster *start(struct cluster *cluster)
+{
+    site_start_all(cluster);
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, cluster_is_ready, cluster));
+    return cluster;
+}
+
+static struct site *leader_of(struct cluster *cluster, raft_group id)
+{
+    for (uint32_t round = 0; round < 100; round++, cluster_pass(cluster, 100 * CLUSTER_MS)) {
+        for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
+            struct site *site = &cluster->sites[i];
+            if (site->node == NULL || site->node->groups_count == 0) continue;
+            if (node_find_route(site->node, id)->leader.id == site->id) return site;
+        }
+    }
+    cr_assert_fail("group %u has no leader", id);
+    return NULL;
+}
+
+/* Returns the numbers of the nodes that vote in the group, as digits in a static buffer. */
+static const char *voters_of(struct cluster *cluster, raft_group id)
+{
+    static char digits[CLUSTER_SITES_MAX + 1];
+    const struct node_group *group = node_find_route(leader_of(cluster, id)->node, id);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
+        raft_id replica = node_group_replica(group, cluster->sites[i].id);
+        if (raft_conf_is_voter(raft_newest_conf(group->raft), replica))
+            digits[count++] = (char)('0' + i);
+    }
+    digits[count] = '\0';
+    return digits;
+}
+
+#define ASSERT_VOTERS(cluster, group, digits) \
+    cr_assert_str_eq(voters_of(cluster, group), digits, "voters: %s", voters_of(cluster, group))
+
+static const struct placement_member *member_of(struct cluster *cluster, uint32_t place)
+{
+    return placement_find(leader_of(cluster, 0)->node->placement, cluster->sites[place].id);
+}
+
+static bool is_ready(void *context)
+{
+    struct node_readiness readiness;
+    node_get_readiness(((struct site *)context)->node, &readiness);
+    return readiness.is_ready;
+}
+
+/* Starts a new node, and returns whether it becomes ready within span_ns. */
+static bool join(struct cluster *cluster, uint32_t place, uint64_t span_ns)
+{
+    site_join(&cluster->sites[place], leader_of(cluster, 0));
+    site_start(&cluster->sites[place]);
+    return cluster_run(cluster, span_ns, is_ready, &cluster->sites[place]);
+}
+
+static void submit(struct cluster *cluster, struct node_change change, const struct site *about)
+{
+    struct request request;
+    change.deadline_ns = change.await_until_ns = cluster->now_ns + MARGIN_NS;
+    struct site *at = cluster->sites;
+    while (at->node == NULL || at == about) at++;
+    cr_assert_eq(request_change(&request, at, change, about), TL_OK);
+    cr_assert(cluster_run(cluster, 2 * MARGIN_NS, request_is_over, &request));
+    cr_assert(request.err == TL_OK && request.change.report.is_complete);
+}
+
+static void remove_member(struct cluster *cluster, uint32_t place)
+{
+    submit(cluster, (struct node_change){.kind = NODE_CHANGE_REMOVE}, &cluster->sites[place]);
+    if (cluster->sites[place].node != NULL) site_kill(&cluster->sites[place]);
+}
+
+/* Ends each of three nodes as soon as the successor of the previous node is ready. */
+static void exchange_all(struct cluster *cluster)
+{
+    static const char *const voters[] = {"123", "234", "345"};
+    for (uint32_t i = 0; i < 3; i++) {
+        site_kill(&cluster->sites[i]);
+        cr_assert(join(cluster, 3 + i, MINUTE_NS + MARGIN_NS));
+        ASSERT_VOTERS(cluster, 0, voters[i]);
+        ASSERT_VOTERS(cluster, 1, voters[i]);
+    }
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, all_nodes_are_exchanged)
+{
+    exchange_all(start(create(3, 0, "")));
+}
+
+Test(node_demote, all_nodes_of_a_shard_are_exchanged_with_zones_in_another_order)
+{
+    exchange_all(start(create(3, 1, "abcbca")));
+}
+
+Test(node_demote, all_nodes_of_a_partition_are_exchanged)
+{
+    struct cluster *cluster = create(3, 0, "");
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].options.replicas_count = 3;
+    exchange_all(start(cluster));
+}
+
+Test(node_demote, a_waiting_joiner_may_fail_and_waits_again_after_a_restart)
+{
+    struct cluster *cluster = start(create(3, 0, ""));
+    site_kill(&cluster->sites[0]);
+    cr_assert_not(join(cluster, 3, MARGIN_NS));
+    site_kill(&cluster->sites[3]);
+    cluster_pass(cluster, MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "012");
+
+    site_start(&cluster->sites[3]);
+    cr_assert(cluster_run(cluster, MINUTE_NS, is_ready, &cluster->sites[3]));
+    ASSERT_VOTERS(cluster, 1, "123");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, each_joiner_gets_one_vote_and_a_non_voter_none)
+{
+    struct cluster *cluster = start(create(5, 0, ""));
+    site_kill(&cluster->sites[0]);
+    site_kill(&cluster->sites[1]);
+    cluster->sites[5].options.is_non_voting = true;
+    cr_assert(join(cluster, 5, MARGIN_NS));
+    cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "01234");
+
+    cr_assert(join(cluster, 6, MARGIN_NS));
+    cluster_pass(cluster, MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "12346");
+
+    site_start(&cluster->sites[0]);
+    cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[0]));
+    ASSERT_VOTERS(cluster, 1, "02346");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, an_earlier_joiner_counts_in_a_cluster_that_has_shrunk)
+{
+    struct cluster *cluster = start(create(5, 0, ""));
+    remove_member(cluster, 3);
+    remove_member(cluster, 4);
+    cr_assert(join(cluster, 5, MARGIN_NS));
+    site_kill(&cluster->sites[0]);
+    cluster_pass(cluster, MINUTE_NS - CLUSTER_S);
+    ASSERT_VOTERS(cluster, 1, "0125");
+    cr_assert(is_ready(&cluster->sites[5]));
+    cluster_pass(cluster, MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "125");
+
+    site_start(&cluster->sites[0]);
+    cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[0]));
+    ASSERT_VOTERS(cluster, 1, "0125");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_return_does_not_give_a_zone_half_of_the_votes)
+{
+    struct cluster *cluster = start(create(3, 0, "abca"));
+    site_kill(&cluster->sites[0]);
+    cr_assert(join(cluster, 3, MINUTE_NS + MARGIN_NS));
+    site_start(&cluster->sites[0]);
+    cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[0]));
+    ASSERT_VOTERS(cluster, 1, "012");
+
+    site_kill(&cluster->sites[1]);
+    cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "023");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, no_vote_moves_in_a_pause_without_replacements_or_in_the_old_format)
+{
+    for (uint32_t reason = 0; reason < 3; reason++) {
+        struct cluster *cluster = create(3, 0, "");
+        for (uint32_t i = 0; i < 4; i++) {
+            if (reason == 1) cluster->sites[i].options.replace_after_ns = 0;
+            if (reason == 2) cluster->sites[i].options.bootstrap_formats = FORMATS_DEMOTION - 1;
+        }
+        start(cluster);
+        if (reason == 0)
+            submit(cluster, (struct node_change){.kind = NODE_CHANGE_PAUSE, .pause_s = 100}, NULL);
+
+        site_kill(&cluster->sites[0]);
+        cr_assert_eq(join(cluster, 3, MARGIN_NS), reason != 0);
+        cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+        ASSERT_VOTERS(cluster, 1, reason == 0 ? "012" : "0123");
+        cluster_pass(cluster, MINUTE_NS);
+        ASSERT_VOTERS(cluster, 1, reason == 0 ? "123" : "0123");
+        cluster_destroy(cluster);
+    }
+}
+
+Test(node_demote, the_wait_survives_the_restart_of_every_other_node)
+{
+    struct cluster *cluster = start(create(3, 0, ""));
+    cr_assert(join(cluster, 3, MARGIN_NS));
+    site_kill(&cluster->sites[0]);
+    for (uint32_t i = 1; i <= 3; i++) {
+        cluster_pass(cluster, MINUTE_NS / 4);
+        site_kill(&cluster->sites[i]);
+        site_start(&cluster->sites[i]);
+    }
+    cluster_pass(cluster, MINUTE_NS / 4 + MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "123");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_member_of_a_shard_returns_to_its_own_replicas)
+{
+    struct cluster *cluster = start(create(3, 1, ""));
+    cr_assert(join(cluster, 3, MARGIN_NS));
+    site_kill(&cluster->sites[0]);
+    cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "123");
+
+    site_start(&cluster->sites[0]);
+    cluster_pass(cluster, MARGIN_NS);
+    struct kv_result result;
+    cr_assert_eq(site_put(&cluster->sites[0], "key", "value", &result), TL_OK);
+    cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[0]));
+    ASSERT_VOTERS(cluster, 1, "012");
+    cluster_pass(cluster, MARGIN_NS);
+    cr_assert_eq(node_find_route(cluster->sites[0].node, 1)->replica.joined, 0);
+    cr_assert_not(member_of(cluster, 0)->is_demoted);
+    cr_assert_eq(cluster->sites[3].node->groups_count, 1);
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_joiner_without_space_does_not_become_ready)
+{
+    struct cluster *cluster = start(create(3, 1, ""));
+    site_kill(&cluster->sites[0]);
+    cluster->sites[3].free_bytes = cluster->sites[3].options.free_bytes_min + 1;
+    cr_assert_not(join(cluster, 3, MINUTE_NS + MARGIN_NS));
+    cr_assert_str_eq(leader_of(cluster, 0)->node->replacement.status.obstacle, "disk_full");
+    cluster->sites[3].free_bytes = UINT64_C(1) << 50;
+    cr_assert(cluster_run(cluster, MARGIN_NS, is_ready, &cluster->sites[3]));
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_dead_member_is_removed_only_when_it_has_no_vote)
+{
+    for (uint16_t shards_count = 0; shards_count <= 1; shards_count++) {
+        struct cluster *cluster = create(3, shards_count, "");
+        for (uint32_t i = 0; i < 4; i++) {
+            cluster->sites[i].options.replace_after_ns = 5 * CLUSTER_S;
+            cluster->sites[i].options.remove_after_ns = MARGIN_NS;
+        }
+        site_kill(&start(cluster)->sites[0]);
+        cluster_pass(cluster, 2 * MARGIN_NS);
+        cr_assert_eq(member_of(cluster, 0)->role, MEMBER_ACTIVE);
+
+        cr_assert(join(cluster, 3, MARGIN_NS));
+        cluster_pass(cluster, MARGIN_NS);
+        cr_assert_null(member_of(cluster, 0));
+        cr_assert_eq(member_of(cluster, 3)->shard, shards_count);
+        cluster_destroy(cluster);
+    }
+}
+
+Test(node_demote, spares_cannot_take_the_quorum_of_group_0_with_them)
+{
+    struct cluster *cluster = start(create(3, 1, ""));
+    for (uint32_t i = 3; i < 6; i++) cr_assert(join(cluster, i, MARGIN_NS));
+    for (uint32_t i = 3; i < 6; i++) site_kill(&cluster->sites[i]);
+    cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+    ASSERT_VOTERS(cluster, 0, "012");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_spare_fills_the_vacancy_of_a_removal_but_not_of_an_older_api)
+{
+    struct cluster *cluster = start(create(5, 1, ""));
+    for (uint32_t i = 5; i < 7; i++) cr_assert(join(cluster, i, MARGIN_NS));
+    remove_member(cluster, 0);
+    ASSERT_VOTERS(cluster, 1, "12345");
+    submit(cluster, (struct node_change){.kind = NODE_CHANGE_REMOVE, .is_older_api = true},
+           &cluster->sites[1]);
+    ASSERT_VOTERS(cluster, 1, "2345");
+    cr_assert_eq(leader_of(cluster, 0)->node->placement->vacancies[1], 0);
+
+    site_kill(&cluster->sites[1]);
+    remove_member(cluster, 6);
+    remove_member(cluster, 2);
+    cr_assert(join(cluster, 7, MINUTE_NS + MARGIN_NS));
+    ASSERT_VOTERS(cluster, 1, "3457");
+    cluster_destroy(cluster);
+}
