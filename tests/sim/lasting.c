@@ -6,7 +6,7 @@
  * failures as possible, and their configurations have stopped changing. Clients must make progress
  * all the time.
  *
- * A cluster without shards does not heal by itself, so its configurations must not change. Sets of
+ * A cluster without shards must keep its configurations unless a node has joined it. Sets of
  * machines are bit masks.
  */
 
@@ -228,7 +228,7 @@ static void check_progress(struct sim *sim)
     }
 }
 
-/* Records when a Raft configuration last changed. Ignores the metadata group while a member fails
+/* Records when a Raft configuration last changed. Ignores the groups that span all members while a member fails
  * intermittently, because that member keeps losing and regaining its vote. */
 static void check_changes(struct sim *sim)
 {
@@ -237,8 +237,8 @@ static void check_changes(struct sim *sim)
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (lasting.groups[g].confs_count == sim->ghosts[g].confs_count) continue;
         lasting.groups[g].confs_count = sim->ghosts[g].confs_count;
-        if (g != 0 || unsteady == 0) lasting.changed_ns = sim->now_ns;
-        if (sim_is_sharded(sim) || lasting.round == 0) continue;
+        if ((g != 0 && sim_is_sharded(sim)) || unsteady == 0) lasting.changed_ns = sim->now_ns;
+        if (sim_is_sharded(sim) || sim->replace.has_joiner || lasting.round == 0) continue;
         sim_fail(sim, "[138] group %" PRIu32 " of an unsharded cluster changes by itself", g);
     }
 }
@@ -272,8 +272,12 @@ static struct tolerance find_required(const struct sim *sim, raft_group group)
 {
     uint32_t healthy = find_members_with(sim, LASTING_NONE);
     uint32_t size_max = lasting.groups[group].size_max;
-    struct tolerance one = tolerance_find_best(sim, healthy, size_max);
-    struct tolerance other = tolerance_find_best(sim, blame_far_end(sim, healthy), size_max);
+    uint32_t idle = 0;
+    for (uint32_t i = 0; i < sim->swarm.nodes_count && group == 0 && sim_is_sharded(sim); i++)
+        idle |= (uint32_t)!replace_has_replica(sim->placement, sim->nodes[i].id) << i;
+
+    struct tolerance one = tolerance_find_best(sim, healthy, idle, size_max);
+    struct tolerance other = tolerance_find_best(sim, blame_far_end(sim, healthy), idle, size_max);
     return tolerance_is_below(one, other) ? one : other;
 }
 

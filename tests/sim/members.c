@@ -68,10 +68,9 @@ bool members_has_removed(const struct sim *sim, raft_id id)
 
 bool members_is_to_vote(const struct sim *sim, const struct sim_node *node)
 {
-    if (!sim_is_sharded(sim)) return !node->is_non_voting;
-    /* All members of a small cluster vote, unless failed members are replaced automatically. */
-    if (sim->swarm.nodes_count <= GROUP_0_VOTERS_MAX && sim->swarm.replace_after_ns == 0)
-        return true;
+    if (!sim_is_sharded(sim))
+        return !node->is_non_voting && !replace_is_demoted(sim->placement, node->id);
+    if (sim->placement == NULL) return true;
     const struct placement_member *member = placement_find(sim->placement, node->id);
     return member != NULL && !member->member.is_non_voting;
 }
@@ -523,6 +522,7 @@ const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *
     const struct raft_conf *conf = conf_at(sim, group, sim->ghosts[group].count);
     uint32_t wanted_count = 0;
     uint32_t learners_count = 0;
+    uint32_t idle_count = 0;
     bool is_sharded_data = group != 0 && sim_is_sharded(sim);
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_node *node = &sim->nodes[i];
@@ -541,12 +541,20 @@ const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *
         if (conf_has_voter(conf, node->id) != is_to_vote)
             return is_to_vote ? "is no voter" : "still votes";
         learners_count += !is_to_vote;
+        idle_count +=
+            is_to_vote && sim_is_sharded(sim) && !replace_has_replica(sim->placement, node->id);
+        /* In a small cluster, only the spread over the zones keeps a node with data from voting. */
+        bool has_data = !sim_is_sharded(sim) || replace_has_replica(sim->placement, node->id);
+        bool is_small = sim->swarm.nodes_count <= GROUP_0_VOTERS_MAX && sim->swarm.zones_count == 0;
+        if (is_small && has_data && !is_to_vote && !node->is_non_voting) return "gets no vote";
     }
     if (is_sharded_data) return tablets_find_unsettled(sim, group, out_node);
     if (conf->outgoing_count > 0) return "and others have a joint configuration";
     if (conf->learners_count != learners_count) return "and others have the wrong learners";
     if (conf->voters_count != wanted_count - learners_count)
         return "and others have too many voters";
+    if (conf->voters_count > 3 && 2 * idle_count >= conf->voters_count)
+        return "and others have too many voters without replicas";
     if (sim->placement == NULL) return NULL;
     for (uint32_t i = 0; i < sim->placement->members_count; i++) {
         if (sim->placement->members[i].role == MEMBER_ACTIVE) continue;

@@ -547,7 +547,6 @@ static void check_leader(struct sim *sim, const struct sim_node *node, raft_grou
     if (*leader == RAFT_ID_NONE) {
         sim->result->counters.leaders++;
         ghost->leader_since_ns = sim->now_ns;
-        if (group == 0) sim->nodes[node->number].elected_ns = sim->now_ns;
         deposal_on_leader(sim, node);
         moments_note(sim, node, MOMENT_ELECTION);
         sim_trace(sim, "g%" PRIu32 " n%u leads term %" PRIu64, group, node->number, status->term);

@@ -1,4 +1,4 @@
-/* oracle_replace.c - checks the automatic replacement of dead members.
+/* oracle_replace.c - checks the automatic demotion and replacement of dead members.
  *
  * A replacement is recognized by a change of the placement (the record of members and replicas).
  * Which members are down is decided from the simulated processes and links, not from the state of
@@ -79,7 +79,7 @@ static void survey(struct sim *sim, uint32_t number, const uint32_t *voters, uin
     if (sim->now_ns >= presence->unreached_ns + KNOWN_UP_NS) presence->present_ns = sim->now_ns;
 }
 
-/* Returns whether the machine has been unhealthy for long enough to be replaced. A machine that has
+/* Returns whether the machine has been unhealthy for long enough to be replaced, or demoted: a short --replace-after is also the probation time. A machine that has
  * returned from a single absence must not be replaced, unless that was its third loss. */
 static bool may_be_lost(const struct sim *sim, const struct sim_node *node)
 {
@@ -91,10 +91,24 @@ static bool may_be_lost(const struct sim *sim, const struct sim_node *node)
     return sim->now_ns + TOLERANCE_NS >= since_ns + after_ns;
 }
 
+static bool is_known_down(const struct sim *sim, uint32_t number)
+{
+    const struct sim_presence *presence = &sim->replace.presences[number];
+    return sim->now_ns >= presence->heard_ns + KNOWN_SILENT_NS ||
+           sim->now_ns >= presence->unrefused_ns + KNOWN_ENDED_NS;
+}
+
 static bool is_holder(const struct placement *placement, raft_group group, raft_id store)
 {
     const struct tablet_replica *replica = placement_replica(placement, group, store);
     return replica != NULL && replica->left == 0;
+}
+
+bool replace_is_demoted(const struct placement *placement, raft_id store)
+{
+    const struct placement_member *member =
+        placement != NULL ? placement_find(placement, store) : NULL;
+    return member != NULL && member->role == MEMBER_ACTIVE && member->is_demoted;
 }
 
 bool replace_has_replica(const struct placement *placement, raft_id store)
@@ -117,11 +131,9 @@ void replace_on_event(struct sim *sim)
     uint32_t down_count = 0;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         survey(sim, i, voters, voters_count);
-        const struct sim_presence *presence = &sim->replace.presences[i];
-        bool is_down = sim->now_ns >= presence->heard_ns + KNOWN_SILENT_NS ||
-                       sim->now_ns >= presence->unrefused_ns + KNOWN_ENDED_NS;
         /* Only members with replicas count towards a mass outage; others may be long dead. */
-        down_count += is_down && replace_has_replica(sim->placement, sim->nodes[i].id);
+        down_count +=
+            is_known_down(sim, i) && replace_has_replica(sim->placement, sim->nodes[i].id);
     }
     if (down_count > 1 && 4 * down_count >= sim->placement->members_count) {
         sim->replace.many_down_ns = sim->now_ns;
@@ -153,10 +165,25 @@ static uint32_t count_vacancies(const struct placement *placement)
     return count;
 }
 
+/* Returns whether a demoted member gets its replica of the tablet back. */
+static bool is_restored(const struct sim *sim, const struct placement *next, raft_group group)
+{
+    const struct tablet *tablet = &sim->placement->tablets[group - 1];
+    for (uint32_t i = 0; i < tablet->replicas_count; i++) {
+        raft_id store = tablet->replicas[i].store;
+        if (tablet->replicas[i].left == 0 || !is_holder(next, group, store)) continue;
+        if (replace_is_demoted(sim->placement, store)) return true;
+    }
+    return false;
+}
+
+/* Returns whether the member loses its replica, other than as a stand-in that is no longer needed. */
 static bool loses_replica(const struct sim *sim, const struct placement *next, raft_group group,
                           raft_id store)
 {
-    return is_holder(sim->placement, group, store) && !is_holder(next, group, store);
+    if (!is_holder(sim->placement, group, store) || is_holder(next, group, store)) return false;
+    bool is_guest = placement_find(next, store)->shard != next->tablets[group - 1].shard;
+    return !is_guest || !is_restored(sim, next, group);
 }
 
 /* Returns whether even a healthy member may lose its replica of a tablet: its zone has another
@@ -180,7 +207,7 @@ static bool may_lose_replica(const struct sim *sim, const struct placement *next
 }
 
 /* Returns whether the new replica assignment `next` treats the machine as lost, by taking it out of
- * its shard or by taking away a replica. */
+ * its shard or by giving up the data of a replica. */
 static bool is_replaced(const struct sim *sim, const struct placement *next,
                         const struct sim_node *node)
 {
@@ -188,6 +215,8 @@ static bool is_replaced(const struct sim *sim, const struct placement *next,
     const struct placement_member *after = placement_find(next, node->id);
     if (before == NULL) return false;
     if (before->shard != 0 && after->shard != before->shard) return true;
+    if (after->is_demoted) return false;
+    if (before->is_demoted && is_known_down(sim, node->number)) return true;
     for (raft_group g = 1; g < sim->groups_count; g++) {
         if (loses_replica(sim, next, g, node->id) && !may_lose_replica(sim, next, g, after))
             return true;
@@ -201,19 +230,23 @@ static const char *find_broken_rule(struct sim *sim, const struct sim_node *lead
                                     const struct placement *next, const struct sim_node *node)
 {
     bool is_paused = sim->now_ns + TOLERANCE_NS < sim->outages.paused_until_ns;
+    bool is_demoted = replace_is_demoted(next, node->id);
     bool is_source = false;
     for (raft_group g = 1; g < sim->groups_count; g++) {
         if (!loses_replica(sim, next, g, node->id)) continue;
-        if (is_filling(sim, leader, g)) return "[134] during another move of the same tablet";
+        if (!is_demoted && is_filling(sim, leader, g))
+            return "[134] during another move of the same tablet";
         is_source = true;
     }
     bool is_lost = is_replaced(sim, next, node);
     if (is_paused && (is_source || is_lost)) return "[133] during a pause";
-    if (!is_lost) return NULL;
-    sim_trace(sim, "n%u proposes to replace n%u", leader->number, node->number);
+    if (!is_lost && !(is_demoted && is_source)) return NULL;
+    sim_trace(sim, "n%u proposes to %s n%u", leader->number, is_lost ? "replace" : "demote",
+              node->number);
     if (!may_be_lost(sim, node)) return "[130] although it was healthy recently, or has returned";
+    if (!is_lost) return NULL; /* a demotion deletes nothing, so an outage does not delay it */
+
     uint64_t after_ns = sim->swarm.replace_after_ns - TOLERANCE_NS;
-    if (sim->now_ns < leader->elected_ns + after_ns) return "[131] too soon after an election";
     uint64_t unhealthy_ns = sim->now_ns - sim->replace.presences[node->number].unhealthy_ns;
     if (sim->now_ns + DECISION_NS < sim->replace.many_down_ns + after_ns &&
         unhealthy_ns < OUTAGE_DELAY_FACTOR * after_ns) {
@@ -233,7 +266,8 @@ void replace_on_written(struct sim *sim, const struct sim_node *node, const stru
         if (rule == NULL) continue;
         sim->replace.wrong_hash = entry_hash(entry);
         (void)snprintf(sim->replace.wrong_text, sizeof sim->replace.wrong_text,
-                       "%.5s node %u replaces node %u%s", rule, node->number, i, rule + 5);
+                       "%.5s node %u demotes or replaces node %u%s", rule, node->number, i,
+                       rule + 5);
     }
     free(next);
 }
@@ -261,7 +295,7 @@ bool replace_may_follow(const struct sim *sim, uint64_t calm_ns)
     if (sim->swarm.outages_count == 0) return false;
     uint64_t due_ns = TL_MAX(sim->replace.changed_ns, calm_ns);
     /* A returning member must stay healthy for a while before it gets replicas again. That wait may
-     * double with each failure, and restarts under a new leader. */
+     * double with each failure, and restarts under a leader that has just started. */
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_presence *presence = &sim->replace.presences[i];
         uint64_t since_ns = TL_MAX(presence->unreached_ns, sim->ghosts[0].leader_since_ns);
@@ -272,8 +306,38 @@ bool replace_may_follow(const struct sim *sim, uint64_t calm_ns)
     return sim->now_ns < due_ns + 2 * DECISION_NS;
 }
 
+/* Checks that a demoted member keeps its replicas, and that a cluster without shards demotes only
+ * after a node has joined, and keeps three voters. */
+static void check_demoted(struct sim *sim, const struct placement *next, raft_id store)
+{
+    bool is_new = !replace_is_demoted(sim->placement, store);
+    sim->result->counters.demotions += is_new;
+    if (!sim_is_sharded(sim)) {
+        bool has_voted = sim->placement == NULL || placement_wants_vote(sim->placement, 0, store);
+        if (has_voted && (!sim->replace.has_joiner || placement_voters_count(next) < 3))
+            sim_fail(sim, "[145] placement %" PRIu64 " demotes a voter without a substitute",
+                     next->epoch);
+        return;
+    }
+
+    for (raft_group g = 1; g < sim->groups_count; g++) {
+        /* A list that is nearly full must make way for further stand-ins. */
+        if (sim->placement->tablets[g - 1].replicas_count + 3 > RAFT_MEMBERS_MAX) continue;
+        if (placement_replica(sim->placement, g, store) == NULL) continue;
+        if (placement_replica(next, g, store) != NULL) continue;
+        sim_fail(sim, "[144] group %" PRIu32 ": the replica of a demoted member is given up", g);
+    }
+}
+
 void replace_on_committed(struct sim *sim, const struct buf *entry, const struct placement *next)
 {
+    for (uint32_t i = 0; i < next->members_count; i++) {
+        const struct store_id *id = &next->members[i].member.store_id;
+        sim->replace.has_joiner |= placement_has_joined(next, id);
+        if (replace_is_demoted(next, store_id_raft(id)))
+            check_demoted(sim, next, store_id_raft(id));
+    }
+
     if (sim->swarm.outages_count == 0) return;
     sim->replace.changed_ns = sim->now_ns;
     count_changes(sim, next);

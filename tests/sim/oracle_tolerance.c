@@ -51,12 +51,14 @@ struct tolerance tolerance_of_group(struct sim *sim, raft_group group, uint32_t 
     return tolerance_is_below(outgoing, incoming) ? outgoing : incoming;
 }
 
-struct tolerance tolerance_find_best(const struct sim *sim, uint32_t healthy, uint32_t size_max)
+struct tolerance tolerance_find_best(const struct sim *sim, uint32_t healthy, uint32_t idle,
+                                     uint32_t size_max)
 {
     struct tolerance best = {0};
     for (uint32_t voters = healthy; voters != 0; voters = (voters - 1) & healthy) {
         uint32_t count = (uint32_t)__builtin_popcount(voters);
         if (count > size_max) continue;
+        if (count > 3 && 2 * (uint32_t)__builtin_popcount(voters & idle) >= count) continue;
         struct tolerance found = measure(sim, count, voters);
         if (tolerance_is_below(best, found)) best = found;
     }

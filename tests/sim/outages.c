@@ -180,8 +180,9 @@ static bool await_replacement(struct sim *sim, uint64_t delay_ns)
     const char *missing = NULL;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_node *node = &sim->nodes[i];
-        if (!is_victim(sim, node) || !replace_has_replica(sim->placement, node->id)) continue;
-        missing = "a dead member is not replaced";
+        bool has_data = replace_has_replica(sim->placement, node->id) ||
+                        replace_is_demoted(sim->placement, node->id);
+        if (is_victim(sim, node) && has_data) missing = "a dead member is not replaced";
     }
     return await(sim, missing, delay_ns + sim->swarm.replace_after_ns + REACTION_NS);
 }
@@ -376,7 +377,7 @@ static bool hide_from_leader(struct sim *sim)
     return advance(sim, due_ns(sim), due_ns(sim));
 }
 
-/* Restarts the leader of the metadata group shortly before it would replace a dead member. */
+/* Restarts the leader of the metadata group shortly before it would replace a dead member. The next leader must not begin the wait anew. */
 static bool lose_with_election(struct sim *sim)
 {
     if (sim->outages.step == 1) {
@@ -384,10 +385,20 @@ static bool lose_with_election(struct sim *sim)
         lose_victims(sim);
         return advance(sim, due_ns(sim) * 5 / 8, due_ns(sim) * 3 / 4);
     }
-    if (sim->outages.step > 2) return await_replacement(sim, 0);
-    if (!has_waited(sim)) return false;
+    if (sim->outages.step > 2 && await_replacement(sim, 0)) return true;
+    if (sim->outages.step > 3 || !has_waited(sim)) return false;
+
     struct sim_node *leader = find_leader(sim);
-    if (leader != NULL) host_crash(sim, leader);
+    if (sim->outages.step == 2) {
+        sim->outages.restarted = leader;
+        if (leader != NULL) host_crash(sim, leader);
+        uint64_t limit_ns = sim->swarm.replace_after_ns + SIM_S / 2;
+        return advance(sim, limit_ns, limit_ns);
+    }
+
+    /* If the restarted node leads again, it does not know yet which members are healthy. */
+    if (!sim->swarm.is_rough && leader != sim->outages.restarted)
+        sim_fail(sim, "[131] an election has restarted the wait for node %u", sim->outages.victim);
     return advance(sim, 0, 0);
 }
 

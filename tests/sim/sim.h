@@ -231,6 +231,7 @@
     X(zones_changed)          \
     X(voters_lost)            \
     X(voters_exchanged)       \
+    X(demotions)              \
     X(replacements)           \
     X(replacements_by_spare)  \
     X(replacements_raced)     \

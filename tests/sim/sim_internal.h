@@ -258,9 +258,8 @@ struct sim_node {
     char address[32];
     char peer_address[32];
     char data_dir[32];
-    uint32_t zone;       /* the machine's availability zone, counted from 0 */
-    bool is_non_voting;  /* true if the node is started with --non-voting */
-    uint64_t elected_ns; /* when the node last became the leader of the metadata group */
+    uint32_t zone;      /* the machine's availability zone, counted from 0 */
+    bool is_non_voting; /* true if the node is started with --non-voting */
     struct mem_disk *disk;
     struct mem_disk *copy; /* an older copy of the machine's disk, or NULL */
     raft_id id;            /* the node's member id; 0 until its data directory is created */
@@ -646,7 +645,8 @@ struct sim_outages {
     uint32_t victim;           /* the machine that was last chosen to be taken down */
     bool is_cut;               /* true if the simulated outage uses a network partition */
     uint32_t partition;
-    bool has_changed_zones; /* true if a machine has moved to another zone */
+    const struct sim_node *restarted; /* the leader that the outage has restarted, or NULL */
+    bool has_changed_zones;           /* true if a machine has moved to another zone */
     /* A bit for each group that has served requests since a zone was lost. */
     uint32_t served_groups;
     raft_index lost_at[SIM_GROUPS_MAX]; /* the committed indexes when the zone was lost */
@@ -679,6 +679,7 @@ struct sim_replace {
     struct sim_presence presences[SIM_NODES_MAX];
     uint64_t changed_ns;   /* when a change of members or replicas was last committed */
     uint64_t many_down_ns; /* the last time at which a quarter of the members were down */
+    bool has_joiner;       /* true once a node has joined the cluster */
     /* The hash of the last proposed replacement of a member that broke a rule, and a description of
      * the rule. The description is empty if there was no such proposal. */
     struct hash128 wrong_hash;
@@ -889,6 +890,7 @@ bool replace_may_follow(const struct sim *sim, uint64_t calm_ns);
 void replace_on_written(struct sim *sim, const struct sim_node *node, const struct buf *entry);
 /* Checks that a newly committed replica assignment obeys the rules for replacing dead members. */
 void replace_on_committed(struct sim *sim, const struct buf *entry, const struct placement *next);
+bool replace_is_demoted(const struct placement *placement, raft_id store);
 /* Returns whether any replica is assigned to the member. */
 bool replace_has_replica(const struct placement *placement, raft_id store);
 

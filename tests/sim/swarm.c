@@ -1037,5 +1037,6 @@ void swarm_draw(struct swarm *swarm, const struct sim_options *options)
     if (profile == NULL) maybe_cross(swarm, seed);
     maybe_mirror(swarm, seed);
     swarm->has_prefetch = seed % 4 == 3;
-    if (profile == NULL && seed % 7 == 5) swarm->page_full_ppm = 100000;
+    /* The rebuild of a table delays its leader. */
+    if (profile == NULL && seed % 7 == 5 && !swarm->is_punctual) swarm->page_full_ppm = 100000;
 }

@@ -150,6 +150,10 @@ void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op)
         return;
     }
     counters->replicas_destroyed++;
+    const struct tablet_replica *listed = placement_replica(sim->placement, op->group, store->id);
+    if (listed != NULL && listed->joined == op->joined &&
+        replace_is_demoted(sim->placement, store->id))
+        sim_fail(sim, "[144] group %" PRIu32 ": demoted node %u deletes its data", op->group, node);
     *past = (struct replica_past){.has_destroyed = true, .destroyed = op->joined};
     const struct raft_conf *conf = conf_at(sim, op->group, sim->ghosts[op->group].count);
     if (conf != NULL) tablets_check_conf(sim, op->group, conf);
