@@ -138,10 +138,12 @@ check-sim-second: trilith-sim
 	./trilith-sim --seed 1 --seeds 10 --profile learners
 	./trilith-sim --seed 1 --seeds 8 --profile keys
 	./trilith-sim --seed 1 --seeds 9 --profile lasting
+	./trilith-sim --seed 1 --seeds 6 --profile exchange
 # With this many seeds, the simulator fails if one of its counters is still zero.
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000
 	./trilith-sim --seed 1 --seeds 200 --profile lasting
+	./trilith-sim --seed 1 --seeds 200 --profile exchange
 	./trilith-sim --seed 1 --seeds 200 --profile contention
 # Three seeds have every kind of outage, and the fourth has random faults too.
 check-sim-large: trilith-sim

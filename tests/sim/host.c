@@ -555,6 +555,7 @@ static const struct sim_node *draw_introducer(struct sim *sim, const struct sim_
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_node *other = &sim->nodes[i];
         bool is_member = other != node && other->is_wanted && other->disk->logs[0].exists;
+        if (sim->swarm.exchanges_count > 0 && other->is_off) continue;
         if (is_member && prng_below(&sim->fault_random, ++count) == 0) found = other;
     }
     return found;
@@ -611,6 +612,7 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
         .is_non_voting = node->is_non_voting,
         .replace_after_ns = sim->swarm.replace_after_ns,
+        .remove_after_ns = sim->swarm.remove_after_ns,
     };
     if (sim->swarm.zones_count > 0) {
         (void)snprintf(options->zone, sizeof options->zone, SIM_ZONE_FORMAT, node->zone);

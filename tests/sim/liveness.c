@@ -1,5 +1,6 @@
 /* liveness.c - checks that the cluster recovers once all faults are healed. The stages are:
  *
+ *   EXCHANGE Only in the profile `exchange`: the machines are exchanged (exchange.c).
  *   SETTLE   The load continues for a second. Then clients start no new operations.
  *   RECOVER  Within RECOVER_NS every client has its response, all members of a group know the same
  *            leader, and all replicas have applied the whole log (oracle.c compares their states).
@@ -15,6 +16,7 @@
  */
 
 #include "contention.h"
+#include "exchange.h"
 #include "lasting.h"
 
 #include <inttypes.h>
@@ -44,6 +46,7 @@ enum stage {
     STAGE_REST,
     STAGE_MOST,
     STAGE_LASTING,
+    STAGE_EXCHANGE,
 };
 
 static void push_check(struct sim *sim)
@@ -80,6 +83,9 @@ void liveness_begin(struct sim *sim)
     if (swarm->has_lasting_faults) {
         lasting_begin(sim);
         enter(sim, STAGE_LASTING);
+    } else if (swarm->exchanges_count > 0) {
+        exchange_begin(sim);
+        enter(sim, STAGE_EXCHANGE);
     } else {
         enter(sim, is_most ? STAGE_MOST : STAGE_SETTLE);
     }
@@ -306,6 +312,9 @@ void liveness_check(struct sim *sim)
         break;
     case STAGE_MOST:
         check_most(sim);
+        break;
+    case STAGE_EXCHANGE:
+        if (exchange_continue(sim)) enter(sim, STAGE_SETTLE);
         break;
     case STAGE_LASTING:
         lasting_check(sim);

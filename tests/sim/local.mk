@@ -5,7 +5,7 @@ model_sources = tests/sim/model.c tests/sim/model.h tests/sim/model_internal.h \
 # the state machine are the code of the server.
 check_LIBRARIES += libsim.a
 libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clocks.c \
-    tests/sim/contention.c tests/sim/contention.h \
+    tests/sim/contention.c tests/sim/contention.h tests/sim/exchange.c tests/sim/exchange.h \
     tests/sim/deposal.c tests/sim/serial.c tests/sim/oracle_replace.c tests/sim/outages.c \
     tests/sim/event_heap.c tests/sim/event_heap.h tests/sim/full.c tests/sim/host.c \
     tests/sim/liveness.c tests/sim/mem_data_dir.c tests/sim/mem_disk.c tests/sim/mem_disk.h \

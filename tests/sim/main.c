@@ -6,7 +6,7 @@
  * --nodes sets the size of the cluster in the profile `zones`.
  *
  * Every 20th seed is run twice to check that it is deterministic. That begins with the first seed,
- * except in the profiles `zones` and `lasting`, whose runs are long. The exit code is 0 if all
+ * except in the profiles `zones`, `lasting` and `exchange`, whose runs are long. The exit code is 0 if all
  * checks pass, 1 if a check fails, and 2 for wrong arguments.
  */
 
@@ -127,7 +127,8 @@ int main(int argc, char **argv)
     struct sim_counters sum = {0};
     for (uint64_t i = 0; i < arguments.seeds_count; i++) {
         options.seed = arguments.options.seed + i;
-        bool is_long = has_profile(&options, "zones") || has_profile(&options, "lasting");
+        bool is_long = has_profile(&options, "zones") || has_profile(&options, "lasting") ||
+                       has_profile(&options, "exchange");
         bool is_repeated = (is_long ? options.seed : i) % REPEAT_EVERY == 0;
         options.has_trace = is_repeated || options.is_traced || arguments.is_verbose;
         struct sim_result result;

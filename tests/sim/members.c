@@ -119,6 +119,21 @@ struct placement *members_decode_next(const struct sim *sim, const struct buf *e
     return placement;
 }
 
+static void trace_members(struct sim *sim)
+{
+    for (uint32_t i = 0; i < sim->placement->members_count && sim->options.has_trace; i++) {
+        const struct placement_member *member = &sim->placement->members[i];
+        raft_id store = store_id_raft(&member->member.store_id);
+        uint32_t groups = 0;
+        for (raft_group g = 0; g < sim->groups_count; g++)
+            groups |= (uint32_t)placement_wants_vote(sim->placement, g, store) << g;
+        const struct sim_node *node = host_find(sim, store);
+        sim_trace(sim, "  member n%d %s role %d shard %u votes %07x%s",
+                  node != NULL ? (int)node->number : -1, member->member.zone, (int)member->role,
+                  member->shard, groups, member->is_demoted ? " demoted" : "");
+    }
+}
+
 void members_on_committed(struct sim *sim, const struct buf *entry)
 {
     if (entry_type_of(entry) == ENTRY_GENESIS) tablets_on_genesis(sim, entry);
@@ -135,6 +150,7 @@ void members_on_committed(struct sim *sim, const struct buf *entry)
     sim->result->counters.placements++;
     sim_trace(sim, "placement %" PRIu64 ": %u members, %u removed", placement->epoch,
               placement->members_count, placement->removed_count);
+    trace_members(sim);
     /* Automatic replacement of members moves tablets one by one, so with it their assignment is
      * checked only when the run ends. */
     if (sim->swarm.replace_after_ns == 0) tablets_check_placement(sim);
@@ -343,6 +359,7 @@ static void ask_for(struct sim *sim, enum node_change_kind kind, const struct si
     asked->change = (struct node_change){
         .kind = kind,
         .shards = shards,
+        .is_older_api = number % 2 == 1,
         .is_dry_run = prng_chance(&sim->fault_random, 100000),
         .deadline_ns = host_node_time(node, sim->now_ns) + CHANGE_TIMEOUT_NS,
         .on_done = on_changed,

@@ -3,7 +3,7 @@
  * Role:       The run:      sim.c (main loop), swarm.c (parameters of a seed)
  *             The cluster:  host.c (nodes, disks), network.c, bandwidth.c, tablets.c (sharding)
  *             The users:    workload.c and reading.c (clients), watchers.c, checkpoints.c,
- *                           members.c and upgrade.c (the operator)
+ *                           members.c, exchange.c and upgrade.c (the operator)
  *             The faults:   nemesis.c, moments.c, deposal.c, clocks.c, outages.c (large clusters),
  *                           and for disks rollback.c, rot.c and full.c
  *             The checks:   oracle*.c (safety), serial.c (all tablets together), expiry.c (lease
@@ -174,6 +174,8 @@ struct swarm {
     bool is_contended;    /* true if all clients have the roles of contention.c */
     uint32_t zones_count; /* the number of availability zones; 0 for none */
     uint64_t replace_after_ns; /* the downtime after which a member is replaced; 0 for never */
+    uint64_t remove_after_ns;  /* the downtime after which a member is removed; 0 for never */
+    uint32_t exchanges_count;  /* the number of machines that are exchanged after the faults */
     /* The number of planned outages after which the fault phase ends; 0 if it ends at storm_ns. */
     uint32_t outages_count;
     bool is_rough;             /* true if random faults accompany the planned outages */

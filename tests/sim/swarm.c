@@ -866,6 +866,36 @@ static void profile_lasting(struct swarm *swarm)
     swarm->records_max = 0; /* a full table of idempotency records would refuse writes */
 }
 
+/* Configures a small cluster whose machines are exchanged (exchange.c). */
+static void profile_exchange(struct swarm *swarm)
+{
+    struct draw draw;
+    prng_init(&draw.prng, swarm->upgrade_ns);
+    profile_shards(swarm);
+    make_responsive(swarm);
+    make_steady(swarm);
+    profile_calm(swarm);
+    swarm->storm_ns = SIM_S;
+    swarm->bootstrap_formats = FORMATS_NEWEST;
+    swarm->election_timeout_ns = 600 * SIM_MS; /* fewer heartbeats make a run faster */
+    swarm->think_mean_ns = 500 * SIM_MS;
+    swarm->records_max = 0; /* a full table of idempotency records would refuse writes */
+
+    swarm->founders_count = (uint32_t)PICK(&draw, 3, 3, 3, 4, 5, 6, 6);
+    swarm->zones_count = (uint32_t)PICK(&draw, 0, 3);
+    uint64_t kind = PICK(&draw, 0, 1, 1, 2);
+    swarm->shards_count = (uint16_t)(kind == 1 ? swarm->founders_count / 3 : 0);
+    swarm->replicas_count = kind == 2 ? 3 : 0;
+    if (kind == 0) swarm->cross_ppm = 0;
+
+    /* Only beyond a minute does the replacement come later than the demotion. */
+    uint64_t after_s = PICK(&draw, 4, 4, 10, 10, 10, 150);
+    swarm->replace_after_ns = after_s * SIM_S;
+    swarm->remove_after_ns = PICK(&draw, 0, 0, 1, 2) * swarm->replace_after_ns;
+    swarm->exchanges_count = after_s > 60 ? 3 : swarm->founders_count;
+    swarm->nodes_count = swarm->founders_count + swarm->exchanges_count + 2;
+}
+
 static void profile_errors(struct swarm *swarm)
 {
     swarm->commit_error_ppm = 5000;
@@ -932,8 +962,9 @@ static const struct profile {
     {"reshards", profile_reshards},     {"transactions", profile_transactions},
     {"learners", profile_learners},     {"zones", profile_zones},
     {"lasting", profile_lasting},       {"keys", profile_keys},
-    {"contention", profile_contention}, {"watches", profile_watches},
-    {"expiry", profile_expiry},         {"restarts", profile_restarts},
+    {"contention", profile_contention}, {"exchange", profile_exchange},
+    {"watches", profile_watches},       {"expiry", profile_expiry},
+    {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)
