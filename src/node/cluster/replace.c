@@ -174,11 +174,14 @@ static bool may_be_voter(const struct node *node, raft_group id, raft_id store)
 }
 
 /* Returns whether most of the members that should vote in the tablet are up. Unlike the reports of
- * a leader, this does not change during an election. */
+ * a leader, this does not change during an election. For a new or idle node the result is always true: if a restart beside a dead voter ended the node's wait, the next machine would be stopped. */
 static bool can_have_quorum(const void *context, raft_group tablet)
 {
     const struct member_outlook *outlook = context;
-    const struct tablet *listed = &outlook->node->placement->tablets[tablet - 1];
+    const struct node *node = outlook->node;
+    if (node->readiness.is_joiner || !has_wanted_replica(node->placement, node->self)) return true;
+
+    const struct tablet *listed = &node->placement->tablets[tablet - 1];
     int32_t surplus = 0;
     for (uint32_t i = 0; i < listed->replicas_count; i++) {
         if (listed->replicas[i].left != 0) continue;
@@ -262,7 +265,9 @@ const struct member *node_find_departing_voter(const struct node *node, uint32_t
     MEMBER_SET_FOR_EACH (i, down) {
         raft_id store = store_id_raft(&members[i].member.store_id);
         for (raft_group id = 0; id < groups_count && found == NULL; id++) {
-            if (!placement_wants_vote(next, id, store) && may_be_voter(node, id, store))
+            if (placement_wants_vote(next, id, store)) continue;
+            /* A joiner that has died as a learner counts, because a removal would wait for it. */
+            if (placement_wants_vote(node->placement, id, store) || may_be_voter(node, id, store))
                 found = &members[i].member;
         }
     }

@@ -78,7 +78,7 @@ static struct member_set find_stand_ins(const struct healer *healer, uint32_t ab
 static void demote_replicas(struct healer *healer, uint32_t absent)
 {
     struct plan *plan = &healer->plan;
-    struct member_set stand_ins = find_stand_ins(healer, absent);
+    struct member_set qualified = find_stand_ins(healer, absent);
     /* With fixed loads, one stand-in gets all replicas, and can later replace the member without
      * another copy. */
     uint32_t loads[CLUSTER_MEMBERS_MAX];
@@ -88,6 +88,11 @@ static void demote_replicas(struct healer *healer, uint32_t absent)
         struct member_set held = plan->replicas[i];
         uint32_t size = member_set_count(held);
         if (!member_set_has(held, absent) || size < REPLICAS_UP_MIN || plan->is_stuck[i]) continue;
+
+        /* With --replicas the joiner may have this tablet already, in place of another member. */
+        bool has_joiner =
+            plan->replicas_count > 0 && !member_set_is_empty(member_set_both(held, qualified));
+        struct member_set stand_ins = has_joiner ? healer->available : qualified;
 
         /* A plan may have added a guest for the member already. */
         struct member_set next = member_set_minus(held, member_set_of(absent));
@@ -183,8 +188,17 @@ static uint32_t voters_min(const struct healer *healer)
     return placement_voters_min(healer->placement);
 }
 
+/* Returns whether a working voter represents the absent voter's zone. With --shards that does not
+ * count, because the absent voter's replacement will restore the spread. */
+static bool is_represented(const struct healer *healer, struct member_set voters, uint32_t absent)
+{
+    struct member_set working = member_set_both(voters, healer->at_least[HEAL_RECOVERING]);
+    return healer->placement->genesis.shards_count == 0 &&
+           !member_set_is_empty(zones_neighbors(&healer->plan.zones, working, absent));
+}
+
 /* Exchanges each absent voter for a candidate. Without a suitable candidate the voter is dropped,
- * if enough voters and their spread remain. */
+ * if enough voters remain, and the spread does not depend on its return. */
 static struct member_set drop_absent(const struct healer *healer, struct member_set voters,
                                      struct member_set candidates)
 {
@@ -193,9 +207,10 @@ static struct member_set drop_absent(const struct healer *healer, struct member_
     MEMBER_SET_FOR_EACH (member, absent) {
         uint32_t size = member_set_count(voters);
         struct member_set next = substitute(healer, voters, member, candidates, NULL);
-        bool may_shrink = size > voters_min(healer) &&
-                          (zones_spread(zones, next) >= zones_spread(zones, voters) ||
-                           may_give_up_zone(healer, voters));
+        bool may_shrink =
+            size > voters_min(healer) &&
+            (zones_spread(zones, next) >= zones_spread(zones, voters) ||
+             is_represented(healer, voters, member) || may_give_up_zone(healer, voters));
         if (member_set_count(next) == size || may_shrink) voters = next;
     }
     return voters;

@@ -140,6 +140,52 @@ Test(node_demote, a_waiting_joiner_may_fail_and_waits_again_after_a_restart)
     cluster_destroy(cluster);
 }
 
+Test(node_demote, a_joiner_keeps_waiting_while_a_second_voter_restarts)
+{
+    struct cluster *cluster = start(create(3, 1, "abca"));
+    site_kill(&cluster->sites[0]);
+    cr_assert_not(join(cluster, 3, MARGIN_NS));
+    site_kill(&cluster->sites[leader_of(cluster, 1) == &cluster->sites[1] ? 2 : 1]);
+    cr_assert_not(cluster_run(cluster, CLUSTER_S, is_ready, &cluster->sites[3]));
+
+    site_start(&cluster->sites[cluster->sites[1].node == NULL ? 1 : 2]);
+    cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[3]));
+    ASSERT_VOTERS(cluster, 1, "123");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_dead_voter_does_not_stay_for_a_zone_that_has_a_new_voter)
+{
+    struct cluster *cluster = start(create(4, 0, "aabcc"));
+    site_kill(&cluster->sites[3]);
+    cr_assert(join(cluster, 4, MINUTE_NS + MARGIN_NS));
+    ASSERT_VOTERS(cluster, 1, "0124");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_joiner_that_has_died_does_not_block_the_next_removal)
+{
+    struct cluster *cluster = start(create(3, 0, ""));
+    site_kill(&cluster->sites[0]);
+    cr_assert_not(join(cluster, 3, MARGIN_NS));
+    site_kill(&cluster->sites[3]);
+    cr_assert(join(cluster, 4, MINUTE_NS + MARGIN_NS));
+    remove_member(cluster, 1);
+    ASSERT_VOTERS(cluster, 1, "24");
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_dead_voter_leaves_the_tablets_that_it_shares_with_the_joiner)
+{
+    struct cluster *cluster = create(3, 0, "");
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].options.replicas_count = 3;
+    cr_assert(join(start(cluster), 3, MARGIN_NS));
+    site_kill(&cluster->sites[0]);
+    cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+    for (raft_group id = 0; id <= TABLETS_COUNT; id++) ASSERT_VOTERS(cluster, id, "123");
+    cluster_destroy(cluster);
+}
+
 Test(node_demote, each_joiner_gets_one_vote_and_a_non_voter_none)
 {
     struct cluster *cluster = start(create(5, 0, ""));
