@@ -495,18 +495,26 @@ static void heal(struct node *node)
     }
 }
 
-/* Returns whether the member has been down for --remove-after, and no group needs it. */
-static bool may_remove(const struct node *node, const struct node_peer *peer)
+/* Returns whether the member has been down for --remove-after. */
+static bool is_long_dead(const struct node *node, const struct node_peer *peer)
 {
     const struct health *health = &peer->observation.health;
     uint64_t after_ns = node->options.remove_after_ns;
-    if (peer->role != MEMBER_ACTIVE || peer->tentative_count > 0) return false;
     if (health->fault != MEMBER_FAULT_DOWN || health->faulty_ns != node->now_ns) return false;
     /* The time of bad health includes other faults, during which the member was heard. */
     bool was_heard = peer->verified_incarnation != 0 && node->now_ns < peer->heard_ns + after_ns;
-    if (health->unhealthy_ns < after_ns || was_heard || waits_for_outage(node, health, 0))
-        return false;
-    if (placement_successor(node->placement, peer->member.address) != NULL) return false;
+    return health->unhealthy_ns >= after_ns && !was_heard && !waits_for_outage(node, health, 0);
+}
+
+/* Returns whether all stores with the member's address are long dead, and no group needs it. */
+static bool may_remove(const struct node *node, const struct node_peer *peer)
+{
+    if (peer->role != MEMBER_ACTIVE || peer->tentative_count > 0) return false;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *other = &node->peers[i];
+        if (strcmp(other->member.address, peer->member.address) == 0 && !is_long_dead(node, other))
+            return false;
+    }
 
     for (raft_group id = 0; id < node->routes_count; id++) {
         if (placement_wants_vote(node->placement, id, peer->id) || may_be_voter(node, id, peer->id))

@@ -330,6 +330,22 @@ Test(node_demote, a_dead_member_is_removed_only_when_it_has_no_vote)
     }
 }
 
+Test(node_demote, a_dead_member_is_removed_with_its_dead_successor)
+{
+    struct cluster *cluster = create(3, 0, "");
+    for (uint32_t i = 0; i < 4; i++) cluster->sites[i].options.remove_after_ns = MINUTE_NS;
+    site_kill(&start(cluster)->sites[0]);
+    site_empty_disk(&cluster->sites[0]);
+    cr_assert_not(join(cluster, 0, 4 * CLUSTER_S));
+    cr_assert_eq(member_of(cluster, 0)->role, MEMBER_SUCCESSOR);
+    site_kill(&cluster->sites[0]);
+
+    cr_assert(join(cluster, 3, MINUTE_NS + MARGIN_NS));
+    cluster_pass(cluster, MARGIN_NS);
+    cr_assert_eq(leader_of(cluster, 0)->node->placement->members_count, 3);
+    cluster_destroy(cluster);
+}
+
 Test(node_demote, spares_cannot_take_the_quorum_of_group_0_with_them)
 {
     struct cluster *cluster = start(create(3, 1, ""));
