@@ -104,7 +104,7 @@ struct placement_outlook {
      * NULL if unknown. The element for `group` is not used. */
     const struct raft_conf *const *groups;
     uint32_t groups_count;
-    /* Returns whether a learner in `conf` has caught up, so that it may become a voter. */
+    /* Returns whether a member of `conf` responds and has caught up, so that it can vote. */
     bool (*is_ready)(const void *context, raft_id id);
     const void *context;
     bool expects_demotion; /* true if a voter is down, and is demoted unless it returns soon */

@@ -58,7 +58,7 @@ static bool is_caught_up(const void *context, raft_id id)
     for (uint32_t i = 0; i < status->peers_count; i++) {
         if (status->peers[i].id == id) return status->peers[i].is_caught_up;
     }
-    return false;
+    return id == status->leader;
 }
 
 static void propose(struct node_group *group, const struct raft_conf *target)

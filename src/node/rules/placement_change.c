@@ -431,8 +431,13 @@ static bool keep_voters(const struct placement *placement, const struct placemen
 {
     const struct raft_conf *conf = outlook->conf;
     uint32_t staying_count = 0;
+    bool has_dead_leaver = false;
     for (uint32_t i = 0; i < conf->voters_count; i++) {
-        staying_count += stays_voter(placement, outlook, conf->voters[i]);
+        raft_id id = conf->voters[i];
+        if (!stays_voter(placement, outlook, id)) continue;
+        staying_count++;
+        has_dead_leaver |=
+            !placement_wants_vote(placement, 0, id) && !outlook->is_ready(outlook->context, id);
     }
     bool may_go =
         is_enough(target->voters_count + staying_count, placement_voters_count(placement), conf);
@@ -440,10 +445,13 @@ static bool keep_voters(const struct placement *placement, const struct placemen
     for (uint32_t i = 0; i < conf->voters_count; i++) {
         raft_id id = conf->voters[i];
         const struct placement_member *member = placement_find(placement, id);
-        if (!may_go || stays_voter(placement, outlook, id)) {
+        bool is_member = member != NULL && member->role != MEMBER_LEAVING;
+        /* Without this voter the group would tolerate less than before and after the removal. */
+        bool is_needed = has_dead_leaver && is_member && outlook->is_ready(outlook->context, id);
+        if (!may_go || is_needed || stays_voter(placement, outlook, id)) {
             if (target->voters_count == RAFT_MEMBERS_MAX) return false;
             target->voters[target->voters_count++] = id;
-        } else if (member != NULL && member->role != MEMBER_LEAVING) {
+        } else if (is_member) {
             target->learners[target->learners_count++] = id;
         }
     }

@@ -346,6 +346,29 @@ Test(node_demote, a_dead_member_is_removed_with_its_dead_successor)
     cluster_destroy(cluster);
 }
 
+static bool has_fewer_than_five_voters(void *context)
+{
+    return strlen(voters_of(context, 0)) < 5;
+}
+
+Test(node_demote, a_working_voter_does_not_leave_before_a_dead_voter)
+{
+    struct cluster *cluster = start(create(3, 1, "abcab"));
+    for (uint32_t i = 3; i < 5; i++) cr_assert(join(cluster, i, MARGIN_NS));
+    site_kill(&cluster->sites[0]);
+    cluster_pass(cluster, MARGIN_NS);
+    ASSERT_VOTERS(cluster, 0, "01234");
+
+    struct request request;
+    struct node_change change = {.kind = NODE_CHANGE_REMOVE,
+                                 .deadline_ns = cluster->now_ns + MARGIN_NS};
+    cr_assert_eq(request_change(&request, leader_of(cluster, 0), change, &cluster->sites[0]),
+                 TL_OK);
+    cr_assert(cluster_run(cluster, MARGIN_NS, has_fewer_than_five_voters, cluster));
+    ASSERT_VOTERS(cluster, 0, "123");
+    cluster_destroy(cluster);
+}
+
 Test(node_demote, spares_cannot_take_the_quorum_of_group_0_with_them)
 {
     struct cluster *cluster = start(create(3, 1, ""));
