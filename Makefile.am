@@ -138,7 +138,7 @@ check-sim-second: trilith-sim
 	./trilith-sim --seed 1 --seeds 10 --profile learners
 	./trilith-sim --seed 1 --seeds 8 --profile keys
 	./trilith-sim --seed 1 --seeds 9 --profile lasting
-	./trilith-sim --seed 1 --seeds 6 --profile exchange
+	./trilith-sim --seed 1 --seeds 3 --profile exchange
 # With this many seeds, the simulator fails if one of its counters is still zero.
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000

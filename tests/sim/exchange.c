@@ -309,7 +309,8 @@ static const char *await_end(struct sim *sim)
     return NULL;
 }
 
-/* No launch follows the end of a machine that had returned, so the operator waits for the cluster. */
+/* No launch follows the end of a machine that had returned, so the operator waits for the
+ * cluster. */
 static const char *await_tolerance(struct sim *sim)
 {
     struct shape shape = measure_shape(sim);

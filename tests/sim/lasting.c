@@ -228,8 +228,8 @@ static void check_progress(struct sim *sim)
     }
 }
 
-/* Records when a Raft configuration last changed. Ignores the groups that span all members while a member fails
- * intermittently, because that member keeps losing and regaining its vote. */
+/* Records when a Raft configuration last changed. Ignores the groups that span all members while a
+ * member fails intermittently, because that member keeps losing and regaining its vote. */
 static void check_changes(struct sim *sim)
 {
     uint32_t unsteady =

@@ -22,7 +22,8 @@ bool tolerance_is_below(struct tolerance a, struct tolerance b);
  * `working` vote. */
 struct tolerance tolerance_of_group(struct sim *sim, raft_group group, uint32_t working);
 /* Returns the best fault tolerance that a Raft group of at most size_max voters can have, if they
- * are chosen from the bit mask `healthy`. Of more than three voters, fewer than half may be `idle`. */
+ * are chosen from the bit mask `healthy`. Of more than three voters, fewer than half may be
+ * `idle`. */
 struct tolerance tolerance_find_best(const struct sim *sim, uint32_t healthy, uint32_t idle,
                                      uint32_t size_max);
 /* Compares the tolerance that each member reports with the truth. The machines in the bit mask

@@ -6,8 +6,8 @@
  * --nodes sets the size of the cluster in the profile `zones`.
  *
  * Every 20th seed is run twice to check that it is deterministic. That begins with the first seed,
- * except in the profiles `zones`, `lasting` and `exchange`, whose runs are long. The exit code is 0 if all
- * checks pass, 1 if a check fails, and 2 for wrong arguments.
+ * except in the profiles `zones`, `lasting` and `exchange`, whose runs are long. The exit code is 0
+ * if all checks pass, 1 if a check fails, and 2 for wrong arguments.
  */
 
 #include <inttypes.h>

@@ -79,8 +79,9 @@ static void survey(struct sim *sim, uint32_t number, const uint32_t *voters, uin
     if (sim->now_ns >= presence->unreached_ns + KNOWN_UP_NS) presence->present_ns = sim->now_ns;
 }
 
-/* Returns whether the machine has been unhealthy for long enough to be replaced, or demoted: a short --replace-after is also the probation time. A machine that has
- * returned from a single absence must not be replaced, unless that was its third loss. */
+/* Returns whether the machine has been unhealthy for long enough to be replaced, or demoted: a
+ * short --replace-after is also the probation time. A machine that has returned from a single
+ * absence must not be replaced, unless that was its third loss. */
 static bool may_be_lost(const struct sim *sim, const struct sim_node *node)
 {
     const struct sim_presence *presence = &sim->replace.presences[node->number];
@@ -177,7 +178,8 @@ static bool is_restored(const struct sim *sim, const struct placement *next, raf
     return false;
 }
 
-/* Returns whether the member loses its replica, other than as a stand-in that is no longer needed. */
+/* Returns whether the member loses its replica, other than as a stand-in that is no longer
+ * needed. */
 static bool loses_replica(const struct sim *sim, const struct placement *next, raft_group group,
                           raft_id store)
 {

@@ -377,7 +377,8 @@ static bool hide_from_leader(struct sim *sim)
     return advance(sim, due_ns(sim), due_ns(sim));
 }
 
-/* Restarts the leader of the metadata group shortly before it would replace a dead member. The next leader must not begin the wait anew. */
+/* Restarts the leader of the metadata group shortly before it would replace a dead member. The next
+ * leader must not begin the wait anew. */
 static bool lose_with_election(struct sim *sim)
 {
     if (sim->outages.step == 1) {

@@ -174,7 +174,9 @@ static bool may_be_voter(const struct node *node, raft_group id, raft_id store)
 }
 
 /* Returns whether most of the members that should vote in the tablet are up. Unlike the reports of
- * a leader, this does not change during an election. For a new or idle node the result is always true: if a restart beside a dead voter ended the node's wait, the next machine would be stopped. */
+ * a leader, this does not change during an election. For a new or idle node the result is always
+ * true: if a restart beside a dead voter ended the node's wait, the next machine would be
+ * stopped. */
 static bool can_have_quorum(const void *context, raft_group tablet)
 {
     const struct member_outlook *outlook = context;
