@@ -127,7 +127,8 @@ struct quorum placement_predict(const struct placement *placement, struct member
 void placement_plan_vacancy(struct placement *placement, const char *address);
 
 /* Assigns a member whose removal was canceled to a shard of which it still has a replica: a shard
- * with a vacancy, or else the smallest. placement_plan_members() completes the change. */
+ * with a vacancy, the shard in which a spare has got its place, or else the smallest. That spare
+ * becomes a spare again. placement_plan_members() completes the change. */
 void placement_plan_return(struct placement *placement, raft_id store);
 
 /* Returns how much free space the store lacks for the replicas that it has still to receive, or 0.

@@ -974,6 +974,22 @@ static uint32_t rank_for_return(const struct placement *placement, uint32_t shar
     return rank;
 }
 
+/* Returns the spare that has joined a shard in the plan that removed the store, or NULL. */
+static struct placement_member *find_heir(struct placement *placement, raft_id store)
+{
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        const struct tablet_replica *removed = placement_replica(placement, tablet, store);
+        if (removed == NULL || removed->left == 0) continue;
+        for (uint32_t i = 0; i < placement->members_count; i++) {
+            if (placement->members[i].shard != placement->tablets[tablet - 1].shard) continue;
+            const struct tablet_replica *added =
+                placement_replica(placement, tablet, store_at(placement, i));
+            if (added != NULL && added->joined == removed->left) return &placement->members[i];
+        }
+    }
+    return NULL;
+}
+
 void placement_plan_return(struct placement *placement, raft_id store)
 {
     if (placement->genesis.shards_count == 0) return;
@@ -984,8 +1000,15 @@ void placement_plan_return(struct placement *placement, raft_id store)
         if (best == 0 || rank_for_return(placement, shard) < rank_for_return(placement, best))
             best = shard;
     }
+
+    struct placement_member *heir = find_heir(placement, store);
+    if (placement->vacancies[best] > 0) {
+        placement->vacancies[best]--;
+    } else if (heir != NULL) {
+        best = heir->shard;
+        heir->shard = 0;
+    }
     placement->members[placement_find(placement, store) - placement->members].shard = best;
-    if (placement->vacancies[best] > 0) placement->vacancies[best]--;
 }
 
 uint64_t placement_missing_bytes(const struct placement *placement, raft_id store,

@@ -566,7 +566,6 @@ def operations(cluster, secured, isolated):
         },
         "post /v1/cluster/pause-replacement": [
             ask(400, "/v1/cluster/pause-replacement", {"seconds": 2592001}),
-            ask(409, "/v1/cluster/pause-replacement", {"seconds": 60}),
             ask(200, "/v1/cluster/pause-replacement", {"seconds": 60}, secured),
             ask(503, "/v1/cluster/pause-replacement", {"seconds": 60}, unformed),
         ],
