@@ -17,6 +17,7 @@
 #ifndef TL_PLACEMENT_CHANGE_H
 #define TL_PLACEMENT_CHANGE_H
 
+#include "trilith/wire/member_set.h"
 #include "trilith/wire/placement.h"
 #include "trilith/raft/raft.h"
 
@@ -107,7 +108,8 @@ struct placement_outlook {
     /* Returns whether a member of `conf` responds and has caught up, so that it can vote. */
     bool (*is_ready)(const void *context, raft_id id);
     const void *context;
-    bool expects_demotion; /* true if a voter is down, and is demoted unless it returns soon */
+    bool expects_demotion;     /* true if a voter is down, and is demoted unless it returns soon */
+    struct member_set sending; /* the members that need the group for their tentative writes */
 };
 
 /* Derives the next configuration that a group's leader proposes, with the placement's epoch.

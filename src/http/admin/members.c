@@ -90,7 +90,9 @@ static void respond_incomplete(struct exchange *exchange)
     node_get_status(exchange->server->node, &node);
     const char *down = NULL;
     for (uint32_t i = 0; i < node.members_count; i++) {
-        if (!describe_is_live(&node, i)) down = node.members[i].address;
+        bool is_needed = (!node.member_is_demoted[i] && !node.member_is_replaced[i]) ||
+                         strcmp(node.members[i].address, exchange->change->address) == 0;
+        if (is_needed && !describe_is_live(&node, i)) down = node.members[i].address;
     }
     admin_respond_in_progress(exchange, down, "is down");
 }

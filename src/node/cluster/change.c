@@ -158,7 +158,6 @@ static bool is_added(const struct node_change *change)
  * node_changes_on_removed(). For the older APIs, being listed as leaving is enough. */
 static bool is_gone(const struct node_change *change)
 {
-    TL_ASSERT(change->kind == NODE_CHANGE_REMOVE);
     const struct placement *placement = change->node->placement;
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *member = &placement->members[i];
@@ -213,7 +212,8 @@ static bool is_undone(const struct node_change *change)
     if (placement->epoch <= change->report.epoch) return false;
     if (change->kind == NODE_CHANGE_DRAIN || change->kind == NODE_CHANGE_UNDRAIN) {
         const struct placement_member *holder = placement_holder(placement, change->address);
-        return holder != NULL && holder->is_drained != (change->kind == NODE_CHANGE_DRAIN);
+        if (holder == NULL) return is_gone(change);
+        return holder->is_drained != (change->kind == NODE_CHANGE_DRAIN);
     }
     if (change->kind != NODE_CHANGE_RESHARD) {
         bool is_staying = placement_holder(placement, change->address) != NULL;
@@ -243,7 +243,11 @@ static void follow(struct node_change *change)
     TL_ASSERT(change->state == CHANGE_FOLLOWING);
     struct node *node = change->node;
     if (!change->is_older_api && is_undone(change)) {
-        refuse(change, "undone", "a later change has undone this change");
+        refuse(change, "undone",
+               change->kind == NODE_CHANGE_REMOVE
+                   ? "the removal was canceled, or a new node has joined at this address; do not "
+                     "turn the machine off"
+                   : "a later change has undone this change");
         finish(change, TL_OK);
         return;
     }
@@ -349,12 +353,22 @@ static void refuse_by_plan(struct node_change *change, struct plan_result result
     change->report.shard = result.shard;
 }
 
-static bool is_able(const struct node_change *change, raft_id id)
+static bool is_reachable(const struct node_change *change, raft_id id)
 {
     const struct node *node = change->node;
     if (id == node->self || id == change->joiner_id) return true;
     const struct node_peer *peer = node_find_peer((struct node *)node, id);
-    return peer != NULL && peer->is_up[PEER_CLASS_RAFT];
+    return peer != NULL && peer->is_up[PEER_CLASS_RAFT] && node_peer_is_up(node, peer);
+}
+
+/* Returns whether the member, or the joiner, can store and serve new data of all groups. */
+static bool is_able(struct node *node, raft_id id)
+{
+    const struct node_peer *peer = node_find_peer(node, id);
+    for (uint32_t i = 0; i < node->routes_count && peer != NULL; i++) {
+        if (!node_group_is_able_at(node->groups[i], peer)) return false;
+    }
+    return true;
 }
 
 /* Reports the present tolerance, and predicts that of the placement `next`. Returns whether group 0
@@ -364,9 +378,9 @@ static bool describe_tolerance(struct node_change *change, const struct placemen
     struct member_set up = {0}, able = {0};
     for (uint32_t i = 0; i < next->members_count; i++) {
         raft_id id = store_id_raft(&next->members[i].member.store_id);
-        if (!is_able(change, id)) continue;
+        if (!is_reachable(change, id)) continue;
         member_set_add(&up, i);
-        if (node_space_lack(change->node, id) == TL_OK) member_set_add(&able, i);
+        if (is_able(change->node, id)) member_set_add(&able, i);
     }
 
     struct node_tolerance now;
@@ -391,11 +405,11 @@ static void describe_now(struct node_change *change)
 /* Returns whether the voter whose address the change names is reachable. Only the removal of a
  * reachable voter can be refused for loss of the quorum; an unreachable voter may have been added
  * and never started. */
-static bool is_holder_able(const struct node_change *change)
+static bool is_holder_reachable(const struct node_change *change)
 {
     const struct placement_member *holder =
         placement_holder(change->node->placement, change->address);
-    return holder != NULL && is_able(change, store_id_raft(&holder->member.store_id));
+    return holder != NULL && is_reachable(change, store_id_raft(&holder->member.store_id));
 }
 
 /* Returns the bytes that the new member, or the new replicas of tablets (data groups), have to
@@ -426,15 +440,17 @@ static bool is_same_tablet(const struct tablet *a, const struct tablet *b)
            memcmp(a->replicas, b->replicas, a->replicas_count * sizeof a->replicas[0]) == 0;
 }
 
-/* Returns a bit mask of the tablets (data groups) that the change has to wait for: those whose
- * replicas differ between the current layout and the planned layout `next`. If the layout already
- * contains the change, the affected tablets are unknown, so all tablets with a quorum are
- * returned. */
+/* Returns a bit mask of the tablets (data groups) that the change has to wait for. These are all
+ * tablets, because an earlier request may have begun the moves. The older APIs wait only for those
+ * whose replicas differ in `next`, or for those with a quorum if the request changes nothing. */
 static uint32_t find_tablets(const struct node_change *change, const struct placement *next)
 {
     const struct node *node = change->node;
+    if (!node_is_sharded(node) || change->kind == NODE_CHANGE_PAUSE) return 0;
+    if (!change->is_older_api) return (1u << TABLETS_COUNT) - 1;
+
     uint32_t tablets = 0;
-    for (raft_group id = 1; id <= TABLETS_COUNT && node_is_sharded(node); id++) {
+    for (raft_group id = 1; id <= TABLETS_COUNT; id++) {
         struct report_group report;
         bool is_included =
             change->report.is_changed
@@ -472,7 +488,7 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
         raft_id id = store_id_raft(&member->store_id);
         if (strcmp(member->address, change->address) != 0) continue;
         refuse(change, "member_down", "the removal of a node that is down cannot be canceled");
-        if (!is_able(change, id)) continue;
+        if (!is_reachable(change, id)) continue;
         change->report.refusal_code = change->report.refusal = NULL;
         verdict = placement_keep(next, id);
         if (verdict == PLACEMENT_CHANGED) placement_plan_return(next, id);
@@ -585,7 +601,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     struct member_outlook outlook;
     node_member_get_outlook(node, change->joiner_id, &outlook);
 
-    bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_able(change);
+    bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_reachable(change);
     bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
     enum placement_verdict verdict = change->kind == NODE_CHANGE_PAUSE ? plan_pause(change, next)
                                      : is_of_members
@@ -597,7 +613,8 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     TL_ASSERT(report->epoch >= node->placement->epoch);
     report->is_changed = verdict == PLACEMENT_CHANGED;
 
-    /* An unreachable voter may be removed even if no majority remains; see is_holder_able(). */
+    /* An unreachable voter may be removed even if no majority remains; see
+     * is_holder_reachable(). */
     if (report->is_changed && takes_away && !keeps_quorum) {
         refuse(change, "would_lose_quorum",
                "the remaining voters that respond would not be a majority");
@@ -659,6 +676,7 @@ static void decide_drain(struct node_change *change)
 
     struct node_change_report *report = &change->report;
     describe_now(change);
+    report->can_lose_after = report->can_lose_before;
     if (verdict == PLACEMENT_UNKNOWN) {
         report->is_unknown = report->is_complete = true;
     } else if (verdict == PLACEMENT_CHANGED && node_formats(change->node) < FORMATS_DRAIN) {

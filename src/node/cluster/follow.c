@@ -112,6 +112,24 @@ static bool expects_demotion(struct node *node)
            node->now_ns < peer->observation.hidden_ns + MEMBER_SEAT_SILENT_NS;
 }
 
+/* Returns the members that are up and may have tentative writes, if they need the group to send
+ * them. The node that has accepted a removal may not have known of these writes. */
+static struct member_set find_sending(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    struct member_set sending = {0};
+    if (group->id == 0 && !node_is_sharded(node)) return sending;
+
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        bool is_unknown = peer->is_report_awaited && peer->is_up[PEER_CLASS_RAFT];
+        uint64_t count =
+            peer->id == node->self ? node->outbox.entries.count : peer->tentative_count;
+        if ((is_unknown || count > 0) && node_peer_is_up(node, peer)) member_set_add(&sending, i);
+    }
+    return sending;
+}
+
 static void follow(struct node_group *group, struct knowledge *knowledge)
 {
     TL_ASSERT(group->id < followers_count(group->node));
@@ -137,6 +155,7 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
         .is_ready = is_caught_up,
         .context = status,
         .expects_demotion = status->conf.learners_count > 0 && expects_demotion(node),
+        .sending = find_sending(group),
     };
     struct raft_conf target;
     if (placement_follow(node->placement, &outlook, &target)) propose(group, &target);
@@ -186,30 +205,10 @@ static bool is_silent(struct node *node, raft_id id)
     return node->now_ns >= since_ns + MEMBER_SEAT_SILENT_NS;
 }
 
-static bool names(const struct report_group *report, raft_id replica)
-{
-    for (uint32_t i = 0; i < report->voters_count + report->learners_count; i++) {
-        if (report->replicas[i] == replica) return true;
-    }
-    return false;
-}
-
-/* Returns whether the tablet (a data group) has committed a configuration that lacks `replica` and
- * is based on a placement (list of replicas) in which that replica is already marked as removed. No
- * later configuration can then contain the replica, so its node may destroy it. */
 static bool is_left_out(const void *context, raft_group tablet,
                         const struct tablet_replica *replica)
 {
-    const struct node *node = context;
-    const struct node_group *group = node_find_route(node, tablet);
-    TL_ASSERT(group != NULL);
-    TL_ASSERT(replica->left != 0);
-    struct report_group report = group->report.content;
-    bool is_led_here = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
-    if (is_led_here) node_group_report(group, &report);
-    bool is_new = report.epoch >= replica->left;
-    bool is_final = report.voters_count > 0 && !report.is_joint && is_new;
-    return is_final && !names(&report, raft_id_of_replica(replica->store, replica->joined));
+    return node_tablet_has_left_out(context, tablet, replica);
 }
 
 /* Returns the placement (members and replicas) with the next step of a removal or replacement

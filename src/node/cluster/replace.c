@@ -167,10 +167,10 @@ static bool may_be_voter(const struct node *node, raft_group id, raft_id store)
     }
     const struct tablet_replica *replica = placement_replica(node->placement, id, store);
     if (replica == NULL) return false;
+    if (replica->left != 0) return !node_tablet_has_left_out(node, id, replica);
     struct report_group report;
     (void)node_tablet_report(node, id, &report); /* an outdated report is good enough */
-    return report.is_joint || report.epoch < replica->left ||
-           node_tablet_is_filled(node, id, replica);
+    return report.is_joint || node_tablet_is_filled(node, id, replica);
 }
 
 /* Returns whether most of the members that should vote in the tablet are up. Unlike the reports of

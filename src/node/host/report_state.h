@@ -23,6 +23,8 @@ struct peer_pace {
  * split over several Raft groups (peers/reports.c). */
 struct received_report {
     struct report_group content;
+    /* the newest report, also of this node, with a committed configuration that is not joint */
+    struct report_group final;
     /* the node that sent the status report, or RAFT_ID_NONE if no report has arrived */
     raft_id from;
     /* The time from which the report ages: its arrival, or the end of the pause that its sender has

@@ -428,7 +428,9 @@ bool node_leads_nothing_at(const struct node *node, const char *address)
             const struct node_group *group = node->groups[k];
             if (group->id != 0 && node_is_sharded(node)) {
                 struct report_group report;
-                if (placement_replica(node->placement, group->id, peer->id) == NULL) continue;
+                const struct tablet_replica *replica =
+                    placement_replica(node->placement, group->id, peer->id);
+                if (replica == NULL || node_tablet_has_left_out(node, group->id, replica)) continue;
                 if (!node_tablet_report(node, group->id, &report)) return false;
             }
             if (group->leader.id == RAFT_ID_NONE || group->leader.id == peer->id) return false;

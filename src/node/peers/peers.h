@@ -153,6 +153,11 @@ bool node_tablet_is_settled(const struct node *node, raft_group tablet);
  * that is unknown. */
 bool node_tablet_is_filled(const struct node *node, raft_group tablet,
                            const struct tablet_replica *replica);
+/* Returns whether the tablet is known to have committed a configuration that lacks `replica`, and
+ * is based on a placement in which that replica has left. No later configuration can then contain
+ * the replica, unless a later placement asks for it again. */
+bool node_tablet_has_left_out(const struct node *node, raft_group tablet,
+                              const struct tablet_replica *replica);
 /* Returns the number of new replicas of the tablet (data group) that are not voters yet. Replicas
  * on members that are down are not counted. */
 uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet);
@@ -184,8 +189,12 @@ bool node_group_has_healthy_peer(const struct node_group *group);
 /* ---- voters.c; the sets contain positions in node->peers ---- */
 /* Returns the group's real voters, from the leader's report or the newest configuration of this
  * node's replica, which may not be committed. If neither is current, the result has is_unknown and
- * every replica that the placement lists. The group need not have a replica on this node. */
+ * every replica that may still vote. The group need not have a replica on this node. */
 struct voters node_group_voters(const struct node_group *group);
+/* Returns the voters in the newest configuration of this node's replica, if there is one. */
+struct voters node_group_own_voters(const struct node_group *group);
+/* Returns whether the member can store and serve new data. Other members still vote. */
+bool node_group_is_able_at(const struct node_group *group, const struct node_peer *peer);
 /* Judges the group by its real voters and their present state. See quorum_judge() for `zones`. */
 struct quorum node_group_judge(const struct node_group *group, const uint8_t *zones);
 

@@ -279,6 +279,32 @@ bool node_tablet_is_filled(const struct node *node, raft_group tablet,
     return report.voters_count == 0 || lists(&report, 0, report.voters_count, id);
 }
 
+static bool names(const struct report_group *report, raft_id id)
+{
+    return lists(report, 0, report->voters_count + report->learners_count, id);
+}
+
+static void keep_if_final(struct report_group *final, const struct report_group *report)
+{
+    if (report->voters_count > 0 && !report->is_joint && report->epoch >= final->epoch)
+        *final = *report;
+}
+
+bool node_tablet_has_left_out(const struct node *node, raft_group tablet,
+                              const struct tablet_replica *replica)
+{
+    if (replica->left == 0) return false;
+    struct report_group last, final = node_find_route(node, tablet)->report.final;
+    (void)node_tablet_report(node, tablet, &last); /* an outdated report is good enough */
+    keep_if_final(&final, &last);
+
+    /* The leader may have a later placement, in which the replica returns. */
+    raft_id id = raft_id_of_replica(replica->store, replica->joined);
+    if (last.epoch > final.epoch && names(&last, id)) return false;
+    bool is_new = final.epoch >= replica->left;
+    return is_new && !names(&final, id);
+}
+
 uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet)
 {
     const struct tablet *wanted = &node->placement->tablets[tablet - 1];
@@ -343,14 +369,16 @@ void node_tablet_sum_rates(const struct node *node, struct node_tablet_status *s
 
 /* ---- sending and receiving ---- */
 
-static void report_tablets(const struct node *node, struct report *report)
+static void report_tablets(struct node *node, struct report *report)
 {
     if (!node_is_sharded(node)) return;
     for (uint32_t i = 1; i < node->groups_count; i++) {
-        const struct node_group *group = node->groups[i];
+        struct node_group *group = node->groups[i];
         if (raft_role_of(group->raft) != RAFT_LEADER) continue;
         TL_ASSERT(report->groups_count < TL_COUNT_OF(report->groups));
-        node_group_report(group, &report->groups[report->groups_count++]);
+        struct report_group *own = &report->groups[report->groups_count++];
+        node_group_report(group, own);
+        keep_if_final(&group->report.final, own);
     }
 }
 
@@ -378,6 +406,7 @@ static void on_tablet_report(struct node *node, const struct node_peer *peer,
         node_changes_wake(node);
     }
     group->report.content = *report;
+    keep_if_final(&group->report.final, report);
     group->report.from = peer->id;
     group->report.current_ns = node_peer_current_ns(peer);
 }
@@ -506,6 +535,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     if (report.placement_epoch != peer->placement_epoch) node_changes_wake(node);
     peer->placement_epoch = report.placement_epoch;
     peer->tentative_count = report.tentative_count;
+    peer->is_report_awaited = false;
     peer->group_0_revision = report.group_0_revision;
     peer->reached = report.reached;
     peer->reported = report.health;
@@ -532,6 +562,8 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
 
 void node_peer_hear(struct node *node, struct node_peer *peer)
 {
+    if (node->now_ns >= node_peer_current_ns(peer) + node->options.election_timeout_ns)
+        peer->is_report_awaited = true;
     peer->heard_ns = node->now_ns;
     peer->is_refusing = false;
 }

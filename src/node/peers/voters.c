@@ -31,7 +31,7 @@ static bool is_led_elsewhere(const struct node_group *group)
            (group->raft == NULL || raft_role_of(group->raft) != RAFT_LEADER);
 }
 
-struct voters node_group_voters(const struct node_group *group)
+struct voters node_group_own_voters(const struct node_group *group)
 {
     struct node *node = group->node;
     struct voters own = {0};
@@ -40,14 +40,24 @@ struct voters node_group_voters(const struct node_group *group)
         add_voters(&own, 0, node, conf->voters, conf->voters_count);
         add_voters(&own, 1, node, conf->outgoing, conf->outgoing_count);
     }
+    return own;
+}
+
+struct voters node_group_voters(const struct node_group *group)
+{
+    struct node *node = group->node;
+    struct voters own = node_group_own_voters(group);
     if (!is_led_elsewhere(group)) return own;
 
     struct voters listed = {.is_unknown = true};
     struct voters wanted = {0};
+    uint64_t own_left = 0;
     const struct tablet *tablet = &node->placement->tablets[group->id - 1];
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         const struct tablet_replica *replica = &tablet->replicas[i];
-        add_voters(&listed, 0, node, &replica->store, 1);
+        if (replica->store == node->self) own_left = TL_MAX(own_left, replica->left);
+        if (!node_tablet_has_left_out(node, group->id, replica))
+            add_voters(&listed, 0, node, &replica->store, 1);
         if (replica->left == 0) add_voters(&wanted, 0, node, &replica->store, 1);
     }
 
@@ -62,9 +72,11 @@ struct voters node_group_voters(const struct node_group *group)
         return reported;
     }
 
-    /* A learner, or a replica that has been away, may have any earlier configuration. */
+    /* A learner, or a replica that has been away, may have any earlier configuration. A replica
+     * that has left may have been removed without its knowledge. */
+    const struct raft_conf *conf = group->raft != NULL ? raft_newest_conf(group->raft) : NULL;
     bool is_current = conf != NULL && raft_conf_is_voter(conf, group->replica.id) &&
-                      conf->epoch >= report.epoch &&
+                      conf->epoch >= report.epoch && conf->epoch >= own_left &&
                       member_set_is_empty(member_set_minus(voters_all(&own), listed.halves[0]));
     return is_current ? own : listed;
 }
@@ -104,8 +116,7 @@ static enum contact find_contact(const struct node_group *group, const struct ra
     return CONTACT_NONE;
 }
 
-/* Returns whether the member can store and serve new data. Other members still vote. */
-static bool is_able(const struct node_group *group, const struct node_peer *peer)
+bool node_group_is_able_at(const struct node_group *group, const struct node_peer *peer)
 {
     struct node *node = group->node;
     bool is_diverged =
@@ -135,7 +146,8 @@ struct quorum node_group_judge(const struct node_group *group, const uint8_t *zo
         const struct node_peer *peer = &node->peers[member];
         enum contact contact = is_reported ? CONTACT_CAUGHT_UP : find_contact(group, status, peer);
         if (is_led || contact != CONTACT_NONE) member_set_add(&up, member);
-        if (contact == CONTACT_CAUGHT_UP && is_able(group, peer)) member_set_add(&able, member);
+        if (contact == CONTACT_CAUGHT_UP && node_group_is_able_at(group, peer))
+            member_set_add(&able, member);
     }
     struct quorum quorum = quorum_judge(&voters, up, able, zones);
 

@@ -350,6 +350,12 @@ static bool may_learn(const struct placement_outlook *outlook, raft_id id)
     return outlook->groups[0] != NULL && raft_conf_is_member(outlook->groups[0], id);
 }
 
+static bool is_sending(const struct placement *placement, const struct placement_outlook *outlook,
+                       const struct placement_member *member)
+{
+    return member_set_has(outlook->sending, (uint32_t)(member - placement->members));
+}
+
 /* Returns true if the member may be removed from the group now. A member leaves group 0 (the
  * cluster's metadata) last, because it learns from that group that it is being removed. */
 static bool may_leave(const struct placement *placement, const struct placement_outlook *outlook,
@@ -398,6 +404,7 @@ static bool stays_voter(const struct placement *placement, const struct placemen
     const struct placement_member *member = placement_find(placement, id);
     if (member == NULL) return false;
     if (member->role != MEMBER_LEAVING) return !member->member.is_non_voting;
+    if (is_sending(placement, outlook, member)) return true;
     if (outlook->group > 0 && !has_successors(placement, outlook)) return true;
     return !may_leave(placement, outlook, id) || waits_for_joiner(placement, outlook, member);
 }
@@ -409,7 +416,8 @@ static bool is_wanted_learner(const struct placement *placement,
     raft_id id = id_of(member);
     TL_ASSERT(!is_voter(outlook->conf, id));
     if (member->role == MEMBER_LEAVING) {
-        return is_learner(outlook->conf, id) && !may_leave(placement, outlook, id);
+        return is_learner(outlook->conf, id) &&
+               (is_sending(placement, outlook, member) || !may_leave(placement, outlook, id));
     }
     return is_learner(outlook->conf, id) || may_learn(outlook, id);
 }

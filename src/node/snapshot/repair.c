@@ -75,16 +75,14 @@ static void ask(struct node_group *group)
     node_repair_send(node, source->id, &request);
 }
 
-static uint32_t count_healthy_voters(const struct node_group *group)
+static struct member_set find_healthy_voters(const struct node_group *group)
 {
-    const struct raft_conf *conf = raft_newest_conf(group->raft);
-    uint32_t count = 0;
-    for (uint32_t i = 0; i < conf->voters_count; i++) {
-        const struct node_peer *peer =
-            node_find_peer(group->node, node_store_of(group->node, conf->voters[i]));
-        count += peer != NULL && node_group_is_healthy_at(group, peer);
+    struct voters voters = node_group_own_voters(group);
+    struct member_set all = voters_all(&voters), healthy = {0};
+    MEMBER_SET_FOR_EACH (i, all) {
+        if (node_group_is_healthy_at(group, &group->node->peers[i])) member_set_add(&healthy, i);
     }
-    return count;
+    return healthy;
 }
 
 /* ---- free space ---- */
@@ -110,7 +108,10 @@ static bool is_log_full(const struct node_group *group, uint64_t free_bytes)
     if (log_store_used_bytes(node->store.log) >= node->options.log_map_bytes / 2) return true;
     bool can_repair = group->repair.missing_bytes == 0 && node_group_has_healthy_peer(group);
     uint64_t margin_bytes = node_last_reserve_bytes(node) / 2;
-    bool is_needed = count_healthy_voters(group) <= raft_newest_conf(group->raft)->voters_count / 2;
+
+    struct voters voters = node_group_own_voters(group);
+    struct member_set healthy = find_healthy_voters(group);
+    bool is_needed = quorum_judge(&voters, healthy, healthy, NULL).is_lost;
     if (!can_repair && is_needed) return free_bytes < margin_bytes;
     /* The margin keeps small changes of the free space from reversing the decision. */
     uint64_t kept_bytes = unwritten_bytes(group) + node->options.free_bytes_min;
@@ -150,7 +151,7 @@ void node_repairs_step(struct node *node)
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
         struct node_group *group = node->groups[i];
         if (!group->repair.is_damaged) continue;
-        group->repair.is_last_resort = count_healthy_voters(group) == 0;
+        group->repair.is_last_resort = member_set_is_empty(find_healthy_voters(group));
         if (!node_group_is_readable(group)) node_group_refuse_reads(group, TL_ERR_DAMAGED);
         node_group_lose_writes(group);
         check_space(group);

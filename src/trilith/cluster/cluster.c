@@ -46,7 +46,8 @@ static bool is_reached(const struct cli_survey *survey, long long group)
 }
 
 /* Returns the group's entry in the document of the member that can judge the group best: its
- * leader, or else the replica with the longest log. Returns NULL if no such member responds. */
+ * leader, or else the replica with the newest term and the longest log. Returns NULL if no such
+ * member responds. */
 static const json_t *find_witness(const struct cli_survey *survey, long long id)
 {
     const struct cli_member *leader = cli_survey_leader(survey, id);
@@ -56,7 +57,8 @@ static const json_t *find_witness(const struct cli_survey *survey, long long id)
     for (size_t i = 0; i < survey->members_count; i++) {
         const json_t *group = cli_find_group(survey->members[i].cluster, id);
         if (!json_is_true(json_object_get(group, "voters_known"))) continue;
-        long long lead = cli_json_integer(group, "last") - cli_json_integer(best, "last");
+        long long lead = cli_json_integer(group, "term") - cli_json_integer(best, "term");
+        if (lead == 0) lead = cli_json_integer(group, "last") - cli_json_integer(best, "last");
         if (lead == 0)
             lead = cli_json_integer(group, "can_lose") - cli_json_integer(best, "can_lose");
         if (best == NULL || lead > 0) best = group;
@@ -73,6 +75,14 @@ bool cli_lists(const json_t *addresses, const char *address)
         if (json_is_string(item) && strcmp(json_string_value(item), address) == 0) return true;
     }
     return false;
+}
+
+bool cli_lacks_quorum(const json_t *part)
+{
+    /* Older servers send only can_lose, which is also negative if voters lag or are full. */
+    if (json_object_get(part, "voters_known") == NULL)
+        return cli_json_integer(part, "can_lose") < 0;
+    return json_object_get(part, "must_return") != NULL;
 }
 
 /* Prepares the tolerance of a group, a shard or the cluster for merge_tolerance(). */
@@ -93,7 +103,7 @@ static void merge_tolerance(json_t *total, const json_t *part, bool may_be_lost)
         cli_json_put(total, "voters_known", json_false());
 
     const json_t *addresses = json_object_get(part, "must_return");
-    if (addresses == NULL || !may_be_lost) return;
+    if (!cli_lacks_quorum(part) || !may_be_lost) return;
     if (json_object_get(total, "must_return") == NULL)
         cli_json_put(total, "must_return", json_array());
     json_t *all = json_object_get(total, "must_return");
@@ -307,6 +317,7 @@ void cli_print_obstacle(FILE *file, const json_t *obstacle)
 
 void cli_print_must_return(const json_t *cluster)
 {
+    json_t *printed = json_array();
     size_t count = 0;
     size_t i;
     json_t *member;
@@ -314,13 +325,16 @@ void cli_print_must_return(const json_t *cluster)
     {
         const char *address = cli_json_text(member, "address");
         const char *role = cli_json_text(member, "role");
-        /* A learner shares its address with the store that it is to replace. */
+        /* A new store shares its address with the store that it replaces. */
         if (!cli_lists(json_object_get(cluster, "must_return"), address) ||
-            strcmp(role, "learner") == 0)
+            strcmp(role, "learner") == 0 || cli_lists(printed, address))
             continue;
+        (void)json_array_append_new(printed, json_string(address));
         (void)printf("%s%s%s", count++ == 0 ? "Nodes that must return with their data: " : ", ",
                      address, strcmp(role, "leaving") == 0 ? " (its removal is not finished)" : "");
     }
+    json_decref(printed);
+
     if (count > 0) (void)printf(".\n");
     if (count > 0 && json_is_false(json_object_get(cluster, "voters_known")))
         (void)printf("The voters of some tablets are unknown, so fewer nodes may suffice.\n");
@@ -374,8 +388,9 @@ bool cli_is_full(const json_t *cluster)
     return false;
 }
 
-static bool has_damaged_table(const json_t *cluster)
+bool cli_is_too_damaged(const json_t *cluster)
 {
+    if (cli_is_sharded(cluster) || cli_json_integer(cluster, "can_lose") >= 0) return false;
     size_t i;
     const json_t *group;
     json_array_foreach(json_object_get(cluster, "groups"), i, group)
@@ -393,9 +408,9 @@ void cli_print_can_lose(const json_t *cluster)
     } else if (cli_is_full(cluster)) {
         (void)printf(
             "Too few voters have free space: new data is refused; reads and deletions continue.\n");
-    } else if (can_lose < 0 && !cli_is_sharded(cluster) && has_damaged_table(cluster)) {
+    } else if (cli_is_too_damaged(cluster)) {
         (void)printf("Too few replicas are both reachable and intact: writes are refused.\n");
-    } else if (can_lose < 0 && !cli_is_sharded(cluster)) {
+    } else if (cli_lacks_quorum(cluster) && !cli_is_sharded(cluster)) {
         (void)printf("No quorum: writes are refused.\n");
     } else if (can_lose <= 0) {
         (void)printf("Cannot lose another node.\n");

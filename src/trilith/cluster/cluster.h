@@ -73,6 +73,10 @@ bool cli_is_link_down(const struct cli_member *one, const struct cli_member *oth
 bool cli_is_out_of_space(const struct json_t *object);
 /* Returns whether some group refuses new data for lack of space. */
 bool cli_is_full(const struct json_t *cluster);
+/* Returns whether too few voters of a group, a shard or the cluster are up. */
+bool cli_lacks_quorum(const struct json_t *part);
+/* Returns whether a cluster without shards refuses writes because of damaged tables. */
+bool cli_is_too_damaged(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
 /* Returns whether a JSON array contains the address. */
 bool cli_lists(const struct json_t *addresses, const char *address);

@@ -112,13 +112,33 @@ static const json_t *find_address(const json_t *document, const char *array, con
     return found;
 }
 
+/* A voter keeps its vote until the nodes that have joined before its removal can vote. */
+static void explain_dead_joiners(struct wait *wait)
+{
+    const json_t *learners = json_object_get(cli_find_group(wait->cluster, 0), "learners");
+    size_t i;
+    json_t *member;
+    json_array_foreach(json_object_get(wait->cluster, "members"), i, member)
+    {
+        const char *address = cli_json_text(member, "address");
+        if (json_is_true(json_object_get(member, "live")) || !has_role(member, "voter") ||
+            !cli_lists(learners, address))
+            continue;
+        wait_explain(
+            wait, "%s has failed before it got its vote. Start it, remove it, or add another node.",
+            address);
+    }
+}
+
 /* A member stays listed until every group has committed a configuration without it. The address is
  * that of the report, because the user may have spelled it differently. */
 static enum wait_verdict judge_removal(struct wait *wait, const json_t *report)
 {
     const json_t *member = find_address(wait->cluster, "members", cli_json_text(report, "address"));
     if (member == NULL) return WAIT_COMPLETE;
-    return has_role(member, "leaving") ? WAIT_PENDING : WAIT_UNDONE;
+    if (!has_role(member, "leaving")) return WAIT_ADDRESS_IN_USE;
+    if (!cli_is_sharded(wait->cluster)) explain_dead_joiners(wait);
+    return WAIT_PENDING;
 }
 
 /* The overview is used because the new node's address need not be reachable from here. */
@@ -141,7 +161,10 @@ static enum wait_verdict judge_addition(struct wait *wait, const json_t *report)
         wait_explain(wait, "%s is not ready: %s.", address, cli_json_text(own, "reason"));
     }
     json_decref(overview);
-    return is_ready && json_is_true(json_object_get(member, "live")) ? WAIT_COMPLETE : WAIT_PENDING;
+
+    bool is_live = json_is_true(json_object_get(member, "live"));
+    if (!is_live) wait_explain(wait, "%s is down.", address);
+    return is_ready && is_live ? WAIT_COMPLETE : WAIT_PENDING;
 }
 
 static bool is_voter_of(const json_t *group, const char *address)

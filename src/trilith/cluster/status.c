@@ -295,7 +295,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
 static void print_members_problem(const json_t *cluster)
 {
     const json_t *group = json_array_get(json_object_get(cluster, "groups"), 0);
-    if (group == NULL || json_is_true(json_object_get(group, "has_quorum"))) return;
+    if (json_is_true(json_object_get(group, "has_quorum")) || !cli_lacks_quorum(group)) return;
     bool all_vote = json_array_size(json_object_get(group, "voters")) ==
                     json_array_size(json_object_get(cluster, "members"));
     (void)printf("Most %s do not respond: members cannot be added or removed.\n",
@@ -314,9 +314,7 @@ static const char *find_recovery(const json_t *cluster)
             return "After a lost shard";
     }
     const json_t *group = cli_find_group(cluster, 0);
-    if (json_is_true(json_object_get(group, "has_quorum")) ||
-        cli_json_integer(group, "can_lose") >= 0)
-        return NULL;
+    if (json_is_true(json_object_get(group, "has_quorum")) || !cli_lacks_quorum(group)) return NULL;
     return is_sharded ? "After a lost majority of group 0" : "After a lost majority";
 }
 
@@ -431,8 +429,8 @@ static enum refusal find_refusal(const struct cli_survey *survey)
         if (json_array_size(json_object_get(shard, "without_leader")) > 0) return WRITES_REFUSED;
         tablets |= cli_group_set(json_object_get(shard, "tablets"));
     }
-    /* This is the condition for the sentence "No quorum". */
-    if (!cli_is_sharded(cluster) && cli_json_integer(cluster, "can_lose") < 0)
+    /* In these cases cli_print_can_lose() says that writes are refused. */
+    if (cli_is_too_damaged(cluster) || (!cli_is_sharded(cluster) && cli_lacks_quorum(cluster)))
         return WRITES_REFUSED;
     for (; tablets != 0; tablets &= tablets - 1) {
         if (is_cut_off(survey, __builtin_ctzll(tablets))) return WRITES_REFUSED_BY_ENDPOINTS;
@@ -453,7 +451,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
         cli_print_shard_problems(cluster);
         print_members_problem(cluster);
     } else if (json_array_size(json_object_get(shard, "without_leader")) > 0 &&
-               cli_json_integer(cluster, "can_lose") >= 0) {
+               !cli_lacks_quorum(cluster) && !cli_is_too_damaged(cluster)) {
         (void)printf("There is no leader: writes wait for an election.\n");
     }
 

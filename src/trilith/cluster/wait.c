@@ -186,7 +186,10 @@ static void explain_obstacles(struct wait *wait)
 
     json_array_foreach(json_object_get(wait->cluster, "members"), i, item)
     {
-        if (json_is_true(json_object_get(item, "live"))) continue;
+        if (json_is_true(json_object_get(item, "live")) ||
+            json_is_true(json_object_get(item, "demoted")) ||
+            json_is_true(json_object_get(item, "replaced")))
+            continue;
         wait_explain(wait, "%s is down.", cli_json_text(item, "address"));
     }
 }
@@ -224,6 +227,11 @@ static int poll_until_over(struct wait *wait, const json_t *report, wait_judge j
         enum wait_verdict verdict = is_informed ? judge(wait, report) : WAIT_PENDING;
         if (is_informed) draw(wait);
         if (verdict == WAIT_COMPLETE) return TRILITH_OK;
+        if (verdict == WAIT_ADDRESS_IN_USE) {
+            return fail(wait, TRILITH_ERROR,
+                        "the removal was canceled, or a new node has joined at this address; do "
+                        "not turn the machine off (undone)");
+        }
         if (verdict == WAIT_UNDONE) {
             return fail(wait, TRILITH_ERROR, "a later change has undone this change (undone)");
         }

@@ -12,7 +12,7 @@
 #include "cluster.h"
 #include "../common/progress.h"
 
-enum wait_verdict { WAIT_PENDING, WAIT_COMPLETE, WAIT_UNDONE };
+enum wait_verdict { WAIT_PENDING, WAIT_COMPLETE, WAIT_UNDONE, WAIT_ADDRESS_IN_USE };
 
 struct wait {
     struct cli *cli;

@@ -298,6 +298,75 @@ Test(node_demote, a_member_of_a_shard_returns_to_its_own_replicas)
     cluster_destroy(cluster);
 }
 
+/* Returns a cluster with one shard, in which node 3 has the votes of the dead node 0. */
+static struct cluster *start_with_demoted(void)
+{
+    struct cluster *cluster = start(create(3, 1, ""));
+    site_kill(&cluster->sites[0]);
+    cr_assert(join(cluster, 3, MINUTE_NS + MARGIN_NS));
+    return cluster;
+}
+
+Test(node_demote, a_returned_member_does_not_trust_its_old_configuration)
+{
+    struct cluster *cluster = start_with_demoted();
+
+    /* New leaders send nothing to a replica that an earlier leader has removed. */
+    for (uint32_t i = 1; i <= 3; i++) {
+        site_kill(&cluster->sites[i]);
+        site_start(&cluster->sites[i]);
+    }
+    cluster_pass(cluster, MARGIN_NS);
+    struct site *site = &cluster->sites[0];
+    site_start(site);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+
+    /* The node has the placement, and no leader has reported to it. */
+    cr_assert_neq(placement_replica(site->node->placement, 1, site->id)->left, 0);
+    node_find_route(site->node, 1)->report = (struct received_report){0};
+    cr_assert(node_get_quorum(site->node, 1).is_unknown);
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_demoted_member_is_no_possible_voter)
+{
+    struct cluster *cluster = start_with_demoted();
+    cr_assert(join(cluster, 4, MARGIN_NS));
+    cluster_pass(cluster, CLUSTER_S);
+
+    /* The spare's last report is from the middle of a later change. */
+    struct node_group *group = node_find_route(cluster->sites[4].node, 1);
+    group->report.content.is_joint = true;
+    struct voters voters = node_group_voters(group);
+    cr_assert(voters.is_unknown);
+    cr_assert_eq(member_set_count(voters_all(&voters)), 3);
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, a_repeated_change_waits_for_tablets_without_a_leader)
+{
+    struct cluster *cluster = start(create(5, 2, ""));
+    struct site *at = leader_of(cluster, 0);
+
+    /* Only one node reaches the others, so that the other shard cannot elect leaders. */
+    for (uint32_t i = 0; i < 5; i++) {
+        for (uint32_t k = 0; k < i; k++) {
+            if (i != at->place && k != at->place) cluster_cut(cluster, i, k);
+        }
+    }
+    cluster_pass(cluster, 3 * CLUSTER_S);
+    struct node_change change = {.kind = NODE_CHANGE_KEEP};
+    change.deadline_ns = change.await_until_ns = cluster->now_ns + MINUTE_NS;
+    struct request request;
+    cr_assert_eq(request_change(&request, at, change, at), TL_OK);
+    cr_assert_not(cluster_run(cluster, CLUSTER_S, request_is_over, &request));
+
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, MARGIN_NS, request_is_over, &request));
+    cr_assert(request.change.report.is_complete);
+    cluster_destroy(cluster);
+}
+
 Test(node_demote, a_joiner_without_space_does_not_become_ready)
 {
     struct cluster *cluster = start(create(3, 1, ""));

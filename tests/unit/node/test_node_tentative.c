@@ -419,3 +419,34 @@ Test(node_tentative, member_that_is_removed_sends_its_writes_first)
     }
     cluster_destroy(cluster);
 }
+
+Test(node_tentative, removal_that_was_accepted_before_the_report_waits_for_the_writes)
+{
+    struct cluster *cluster = form(CLUSTER_NODES);
+    struct site *site = isolate(cluster);
+    keep(site, "a", "1", KV_CREATED);
+    keep(site, "b", "1", KV_CREATED);
+
+    /* Only the leader hears the node again, whose slow disk delays the writes. */
+    struct site *asked = &cluster->sites[1 - cluster_await_leader(cluster)];
+    site->holds_log = true;
+    cluster_heal(cluster);
+    cluster_cut(cluster, asked->place, site->place);
+    cluster_pass(cluster, CLUSTER_S);
+
+    struct node_change removal = {.kind = NODE_CHANGE_REMOVE,
+                                  .deadline_ns = cluster->now_ns + WAIT_NS};
+    struct request request;
+    cr_assert_eq(request_change(&request, asked, removal, site), TL_OK);
+    cr_assert(cluster_run(cluster, WAIT_NS, request_is_over, &request));
+    cr_assert(request.change.report.is_changed);
+    cluster_pass(cluster, CLUSTER_S);
+
+    site->holds_log = false;
+    cluster_heal(cluster);
+    cluster_pass(cluster, 2 * WAIT_NS);
+    cr_assert_eq(site->exit_code, 3);
+    cr_assert_str_eq(read_value(asked, "a", false), "1");
+    cr_assert_str_eq(read_value(asked, "b", false), "1");
+    cluster_destroy(cluster);
+}
