@@ -107,11 +107,8 @@ def test_a_blocked_removal_is_explained_canceled_and_resumed(new_cluster, backgr
     assert command.result().returncode == 1 and "undone" in command.result().stderr
     expect_error(request.result(), 409, "undone")
 
-    # The removed node dies while it leads group 0 and is the command's only endpoint. The first
-    # spare stays in the shard, so another one has to delay the removal.
+    # The removed node dies while it leads group 0 and is the command's only endpoint.
     spare.start()
-    cluster.wait_ready()
-    spare = cluster.add(a).start()
     cluster.wait_ready()
     wait_for(lambda: all(m["live"] for m in view(gone)["members"]), 30, "the spare")
     expect(0, "", [a], "leader", "transfer", gone.address, "--group", "0")
