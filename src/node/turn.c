@@ -97,7 +97,7 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
         if (group->repair.is_damaged || group->repair.is_unchecked || node_defrag_is_slow(group))
             node_group_hand_over(group);
         node_group_yield(group);
-        node_group_drain(group);
+        if (node->membership.was_drained) node_group_drain(group);
         node_group_copy_mark(group);
         node_group_push_writes(group);
         node_group_expire(group); /* after the touches that have waited for a lock */

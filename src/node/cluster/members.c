@@ -62,6 +62,7 @@ static void refresh_peers(struct node *node)
         peers[i].role = member->role;
         peers[i].is_drained = member->is_drained;
         if (id == node->self) node->membership.is_drained = member->is_drained;
+        node->membership.was_drained |= node->membership.is_drained;
     }
 
     /* No reply is accepted from a removed member, so the writes forwarded to it must not wait. */

@@ -975,7 +975,8 @@ struct node_store {
 struct node_membership {
     /* the revision of the row that stores the cluster layout, or 0 if there is none */
     uint64_t placement_revision;
-    bool is_drained; /* true if this node is a drained member */
+    bool is_drained;  /* true if this node is a drained member */
+    bool was_drained; /* true if this process has ever been drained */
     /* true if the row with the cluster layout is undamaged but cannot be decoded, which is then so
      * on every replica */
     bool is_row_invalid;
