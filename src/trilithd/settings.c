@@ -79,8 +79,8 @@ static const struct {
     [SETTING_REMOVE_AFTER] = {"remove-after",
                               "TIME",
                               {NULL, NULL},
-                              "Remove a member that has been down for so long and has no vote any "
-                              "more; 0 never does (0)"},
+                              "Remove a member that has been down for so long, at least "
+                              "--replace-after, and has no vote any more; 0 never does (0)"},
     [SETTING_AWAIT_RESTORE] = {"await-restore",
                                NULL,
                                {NULL, NULL},

@@ -260,6 +260,9 @@ static void print_json(const struct check *check)
         cli_json_put(root, outputs[obstacle].name, cli_group_array(check->groups[obstacle]));
     }
     cli_json_put(root, "not_counted", json_incref(check->uncounted));
+    json_t *must_return = json_object_get(check->survey.cluster, "must_return");
+    if (json_array_size(must_return) > 0)
+        cli_json_put(root, "must_return", json_incref(must_return));
     cli_print_json(root);
     json_decref(root);
 }
@@ -282,6 +285,7 @@ static void print_text(const struct check *check)
     {
         (void)printf("%s does not count: %s.\n", address, json_string_value(defect));
     }
+    cli_print_must_return(check->survey.cluster);
 }
 
 int cli_can_stop(struct cli *cli)
@@ -296,6 +300,7 @@ int cli_can_stop(struct cli *cli)
         code = run_check(cli, &check);
     }
     if (code == TRILITH_OK) {
+        cli_correct_cluster(&check.survey);
         (cli->format == CLI_FORMAT_JSON ? print_json : print_text)(&check);
         code = code_of(&check);
     }

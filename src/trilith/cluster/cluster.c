@@ -257,34 +257,36 @@ static json_t *find_broken_links(const struct cli_survey *survey)
     return links;
 }
 
-int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey)
+void cli_correct_cluster(struct cli_survey *survey)
 {
-    int code = cli_survey_begin(cli, verb, out_survey);
-    if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
-    if (code != TRILITH_OK) return code;
-
     /* The cluster's tolerance is computed again, because the corrections may change that of any
      * group or shard. */
-    json_t *cluster = out_survey->cluster;
+    json_t *cluster = survey->cluster;
     if (cli_find_group(cluster, 0) != NULL) reset_tolerance(cluster);
     size_t i;
     json_t *part;
     json_array_foreach(json_object_get(cluster, "groups"), i, part)
     {
-        correct_group(out_survey, part);
+        correct_group(survey, part);
         merge_tolerance(cluster, part, true);
     }
     json_array_foreach(json_object_get(cluster, "shards"), i, part)
     {
-        correct_shard(out_survey, part);
+        correct_shard(survey, part);
         merge_tolerance(cluster, part, true);
     }
 
-    for (i = 0; i < out_survey->members_count; i++)
-        correct_member(out_survey, &out_survey->members[i]);
-    correct_healing(out_survey);
-    cli_json_put(cluster, "broken_links", find_broken_links(out_survey));
-    return TRILITH_OK;
+    for (i = 0; i < survey->members_count; i++) correct_member(survey, &survey->members[i]);
+    correct_healing(survey);
+    cli_json_put(cluster, "broken_links", find_broken_links(survey));
+}
+
+int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey)
+{
+    int code = cli_survey_begin(cli, verb, out_survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
+    if (code == TRILITH_OK) cli_correct_cluster(out_survey);
+    return code;
 }
 
 /* ---- sentences ---- */

@@ -78,6 +78,8 @@ bool cli_lacks_quorum(const struct json_t *part);
 /* Returns whether a cluster without shards refuses writes because of damaged tables. */
 bool cli_is_too_damaged(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
+/* Corrects survey->cluster with the responses of the members that know each part best. */
+void cli_correct_cluster(struct cli_survey *survey);
 /* Returns whether a JSON array contains the address. */
 bool cli_lists(const struct json_t *addresses, const char *address);
 /* Prints the missing voters of the groups without a quorum, if there are any. */

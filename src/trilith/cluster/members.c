@@ -20,6 +20,16 @@ static bool has_role(const json_t *member, const char *role)
     return strcmp(cli_json_text(member, "role"), role) == 0;
 }
 
+/* Returns the member's role. A member that is to vote is a learner until it really votes. */
+static const char *describe_role(const json_t *cluster, const struct cli_member *member)
+{
+    if (has_role(member->entry, "non_voter")) return "non-voter";
+    const json_t *group = cli_find_group(cluster, 0);
+    bool votes = cli_lists(json_object_get(group, "voters"), member->address);
+    return has_role(member->entry, "voter") && !votes ? "learner"
+                                                      : cli_json_text(member->entry, "role");
+}
+
 static void add_member(struct cli_table *table, const json_t *cluster,
                        const struct cli_member *member)
 {
@@ -28,8 +38,7 @@ static void add_member(struct cli_table *table, const json_t *cluster,
     uint32_t column = 0;
     bool is_live = json_is_true(json_object_get(entry, "live"));
     cli_table_set(table, row, column++, "%s", member->address);
-    cli_table_set(table, row, column++, "%s",
-                  has_role(entry, "non_voter") ? "non-voter" : cli_json_text(entry, "role"));
+    cli_table_set(table, row, column++, "%s", describe_role(cluster, member));
     cli_table_set(table, row, column++, "%s", is_live ? "yes" : "no");
     cli_table_set(table, row, column++, "%s", cli_json_text(entry, "store_id"));
     cli_table_set(table, row, column++, "%s", cli_json_text(member->status, "version"));
@@ -167,18 +176,6 @@ static enum wait_verdict judge_addition(struct wait *wait, const json_t *report)
     return is_ready && is_live ? WAIT_COMPLETE : WAIT_PENDING;
 }
 
-static bool is_voter_of(const json_t *group, const char *address)
-{
-    size_t i;
-    json_t *voter;
-    json_array_foreach(json_object_get(group, "voters"), i, voter)
-    {
-        if (!json_is_string(voter) || strcmp(json_string_value(voter), address) != 0) continue;
-        return json_object_get(group, "outgoing") == NULL;
-    }
-    return false;
-}
-
 /* A leaving node stays ready, so readiness does not show that the node has its votes back. */
 static enum wait_verdict judge_keeping(struct wait *wait, const json_t *report)
 {
@@ -189,7 +186,8 @@ static enum wait_verdict judge_keeping(struct wait *wait, const json_t *report)
 
     int groups_count = cli_is_sharded(wait->cluster) ? 1 : 2;
     for (int id = 0; id < groups_count && has_role(member, "voter"); id++) {
-        if (!is_voter_of(cli_find_group(wait->cluster, id), address)) return WAIT_PENDING;
+        const json_t *voters = json_object_get(cli_find_group(wait->cluster, id), "voters");
+        if (!cli_lists(voters, address)) return WAIT_PENDING;
     }
     return wait_is_settled(wait) ? WAIT_COMPLETE : WAIT_PENDING;
 }

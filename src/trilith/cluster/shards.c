@@ -110,9 +110,16 @@ static void print_nodes(const json_t *cluster)
     json_t *member;
     json_array_foreach(json_object_get(cluster, "members"), i, member)
     {
-        if (json_is_null(json_object_get(member, "shard"))) {
-            (void)printf("%s belongs to no shard.\n", cli_json_text(member, "address"));
+        if (!json_is_null(json_object_get(member, "shard"))) continue;
+        const char *address = cli_json_text(member, "address");
+        bool is_guest = false;
+        size_t k;
+        json_array_foreach(json_object_get(cluster, "shards"), k, shard)
+        {
+            is_guest |= cli_lists(json_object_get(shard, "guests"), address);
         }
+        (void)printf("%s belongs to no shard%s.\n", address,
+                     is_guest ? ", but has replicas as a guest" : "");
     }
 }
 

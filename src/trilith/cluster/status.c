@@ -152,6 +152,9 @@ static void note_health(struct notes *notes, const struct cli_member *member)
     if (cli_describe_drain(member->entry, drain)) note(notes, "%s\n", drain);
 
     bool is_live = json_is_true(json_object_get(member->entry, "live"));
+    if (is_live && strcmp(cli_json_text(member->entry, "role"), "leaving") == 0)
+        note(notes, "%s is being removed, and may still be needed.\n", member->address);
+
     bool is_demoted = json_is_true(json_object_get(member->entry, "demoted"));
     if (is_demoted && is_live) {
         note(notes, "%s is demoted, and votes again when it is healthy and the zones allow it.\n",

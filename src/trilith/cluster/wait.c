@@ -180,8 +180,12 @@ static void explain_obstacles(struct wait *wait)
     json_array_foreach(json_object_get(wait->cluster, "shards"), i, item)
     {
         if (json_array_size(json_object_get(item, "without_quorum")) == 0) continue;
-        wait_explain(wait, "Shard %lld has no quorum. Start its nodes that are down.",
-                     cli_json_integer(item, "id"));
+        if (cli_is_sharded(wait->cluster)) {
+            wait_explain(wait, "Shard %lld has no quorum. Start its nodes that are down.",
+                         cli_json_integer(item, "id"));
+        } else {
+            wait_explain(wait, "The cluster has no quorum. Start the nodes that are down.");
+        }
     }
 
     json_array_foreach(json_object_get(wait->cluster, "members"), i, item)

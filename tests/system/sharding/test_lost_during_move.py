@@ -79,6 +79,7 @@ def test_the_tools_name_leaving_voters_that_must_return(new_cluster):
     assert report["can_lose_before"] < 0, report
     done = run_trilith([asked], "members", "can-stop", survivor.address, text=True)
     assert done.returncode != 0 and "must not be stopped" in done.stdout, done
+    assert f"{lost[0].address} (its removal is not finished)" in done.stdout, done
 
     for node in lost:
         node.start()

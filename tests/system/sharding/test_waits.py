@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib.cluster import Fake, program, run_on_terminal, run_trilith, wait_for, wait_output
+from lib.cluster import Fake, program, run_on_terminal, run_trilith, wait_for, wait_output, wait_output
 from lib.old_version import build_old, expect
 
 MEMBERS = "/v1/cluster/members"
@@ -96,6 +96,7 @@ def test_a_blocked_removal_is_explained_canceled_and_resumed(new_cluster, backgr
     request = background(delete, gone, gone)
     wait_for(lambda: all(view(n)["waiting_for"] for n in (a, b)), 30, "the obstacle")
     expect(5, f"cannot move to {spare.address}", [a], *remove, "--timeout", "2")
+    wait_output([a], ["status"], 0, f"{gone.address} is being removed")
 
     # A node has a limit of 64 changes, which abandoned waits must not use up.
     for _ in range(70):
