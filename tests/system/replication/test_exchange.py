@@ -64,6 +64,7 @@ class Group:
         if has_hook:
             self.run_hook(self.termination_hook, node)
         node.kill()
+        node.empty()
         self.cluster.drop(node)
 
     def exchange_all(self, launches_first, has_hook):
@@ -131,6 +132,16 @@ def test_a_second_machine_may_end_when_the_new_one_is_ready(new_cluster):
         group.run_hook(group.termination_hook, first)
 
     at_once(scenario, [[Group(new_cluster, shards)] for shards in (0, 1)])
+
+
+def test_a_waiting_joiner_is_not_listed_as_a_voter(cluster):
+    dead, first, _ = cluster.nodes
+    dead.kill()
+    joiner = cluster.add(first).start()
+    wait_output([first], ["status"], 0, f"{dead.address} does not respond and still votes")
+    wait_output([first], ["members"], 0, f"{joiner.address}  learner")
+    cluster.wait_ready([dead.start(), joiner])
+    wait_output([first], ["members"], 0, f"{joiner.address}  voter")
 
 
 def test_all_spares_may_end_at_once(new_cluster):
