@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib.cluster import Fake, program, run_on_terminal, run_trilith, wait_for, wait_output, wait_output
+from lib.cluster import Fake, program, run_on_terminal, run_trilith, wait_for, wait_output
 from lib.old_version import build_old, expect
 
 MEMBERS = "/v1/cluster/members"
