@@ -37,6 +37,7 @@ class Group:
         for node in self.cluster.nodes:
             node.start(["--shards", str(shards)] if shards else [])
         self.cluster.wait_ready()
+        self.is_sharded = shards > 0
         self.name = f"shards={shards} zones={zones}"
         wait_for(lambda: self.shape()["can_lose"] == 1, 20, "the first leaders")
         self.first_shape = self.shape()
@@ -85,12 +86,13 @@ class Group:
         """Returns the tolerance and the balance of the running nodes."""
         view = view_of(self.cluster.nodes[0])
         running = {node.address for node in self.cluster.nodes}
+        shards = view["shards"] if self.is_sharded else []
         return {
             "can_lose": view["can_lose"],
             "survives_zone_loss": view["survives_zone_loss"],
             "replicas": [len(groups_of(node)) for node in self.cluster.nodes],
             "voters": sorted([a in running for a in g["voters"]] for g in view["groups"]),
-            "shards": [[a in running for a in s["members"]] for s in view.get("shards") or []],
+            "shards": [[a in running for a in s["members"]] for s in shards],
         }
 
     def wait_first_shape(self, timeout=60):
