@@ -2,7 +2,8 @@
  * removals and restarts.
  *
  * The test has its own model of the groups' voters, and finds the best tolerance by brute force.
- * `make check-healing` runs longer sequences, through the variables HEAL_EVENTS and HEAL_OVERLAPS.
+ * `make check-healing` runs longer sequences, through the variables HEAL_EVENTS, HEAL_OVERLAPS and
+ * HEAL_NO_REMOVALS.
  */
 
 #include <criterion/criterion.h>
@@ -331,6 +332,7 @@ static bool join(char zone)
 static bool remove_member(uint32_t position)
 {
     if ((staying() >> position & 1) == 0 || !is_majority_alive(world.voters[0])) return false;
+    if (getenv("HEAL_NO_REMOVALS") != NULL) return false;
     record("remove-", (char)('0' + position));
     const char *address = world.placement.members[position].member.address;
     placement_plan_vacancy(&world.placement, address);
