@@ -22,7 +22,7 @@ OBJECT_STORAGE = "Encrypted backups in object storage"
 # without the Debian package.
 PAGES = sorted(
     set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations"))
-    - {"containers.md", "kubernetes.md", "platforms.md"}
+    - {"autoscaling.md", "containers.md", "kubernetes.md", "platforms.md"}
 )
 
 

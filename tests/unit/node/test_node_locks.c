@@ -3,6 +3,7 @@
 #include <criterion/criterion.h>
 
 #include "node_cluster.h"
+#include "src/node/requests/requests.h"
 
 TestSuite(node_locks, .timeout = 600);
 
@@ -402,4 +403,12 @@ Test(node_locks, a_checkpoint_allows_for_slow_disks_and_reports_its_pause)
     cr_assert(cluster_run(cluster, CLUSTER_MS, write_op_is_done, &write_op));
     cr_assert_eq(write_op.err, TL_ERR_BUSY);
     cluster_destroy(cluster);
+}
+
+Test(node_locks, the_wait_for_a_lock_leaves_time_for_the_remaining_commits)
+{
+    static struct node node;
+    node.health.proposal_ns = 300 * CLUSTER_MS;
+    cr_assert_leq(node_lock_deadline_ns(&node, 0, 5 * CLUSTER_S, 3), 3200 * CLUSTER_MS);
+    cr_assert_eq(node_lock_deadline_ns(&node, 0, 5 * CLUSTER_S, 30), 2500 * CLUSTER_MS);
 }
