@@ -342,6 +342,15 @@ void cli_print_must_return(const json_t *cluster)
         (void)printf("The voters of some tablets are unknown, so fewer nodes may suffice.\n");
 }
 
+void cli_print_plan_quorum(struct cli *cli, const json_t *report)
+{
+    if (cli_json_integer(report, "can_lose_before") >= 0) return;
+    struct cli_survey survey;
+    if (cli_get_cluster(cli, "status", &survey) == TRILITH_OK)
+        cli_print_must_return(survey.cluster);
+    cli_survey_end(&survey);
+}
+
 void cli_print_shard_problems(const json_t *cluster)
 {
     size_t i;

@@ -84,6 +84,8 @@ void cli_correct_cluster(struct cli_survey *survey);
 bool cli_lists(const struct json_t *addresses, const char *address);
 /* Prints the missing voters of the groups without a quorum, if there are any. */
 void cli_print_must_return(const struct json_t *cluster);
+/* Asks for the missing voters and prints them, if the report of a change shows that some are. */
+void cli_print_plan_quorum(struct cli *cli, const struct json_t *report);
 /* Prints a sentence for each shard without a quorum or a leader. */
 void cli_print_shard_problems(const struct json_t *cluster);
 /* Prints why a replica move is blocked and how to fix that, for an element of the cluster's

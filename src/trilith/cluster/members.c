@@ -301,6 +301,7 @@ static int execute(struct cli *cli, const struct change *change, const char *pat
         cli_print_json(report);
     } else if (report != NULL) {
         print_change(cli, report, change->participle);
+        cli_print_plan_quorum(cli, report);
     }
 
     wait_end(&wait);

@@ -100,6 +100,7 @@ int cli_reshard(struct cli *cli)
         cli_print_json(report);
     } else if (report != NULL) {
         print_plan(cli, report, count);
+        cli_print_plan_quorum(cli, report);
     }
 
     wait_end(&wait);

@@ -19,7 +19,7 @@ COMPILER = "gcc libc6-dev pkg-config"
 SESSION_TOOLS = "python3-pytest python3-pytest-timeout python3-pytest-xdist iproute2"
 OBJECT_STORAGE = "Encrypted backups in object storage"
 # The pages of the manual whose commands are tested. The excluded pages describe installations
-# without the Debian package.
+# without the Debian package, or have a test of their own.
 PAGES = sorted(
     set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations"))
     - {"autoscaling.md", "containers.md", "kubernetes.md", "platforms.md"}

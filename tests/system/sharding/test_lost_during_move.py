@@ -77,6 +77,7 @@ def test_the_tools_name_leaving_voters_that_must_return(new_cluster):
     check_tools(restarted, lost)
     report = asked.request("POST", "/v1/cluster/reshard?dry_run=1", '{"shards":2}').json()
     assert report["can_lose_before"] < 0, report
+    wait_output([asked], ["reshard", "2", "--dry-run"], 1, "Nodes that must return")
     done = run_trilith([asked], "members", "can-stop", survivor.address, text=True)
     assert done.returncode != 0 and "must not be stopped" in done.stdout, done
     assert f"{lost[0].address} (its removal is not finished)" in done.stdout, done
