@@ -8,7 +8,7 @@ import pytest
 
 from lib.cluster import run_trilith, wait_for, wait_output
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.timing("default"), pytest.mark.slow]
 
 VALUE = os.urandom(256 * 1024)
 KEYS = [f"key{i}" for i in range(96)]
