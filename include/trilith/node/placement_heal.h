@@ -11,7 +11,8 @@
  *
  *   1. If the states stay the same and each member is lost or trusted, repeated steps give every
  *      group that has a quorum the best tolerance that the trusted members allow.
- *   2. No step lowers the tolerance of a group, or uses a member's reserve of disk space.
+ *   2. No step lowers the tolerance of a group, or uses a member's reserve of disk space. The
+ *      exception is a step that makes the members without replicas a minority of group 0.
  *   3. The shards and their tablets stay the same, and only a lost member leaves its shard.
  *   4. An absent member is demoted if another member can vote in its place. It keeps its data until
  *      it is lost, and gets its votes back when it is healthy. No group shrinks below three voters.

@@ -113,8 +113,8 @@ bool node_replacement_is_paused(const struct node *node);
 bool node_demotes_members(const struct node *node);
 /* Returns whether this node will get a further vote once it counts as healthy. */
 bool node_expects_vote(const struct node *node);
-/* Returns a member that is down, that votes in one of the first groups_count groups, and that loses
- * this vote unless it returns. Returns NULL if there is none. */
+/* Returns a member that is down, that votes or is to vote in one of the first groups_count groups,
+ * and that loses this vote unless it returns. Returns NULL if there is none. */
 const struct member *node_find_departing_voter(const struct node *node, uint32_t groups_count);
 /* Writes --zone to the placement if the placement has another zone for this node. */
 void node_record_zone(struct node *node);

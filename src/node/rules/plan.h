@@ -1,4 +1,4 @@
-/* plan.h - the working copy of a placement, which placement_plan.c and placement_heal.c change.
+/* plan.h - the working copy of a placement, which plans and steps of healing change.
  *
  * Thread:     any; the functions use only their arguments.
  */
