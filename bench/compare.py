@@ -22,6 +22,11 @@ All servers run all the time, and one side is under load at a time. Reads are li
 the processor time of all processes of a side for one request, in us: it depends less on the rest of
 the machine than the rate does.
 
+With --disk, each node has a disk with limits of IOPS and bandwidth, which needs root. A second table
+then shows the I/O of a node, and the failed requests and new terms of all rounds.
+  container         the limits are those of the process's cgroup on the machine's disk
+  volume            a loop device without a write cache, whose backing file has the limits
+
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build
 directory).
 
@@ -30,6 +35,7 @@ redis-server.
 """
 
 import argparse
+import contextlib
 import functools
 import json
 import os
@@ -46,7 +52,9 @@ import time
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib.cluster import ROOT, Cluster, Node, cpu_us, free_ports, program, wait_for
+from lib import volumes
+from lib.cluster import ROOT, Cluster, Node, base_directory, cpu_us, free_ports, program, wait_for
+from lib.disk import enter as enter_private_mounts
 from lib.distance import DistantNetwork
 from lib.namespaces import enter
 from lib.needs import require
@@ -74,9 +82,13 @@ def installed(name, path):
 
 class Machines:
     """The three hosts that the nodes of every database run on: loopback, or namespaces with a round
-    trip between them."""
+    trip between them. `disk_kind` is a key of volumes.DISKS, or None for the machine's own disk."""
 
-    def __init__(self, round_trip_ms):
+    def __init__(self, round_trip_ms, disk_kind=None):
+        self.disk_kind, self.cleanup = disk_kind, contextlib.ExitStack()
+        if disk_kind:
+            require("loop", "io_limits")
+            enter_private_mounts()
         self.election_timeout_ms = max(1000, 10 * round_trip_ms) if round_trip_ms else None
         self.hosts, self.wrappers = ["127.0.0.1"] * 3, [[]] * 3
         if round_trip_ms:
@@ -85,6 +97,13 @@ class Machines:
             self.network = DistantNetwork(3, round_trip_ms)  # The network ends with this process.
             self.hosts = self.network.hosts
             self.wrappers = [self.network.inside(i) for i in range(3)]
+
+    def new_disks(self, count):
+        """Returns disks that can be limited, and that exist until `cleanup` is closed."""
+        if not self.disk_kind:
+            return []
+        kind = volumes.DISKS[self.disk_kind]
+        return [self.cleanup.enter_context(kind(base_directory())) for _ in range(count)]
 
 
 LOOPBACK = Machines(0)
@@ -113,18 +132,21 @@ class Trilith:
     options = ()  # additional options for trilith-bench
 
     def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
+        self.disks = machines.new_disks(count)
         self.cluster = PlacedCluster(machines, count, options, secured)
+        for node, disk in zip(self.cluster.nodes, self.disks):
+            volumes.place(node, disk)
         for node in self.cluster.nodes:
             node.program = os.path.join(build, "trilithd") if build else node.program
             if not os.path.exists(node.program):
                 raise SystemExit(f"compare.py: {node.program} is not built")
 
-    def start(self):
-        for node in self.cluster.nodes:
-            node.start()
-        self.cluster.wait_ready()
-        if "--shards" in self.cluster.options:
-            self.cluster.wait_preferred_leaders()
+    def start(self, aged=None):
+        """Starts the nodes. `aged` is the number of keys and the size of values of aged tables."""
+        if aged:
+            volumes.start_aged(self.cluster, *aged)
+        else:
+            volumes.start_all(self.cluster)
         if self.cluster.keys:
             token_file = os.path.join(self.cluster.dir, "bench.token")
             with open(token_file, "w") as file:
@@ -143,6 +165,9 @@ class Trilith:
 
     def pids(self):
         return [node.process.pid for node in self.cluster.nodes if node.process]
+
+    def terms(self):
+        return volumes.terms(self.cluster.nodes)
 
     def settle(self):
         """Waits until the nodes have flushed their tables, so that the flush does not slow down the
@@ -171,10 +196,17 @@ class Other:
 
     options = ()
 
-    def __init__(self):
+    def __init__(self, disks):
+        self.disks = disks
         base = os.environ.get("TRILITH_TEST_DIR", os.environ.get("builddir", "."))
         self.dir = tempfile.mkdtemp(prefix=f"{self.family}-", dir=os.path.abspath(base))
         self.processes = []
+
+    def directory(self, number):
+        return self.disks[number].dir if self.disks else self.dir
+
+    def wrapper(self, number):
+        return self.disks[number].wrapper if self.disks else []
 
     def run(self, command):
         self.processes.append(
@@ -203,7 +235,7 @@ class Etcd(Other):
         self.server_options = options
         if timeout_ms := machines.election_timeout_ms:
             self.server_options = ["--election-timeout", str(timeout_ms), *options]
-        super().__init__()
+        super().__init__(machines.new_disks(3))
 
     def start(self):
         self.ports = free_ports(3)
@@ -211,23 +243,31 @@ class Etcd(Other):
         members = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
         for i in range(3):
             client, peer = f"http://{self.addresses[i]}", f"http://{peers[i]}"
-            command = [self.program, "--name", f"n{i}", "--data-dir", f"{self.dir}/n{i}"]
+            command = [self.program, "--name", f"n{i}", "--data-dir", f"{self.directory(i)}/n{i}"]
             command += ["--listen-client-urls", client, "--advertise-client-urls", client]
             command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
             command += ["--initial-cluster", members, "--log-level", "error"]
-            self.run([*self.machines.wrappers[i], *command, *self.server_options])
+            # The history is never compacted, so large values would reach the default quota.
+            command += ["--quota-backend-bytes", str(8 << 30)]
+            self.run([*self.wrapper(i), *self.machines.wrappers[i], *command, *self.server_options])
         wait_for(self.leader, 30, "etcd's leader")
 
     @property
     def addresses(self):
         return [f"{host}:{port}" for host, port in zip(self.machines.hosts, self.ports)]
 
+    def status(self, address, timeout):
+        request = urllib.request.Request(f"http://{address}/v3/maintenance/status", b"{}")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        return json.load(opener.open(request, timeout=timeout))
+
+    def terms(self):
+        return {0: max(int(self.status(address, 60)["raftTerm"]) for address in self.addresses)}
+
     def leader(self):
         for address in self.addresses:
             try:
-                request = urllib.request.Request(f"http://{address}/v3/maintenance/status", b"{}")
-                opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-                status = json.load(opener.open(request, timeout=2))
+                status = self.status(address, 2)
                 if status["leader"] == status["header"]["member_id"]:
                     return address
             except (OSError, KeyError):
@@ -238,16 +278,20 @@ class Etcd(Other):
 class Redis(Other):
     family = "redis"
 
-    def __init__(self, path, options, _):
+    def __init__(self, path, options, machines):
         self.program, self.server_options = installed("redis-server", path), options
-        super().__init__()
+        super().__init__(machines.new_disks(1))
 
     def start(self):
         self.port = free_ports(1)[0]
-        command = [self.program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir]
+        command = [self.program, "--port", str(self.port), "--bind", "127.0.0.1"]
+        command += ["--dir", self.directory(0)]
         command += ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
-        self.run([*command, *self.server_options])
+        self.run([*self.wrapper(0), *command, *self.server_options])
         wait_for(self.responds, 10, "Redis")
+
+    def terms(self):
+        return {}
 
     def responds(self):
         with socket.socket() as s:
@@ -311,15 +355,44 @@ def target_options(side, at_follower):
     return "--no-routing", "--targets", follower
 
 
-def ask(sides, *arguments, at_follower=False):
+class DiskMeter:
+    """Measures the I/O and the new terms of a database with limited disks, from now on."""
+
+    def __init__(self, side):
+        self.side, self.terms = side, side.terms()
+        self.began, self.before = time.monotonic(), [disk.counts() for disk in side.disks]
+
+    def counts(self):
+        return [disk.counts() - before for disk, before in zip(self.side.disks, self.before)]
+
+    def end_load(self):
+        seconds = time.monotonic() - self.began
+        busiest = max(self.counts(), key=lambda counts: counts.operations)
+        self.rates = {"iops": busiest.operations / seconds, "reads": busiest.reads / seconds}
+
+    def figures(self, result):
+        """Returns the figures of a load whose deferred work is done."""
+        requests = max(1, result["responses"] - result["failed"])
+        counts, terms = self.counts(), self.side.terms()
+        return {
+            **self.rates,
+            "writes": statistics.mean(c.writes for c in counts) / requests,
+            "written_bytes": statistics.mean(c.written_bytes for c in counts) / requests,
+            "new_terms": max((terms[g] - term for g, term in self.terms.items()), default=0),
+        }
+
+
+def ask(sides, *arguments, at_follower=False, is_limited=False):
     """Runs trilith-bench against each database, in alternating time slices if there are several.
-    Returns each database's results and its CPU time per response, including deferred work."""
+    Returns each database's results and its CPU time per response, including deferred work.
+    Requests may fail only if the disks are limited."""
     bench = program("trilith-bench")
     commands = [
         [bench, *target_options(s, at_follower), "--family", s.family, *s.options, *arguments]
         for s in sides
     ]
     before = [cpu_us(side.pids()) for side in sides]
+    meters = {side: DiskMeter(side) for side in sides if is_limited}
     generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]
     if len(sides) > 1:
         alternate(generators)
@@ -328,8 +401,14 @@ def ask(sides, *arguments, at_follower=False):
         output, _ = generator.communicate()
         assert generator.returncode == 0, (generator.args, output)
         result = json.loads(output)
-        assert result["failed"] == 0 and result["not_found"] == 0, (generator.args, result)
-        side.settle()
+        assert result["not_found"] == 0, (generator.args, result)
+        if is_limited:
+            meters[side].end_load()
+            side.settle()
+            result.update(meters[side].figures(result))
+        else:
+            assert result["failed"] == 0, (generator.args, result)
+            side.settle()
         result["cpu_us"] = (cpu_us(side.pids()) - cpu_before) / result["responses"]
         result["ops_per_s"] *= len(sides)
         results.append(result)
@@ -365,6 +444,24 @@ def print_load(load, results, round_trip_ms):
         print(
             f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} "
             f"| {cpu:.1f} | {cpus:.2f} | {each} |"
+        )
+
+
+def print_disks(load, results):
+    """Prints the table of the limited disks for one load."""
+    print(
+        f"\n| {load} | writes/request | bytes/request | IOPS | of them reads | failed | new terms |"
+        f"\n{'|---' * 7}|"
+    )
+    for name, rounds in results.items():
+        writes, size, iops, reads = (
+            statistics.median(r[f] for r in rounds)
+            for f in ("writes", "written_bytes", "iops", "reads")
+        )
+        failed, terms = (sum(r[f] for r in rounds) for f in ("failed", "new_terms"))
+        print(
+            f"| {name} | {writes:.2f} | {size:.0f} | {iops:.0f} | {reads:.0f} "
+            f"| {failed} | {terms} |"
         )
 
 
@@ -406,7 +503,27 @@ def main():
         help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose "
         "speed varies is the same for all; p99 then includes the waits for the next slice",
     )
+    parser.add_argument("--value-bytes", type=int, default=256, help="the size of values (256)")
+    parser.add_argument(
+        "--aged",
+        action="store_true",
+        help="scatter the pages of Trilith's tables first, as months of writes do",
+    )
+    parser.add_argument(
+        "--disk", choices=volumes.DISKS, help="the kind of each node's limited disk"
+    )
+    parser.add_argument("--iops", type=int, help=f"the limit of --disk ({volumes.IOPS})")
+    parser.add_argument(
+        "--bandwidth",
+        type=int,
+        metavar="MB/S",
+        help=f"the limit of --disk ({volumes.MEGABYTES_PER_S})",
+    )
     args = parser.parse_args()
+    if any(n is not None and (n < 2 or not args.disk) for n in (args.iops, args.bandwidth)):
+        parser.error("--iops and --bandwidth need --disk, and must be at least 2")
+    if args.disk and (args.sliced or args.round_trip):
+        parser.error("--disk cannot be combined with --sliced or --round-trip")
     loads = [
         re.fullmatch(LOAD_PATTERN, text)
         for text in (args.loads or (DISTANT_LOADS if args.round_trip else LOADS)).split(",")
@@ -427,11 +544,12 @@ def main():
             "--sliced pauses the clients, so it cannot be combined with --round-trip "
             "or a fixed rate"
         )
-    machines = Machines(args.round_trip)
+    machines = Machines(args.round_trip, args.disk)
     # A signal must also stop the servers that this script has started.
-    for number in signal.SIGINT, signal.SIGTERM:
+    for number in signal.SIGHUP, signal.SIGINT, signal.SIGTERM:
         signal.signal(number, end)
-    keys = ("--keys", str(args.keys or (1000 if args.round_trip else 100000)))
+    keys_count = args.keys or (1000 if args.round_trip else 100000)
+    keys = ("--keys", str(keys_count), "--value-bytes", str(args.value_bytes))
     names = args.sides or [
         "trilith",
         "single",
@@ -439,15 +557,21 @@ def main():
         *(k for k, p in (("etcd", "etcd"), ("redis", "redis-server")) if shutil.which(p)),
     ]
     sides = {}
-    try:
+    with machines.cleanup:
         for name in names:
             # A database may be listed twice, to show how much the results vary by chance.
             while name in sides:
                 name += "'"
-            sides[name] = make_side(machines, name.rstrip("'"))
-            sides[name].start()
-            for _ in range(args.fills):
-                ask([sides[name]], *keys, "--fill")
+            side = sides[name] = make_side(machines, name.rstrip("'"))
+            machines.cleanup.callback(side.stop)
+            if args.aged and isinstance(side, Trilith):
+                side.start(aged=(keys_count, args.value_bytes))
+            else:
+                side.start()
+                for _ in range(args.fills):
+                    ask([side], *keys, "--fill")
+            for disk in side.disks:
+                disk.limit(args.iops or volumes.IOPS, args.bandwidth or volumes.MEGABYTES_PER_S)
         results = {load[0]: {name: [] for name in sides} for load in loads}
         for number in range(args.rounds):
             for load in loads:
@@ -457,15 +581,19 @@ def main():
                 options += ["--rate", load["rate"]] if load["rate"] else []
                 for asked in [order] if args.sliced else [[name] for name in order]:
                     databases = [sides[name] for name in asked]
-                    measured = ask(databases, *options, at_follower=load["follower"])
+                    measured = ask(
+                        databases,
+                        *options,
+                        at_follower=load["follower"],
+                        is_limited=bool(args.disk),
+                    )
                     for name, result in zip(asked, measured):
                         results[load[0]][name].append(result)
             print(f"round {number + 1} of {args.rounds}", file=sys.stderr, flush=True)
         for load, measured in results.items():
             print_load(load, measured, args.round_trip)
-    finally:
-        for side in sides.values():
-            side.stop()
+            if args.disk:
+                print_disks(load, measured)
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from lib.memory import Cgroup
 from lib.old_version import REVISION
 
 MEMORY_DIRECTORY = "/dev/shm"
+BLKIO = "/sys/fs/cgroup/blkio"  # the I/O controller of cgroups in version 1
 NODE_VERSION_MIN = (20, 19)
 NAMESPACES = ("unshare", "--mount", "--net", "--propagation", "private")
 USER_NAMESPACE = ("--user", "--map-root-user")
@@ -43,7 +44,7 @@ def has_user_namespaces():
 
 def wants_root(need):
     """Returns whether this need can be met only by running as root."""
-    return need in ("root", "loop", "cgroups") or (
+    return need in ("root", "loop", "cgroups", "io_limits") or (
         need == "namespaces" and not has_user_namespaces()
     )
 
@@ -73,6 +74,16 @@ def check_cgroups():
             return None
     except OSError:
         return "a cgroup with a memory limit is not permitted"
+
+
+def check_io_limits():
+    has_controller = os.access(f"{BLKIO}/blkio.throttle.write_iops_device", os.W_OK) or (
+        os.access("/sys/fs/cgroup/cgroup.subtree_control", os.W_OK)
+        and succeeds("grep", "-qw", "io", "/sys/fs/cgroup/cgroup.controllers")
+    )
+    if has_controller and os.access("/sys/block", os.W_OK):
+        return None
+    return "a cgroup with an I/O limit is not permitted"
 
 
 def check_disk():
@@ -132,6 +143,7 @@ CHECKS = {
     "disk": check_disk,
     "docker": lambda: None if succeeds("docker", "info") else "there is no Docker engine",
     "history": check_history,
+    "io_limits": check_io_limits,
     "loop": check_loop,
     "memory": check_memory,
     "namespaces": check_namespaces,

@@ -1,0 +1,231 @@
+"""Disks with limits of IOPS and bandwidth, and aged tables, for tests and benchmarks.
+
+Both kinds of disks use the I/O controller of cgroups, version 1 or 2. It limits reads and writes
+separately, and grants them in slices of 100 ms. It does not charge the journal of ext4 to a node,
+and in version 1 neither the kernel's periodic writeback. Those are a small share, because a
+database flushes its own writes.
+
+The caller must be root in a private mount namespace: see the needs `loop` and `io_limits`.
+"""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from lib.cluster import program, wait_for
+from lib.disk import Image, run
+from lib.memory import stop_all, wait_logs_verified
+from lib.needs import BLKIO, MEMORY_DIRECTORY, check_memory
+
+# The limits of a common cloud volume.
+IOPS, MEGABYTES_PER_S = 3000, 125
+VOLUME_BYTES = 32 << 30  # The image is sparse.
+
+
+class Counts(NamedTuple):
+    """The operations of a disk."""
+
+    reads: int
+    writes: int
+    written_bytes: int
+
+    def __sub__(self, other):
+        return Counts(*(a - b for a, b in zip(self, other)))
+
+    @property
+    def operations(self):
+        return self.reads + self.writes
+
+
+def device_of(path):
+    """Returns the directory in /sys of the whole disk that holds the path, or None."""
+    number = os.stat(path).st_dev
+    device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
+    if not device.exists():
+        return None
+    return device.parent if (device / "partition").exists() else device
+
+
+class ContainerDisk:
+    """A directory `dir` on the disk of `base`, with the I/O limit of a container for processes that
+    start with the command prefix `wrapper`. The kernel counts their operations before it merges
+    adjacent ones, and counts cache flushes as writes.
+
+    The disk is a context manager, which must outlive those processes. It has no limit at first."""
+
+    def __init__(self, base):
+        self.base = base
+        self.is_version_1 = os.path.isdir(BLKIO)
+
+    def __enter__(self):
+        with contextlib.ExitStack() as stack:
+            self.create(stack)
+            self.cleanup = stack.pop_all()
+        return self
+
+    def __exit__(self, *_):
+        self.cleanup.close()
+
+    def create(self, stack):
+        self.dir = stack.enter_context(
+            tempfile.TemporaryDirectory(prefix="trilith-disk-", dir=os.path.abspath(self.base))
+        )
+        top = Path(BLKIO if self.is_version_1 else "/sys/fs/cgroup")
+        if not self.is_version_1:
+            (top / "cgroup.subtree_control").write_text("+io")
+        self.cgroup = top / os.path.basename(self.dir)
+        self.cgroup.mkdir()
+        stack.callback(self.cgroup.rmdir)
+        self.wrapper = ["sh", "-c", f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"', "sh"]
+
+        # Only a block device can be limited, and a directory in memory has none.
+        if device_of(self.dir) is None:
+            self.mount_image(stack, 2 * VOLUME_BYTES)
+        self.limited_device = (device_of(self.dir) / "dev").read_text().strip()
+
+    def mount_image(self, stack, size):
+        """Moves `dir` to a new file system, whose image is in the present `dir`."""
+        self.dir = stack.enter_context(contextlib.closing(Image(self.dir, 0, size))).dir
+
+    def limit(self, iops=IOPS, megabytes_per_s=MEGABYTES_PER_S):
+        """Sets the limits. A limit of 0 is none."""
+        for direction in "read", "write":
+            for unit, value in ("iops", iops), ("bps", megabytes_per_s * 10**6):
+                if self.is_version_1:
+                    name, setting = f"blkio.throttle.{direction}_{unit}_device", value
+                else:
+                    name, setting = "io.max", f"{direction[0]}{unit}={value or 'max'}"
+                (self.cgroup / name).write_text(f"{self.limited_device} {setting}")
+
+    def charged(self):
+        """Returns the Counts that the kernel has charged to the limits."""
+
+        def fields(name):
+            lines = map(str.split, (self.cgroup / name).read_text().replace("=", " ").splitlines())
+            words = [word for line in lines if line[0] == self.limited_device for word in line[1:]]
+            return dict(zip(words[::2], words[1::2]))
+
+        if self.is_version_1:
+            operations = fields("blkio.throttle.io_serviced")
+            sizes = fields("blkio.throttle.io_service_bytes")
+            values = operations.get("Read"), operations.get("Write"), sizes.get("Write")
+        else:
+            values = map(fields("io.stat").get, ("rios", "wios", "wbytes"))
+        return Counts(*(int(value or 0) for value in values))
+
+    def counts(self):
+        """Returns the Counts of the disk so far."""
+        return self.charged()
+
+
+class Volume(ContainerDisk):
+    """A disk like a cloud volume: a loop device with direct I/O and without a write cache, whose
+    backing file is limited. Adjacent writes are merged, and then wait in the device's queue. Since
+    Linux 5.14, a loop device charges each operation to the cgroup that has submitted it."""
+
+    def create(self, stack):
+        super().create(stack)
+        self.mount_image(stack, VOLUME_BYTES)
+        self.device = device_of(self.dir)
+        run("losetup", "--direct-io=on", f"/dev/{self.device.name}")
+
+        # The next user of the loop device would inherit this setting.
+        cache = self.device / "queue/write_cache"
+        stack.callback(cache.write_text, "write back")
+        cache.write_text("write through")
+
+    def counts(self):
+        fields = [int(field) for field in (self.device / "stat").read_text().split()]
+        return Counts(fields[0], fields[4], fields[6] * 512)
+
+
+DISKS = {"container": ContainerDisk, "volume": Volume}
+
+
+def place(node, disk):
+    """Puts a node that has no data yet on a disk."""
+    node.dir = os.path.join(disk.dir, "data")
+    node.wrapper = [*disk.wrapper, *node.wrapper]
+
+
+def groups_of(nodes):
+    """Returns the status of each replica of the nodes."""
+    return [g for n in nodes for g in n.request("GET", "/v1/status", timeout=60).json()["groups"]]
+
+
+def start_all(cluster, *options):
+    """Starts all nodes, and waits until no change of a leader is due."""
+
+    def are_checked():
+        time.sleep(0.2)
+        return all(group["table_checked"] for group in groups_of(cluster.nodes))
+
+    for node in cluster.nodes:
+        node.start(options)
+    cluster.wait_ready()
+    wait_for(are_checked, 100, "the tables to be checked")
+    if "--shards" in cluster.options:
+        cluster.wait_preferred_leaders()
+
+
+def write_aged(cluster, keys, value_bytes):
+    """Writes the keys of trilith-bench to a stopped cluster, then overwrites as many random keys,
+    and stops the cluster. The many small flushes scatter the tables' pages and free pages."""
+
+    def put(*options):
+        command = [program("trilith-bench"), "--targets", cluster.leader().address]
+        command += ["--keys", str(keys), "--value-bytes", str(value_bytes)]
+        command += ["--connections", "256", "--idempotency", "none", *options]
+        command += ["--secret-file", cluster.keys.secret_file] if cluster.keys else []
+        return json.loads(subprocess.check_output(command))["responses"]
+
+    start_all(cluster, "--flush-memory", "16MiB", "--allow-any-fs=true")
+    put("--fill")
+    written = 0
+    while written < keys:
+        written += put("--seconds", "1", "--seed", str(1000 + written))
+    stop_all(cluster.nodes)
+
+
+def copy_by_pages(source, target):
+    """Copies and flushes a file. Larger writes would create large folios in the page cache, which
+    change the cost of later writes."""
+    run("dd", f"if={source}", f"of={target}", "ibs=1M", "obs=4k", "conv=fsync")
+    shutil.copymode(source, target)
+
+
+def start_aged(cluster, keys, value_bytes):
+    """Starts a new cluster with aged tables, which are in the page cache. Set limits afterwards.
+    The tables are aged in memory if they fit, which is several times faster."""
+    gib = 1 + (4 * len(cluster.nodes) * keys * (value_bytes + 100) >> 30)
+    base = cluster.dir if check_memory(gib) else MEMORY_DIRECTORY
+    targets = [node.dir for node in cluster.nodes]
+    with tempfile.TemporaryDirectory(prefix="trilith-aging-", dir=base) as scratch:
+        for node in cluster.nodes:
+            node.dir = os.path.join(scratch, str(node.port))
+        try:
+            write_aged(cluster, keys, value_bytes)
+        finally:
+            for node in cluster.nodes:
+                node.kill()
+        for node, target in zip(cluster.nodes, targets):
+            shutil.copytree(node.dir, target, copy_function=copy_by_pages)
+            shutil.rmtree(node.dir)
+            node.dir = target
+
+    start_all(cluster)
+    wait_logs_verified(cluster.nodes)
+
+
+def terms(nodes):
+    """Returns the highest term of each group."""
+    found = {}
+    for group in groups_of(nodes):
+        found[group["group"]] = max(group["term"], found.get(group["group"], 0))
+    return found
