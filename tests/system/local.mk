@@ -100,7 +100,7 @@ long-transactions: OPTIONS = -k bank --set faults=40 --set backups=50
 long-undelete: OPTIONS = -k large_deletion --set keys=50000
 long-upgrade: OPTIONS = --set rounds=5
 
-long_targets = $(LONG_TESTS:%=long-%) long-links check-scale check-exchange
+long_targets = $(LONG_TESTS:%=long-%) long-links check-scale check-exchange check-volumes
 check-long: $(long_targets)
 # scripts/release runs each of these targets as a step of its own, so that it can resume between them.
 list-long:
@@ -133,6 +133,12 @@ check-scale: $(system_test_needs)
 check-exchange: $(system_test_needs)
 	$(run_scale)exchange.py --tier 3 $(OPTIONS)
 .PHONY: check-exchange
+
+# Ten loads of ten minutes on limited disks. With -s, the workers of `-n` would lose their figures.
+check-volumes: trilithd trilith trilith-bench
+	TRILITH_TEST_DIR=$${TRILITH_TEST_DIR:-.} $(pytest) -v --no-skips --tier 3 --dist load \
+	    $(abs_srcdir)/tests/system/storage/test_volumes.py $(OPTIONS)
+.PHONY: check-volumes
 
 # ---- tests that need a special build ----
 check-crash-points: $(system_test_needs)

@@ -114,7 +114,8 @@ class Parent:
         if not self.launcher(item.path):
             return None
         if item.nodeid not in self.reports:
-            self.run_file(item.path)
+            is_separate = item.get_closest_marker("own_process")
+            self.run_child(item.path, [item] if is_separate else self.items[item.path])
 
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
         for report in self.reports[item.nodeid]:
@@ -122,7 +123,7 @@ class Parent:
         item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
         return True
 
-    def child_command(self, path, reports_path):
+    def child_command(self, path, items, reports_path):
         option = self.config.option
         command = [*self.launcher(path), sys.executable, "-B", "-m", "pytest", "--no-summary"]
         command += ["--no-header", "-p", "no:cacheprovider", f"--reports-to={reports_path}"]
@@ -132,14 +133,15 @@ class Parent:
         command += [f"--{name}" for name in ("measure", "showlocals") if getattr(option, name)]
         if option.timeout is not None:
             command.append(f"--timeout={option.timeout}")
-        return command + [f"{self.config.rootpath}/{item.nodeid}" for item in self.items[path]]
+        return command + [f"{self.config.rootpath}/{item.nodeid}" for item in items]
 
-    def run_file(self, path):
+    def run_child(self, path, items):
         with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile() as log:
             reports_path = Path(directory, "reports")
             reports_path.touch()
             is_captured = self.config.option.capture != "no"
-            code = supervise(self.child_command(path, reports_path), log if is_captured else None)
+            command = self.child_command(path, items, reports_path)
+            code = supervise(command, log if is_captured else None)
 
             for line in reports_path.read_text().splitlines():
                 report = self.decode(line)
@@ -149,7 +151,7 @@ class Parent:
 
         # A test that the child has not finished must not disappear from the results.
         message = f"the process of {path.name} exited with {code} before this test ended\n{output}"
-        for item in self.items[path]:
+        for item in items:
             reports = self.reports[item.nodeid]
             if not any(report.when == "teardown" for report in reports):
                 failure = pytest.TestReport(
