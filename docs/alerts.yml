@@ -170,6 +170,15 @@ groups:
           summary: "{{ $labels.instance }}: 1 % of the log commits take longer than 50 ms"
           description: "Each write waits for a log commit on a majority of the nodes. Look for other load on the disk."
 
+      - alert: TrilithDiskSaturated
+        # The average keeps a short pause of the load from resetting the alert.
+        expr: avg_over_time(trilith_disk_saturated[10m]) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is limited by its disk"
+          description: "The load needs more IOPS or bandwidth than the volume or the container's limit provides. See `The disk is the limit` in docs/operations/troubleshoot.md."
+
       - alert: TrilithDiskStalls
         expr: increase(trilith_log_commits_slow_total[15m]) > 0
         labels: {severity: warning}

@@ -1357,6 +1357,7 @@ paths:
                       log_commit_age_ms: {type: integer}
                       log_commit_slow: {type: boolean}
                       log_commits_slow: {type: integer}
+                      saturated: {type: boolean, description: Whether the disk has limited the writes in the last minute}
                       members:
                         type: array
                         items:

@@ -57,6 +57,10 @@ static void on_turn(uv_prepare_t *watch)
 static void on_sample_timer(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
+    uint64_t now_ns = http_now_ns();
+    if (now_ns >= server->saturation.sampled_ns + SATURATION_PERIOD_NS)
+        saturation_add(&server->saturation, now_ns, pump_get_disk_times(server->pump));
+
     recorder_sample(server);
     observer_check(server);
     observer_save(server);

@@ -82,6 +82,7 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         for (struct job *job = part.first; job != NULL; job = job->next) {
             job->err = err;
             job->duration_ns = duration_ns;
+            job->ends_commit = job->next == NULL;
             if (err != TL_OK) {
                 job->fault = fault;
             }

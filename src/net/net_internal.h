@@ -80,6 +80,7 @@ struct job {
     enum tl_err err;
     /* For JOB_LOG_COMMIT, the duration of the disk transaction that wrote the job's log changes. */
     uint64_t duration_ns;
+    bool ends_commit;      /* true for the last job of that transaction */
     struct tl_fault fault; /* details of the error if the job has failed */
 };
 
@@ -124,6 +125,7 @@ struct worker {
     /* The job that the worker's thread sends to the event loop last, to report that it is
      * ending. */
     struct job ended;
+    atomic_int thread_id; /* the kernel's id of the thread, or 0 until the thread runs */
 };
 void worker_init(struct worker *worker, const char *name, struct completions *completions,
                  void (*execute)(struct worker *worker, struct job_list *jobs));
@@ -135,6 +137,10 @@ void worker_submit(struct worker *worker, struct job *job);
  * JOB_WORKER_ENDED job, after which worker_join() returns without waiting. */
 void worker_stop(struct worker *worker);
 void worker_join(struct worker *worker);
+/* Gets the times for which the worker's thread has used a processor, and has waited for one.
+ * Returns false if the kernel does not report them. */
+bool worker_get_cpu_times(const struct worker *worker, int64_t *out_running_ns,
+                          int64_t *out_queued_ns);
 
 /* The maximum number of log operations (each a change to one Raft group's log) in one disk
  * transaction. It bounds the transaction's size when writes accumulate because of a slow disk. */
@@ -711,6 +717,9 @@ struct pump {
     struct worker prefetchers[NODE_PREFETCH_JOBS_MAX];
     struct worker *workers[PUMP_WORKERS_COUNT]; /* all of the above */
     uint32_t workers_ended_count;
+    uint64_t slow_commits_ns; /* the total time of log commits above PUMP_SLOW_COMMIT_NS */
+    uint64_t flushes_ns;      /* the total time of the flushes that have ended */
+    uint64_t flush_began_ns;  /* the start of the running flush, or 0 */
 
     struct transport transport;
     char listening[LISTEN_TEXT_BYTES]; /* the addresses of the listening sockets, for the log */

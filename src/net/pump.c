@@ -258,6 +258,23 @@ const struct pump_metrics *pump_get_metrics(const struct pump *pump)
     return &pump->metrics;
 }
 
+struct pump_disk_times pump_get_disk_times(const struct pump *pump)
+{
+    struct pump_disk_times times = {.is_known = false};
+    int64_t running_ns;
+    int64_t queued_ns;
+
+    /* The log writer uses its processor time mostly for the fast commits, which do not count. */
+    if (!worker_get_cpu_times(&pump->log_writer.worker, &running_ns, &queued_ns)) return times;
+    times.log_ns = (int64_t)pump->slow_commits_ns - queued_ns;
+
+    if (!worker_get_cpu_times(&pump->flusher, &running_ns, &queued_ns)) return times;
+    uint64_t age_ns = pump->flush_began_ns != 0 ? clock_boottime_ns() - pump->flush_began_ns : 0;
+    times.flush_ns = (int64_t)(pump->flushes_ns + age_ns) - running_ns - queued_ns;
+    times.is_known = true;
+    return times;
+}
+
 void pump_apply_secrets(struct pump *pump)
 {
     pump_check(pump);

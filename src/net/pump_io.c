@@ -88,6 +88,7 @@ static void io_flush(void *context, struct node_flush_job *flush)
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
     struct job *job = pump_job_acquire(pump, JOB_FLUSH);
     job->flush = flush;
+    pump->flush_began_ns = clock_boottime_ns(); /* a node has one flush at a time */
     worker_submit(&pump->flusher, job);
 }
 

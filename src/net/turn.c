@@ -179,9 +179,13 @@ static void complete(struct pump *pump, struct job *job)
         TL_ASSERT(pump->metrics.log_queue_depth > 0);
         pump->metrics.log_queue_depth--;
         histogram_add(&pump->metrics.log_commit_us, job->duration_ns / 1000u);
+        if (job->ends_commit && job->duration_ns > PUMP_SLOW_COMMIT_NS)
+            pump->slow_commits_ns += job->duration_ns;
         node_on_log_done(pump->node, job->batch, job->err, &job->fault);
         break;
     case JOB_FLUSH:
+        pump->flushes_ns += clock_boottime_ns() - pump->flush_began_ns;
+        pump->flush_began_ns = 0;
         node_on_flush_done(pump->node, job->flush, job->err, &job->fault);
         break;
     case JOB_LOG_READ:

@@ -7,7 +7,11 @@
 
 #include "net_internal.h"
 
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <sys/resource.h>
+#include <unistd.h>
 
 #include "trilith/base/error.h"
 
@@ -128,6 +132,7 @@ static bool worker_take(struct worker *worker, struct job_list *out_jobs)
 static void *worker_main(void *context)
 {
     struct worker *worker = TL_CAST(worker, context, WORKER_MAGIC);
+    atomic_store(&worker->thread_id, gettid());
     if (worker->niceness > 0) {
         /* Lower this thread's priority; on Linux, setpriority() affects only the calling thread. A
          * failure is harmless. */
@@ -178,4 +183,23 @@ void worker_join(struct worker *worker)
         TL_ASSERT(rc == 0);
         worker->is_started = false;
     }
+}
+
+bool worker_get_cpu_times(const struct worker *worker, int64_t *out_running_ns,
+                          int64_t *out_queued_ns)
+{
+    char text[80];
+    (void)snprintf(text, sizeof text, "/proc/self/task/%d/schedstat",
+                   atomic_load(&worker->thread_id));
+    int fd = open(text, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) return false;
+    ssize_t count = read(fd, text, sizeof text - 1);
+    (void)close(fd);
+    if (count <= 0) return false;
+
+    text[count] = '\0';
+    char *rest;
+    *out_running_ns = strtoll(text, &rest, 10);
+    *out_queued_ns = strtoll(rest, NULL, 10);
+    return true;
 }

@@ -74,6 +74,18 @@ struct pump_metrics {
     uint64_t node_events_count; /* events that the node has logged, at any level */
 };
 
+#define PUMP_SLOW_COMMIT_NS 20000000ull
+
+/* The times for which the node has waited for its disk. Only differences between two samples have a
+ * meaning, and they may be negative on a machine that lacks processors. */
+struct pump_disk_times {
+    bool is_known; /* false if the kernel does not report the times of threads */
+    /* The time of log commits above PUMP_SLOW_COMMIT_NS, less the waits for a processor. */
+    int64_t log_ns;
+    /* The time of flushes in which their thread neither used a processor nor waited for one. */
+    int64_t flush_ns;
+};
+
 /* Opens the node, binds the peer port, starts the threads. The loop is borrowed; turns happen while
  * the caller runs it. */
 TL_MUST_CHECK enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop,
@@ -85,6 +97,8 @@ struct node *pump_node(struct pump *pump);
 /* Returns the addresses at which the node listens for peers, as listen_sockets_describe() does. */
 const char *pump_listening(const struct pump *pump);
 const struct pump_metrics *pump_get_metrics(const struct pump *pump);
+/* Returns the times so far. This reads two files of /proc. */
+struct pump_disk_times pump_get_disk_times(const struct pump *pump);
 
 /* Closes the peer connections whose secret has been removed from the secret file, and replaces
  * those that do not use the file's first line. Must be called after each credentials_reload(). */

@@ -16,6 +16,7 @@
 #include <uv.h>
 
 #include "../syntax/syntax.h"
+#include "saturation.h"
 #include "trilith/net/faults.h"
 #include "trilith/http/http_server.h"
 #include "trilith/net/listener.h"
@@ -226,6 +227,7 @@ struct http_server {
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     struct http_traffic traffic;
+    struct saturation saturation;
     /* The state of the cluster overview (overview/overview.h); all three are owned. */
     struct recorder *recorder;
     struct observer *observer;

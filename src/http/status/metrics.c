@@ -166,6 +166,16 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
     }
 }
 
+static void add_saturation(struct text *text, const struct saturation *saturation)
+{
+    add_gauge(text, "disk_saturated", "Whether the disk has limited the writes in the last minute.",
+              saturation_is_reached(saturation) ? 1 : 0);
+    add_head(text, "disk_wait_ratio", "gauge",
+             "Recent share of the time in which slow log commits or flushes waited for the disk.");
+    add_line_ms(text, "disk_wait_ratio", "work=\"log\"", saturation->log_permille);
+    add_line_ms(text, "disk_wait_ratio", "work=\"flush\"", saturation->flush_permille);
+}
+
 static void add_member_values(struct text *text, const char *name, const char *help,
                               const struct node_status *node, const uint64_t *values)
 {
@@ -988,6 +998,7 @@ void metrics_serve(struct exchange *exchange)
     add_reads(&text, metrics);
     add_tentative(&text, metrics, &node);
     add_disk(&text, metrics, &pump_get_metrics(server->pump)->log_commit_us, &node);
+    add_saturation(&text, &server->saturation);
     add_space(&text, metrics, &node);
     add_node(&text, server, metrics, &node);
     add_snapshots(&text, server, metrics);

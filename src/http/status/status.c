@@ -40,6 +40,7 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_u64(disk, "log_commit_age_ms", node->log_commit_age_ms);
     json_put_bool(disk, "log_commit_slow", node->is_log_commit_slow);
     json_put_u64(disk, "log_commits_slow", metrics->log_commits_slow_count);
+    json_put_bool(disk, "saturated", saturation_is_reached(&server->saturation));
 
     json_t *members = json_put_array(disk, "members");
     for (uint32_t i = 0; i < node->members_count && !is_brief; i++) {

@@ -256,6 +256,7 @@ export const hasSlowDisk = ({fault, member, report: {status}}) =>
     fault === "slow_disk" ||
     member?.slow_commits ||
     status.disk.log_commit_slow ||
+    status.disk.saturated ||
     status.faults?.slow_disk_ms > 0;
 
 /* Returns the snapshots that the node is receiving, each with `group` and `percent`. */

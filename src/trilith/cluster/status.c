@@ -150,6 +150,11 @@ static void note_health(struct notes *notes, const struct cli_member *member)
     if (fault != NULL) note(notes, "%s %s.\n", member->address, fault);
     char drain[CLI_DRAIN_TEXT_BYTES];
     if (cli_describe_drain(member->entry, drain)) note(notes, "%s\n", drain);
+    if (json_is_true(json_object_get(json_object_get(member->status, "disk"), "saturated"))) {
+        note(notes,
+             "%s is limited by its disk, which needs more IOPS or bandwidth for this load.\n",
+             member->address);
+    }
 
     bool is_live = json_is_true(json_object_get(member->entry, "live"));
     if (is_live && strcmp(cli_json_text(member->entry, "role"), "leaving") == 0)

@@ -71,6 +71,7 @@ bool cli_has_problem(const struct cli_member *member)
     return !json_is_true(json_object_get(status, "ready")) ||
            json_object_get(status, "warning") != NULL || cli_damaged_groups(status) != 0 ||
            cli_is_out_of_space(json_object_get(status, "disk")) || member->denial != NULL ||
+           json_is_true(json_object_get(json_object_get(status, "disk"), "saturated")) ||
            cli_describe_fault(member->entry) != NULL ||
            json_is_true(json_object_get(member->entry, "drained")) ||
            json_is_true(json_object_get(member->entry, "slow_commits")) ||

@@ -57,6 +57,7 @@ CAUSES = {
     "TrilithLeaderChangesOften": {r"_leader_changes_total\{": RISES},
     "TrilithRestartsOften": {r"_uptime_seconds\{": "0 120 240 " * (STEPS // 3)},
     "TrilithDiskSlow": {r"_log_commit_seconds_bucket\{.*le=\"\+Inf\"": RISES},
+    "TrilithDiskSaturated": {r"^trilith_disk_saturated\{": ONE},
     "TrilithDiskStalls": {r"_log_commits_slow_total\{": RISES},
     "TrilithNoFreeSpace": {r"^trilith_has_free_space\{": ZERO},
     "TrilithDiskFillsUp": {r"^trilith_free_bytes\{": f"20000000000-200000000x{STEPS}"},

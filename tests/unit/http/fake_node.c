@@ -362,6 +362,12 @@ const struct pump_metrics *pump_get_metrics(const struct pump *pump)
     return &fake.pump_metrics;
 }
 
+struct pump_disk_times pump_get_disk_times(const struct pump *pump)
+{
+    (void)pump;
+    return (struct pump_disk_times){.is_known = false};
+}
+
 /* ---- fake implementation of node.h ---- */
 
 static bool is_here(raft_group group)
