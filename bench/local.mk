@@ -7,7 +7,8 @@ trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS
     $(XXHASH_LIBS) $(OPENSSL_LIBS)
 EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/client_python.py \
     bench/cold.py bench/compare.py bench/cost.py bench/cost.txt bench/links.py bench/scale_cost.py \
-    bench/compare_kubernetes.py bench/shard_throughput.py bench/timing.py bench/watch.py bench/README.md
+    bench/compare_kubernetes.py bench/shard_throughput.py bench/timing.py bench/watch.py bench/README.md \
+    bench/rest.py
 
 # $(run_bench)NAME.py runs a program of this folder.
 run_bench = $(system_test_environment) $(srcdir)/bench/
@@ -37,6 +38,12 @@ long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
 long-links: trilithd
 	$(run_bench)links.py $(OPTIONS)
 .PHONY: bench-cold check-timing long-links
+
+# ---- the writes of a cluster at rest ----
+bench-rest: trilithd
+	$(install_packages) e2fsprogs mount python3-aiohttp python3-xxhash
+	$(run_bench)rest.py $(OPTIONS)
+.PHONY: bench-rest
 
 # ---- the pictures of the dashboard in docs/ ----
 screenshots: trilithd trilith trilith-bench

@@ -243,8 +243,8 @@ static enum trilith_status grant_lease(struct trilith_client *client, struct cli
     return trilith_lease_grant_tagged(client, ttl_s, tag, tag_bytes, NULL, out_response);
 }
 
-/* Grants the lease if there is none, and otherwise renews it. Renewals are log entries, and a late
- * renewal only costs the place in the queue, so they are sent after half of the TTL. */
+/* Grants the lease if there is none, and otherwise renews it. The next renewal is due after a
+ * third of the TTL, when the leader lets renewals share a log commit. */
 static enum trilith_status extend_lease(struct trilith_client *client, struct client_queue *queue,
                                         const struct trilith_lock *lock,
                                         struct trilith_response *out_response)
@@ -262,7 +262,7 @@ static enum trilith_status extend_lease(struct trilith_client *client, struct cl
     }
     if (status != TRILITH_OK) return status;
     queue->lease = out_response->lease;
-    queue->renewal_ms = sent_ms + (uint64_t)out_response->ttl_s * 1000u / 2;
+    queue->renewal_ms = sent_ms + (uint64_t)out_response->ttl_s * 1000u / 3;
     return TRILITH_OK;
 }
 

@@ -15,6 +15,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/rules/placement_heal.c src/node/rules/placement_demote.c src/node/rules/healer.h \
     src/node/peers/space.c src/node/replica/apply.c src/node/replica/flush.c \
     src/node/replica/lifecycle.c src/node/requests/expiry.c src/node/requests/forward.c \
+    src/node/requests/renewals.c \
     src/node/fetch/checkpoint.c src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
     src/node/requests/log_query.c src/node/requests/read.c src/node/requests/tentative.c \
     src/node/requests/wait.c src/node/requests/write.c src/node/rules/interval_tree.c \
@@ -49,6 +50,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
     tests/unit/node/test_node_expiry.c tests/unit/node/test_node_watch.c \
+    tests/unit/node/test_node_rest.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \
     tests/unit/node/test_node_log.c tests/unit/node/test_node_member.c \
     tests/unit/node/test_node_joiner.c tests/unit/node/test_node_disk_state.c \

@@ -90,6 +90,7 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
 {
     TL_ASSERT(!node->is_failed);
     node_fetches_seek(node);
+    node_renewals_step(node);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (node_group_input(group) == NULL) return;
@@ -200,6 +201,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node->attempts.check_ns);
     deadline_ns = TL_MIN(deadline_ns, node_checkpoints_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_replicas_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_renewals_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_outbox_deadline(node));
     if (node->log_queries.damage_ns != 0)
         deadline_ns = TL_MIN(deadline_ns, node->log_queries.damage_ns);

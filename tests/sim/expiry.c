@@ -7,6 +7,7 @@
  *       if, within an election timeout, a replica runs in contact with a leader or a quorum.
  *   99  A leader that no fault delays expires what is due. It records its clock after its first
  *       second and then every 5 s, so that a TTL does not begin again with each restart.
+ *  149  A renewal waits for others only briefly, and only while its lease has half of its TTL left.
  */
 
 #include "sim_internal.h"
@@ -14,11 +15,14 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#include "src/node/host/host.h"
+
 #define ROUNDING_US 10u
 /* The time within which a leader must commit an expiry that is due; users are promised a second. */
 #define LATE_US 500000u
 #define FIRST_TICK_US 1000000u
 #define TICK_INTERVAL_US 5000000u
+#define RENEWAL_WAIT_NS (250 * SIM_MS)
 
 void expiry_deinit(struct sim *sim)
 {
@@ -93,6 +97,42 @@ static void check_expiry_delay(struct sim *sim, const struct sim_node *node,
              status->group, node->number, delay);
 }
 
+/* Returns whether the lease, as of the entry `applied`, has less than half of its TTL left at
+ * time_us. */
+static bool is_past_half(const struct model *model, uint64_t id, raft_index applied,
+                         uint64_t time_us)
+{
+    for (size_t i = model->leases_count; i-- > 0;) {
+        const struct model_lease *lease = &model->leases[i];
+        if (lease->id != id || lease->index > applied) continue;
+        return lease->deadline_us != 0 && time_us + lease->ttl_s * 500000 > lease->deadline_us;
+    }
+    return false;
+}
+
+/* Checks the end of the wait that a leader has planned for its renewals (invariant 149). */
+static void check_renewals(struct sim *sim, const struct sim_node *node, raft_group id)
+{
+    const struct node_group *group = node_find_group(node->node, id);
+    const struct node_renewals *renewals = &node->node->requests.renewals;
+    const struct lease_clock *clock = &group->expiry.clock;
+    if (renewals->end_ns <= clock->read_ns) return;
+    uint64_t end_us = lease_clock_us(clock) + (renewals->end_ns - clock->read_ns) / 1000;
+
+    for (const struct node_write *write = group->writes.queued.first; write != NULL;
+         write = write->next) {
+        if (write->renewal_round != renewals->round) continue;
+        struct command command;
+        enum tl_err err = command_decode(entry_payload(write->entry), &command);
+        TL_ASSERT(err == TL_OK);
+        if (renewals->end_ns > write->submitted_ns + RENEWAL_WAIT_NS ||
+            is_past_half(&sim->models[id], command.lease, group->state.group.index, end_us)) {
+            sim_fail(sim, "[149] group %" PRIu32 ": node %u lets a renewal wait for too long", id,
+                     node->number);
+        }
+    }
+}
+
 static bool is_checked(const struct sim *sim, const struct sim_node *node, raft_group group)
 {
     return sim->swarm.timed_ppm > 0 &&
@@ -131,6 +171,7 @@ void expiry_after_turn(struct sim *sim, const struct sim_node *node)
             note_proposal(expiry, i, status.raft.term);
         }
         check_expiry_delay(sim, node, &status);
+        check_renewals(sim, node, g);
     }
 }
 

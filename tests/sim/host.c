@@ -726,6 +726,7 @@ static void count_up(struct sim *sim, struct sim_node *node)
     struct sim_counters *counters = &sim->result->counters;
     const struct node_metrics *metrics = node_get_metrics(node->node);
     counters->forwards += metrics->writes_forwarded_count;
+    counters->renewal_waits += metrics->renewal_waits_count;
     counters->snapshots_sent += metrics->snapshots_sent_count;
     counters->snapshots_delegated += metrics->snapshots_delegated_count;
     counters->snapshot_resumes += metrics->snapshot_resumes_count;

@@ -147,6 +147,7 @@
     X(leases_granted)           \
     X(leases_in_tablets)        \
     X(leases_renewed)           \
+    X(renewal_waits)            \
     X(leases_revoked)           \
     X(leases_refused)           \
     X(ticks)                    \

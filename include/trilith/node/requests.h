@@ -79,11 +79,15 @@ struct node_write {
     bool is_inbound;           /* true if a peer forwarded the write */
     bool is_relayed; /* true if a peer has asked this node to pass the write on to the leader */
     bool has_renewal_slot;
+    /* the round in which a renewal waits for others; 0 until a leader has decided that, and
+     * UINT64_MAX for none */
+    uint64_t renewal_round;
     bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
     int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
     uint64_t retry_ns;    /* the earliest time to send the write to forwarded_to again */
     /* The longest time that a peer has kept the write before refusing it, as a leader does that
-     * steps down while the write waits for a lock. Not part of NODE_LEADER_WAIT_NS. */
+     * steps down while the write waits for a lock, plus the wait in renewal_round. Not part of
+     * NODE_LEADER_WAIT_NS. */
     uint64_t peer_wait_ns;
     uint64_t request_id;
     raft_index index;

@@ -311,6 +311,7 @@ struct node_metrics {
     struct histogram write_us;     /* times from node_write() to on_done; successes only */
     struct histogram read_us;      /* times from node_read() to on_ready; successes only */
     struct histogram turn_us;      /* durations of node_turn(), which delay the event loop */
+    uint64_t renewal_waits_count;  /* renewals that have waited for others on this leader */
     uint64_t ticks_count;          /* expiry entries (ticks) that this node has proposed */
     uint64_t keys_expired_count;   /* keys that have expired in the replicas on this node */
     uint64_t watches_count;        /* watches that are open now */

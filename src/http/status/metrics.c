@@ -912,6 +912,9 @@ static void add_watches(struct text *text, const struct node_metrics *metrics,
               node->history_bytes);
     add_counter(text, "expiry_ticks_total", "Checks of deadlines that this node has proposed.",
                 metrics->ticks_count);
+    add_counter(text, "renewal_waits_total",
+                "Renewals that have waited on this leader to share a log commit.",
+                metrics->renewal_waits_count);
     add_counter(text, "keys_expired_total", "Keys that have expired in the replicas on this node.",
                 metrics->keys_expired_count);
 }

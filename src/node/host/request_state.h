@@ -85,6 +85,15 @@ struct node_tenants {
     uint64_t shared_until_ns; /* the time until which several tenants count as active */
 };
 
+/* The rounds in which renewals wait for each other (requests/renewals.c). */
+struct node_renewals {
+    uint64_t round;         /* the number of the latest round */
+    uint64_t end_ns;        /* the end of the current round; 0 between rounds */
+    bool is_shared;         /* true if several renewals were in progress at once in that round */
+    uint32_t exempt_count;  /* the number of further renewals that do not wait */
+    uint32_t backoff_count; /* the value of exempt_count at the end of the latest round */
+};
+
 /* The requests of all groups (requests/). */
 struct node_requests {
     struct node_load clients;
@@ -100,6 +109,7 @@ struct node_requests {
     struct write_list writes_ending;
     struct read_list reads_ending;
     struct node_tenants tenants;
+    struct node_renewals renewals;
 };
 
 /* The ids of commit records that are collected for one COMMAND_FORGET. */

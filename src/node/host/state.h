@@ -635,9 +635,12 @@ struct group_flush {
     /* a random scale factor, in thousandths, for the size and age at which the active memtable is
      * frozen for flushing; it keeps replicas from all flushing at the same time */
     uint32_t memtable_permille;
+    /* the factor of the active memtable's maximum age; above 1 if it has only renewals and ticks */
+    uint32_t memtable_age_factor;
     uint64_t memtable_entries_bytes; /* the size of the log entries of the active memtable */
     uint64_t memtable_revision;      /* the group's revision when the active memtable was begun */
-    uint64_t memtable_began_ns; /* when the active memtable got its first entry; 0 if it is empty */
+    /* when the active memtable got its first entry with that factor; 0 if it is empty */
+    uint64_t memtable_began_ns;
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];

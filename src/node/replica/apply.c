@@ -234,11 +234,7 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
     }
     TL_ASSERT(group->state.group.index == index);
 
-    if (group->flush.memtable_began_ns == 0) {
-        group->flush.memtable_began_ns = TL_MAX(node->now_ns, 1u);
-        group->flush.memtable_entries_bytes = 0;
-    }
-    group->flush.memtable_entries_bytes += entry->count;
+    node_group_note_applied(group, entry);
     node_group_reduce_backlog(group, entry->count);
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;

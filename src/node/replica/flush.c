@@ -34,6 +34,10 @@
 #define BUSY_AGE_FACTOR 6u
 #define BUSY_BYTES (512u * 1024u)
 #define BUSY_AGE_SHARE 5u
+/* The factors for a memtable that has only renewals and ticks (a minute), or only ticks that have
+ * changed nothing (an hour). These entries never end, and a restart replays them quickly. */
+#define RENEWALS_AGE_FACTOR 12u
+#define TICKS_AGE_FACTOR 720u
 /* The number of bytes of past watch events that a table keeps, so that watches can resume after a
  * restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
@@ -73,13 +77,35 @@ static bool can_freeze(const struct node_group *group)
     return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
+static uint32_t age_factor_of(const struct node_group *group, const struct buf *entry)
+{
+    bool has_events = group->state.group.revision != group->flush.memtable_revision;
+    if (has_events || entry_type_of(entry) != ENTRY_COMMAND) return 1;
+    enum command_type type = command_type_of(entry_payload(entry));
+    if (type != COMMAND_TICK) return command_has_flag(type, CMD_RENEWAL) ? RENEWALS_AGE_FACTOR : 1;
+    bool has_items = memtable_keys_count(views_active(group->storage.views)) > 0;
+    return has_items ? RENEWALS_AGE_FACTOR : TICKS_AGE_FACTOR;
+}
+
+void node_group_note_applied(struct node_group *group, const struct buf *entry)
+{
+    struct group_flush *flush = &group->flush;
+    uint32_t factor = age_factor_of(group, entry);
+    if (flush->memtable_began_ns == 0) flush->memtable_entries_bytes = 0;
+    if (flush->memtable_began_ns == 0 || factor < flush->memtable_age_factor) {
+        flush->memtable_began_ns = TL_MAX(group->node->now_ns, 1u);
+        flush->memtable_age_factor = factor;
+    }
+    flush->memtable_entries_bytes += entry->count;
+}
+
 /* Returns the time at which the active memtable is old enough to be frozen (closed to writes and
  * queued for flushing). In a sharded cluster each group uses a random fraction of the maximum age.
  * Otherwise all groups would flush at once and delay the log's writes. */
 static uint64_t aged_ns(const struct node_group *group)
 {
     TL_ASSERT(group->flush.memtable_began_ns != 0);
-    uint64_t age_ns = group->node->options.memtable_age_ns;
+    uint64_t age_ns = group->node->options.memtable_age_ns * group->flush.memtable_age_factor;
     if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.memtable_permille;
     bool is_aged = group->node->now_ns >= group->flush.memtable_began_ns + age_ns;
     if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;

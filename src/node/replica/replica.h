@@ -41,6 +41,8 @@ void node_group_drop_replay(struct node_group *group);
 void node_group_update_caught_up(struct node_group *group);
 
 /* ---- flush.c ---- */
+/* Records that the entry has just been applied to the active memtable. */
+void node_group_note_applied(struct node_group *group, const struct buf *entry);
 void node_group_maybe_freeze(struct node_group *group);
 /* Makes the entries up to `index` durable in the table without waiting for a full memtable. */
 void node_group_want_flush(struct node_group *group, raft_index index);

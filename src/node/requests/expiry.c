@@ -86,6 +86,12 @@ void node_group_stamp(struct node_group *group, struct buf *entry)
     command_set_stamp(entry, lease_clock_us(&group->expiry.clock));
 }
 
+uint64_t node_group_read_lease_clock(struct node_group *group)
+{
+    advance(group, group->node->now_ns);
+    return lease_clock_us(&group->expiry.clock);
+}
+
 uint64_t node_lease_time_us(const struct node *node, raft_group id)
 {
     const struct node_group *group = node_find_group(node, id);
@@ -109,6 +115,14 @@ static uint64_t tick_due_us(const struct node_group *group)
     return (first_us + DEADLINE_STEP_US - 1) / DEADLINE_STEP_US * DEADLINE_STEP_US;
 }
 
+/* Returns what the clock will show at the next multiple of TICK_INTERVAL_US in monotonic time. The
+ * tablets of a shard have one leader, so their ticks at these times share a log commit. */
+static uint64_t next_record_us(const struct lease_clock *clock)
+{
+    uint64_t interval_ns = TICK_INTERVAL_US * 1000;
+    return (clock->time_ns + interval_ns - clock->read_ns % interval_ns + 999) / 1000;
+}
+
 static void propose_tick(struct node_group *group)
 {
     struct node *node = group->node;
@@ -121,7 +135,7 @@ static void propose_tick(struct node_group *group)
         buf_release(entry); /* the proposal was refused; the event loop tries again later */
         return;
     }
-    expiry->record_us = lease_clock_us(&expiry->clock) + TICK_INTERVAL_US;
+    expiry->record_us = next_record_us(&expiry->clock);
     node->metrics.ticks_count++;
 }
 
@@ -153,7 +167,8 @@ uint64_t node_group_expiry_deadline(const struct node_group *group)
     if (!is_waiting && may_tick(group)) {
         uint64_t due_us = tick_due_us(group);
         uint64_t now_us = lease_clock_us(&expiry->clock);
-        wait_ns = TL_MIN(wait_ns, (due_us - TL_MIN(due_us, now_us)) * 1000);
+        /* After one more microsecond, the ticks of all tablets are due despite the rounding. */
+        wait_ns = TL_MIN(wait_ns, (due_us - TL_MIN(due_us, now_us) + 1) * 1000);
     }
     return node->now_ns + wait_ns;
 }

@@ -41,6 +41,8 @@ bool node_group_may_stamp(const struct node_group *group);
 /* Writes the current time of the lease clock (the clock that expires keys) into a command that is
  * about to be proposed. */
 void node_group_stamp(struct node_group *group, struct buf *entry);
+/* Advances the lease clock to the time of this turn, and returns it in microseconds. */
+uint64_t node_group_read_lease_clock(struct node_group *group);
 /* Advances the clock that expires keys and leases and, when due, proposes the command that deletes
  * the expired ones. The event loop calls this in each pass. */
 void node_group_expire(struct node_group *group);
@@ -91,6 +93,14 @@ void node_reads_record_stop(const struct node *node);
 /* Lets the replicas serve reads whose tables are as node_reads_record_stop() has recorded them. */
 void node_reads_resume(struct node *node, const raft_index stopped[NODE_GROUPS_MAX]);
 void node_group_refuse_reads(struct node_group *group, enum tl_err err);
+
+/* ---- renewals.c ---- */
+/* Decides whether a leader leaves its queued writes for a later pass. Returns true if all of them
+ * are renewals that wait for further renewals. The table must not be damaged. */
+bool node_group_defer_renewals(struct node_group *group);
+/* Ends the wait of all groups' renewals when that is due. Called before each pass. */
+void node_renewals_step(struct node *node);
+uint64_t node_renewals_deadline(const struct node *node);
 
 /* ---- tentative.c ---- */
 /* Returns the time from which this replica serves requests without a quorum, unless other voters

@@ -3,7 +3,7 @@
  * A write comes from node_write() or from a peer. Its states:
  *
  *   QUEUED     Waits to be proposed or forwarded. Fails if no leader is found in time, if a size
- *              limit is reached, or at its deadline.
+ *              limit is reached, or at its deadline. Renewals wait here for others (renewals.c).
  *   PROPOSED   Was appended to the Raft log while this node was the leader, and keeps waiting if
  *              leadership is lost. Succeeds when its entry is applied, and fails if an entry of
  *              another term replaces it. At its deadline the outcome is unknown.
@@ -324,6 +324,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->may_be_executed = false;
     write->retry_ns = 0;
     write->peer_wait_ns = 0;
+    write->renewal_round = 0;
     write->request_id = 0;
     write->forwarded_to = RAFT_ID_NONE;
     write->waits_for_time = false;
@@ -810,6 +811,7 @@ void node_group_push_writes(struct node_group *group)
         proposing.time_us = node_clock_us(node);
         proposing.lacks_space = node_group_space(group, SPACE_NEED_LARGE) != TL_OK;
         propose_unlocked(group, &proposing);
+        if (node_group_defer_renewals(group)) return;
     }
 
     if (!is_leader) node_pace_need(node, group->leader.id);

@@ -155,8 +155,8 @@ def test_hundred_waiters_need_few_log_entries(unused_cluster):
     expect_order(unused_cluster, "many", waiters)
     count = log_length(unused_cluster) - first
     print(f"locks: 100 waiters: {count} log entries", flush=True)
-    # Each client that waits for a lock needs six log entries, plus one lease renewal every 30 s.
-    assert count <= 800
+    # Each client that waits for a lock needs six log entries, plus one lease renewal every 20 s.
+    assert count <= 900
 
 
 def test_waiters_keep_their_order_when_others_leave(cluster):
