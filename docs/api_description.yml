@@ -1381,6 +1381,16 @@ paths:
                   tables_damaged: {type: integer, description: Tables found to be damaged since the node started}
                   tables_repaired: {type: integer, description: Tables repaired since the node started}
                   logs_damaged: {type: integer, description: Times that a log had damaged entries that were not needed}
+                  aborted_jobs:
+                    type: array
+                    description: The last job of each kind that the node has aborted for lack of progress or space
+                    items:
+                      type: object
+                      properties:
+                        job: {type: string, enum: [scrub, backup, defrag, snapshot, catch-up]}
+                        group: {type: integer}
+                        age_s: {type: integer}
+                        reason: {type: string}
                   defrag:
                     type: object
                     description: The latest rewrite of a table; absent if there was none since the node started

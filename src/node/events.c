@@ -192,6 +192,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     TL_ASSERT(job->is_in_flight);
     job->is_in_flight = false;
     if (node->is_failed) return; /* the job's resources are freed when the node is closed */
+    if (node_snapshot_continue(node, job, err)) return;
+
     if (job->is_for_client) {
         node_backup_done(node, TL_CONTAINER_OF(job, struct node_backup, job), err, fault);
     } else if (job == &node->recheck.job) {

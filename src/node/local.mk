@@ -24,6 +24,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/rules/zones.c src/node/rules/send_rate.c src/node/snapshot/backup.c \
     src/node/snapshot/defrag.c src/node/snapshot/delegate.c src/node/snapshot/install.c \
     src/node/snapshot/rebuild.c \
+    src/node/snapshot/long_job.c \
     src/node/snapshot/job.c src/node/snapshot/receive.c src/node/snapshot/repair.c \
     src/node/snapshot/recheck.c \
     src/node/snapshot/scrub.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
@@ -32,7 +33,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     include/trilith/node/requests.h include/trilith/node/status.h src/node/cluster/cluster.h \
     src/node/fetch/fetch.h src/node/host/host.h src/node/host/list.h src/node/host/report_state.h \
     src/node/host/request_state.h \
-    src/node/host/health_state.h src/node/host/state.h include/trilith/node/placement_heal.h \
+    src/node/host/health_state.h src/node/host/job_state.h src/node/host/state.h include/trilith/node/placement_heal.h \
     src/node/leadership/leadership.h src/node/outbox/outbox.h src/node/peers/peers.h \
     src/node/replica/replica.h src/node/requests/requests.h src/node/rules/interval_tree.h \
     src/node/rules/lease_clock.h src/node/rules/log_time.h src/node/rules/send_rate.h \

@@ -170,6 +170,18 @@ static void describe_members(const struct node *node, const struct node_space *o
     }
 }
 
+static void describe_aborted_jobs(const struct node *node, struct node_status *status)
+{
+    for (uint32_t i = 0; i < NODE_JOB_KINDS_COUNT; i++) {
+        const struct aborted_job *job = &node->snapshots.aborted[i];
+        status->aborted_jobs[i] = (struct node_aborted_job){
+            .reason = job->reason,
+            .group = job->group,
+            .age_s = (node->now_ns - job->time_ns) / 1000000000,
+        };
+    }
+}
+
 void node_get_status(const struct node *node, struct node_status *out_status)
 {
     *out_status = (struct node_status){
@@ -199,6 +211,8 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     if (node_replacement_is_paused(node)) {
         out_status->replacement.paused_until_us = node->placement->paused_until_us;
     }
+
+    describe_aborted_jobs(node, out_status);
 
     struct node_space space;
     node_space_check(node, &space);

@@ -217,6 +217,7 @@ static uint64_t next_deadline(const struct node *node)
         if (node->groups[i]->writes.has_more) deadline_ns = node->now_ns;
     }
 
+    deadline_ns = TL_MIN(deadline_ns, node_long_jobs_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_send_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_delegations_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_receive_deadline(node));
@@ -238,6 +239,7 @@ static void turn_groups(struct node *node)
     uint32_t passes_count = 0;
     node_prefetches_deliver(node);
     if (node->is_failed) return;
+    node_long_jobs_step(node);
     node_delegations_step(node);
     node_send_step(node);
     node_defrag_plan(node);

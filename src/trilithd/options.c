@@ -50,7 +50,7 @@
 #define TABLE_MAP_MAX (16 * TIB)
 /* The table space per idempotency record, including its queue entry and partly filled pages. */
 #define IDEMPOTENCY_RECORD_BYTES 256u
-/* The ratio of the log's map to --log-retain. A slow follower may need four times the retained log,
+/* The least ratio of the log's map to --log-retain. A snapshot keeps entries beyond the retention,
  * and LMDB reuses freed pages only after a delay. */
 #define LOG_MAP_FACTOR 8u
 #define LOG_RETAIN_MAX (LOG_MAP_BYTES / LOG_MAP_FACTOR)

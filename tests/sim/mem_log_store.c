@@ -129,7 +129,7 @@ static uint64_t kept_bytes(const struct mem_log *log, const struct log_op *op,
                            uint64_t retain_bytes)
 {
     bool is_needed = op->keep_from > 0 && log->base.index + 1 >= op->keep_from;
-    if (is_needed) retain_bytes *= LOG_RETAIN_TRANSFER_FACTOR;
+    if (is_needed) retain_bytes = UINT64_MAX / 2;
     return op->retain_bytes_max > 0 ? TL_MIN(retain_bytes, op->retain_bytes_max) : retain_bytes;
 }
 

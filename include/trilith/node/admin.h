@@ -214,6 +214,8 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query);
 /* The limit of the snapshots without a checkpoint, and that of the checkpoints with snapshots. */
 #define NODE_BACKUPS_MAX 2u
 #define NODE_BACKUP_IDLE_NS 60000000000ull /* a backup ends after this time without a request */
+/* the time without a new chunk after which a backup gives way to one that exceeds the limit */
+#define NODE_BACKUP_UNREAD_NS (10 * NODE_BACKUP_IDLE_NS)
 
 /* Begins to take a snapshot of the group that contains every write acknowledged before this call.
  * *out_id, which is never 0, identifies the snapshot in node_chunk_read() and node_backup_end().

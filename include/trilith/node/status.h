@@ -38,6 +38,23 @@ struct node_defrag_status {
     char error[160]; /* the reason why the rewrite has failed, or "" */
 };
 
+/* The kinds of work that may take any time while they make progress. */
+enum node_job_kind {
+    NODE_JOB_SCRUB,
+    NODE_JOB_BACKUP,
+    NODE_JOB_DEFRAG,
+    NODE_JOB_SNAPSHOT,
+    NODE_JOB_CATCH_UP, /* keeping the log for the receiver of a snapshot */
+    NODE_JOB_KINDS_COUNT,
+};
+
+/* The last job of one kind that was aborted for lack of progress or space. */
+struct node_aborted_job {
+    const char *reason; /* a static string; NULL if this process has aborted no such job */
+    raft_group group;
+    uint64_t age_s;
+};
+
 struct node_group_status {
     raft_group group;
     enum node_digests digests;
@@ -146,6 +163,7 @@ struct node_status {
     bool is_scrubbing;
     uint64_t scrub_age_s; /* seconds since the last scrub ended, or since an early start */
     struct node_defrag_status defrag;
+    struct node_aborted_job aborted_jobs[NODE_JOB_KINDS_COUNT];
     uint64_t clock_ms; /* the Unix time, within a second of the median of the voters' clocks */
     const struct schedules *schedules; /* the backup schedules, borrowed until the next turn */
     struct node_replacement_status replacement;

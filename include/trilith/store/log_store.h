@@ -88,9 +88,11 @@ struct log_op {
      * which happens in batches: see log_piece_bytes(). */
     raft_index deletable;
     /* The first index that a running snapshot transfer needs, or 0. Such entries are kept even if
-     * deletable, until the log reaches LOG_RETAIN_TRANSFER_FACTOR times the retention. Then the
-     * transfer fails, which is better than a full disk. */
+     * deletable and beyond the retention; the caller watches the free space. */
     raft_index keep_from;
+    /* True while any group keeps entries beyond the retention, which all groups share. A short log
+     * then stays, so that its followers do not need snapshots in turn. */
+    bool spares_short_log;
     uint64_t retain_bytes_max; /* an upper limit of the retention, also with keep_from; or 0 */
     /* A damaged entry at or below `deletable`, or 0. The op then only deletes entries up to that
      * one, regardless of the retention and keep_from. A commit deletes about LOG_DELETE_MAX at
@@ -128,8 +130,6 @@ static inline uint64_t log_piece_bytes(uint64_t retain_bytes)
 {
     return TL_MIN(retain_bytes / 16, LOG_PIECE_BYTES_MAX);
 }
-
-#define LOG_RETAIN_TRANSFER_FACTOR 4u
 
 /* The stored state of a group, after it has been checked. */
 struct log_group_info {

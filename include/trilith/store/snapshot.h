@@ -30,10 +30,11 @@ struct snapshot_cut_options {
     bool is_spooled;      /* true to spool while cutting, which reads the table only once */
     bool omits_history;   /* true for a backup, which must not contain deleted values */
     bool is_begun;        /* true to use the read transaction that the reader has already begun */
-    /* Callback before every chunk, or NULL. It returns true to end the cut with TL_ERR_CANCELED.
-     * The transaction of a cut must not become too old, because LMDB does not reuse pages freed
-     * meanwhile. */
+    /* Callback before every chunk, or NULL. It returns true to end the cut with TL_ERR_CANCELED. */
     bool (*is_stopped)(void *context);
+    /* Callback after every chunk, or NULL. It returns true to pause the cut, which then returns
+     * TL_OK. A paused snapshot can only be resumed or destroyed. */
+    bool (*should_pause)(void *context);
     void *context;
 };
 
@@ -56,6 +57,13 @@ TL_MUST_CHECK enum tl_err snapshot_spool(struct snapshot *snapshot,
                                          const struct snapshot_cut_options *options,
                                          struct tl_fault *out_fault);
 bool snapshot_is_spooled(const struct snapshot *snapshot);
+
+bool snapshot_is_paused(const struct snapshot *snapshot);
+/* Continues a paused snapshot_cut() or snapshot_spool(), with its options and errors. After an
+ * error the snapshot can only be destroyed. */
+TL_MUST_CHECK enum tl_err snapshot_resume(struct snapshot *snapshot,
+                                          const struct snapshot_cut_options *options,
+                                          struct tl_fault *out_fault);
 
 const struct snapshot_info *snapshot_get_info(const struct snapshot *snapshot);
 

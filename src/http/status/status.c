@@ -57,6 +57,25 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_string(disk, "space", describe_space(node->space_lack));
 }
 
+static void put_aborted_jobs(json_t *root, const struct node_status *node)
+{
+    static const char *const names[NODE_JOB_KINDS_COUNT] = {
+        [NODE_JOB_SCRUB] = "scrub",       [NODE_JOB_BACKUP] = "backup",
+        [NODE_JOB_DEFRAG] = "defrag",     [NODE_JOB_SNAPSHOT] = "snapshot",
+        [NODE_JOB_CATCH_UP] = "catch-up",
+    };
+    json_t *array = json_put_array(root, "aborted_jobs");
+    for (uint32_t i = 0; i < NODE_JOB_KINDS_COUNT; i++) {
+        const struct node_aborted_job *aborted = &node->aborted_jobs[i];
+        if (aborted->reason == NULL) continue;
+        json_t *job = json_add_object(array);
+        json_put_string(job, "job", names[i]);
+        json_put_u64(job, "group", aborted->group);
+        json_put_u64(job, "age_s", aborted->age_s);
+        json_put_string(job, "reason", aborted->reason);
+    }
+}
+
 static void put_maintenance(json_t *root, const struct http_server *server,
                             const struct node_status *node)
 {
@@ -70,6 +89,7 @@ static void put_maintenance(json_t *root, const struct http_server *server,
     json_put_u64(root, "tables_damaged", metrics->tables_damaged_count);
     json_put_u64(root, "tables_repaired", metrics->tables_repaired_count);
     json_put_u64(root, "logs_damaged", metrics->logs_damaged_count);
+    put_aborted_jobs(root, node);
 
     if (node->defrag.number == 0) return;
     json_t *defrag = json_put_object(root, "defrag");

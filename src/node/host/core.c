@@ -47,6 +47,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         batch->log.ops[i].deletable = group->log.is_held ? 0 : group->flush.durable_index;
         batch->log.ops[i].keep_from = group->log.keep_from;
         batch->log.ops[i].retain_bytes_max = node_log_retain_bytes_max(group->node);
+        batch->log.ops[i].spares_short_log = group->node->snapshots.pins_entries;
     }
 
     /* Only requests/log_damage.c deletes entries near a damaged page. */

@@ -26,6 +26,7 @@
 #define TL_NODE_STATE_H
 
 #include "health_state.h"
+#include "job_state.h"
 #include "report_state.h"
 #include "request_state.h"
 #include "../rules/interval_tree.h"
@@ -51,6 +52,7 @@
 #define SNAPSHOT_QUEUE_CHUNKS (2u * SNAPSHOT_WINDOW_CHUNKS)
 #define SNAPSHOT_SENDING_MAX 2u
 #define SNAPSHOT_RECEIVING_MAX 2u
+#define SNAPSHOT_TRAILS_MAX 4u /* limit of the peers for which a group keeps its log */
 
 /* The progress of sending one tentative write (a write accepted without a quorum) to its leader.
  * Such writes wait in the outbox, an on-disk queue, and are sent one at a time
@@ -264,8 +266,15 @@ struct node_snapshot_job {
     bool is_in_flight;
     _Atomic bool is_canceled; /* set by the job's owner to stop taking a snapshot early */
     raft_group group;
-    const struct node_io *io; /* provides the clock that limits the time for taking a snapshot */
+    const struct node_io *io; /* provides the clock that ends a slice */
     uint64_t began_ns;
+    _Atomic bool is_running; /* true while a thread executes the job */
+    struct long_job whole;   /* the long job of which this is a step; owned by the loop thread */
+    /* A cut, a spool or a copy runs in slices, between which it stays in flight. */
+    bool is_unfinished;
+    uint64_t slice_began_ns;
+    uint64_t slice_ns; /* the duration of the slice, up to its last chunk */
+    uint32_t slice_chunks_count;
     /* the read transaction of a job that snapshots, copies or checks a table */
     struct table_reader *reader;
     const struct memtable *memtable; /* the memtable that a rebuild flushes; borrowed */
@@ -290,7 +299,6 @@ struct node_snapshot_job {
     bool is_spooled;      /* true if the job stores the snapshot in a temporary file */
     struct buf *chunk;
     uint64_t free_bytes_min;          /* the free space below which taking a snapshot stops */
-    uint64_t cut_ns_max;              /* the time limit for taking a snapshot */
     const char *stop_reason;          /* why taking the snapshot stopped early, or NULL */
     const struct data_dir *data_dir;  /* the node's data directory, for jobs that create files */
     struct data_dir_table table_name; /* the name of the table that the job creates */
@@ -317,9 +325,9 @@ struct snapshot_attempts {
 
 /* The part of the log that is kept until a peer has caught up after its snapshot. */
 struct snapshot_trail {
-    raft_id peer; /* the peer that is catching up, or RAFT_ID_NONE */
+    raft_id peer; /* the peer that is catching up */
     raft_index from;
-    uint64_t until_ns;
+    struct long_job job;
 };
 
 /* A snapshot for a learner that this leader has asked a follower to send in its place
@@ -352,11 +360,10 @@ struct node_sending {
     uint32_t acked; /* the number of snapshot chunks that the receiver has stored */
     uint32_t sent;
     uint32_t offers_count;
-    uint32_t flushes_count;    /* flushes of the group's table since the snapshot transfer began */
-    uint64_t table_file_bytes; /* the size of the table's file when the snapshot transfer began */
+    uint32_t flushes_count; /* flushes of the group's table since the snapshot transfer began */
     uint64_t began_ns;
-    uint64_t cut_ns; /* the time that taking the snapshot took */
-    uint64_t progress_ns;
+    uint64_t cut_ns;      /* the time that taking the snapshot took */
+    uint64_t accepted_ns; /* when the cut ended, or the peer last accepted an offer or a chunk */
     uint64_t heard_ns;
     uint64_t reached_ns; /* when the peer was last connected */
     uint64_t offer_ns;   /* the earliest time to offer the snapshot to the peer again */
@@ -425,7 +432,9 @@ struct node_backup {
     struct node_snapshot_job job;
     struct snapshot *snapshot;
     uint32_t chunks_count;
-    uint64_t table_file_bytes; /* the size of the table's file when the snapshot was begun */
+    uint32_t read_count;  /* one more than the highest chunk that the client has read */
+    uint64_t advanced_ns; /* when the cut or read_count last advanced, in any tablet */
+    uint64_t resume_ns;   /* when the cut continues after yielding to healing, or 0 */
     uint64_t used_ns;
     struct node_chunk_read *waiter;
 };
@@ -444,11 +453,10 @@ struct node_scrub {
     /* the group's storage.table_number when the check for damage began; used to detect that the
      * LMDB table has been replaced since */
     uint64_t table_number;
-    uint64_t table_file_bytes;
     /* true if another check of all tables and logs is to begin as soon as possible */
     bool is_requested;
-    bool is_urgent;  /* true if the check for damage runs without pauses */
-    bool is_growing; /* true if a table grows so fast that its check must not yield to clients */
+    bool is_urgent;          /* true if the check for damage runs without pauses */
+    bool is_growing;         /* true if a table grows so fast that its check must not pause */
     uint64_t portion_ns;     /* when the check of the last portion began */
     uint64_t requests_count; /* the reads and writes that had been executed by then */
     uint64_t next_ns;        /* when the paused check for damage continues */
@@ -699,7 +707,8 @@ struct group_snapshot {
     struct node_receiving *installing;
     bool is_wanted;    /* true if a peer needs a snapshot from this leader */
     uint64_t check_ns; /* the time of the next search for a peer that needs a snapshot */
-    struct snapshot_trail trail;
+    uint32_t trails_count;
+    struct snapshot_trail trails[SNAPSHOT_TRAILS_MAX];
     struct snapshot_delegation delegation;
     /* the last accepted request to send a snapshot: from a peer whose LMDB table is damaged, or
      * from the leader on behalf of a learner */
@@ -1061,6 +1070,10 @@ struct node_snapshots {
     struct node_snapshot_job rebuild;  /* the job of that rebuild, which owns the new table */
     /* the earliest time to log again that a snapshot was refused for lack of space */
     uint64_t refused_ns;
+    uint64_t jobs_check_ns; /* when the long jobs are checked next; 0 if there are none */
+    bool pins_entries;      /* true if a long job kept log entries at the last check */
+    struct aborted_job aborted[NODE_JOB_KINDS_COUNT];
+    uint64_t cutting_until_ns; /* the time until which a slow cut for a peer counts as advancing */
 };
 
 /* The comparison of the hashes of this node's applied state with those of the other members

@@ -16,7 +16,10 @@
  * The snapshot is copied to a temporary file if there is enough free space. Otherwise its chunks
  * are read from an open LMDB read transaction, so that a node whose disk is more than half full can
  * still be backed up. That transaction keeps LMDB from reusing pages, so writes make the file grow,
- * and the backup fails when free space gets low.
+ * and long_job.c may abort the backup.
+ *
+ * Backups yield to healing: a cut pauses while the node sends or receives a snapshot, and temporary
+ * files are given up when their space is needed.
  *
  * Invariants:
  *   1. a background job owns the snapshot while it runs; otherwise struct node_backup does.
@@ -33,6 +36,10 @@
 #define BACKUP_CHUNK_BYTES (1024u * 1024u)
 /* The time limit of the linearizable read with which a backup begins. */
 #define BACKUP_READ_NS 5000000000ull
+/* The pause of a cut during healing, in multiples of its last slice, and its limit. The cut does
+ * not stop entirely, because healing may go on for ever. */
+#define YIELD_FACTOR 7u
+#define YIELD_MAX_NS 10000000000ull
 
 static struct node_backup *find(struct node *node, uint64_t id)
 {
@@ -54,6 +61,16 @@ static void renew(struct node *node, struct node_backup *backup)
     for (uint32_t i = 0; i < node->snapshots.backups_count && backup->checkpoint != 0; i++) {
         struct node_backup *other = &node->snapshots.backups[i];
         if (other->checkpoint == backup->checkpoint) other->used_ns = node->now_ns;
+    }
+}
+
+/* Records that the backup, and so its whole checkpoint, has come closer to its end. */
+static void record_advance(struct node *node, struct node_backup *backup)
+{
+    backup->advanced_ns = node->now_ns;
+    for (uint32_t i = 0; i < node->snapshots.backups_count && backup->checkpoint != 0; i++) {
+        struct node_backup *other = &node->snapshots.backups[i];
+        if (other->checkpoint == backup->checkpoint) other->advanced_ns = node->now_ns;
     }
 }
 
@@ -89,6 +106,69 @@ static void end(struct node *node, struct node_backup *backup, enum tl_err err, 
     drop_point(backup);
     atomic_store(&backup->job.is_canceled, true);
     release(node, backup);
+}
+
+/* ---- yielding ---- */
+
+static bool is_healing(const struct node *node)
+{
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        enum sending_state state = node->snapshots.sendings[i].state;
+        if (state == SENDING_CUTTING || state == SENDING_CHUNKS) return true;
+    }
+    for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
+        if (node->snapshots.receivings[i].state == RECEIVING_STAGING) return true;
+    }
+    return node->recheck.group != NULL;
+}
+
+static void maybe_resume(struct node *node, struct node_backup *backup)
+{
+    if (backup->resume_ns == 0) return;
+    if (node->now_ns < backup->resume_ns && is_open(backup) && is_healing(node)) return;
+    backup->resume_ns = 0;
+    node->io.snapshot(node->io.context, &backup->job);
+}
+
+void node_backup_continue(struct node *node, struct node_backup *backup)
+{
+    backup->resume_ns = node->now_ns + TL_MIN(YIELD_FACTOR * backup->job.slice_ns, YIELD_MAX_NS);
+    record_advance(node, backup);
+    maybe_resume(node, backup);
+}
+
+static bool has_spool(const struct node_backup *backup)
+{
+    return is_open(backup) && backup->state >= BACKUP_CUTTING && backup->job.is_spooled;
+}
+
+void node_backups_yield_space(struct node *node, uint64_t missing_bytes)
+{
+    struct node_snapshots *all = &node->snapshots;
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < all->backups_count; i++) {
+        if (has_spool(&all->backups[i]))
+            bytes += table_data_bytes(node_find_group(node, all->backups[i].group)->storage.table);
+    }
+    for (uint32_t i = 0; i < all->backups_count && bytes >= missing_bytes; i++) {
+        if (!has_spool(&all->backups[i])) continue;
+        node_long_job_abort(node, &all->backups[i].job.whole, TL_ERR_NO_SPACE,
+                            "the space of its temporary file is needed for healing or for writes");
+    }
+}
+
+/* Ends the backups that their clients only renew, so that these cannot keep others out. */
+static void end_unread(struct node *node)
+{
+    static const char reason[] = "no progress for 10 minutes, and another backup is waiting";
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
+        struct node_backup *backup = &node->snapshots.backups[i];
+        bool awaits_client = backup->state == BACKUP_READY || backup->state == BACKUP_REGISTERED;
+        if (!awaits_client || node->now_ns < backup->advanced_ns + NODE_BACKUP_UNREAD_NS) continue;
+        if (backup->state == BACKUP_READY)
+            node_long_job_abort(node, &backup->job.whole, TL_ERR_TIMEOUT, reason);
+        end(node, backup, TL_ERR_TIMEOUT, reason);
+    }
 }
 
 /* ---- preparing the snapshot ---- */
@@ -130,7 +210,7 @@ static void pin(struct node_group *group, struct node_backup *backup)
     drop_point(backup);
     job->is_begun = true;
     job->is_spooled = false;
-    backup->table_file_bytes = table_file_bytes(group->storage.table);
+    node_long_job_begin(group, &job->whole, NODE_JOB_BACKUP);
     backup->state = BACKUP_PINNED;
 }
 
@@ -157,6 +237,7 @@ static void cut_done(struct node *node, struct node_backup *backup)
     const struct snapshot_info *info = snapshot_get_info(backup->snapshot);
     backup->state = BACKUP_READY;
     backup->chunks_count = info->chunks_count;
+    record_advance(node, backup);
     renew(node, backup);
     node->metrics.backup_snapshots_count++;
     node_log(node, LOG_LEVEL_INFO, "backup_begin", "group=%u index=%llu rows=%llu bytes=%llu",
@@ -204,8 +285,10 @@ static enum tl_err admit(struct node *node, raft_group id, uint64_t checkpoint,
     struct node_snapshots *snapshots = &node->snapshots;
     uint32_t at = 0;
     while (at < TL_COUNT_OF(snapshots->backups) && !is_free(&snapshots->backups[at])) at++;
-    if (at == TL_COUNT_OF(snapshots->backups) || !is_within_limit(node, checkpoint))
+    if (at == TL_COUNT_OF(snapshots->backups) || !is_within_limit(node, checkpoint)) {
+        end_unread(node); /* for the next attempt */
         return TL_ERR_FULL;
+    }
     snapshots->backups_count = TL_MAX(snapshots->backups_count, at + 1);
     *out_backup = &snapshots->backups[at];
     return TL_OK;
@@ -219,6 +302,8 @@ static uint64_t open_backup(struct node *node, struct node_backup *backup, raft_
     backup->group = group;
     backup->checkpoint = checkpoint;
     backup->is_claimed = false;
+    backup->read_count = 0;
+    backup->advanced_ns = node->now_ns;
     backup->id = TL_MAX(prng_next(&node->prng), 1u);
     backup->error = TL_OK;
     backup->job.is_for_client = true;
@@ -349,6 +434,8 @@ void node_backup_done(struct node *node, struct node_backup *backup, enum tl_err
         cut_done(node, backup);
     } else if (backup->waiter != NULL && backup->waiter->number == job->number) {
         node->metrics.backup_bytes_count += chunk->count;
+        if (job->number >= backup->read_count) record_advance(node, backup);
+        backup->read_count = TL_MAX(backup->read_count, job->number + 1);
         deliver(backup, TL_OK, buf_bytes(chunk));
     }
     buf_release(chunk);
@@ -375,14 +462,6 @@ static void serve_waiter(struct node *node, struct node_backup *backup)
 
 /* ---- periodic work in the event loop ---- */
 
-static bool fills_disk(const struct node_group *group, const struct node_backup *backup)
-{
-    struct node *node = group->node;
-    return backup->state >= BACKUP_PINNED && !backup->job.is_spooled &&
-           table_file_bytes(group->storage.table) > backup->table_file_bytes &&
-           node_space_now(node)->free_bytes < node->options.free_bytes_min;
-}
-
 /* Returns the index that the table must reach, or 0 if that is not known yet. */
 static raft_index wanted_index(const struct node_backup *backup)
 {
@@ -405,8 +484,8 @@ static void step(struct node *node, struct node_backup *backup)
         end(node, backup, TL_ERR_DAMAGED, "the table is damaged");
     } else if (node->now_ns >= backup->used_ns + NODE_BACKUP_IDLE_NS) {
         end(node, backup, TL_ERR_NOT_FOUND, "the client has sent no request for 60 s");
-    } else if (fills_disk(group, backup)) {
-        end(node, backup, TL_ERR_NO_SPACE, "the table grows, and too little space is left");
+    } else if (backup->state >= BACKUP_PINNED && backup->job.whole.verdict != NULL) {
+        end(node, backup, backup->job.whole.error, backup->job.whole.verdict);
     } else if (backup->state == BACKUP_FLUSHING &&
                group->flush.durable_index >= wanted_index(backup)) {
         pin(group, backup);
@@ -421,6 +500,7 @@ void node_backups_step(struct node *node)
         struct node_backup *backup = &node->snapshots.backups[i];
         if (is_open(backup)) step(node, backup);
         if (node->is_failed) return;
+        maybe_resume(node, backup);
         if (backup->waiter != NULL) serve_waiter(node, backup);
     }
     maybe_begin_cut(node);
@@ -434,6 +514,7 @@ uint64_t node_backups_deadline(const struct node *node)
         if (is_open(backup)) {
             deadline_ns = TL_MIN(deadline_ns, backup->used_ns + NODE_BACKUP_IDLE_NS);
         }
+        if (backup->resume_ns != 0) deadline_ns = TL_MIN(deadline_ns, backup->resume_ns);
         if (backup->waiter == NULL) continue;
         bool is_due =
             !is_open(backup) || (backup->state == BACKUP_READY && !backup->job.is_in_flight);

@@ -25,7 +25,8 @@
 #define LENGTHY_NS 1000000000ull      /* the time for which a replica leads during its rewrite */
 #define DEFRAG_GAIN_BYTES_MIN (32u * 1024u * 1024u)
 #define CHURN_FLUSHES_COUNT 3u
-#define RETRY_FACTOR 6u /* the pause after a failed rewrite, in multiples of --defrag-after */
+#define SPOOL_SPACE_FACTOR 4u /* the free space, in tables, from which a copy is spooled */
+#define RETRY_FACTOR 6u       /* the pause after a failed rewrite, in multiples of --defrag-after */
 
 /* Sets the group that this node's reports name as being rewritten; 0 for none. */
 static void announce(struct node *node, raft_group id)
@@ -92,8 +93,15 @@ static void begin_copy(struct node_group *group, struct node_receiving *receivin
     }
     node_snapshot_prepare_table(group, job);
     job->free_bytes_min = kept_bytes(node);
-    job->is_spooled = false;
     job->info = &receiving->copied;
+
+    /* Without a temporary file the table is read twice, which costs one disk read for each page of
+     * an old table that is not in memory. */
+    uint64_t bytes = table_data_bytes(group->storage.table);
+    job->is_spooled =
+        bytes > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX) &&
+        node_free_bytes(node) / SPOOL_SPACE_FACTOR > bytes + node->options.free_bytes_min;
+    node_long_job_begin(group, &job->whole, NODE_JOB_DEFRAG);
     node_snapshot_give(node, job, SNAPSHOT_JOB_COPY);
 }
 
@@ -112,8 +120,12 @@ void node_defrag_step(struct node *node, struct node_receiving *receiving)
         return;
     }
 
-    if (receiving->job.is_in_flight) return;
-    if (group->rebuild.missing_bytes > 0) {
+    if (receiving->job.is_in_flight) {
+        /* A thread that hangs must not keep the log, so the rewrite ends without its job. */
+        if (receiving->job.whole.verdict == NULL) return;
+        atomic_store(&receiving->job.is_canceled, true);
+        node_receive_end(node, receiving, receiving->job.whole.verdict);
+    } else if (group->rebuild.missing_bytes > 0) {
         node_receive_end(node, receiving, "the table's flush waits for free space");
     } else if (group->flush.durable_index >= receiving->info.state.index &&
                group != node->snapshots.rebuilding) {

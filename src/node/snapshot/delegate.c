@@ -80,11 +80,10 @@ static raft_id choose_source(const struct node_group *group, const struct raft_s
 static void end_if_over(struct node_group *group, const struct raft_status *status)
 {
     struct snapshot_delegation *delegation = &group->snapshot.delegation;
-    if (!needs_snapshot(status, delegation->peer)) {
-        node_send_keep_log(group, delegation->peer, delegation->index);
-    } else if (group->log.base_index > delegation->index) {
+    bool is_needed = needs_snapshot(status, delegation->peer);
+    if (is_needed && group->log.base_index > delegation->index) {
         node_send_record_outdated(group->node);
-    } else if (group->node->now_ns < delegation->until_ns) {
+    } else if (is_needed && group->node->now_ns < delegation->until_ns) {
         return;
     }
     delegation->peer = RAFT_ID_NONE;
@@ -154,4 +153,5 @@ void node_delegation_confirm(struct node_group *group, raft_id source,
     delegation->peer = confirmation->replica;
     delegation->index = confirmation->index_min;
     delegation->until_ns = group->node->now_ns + DELEGATION_NS;
+    node_send_keep_log(group, delegation->peer, delegation->index);
 }

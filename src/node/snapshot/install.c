@@ -270,7 +270,7 @@ static void step(struct node *node, struct node_receiving *receiving)
         node_receive_end(node, receiving, "the log already covers the snapshot");
     }
     if (node_receive_is_waiting(node, receiving) &&
-        node->now_ns > receiving->heard_ns + SNAPSHOT_SILENCE_NS) {
+        node->now_ns > receiving->heard_ns + JOB_STALLED_NS) {
         node_receive_end(node, receiving, "the sender has stopped responding");
     }
 }

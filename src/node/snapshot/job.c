@@ -1,5 +1,8 @@
 /* job.c - the jobs of the snapshot thread, which accesses the job and no other state of the node.
- * Jobs that read a chunk run on the background thread instead. */
+ * Jobs that read a chunk run on the background thread instead.
+ *
+ * Reading a whole table may take hours, so cuts and copies run in slices, between which the thread
+ * serves the other jobs. Only a rebuild keeps the thread, because writes wait for it. */
 
 #include "snapshot.h"
 
@@ -7,6 +10,10 @@
 
 #include "trilith/base/crash_point.h"
 #include "trilith/store/log_rebuild.h"
+
+/* A slice ends after the chunk with which it reaches either limit. */
+#define SLICE_NS 20000000ull
+#define SLICE_CHUNKS 16u
 
 /* Asserts that the job has the inputs that its kind needs. The snapshot thread takes them over, and
  * returns its results in the same fields. */
@@ -62,8 +69,32 @@ void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
     job->began_ns = node->now_ns;
     job->stop_reason = NULL;
     job->lacks_space = false;
+    job->is_unfinished = false;
     atomic_store(&job->is_canceled, false);
     node->io.snapshot(node->io.context, job);
+}
+
+bool node_snapshot_continue(struct node *node, struct node_snapshot_job *job, enum tl_err err)
+{
+    if (job->lacks_space && job->kind != SNAPSHOT_JOB_REBUILD)
+        node_long_job_abort(node, &job->whole, TL_ERR_NO_SPACE, job->stop_reason);
+    if (err != TL_OK) return false;
+
+    /* A chunk for a peer counts only when the peer has stored it. */
+    if (job->kind != SNAPSHOT_JOB_READ || job->is_for_client) job->whole.progress_ns = node->now_ns;
+    if (job->snapshot != NULL && !snapshot_is_paused(job->snapshot))
+        job->whole.has_spool = snapshot_is_spooled(job->snapshot);
+    if (!job->is_unfinished) return false;
+
+    job->is_in_flight = true;
+    if (job->is_for_client) {
+        node_backup_continue(node, TL_CONTAINER_OF(job, struct node_backup, job));
+        return true;
+    }
+    if (job->kind == SNAPSHOT_JOB_CUT)
+        node_send_record_slice(node, TL_CONTAINER_OF(job, struct node_sending, job));
+    node->io.snapshot(node->io.context, job);
+    return true;
 }
 
 void node_snapshot_job_clear(struct node_snapshot_job *job)
@@ -89,15 +120,22 @@ bool node_snapshot_is_shortage(enum tl_err err)
     return err == TL_ERR_FULL || err == TL_ERR_NO_MEMORY;
 }
 
-uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes)
+/* Returns the size of the temporary file that the job is writing, or 0. */
+static uint64_t spooling_bytes(const struct node *node, const struct node_snapshot_job *job)
 {
-    return SNAPSHOT_CUT_NS + table_bytes / SEND_RATE_MIN * 1000000000;
+    bool is_cutting = job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_SPOOL;
+    if (!job->is_in_flight || !is_cutting || !job->is_spooled) return 0;
+    return table_data_bytes(node_find_group(node, job->group)->storage.table);
 }
 
 bool node_snapshot_has_spool_space(const struct node_group *group)
 {
     const struct node *node = group->node;
     uint64_t needed = table_data_bytes(group->storage.table) + 2 * node->options.free_bytes_min;
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++)
+        needed += spooling_bytes(node, &node->snapshots.sendings[i].job);
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++)
+        needed += spooling_bytes(node, &node->snapshots.backups[i].job);
     return node_free_bytes(node) > needed;
 }
 
@@ -105,11 +143,9 @@ bool node_snapshot_prepare_cut(const struct node_group *group, struct node_snaps
 {
     const struct node *node = group->node;
     if (table_reader_create(group->storage.table, &job->reader) != TL_OK) return false;
-    uint64_t table_bytes = table_data_bytes(group->storage.table);
     job->group = group->id;
     job->data_dir = node->store.data_dir;
     job->free_bytes_min = 2 * node->options.free_bytes_min;
-    job->cut_ns_max = node_snapshot_cut_ns_max(table_bytes);
     job->chunk_limit = node->options.snapshot_chunk_bytes;
     text_format(job->dir, sizeof job->dir, "%s", data_dir_path(node->store.data_dir));
     return true;
@@ -129,7 +165,6 @@ void node_snapshot_prepare_table(const struct node_group *group, struct node_sna
 static bool cut_is_stopped(void *context)
 {
     struct node_snapshot_job *job = context;
-    uint64_t now_ns = job->io->now_ns(job->io->context);
     bool is_writing =
         job->is_spooled || job->kind == SNAPSHOT_JOB_COPY || job->kind == SNAPSHOT_JOB_REBUILD;
     if (atomic_load(&job->is_canceled)) {
@@ -137,17 +172,29 @@ static bool cut_is_stopped(void *context)
     } else if (is_writing && data_dir_free_bytes(job->data_dir) < job->free_bytes_min) {
         job->stop_reason = "too little space is left";
         job->lacks_space = true;
-    } else if (now_ns - TL_MIN(now_ns, job->began_ns) > job->cut_ns_max) {
-        job->stop_reason = "reading the table took too long";
     }
     return job->stop_reason != NULL;
 }
 
+/* Counts a chunk, and returns whether it is the last of the slice. */
+static bool count_chunk(void *context)
+{
+    struct node_snapshot_job *job = context;
+    uint64_t now_ns = job->io->now_ns(job->io->context);
+    job->slice_ns = now_ns - TL_MIN(now_ns, job->slice_began_ns);
+    return ++job->slice_chunks_count >= SLICE_CHUNKS || job->slice_ns >= SLICE_NS;
+}
+
+static void begin_slice(struct node_snapshot_job *job)
+{
+    job->slice_began_ns = job->io->now_ns(job->io->context);
+    job->slice_chunks_count = 0;
+}
+
+/* Executes the next slice of a cut or a spool. */
 static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
-    TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
-    /* The job's time limit counts from now, and so excludes its wait in the queue. */
-    job->began_ns = job->io->now_ns(job->io->context);
+    begin_slice(job);
     const struct snapshot_cut_options options = {
         .dir = job->dir,
         .group = job->group,
@@ -155,13 +202,22 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
         .is_spooled = job->is_spooled,
         .omits_history = job->is_for_client,
         .is_begun = job->is_begun,
+        .should_pause = count_chunk,
         .is_stopped = cut_is_stopped,
         .context = job,
     };
-    enum tl_err err =
-        job->kind == SNAPSHOT_JOB_SPOOL
-            ? snapshot_spool(job->snapshot, &options, out_fault)
-            : snapshot_cut(&options, TL_TAKE(&job->reader), &job->snapshot, out_fault);
+
+    enum tl_err err;
+    if (job->is_unfinished) {
+        err = snapshot_resume(job->snapshot, &options, out_fault);
+    } else if (job->kind == SNAPSHOT_JOB_SPOOL) {
+        err = snapshot_spool(job->snapshot, &options, out_fault);
+    } else {
+        err = snapshot_cut(&options, TL_TAKE(&job->reader), &job->snapshot, out_fault);
+    }
+
+    if (err != TL_OK) snapshot_destroy(TL_TAKE(&job->snapshot));
+    job->is_unfinished = err == TL_OK && snapshot_is_paused(job->snapshot);
     if (job->stop_reason != NULL) {
         tl_fault_set(out_fault, job->dir, job->group, 0, "%s", job->stop_reason);
     }
@@ -282,16 +338,25 @@ static enum tl_err copy_chunk(struct node_snapshot_job *job, uint32_t number,
     return err;
 }
 
-/* Copies a table into a new, compact table. After an error, job->stage may hold an incomplete copy,
- * which the caller must abort. */
+/* Copies the next slice of a table into a new, compact table. After an error, job->stage may hold
+ * an incomplete copy, which the caller must abort. */
 static enum tl_err copy(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
-    enum tl_err err = cut(job, out_fault);
-    if (err != TL_OK) return err;
-    *job->info = *snapshot_get_info(job->snapshot);
-    for (uint32_t i = 0; i < job->info->chunks_count && err == TL_OK; i++) {
-        err = copy_chunk(job, i, out_fault);
+    enum tl_err err = TL_OK;
+    if (job->snapshot == NULL || snapshot_is_paused(job->snapshot)) {
+        err = cut(job, out_fault);
+        if (err != TL_OK || job->is_unfinished) return err;
+        *job->info = *snapshot_get_info(job->snapshot);
+        job->number = 0;
     }
+
+    begin_slice(job);
+    do {
+        err = copy_chunk(job, job->number++, out_fault);
+        job->is_unfinished = err == TL_OK && job->number < job->info->chunks_count;
+    } while (job->is_unfinished && !count_chunk(job));
+    if (job->is_unfinished) return TL_OK;
+
     snapshot_destroy(TL_TAKE(&job->snapshot));
     return err == TL_OK ? finish(job, out_fault) : err;
 }
@@ -359,7 +424,7 @@ bool node_snapshot_job_is_short(const struct node_snapshot_job *job)
     return job->kind == SNAPSHOT_JOB_READ;
 }
 
-enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault *out_fault)
+static enum tl_err run(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     switch (job->kind) {
     case SNAPSHOT_JOB_CUT:
@@ -389,4 +454,12 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
     }
     TL_ASSERT(false);
     return TL_ERR_INVALID;
+}
+
+enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault *out_fault)
+{
+    atomic_store(&job->is_running, true);
+    enum tl_err err = run(job, out_fault);
+    atomic_store(&job->is_running, false);
+    return err;
 }

@@ -93,8 +93,6 @@ static void maybe_begin(struct node_group *group)
     node_snapshot_prepare_table(group, job);
     job->memtable = views_oldest_frozen(group->storage.views);
     job->free_bytes_min = reserve_bytes(group);
-    /* The table is not written meanwhile, so a long read transaction does not make it grow. */
-    job->cut_ns_max = NODE_NEVER;
     /* The table may be larger than its limit, if the limit was lowered. */
     job->map_bytes = TL_MAX(job->map_bytes, table_file_bytes(group->storage.table));
 

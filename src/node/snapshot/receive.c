@@ -237,6 +237,7 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
 {
     struct node_snapshot_job *job = &receiving->job;
     buf_release(TL_TAKE(&job->chunk));
+    snapshot_destroy(TL_TAKE(&job->snapshot)); /* left by a copy whose next slice did not run */
     receiving->stage = TL_TAKE(&job->stage);
     receiving->table = TL_TAKE(&job->table);
     receiving_check(receiving);
@@ -266,6 +267,8 @@ static bool has_space(struct node_group *group, raft_id peer, const struct snaps
     uint64_t needed_bytes = group->snapshot.offered_bytes + node_receive_reserve_bytes(group);
     uint64_t free_bytes = node_free_bytes(node);
     if (free_bytes >= needed_bytes) return true;
+
+    node_backups_yield_space(node, needed_bytes - free_bytes);
     if (node->now_ns >= node->snapshots.refused_ns) {
         node->snapshots.refused_ns = node->now_ns + SNAPSHOT_REFUSED_NS;
         node_log(node, LOG_LEVEL_WARN, "snapshot_refused",
@@ -441,7 +444,7 @@ uint64_t node_receive_deadline(const struct node *node)
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
         const struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (!node_receive_is_waiting(node, receiving)) continue;
-        deadline_ns = TL_MIN(deadline_ns, receiving->heard_ns + SNAPSHOT_SILENCE_NS + 1);
+        deadline_ns = TL_MIN(deadline_ns, receiving->heard_ns + JOB_STALLED_NS + 1);
     }
     return deadline_ns;
 }

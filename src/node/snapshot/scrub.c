@@ -16,8 +16,8 @@
  * which only the table's digests reveal. Small tables are verified before the node starts to serve,
  * and the others ahead of any scrub. That check pauses only while the node serves clients.
  *
- * LMDB cannot reuse pages while the read transaction is open. If that makes the file grow too much,
- * the check is abandoned, and repeated later without the pauses.
+ * LMDB cannot reuse pages while the read transaction is open. If that makes the file grow, the
+ * pauses end. A check that long_job.c aborts is repeated later.
  */
 
 #include "snapshot.h"
@@ -29,14 +29,12 @@
  * last portion took, and its limit. */
 #define SCRUB_YIELD_PERCENT 175u
 #define SCRUB_YIELD_MAX_NS 1000000000ull
-#define SCRUB_YIELD_GROWTH_SHARE 4u /* these pauses end at 1/4 of the file's permitted growth */
 /* The delay before checking a table again whose check was abandoned, for example because its file
  * grew too much. */
 #define SCRUB_RETRY_NS 5000000000ull
-#define SCRUB_GROWTH_SHARE 10u /* a table may grow by 1/10 of its size during its check */
-/* The number of bytes by which any table's file may grow while it is checked: enough for two
- * flushes of full memtables. */
-#define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u)
+/* The pauses end when the table's file has grown by this share of its size, and by these bytes. */
+#define SCRUB_GROWTH_SHARE 40u
+#define SCRUB_GROWTH_BYTES (32u * 1024u * 1024u)
 /* The first scrub after a start begins early by a random time of up to 1/SCRUB_JITTER_SHARE of the
  * scrub interval, so that the nodes do not all scrub at once. */
 #define SCRUB_JITTER_SHARE 8u
@@ -169,7 +167,6 @@ static bool prepare_table(struct node_group *group)
     struct node_scrub *scrub = &group->node->scrub;
     struct node_snapshot_job *job = &scrub->job;
     scrub->table_number = group->storage.table_number;
-    scrub->table_file_bytes = table_file_bytes(group->storage.table);
     job->group = group->id;
     text_format(job->dir, sizeof job->dir, "%s", group->storage.table_dir);
     return table_reader_create(group->storage.table, &job->reader) == TL_OK;
@@ -187,6 +184,7 @@ static void begin_table(struct node_group *group, bool reads_disk)
         retry_later(node, "the table has too many readers");
     } else {
         node->scrub.stage = SCRUB_TABLE;
+        node_long_job_begin(group, &node->scrub.job.whole, NODE_JOB_SCRUB);
         check_portion(node);
     }
 }
@@ -246,14 +244,14 @@ static void begin_next(struct node *node)
     }
 }
 
-/* Returns whether the table's file has grown by more than 1/share of what its check permits. */
-static bool has_grown(const struct node_group *group, uint32_t share)
+/* Returns whether the table's file has grown so much that its check should not pause. */
+static bool has_grown(const struct node_group *group)
 {
     struct node *node = group->node;
-    uint64_t before = node->scrub.table_file_bytes;
+    uint64_t before = node->scrub.job.whole.table_file_bytes;
     uint64_t allowed = TL_MAX(before / SCRUB_GROWTH_SHARE, node_limit(node, SCRUB_GROWTH_BYTES));
     if (node_is_low_on_space(node)) allowed = 0;
-    return table_file_bytes(group->storage.table) > before + allowed / share;
+    return table_file_bytes(group->storage.table) > before + allowed;
 }
 
 static void step_table(struct node *node)
@@ -261,19 +259,19 @@ static void step_table(struct node *node)
     struct node_scrub *scrub = &node->scrub;
     struct node_group *group = node_find_group(node, scrub->group);
     /* Only the read transaction makes the file grow, and the comparison has none. */
-    if (scrub->job.check == NULL) scrub->table_file_bytes = table_file_bytes(group->storage.table);
+    if (scrub->job.check == NULL) node_long_job_begin(group, &scrub->job.whole, NODE_JOB_SCRUB);
     /* If the table was replaced during its check for damage, the new table needs no check, because
      * it was verified when it was built. */
     bool is_replaced = group->storage.table_number != scrub->table_number;
     if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);
         end_table(group);
-    } else if (has_grown(group, 1)) {
+    } else if (scrub->job.whole.verdict != NULL) {
         scrub->is_growing = true;
         node_snapshot_job_clear(&scrub->job);
-        retry_later(node, "the table has grown too much while it was read");
+        retry_later(node, scrub->job.whole.verdict);
     } else {
-        if (has_grown(group, SCRUB_YIELD_GROWTH_SHARE)) scrub->is_growing = true;
+        if (has_grown(group)) scrub->is_growing = true;
         check_portion(node);
     }
 }
@@ -297,8 +295,9 @@ void node_scrub_report_disk(struct node *node, const struct node_snapshot_job *j
 static uint64_t pause_ns(const struct node *node)
 {
     const struct node_scrub *scrub = &node->scrub;
+    if (scrub->is_growing) return 0;
     if (node_find_unchecked(node) == 0) return scrub->is_urgent ? 0 : SCRUB_PAUSE_NS;
-    if (scrub->is_growing || count_requests(node) == scrub->requests_count) return 0;
+    if (count_requests(node) == scrub->requests_count) return 0;
     uint64_t took_ns = node->now_ns - scrub->portion_ns;
     return TL_MIN(took_ns * SCRUB_YIELD_PERCENT / 100, SCRUB_YIELD_MAX_NS);
 }

@@ -119,11 +119,19 @@ static void release(struct node *node, struct node_sending *sending)
 
 void node_send_keep_log(struct node_group *group, raft_id replica, raft_index index)
 {
-    group->snapshot.trail = (struct snapshot_trail){
-        .peer = replica,
-        .from = index + 1,
-        .until_ns = group->node->now_ns + SNAPSHOT_CATCH_UP_NS,
-    };
+    struct group_snapshot *snapshot = &group->snapshot;
+    uint32_t at = 0;
+    while (at < snapshot->trails_count && snapshot->trails[at].peer != replica) at++;
+    if (at == SNAPSHOT_TRAILS_MAX) return; /* the older trails keep these entries for now */
+
+    struct snapshot_trail *trail = &snapshot->trails[at];
+    if (at == snapshot->trails_count) {
+        snapshot->trails_count++;
+        node_long_job_begin(group, &trail->job, NODE_JOB_CATCH_UP);
+    }
+    trail->peer = replica;
+    trail->from = index + 1;
+    trail->job.progress_ns = group->node->now_ns;
 }
 
 void node_send_record_outdated(struct node *node)
@@ -162,6 +170,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     TL_ASSERT(sending->state != SENDING_RELEASING);
     TL_ASSERT(group != NULL); /* a replica is not destroyed while it sends a snapshot */
     atomic_store(&sending->job.is_canceled, true);
+    if (sending->state == SENDING_CUTTING) sending->cut_ns = node->now_ns - sending->began_ns;
 
     node_log(node, outcome == SEND_FAILED ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, "snapshot_send_end",
              "group=%u to=%s outcome=%s reason=\"%s\" chunks=%u of=%u ms=%llu", sending->group,
@@ -282,12 +291,12 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
      * them. */
     sending->keep_from = group->flush.durable_index + 1;
     sending->acked = sending->sent = sending->offers_count = sending->flushes_count = 0;
-    sending->began_ns = sending->progress_ns = sending->heard_ns = node->now_ns;
+    sending->began_ns = sending->accepted_ns = sending->heard_ns = node->now_ns;
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
     sending->offer_ns = 0;
 
-    sending->table_file_bytes = table_file_bytes(group->storage.table);
+    node_long_job_begin(group, &sending->job.whole, NODE_JOB_SNAPSHOT);
     sending->job.is_spooled =
         table_data_bytes(group->storage.table) > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX) &&
         node_snapshot_has_spool_space(group);
@@ -411,13 +420,22 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
     node->metrics.snapshot_bytes_sent_count += bytes;
 }
 
+void node_send_record_slice(struct node *node, const struct node_sending *sending)
+{
+    /* A cut that is repeated after a failure is no progress for the peer. */
+    const struct node_peer *peer = peer_of(node, sending->peer);
+    if (peer != NULL && peer->snapshots[sending->group].failures_count == 0 &&
+        node->now_ns >= sending->began_ns + SNAPSHOT_SLOW_CUT_NS)
+        node->snapshots.cutting_until_ns = node->now_ns + SNAPSHOT_SLOW_CUT_NS;
+}
+
 static void cut_done(struct node *node, struct node_sending *sending)
 {
     TL_ASSERT(sending->state == SENDING_CUTTING);
     TL_ASSERT(sending->snapshot != NULL);
     sending->info = *snapshot_get_info(sending->snapshot);
     sending->keep_from = sending->info.state.index + 1;
-    sending->progress_ns = sending->heard_ns = node->now_ns;
+    sending->accepted_ns = sending->heard_ns = node->now_ns;
     sending->cut_ns = node->now_ns - sending->began_ns;
     node_log(node, LOG_LEVEL_INFO, "snapshot_send_begin",
              "group=%u to=%s index=%llu rows=%llu bytes=%llu chunks=%u cut_ms=%llu", sending->group,
@@ -451,7 +469,6 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
         release(node, sending);
     } else if (err != TL_OK) {
         buf_release(chunk);
-        if (is_cut) sending->cut_ns = node->now_ns - sending->began_ns;
         end(node, sending, SEND_FAILED, node_snapshot_reason(err, fault));
     } else if (is_cut) {
         cut_done(node, sending);
@@ -469,8 +486,12 @@ static void begin_chunks(struct node *node, struct node_sending *sending, uint32
 {
     TL_ASSERT(sending->state == SENDING_OFFERING);
     sending->state = SENDING_CHUNKS;
+    /* A receiver that has all chunks is installing them, for as long as it replies. */
+    if (next != sending->acked || next == sending->info.chunks_count)
+        sending->job.whole.progress_ns = node->now_ns;
     sending->acked = sending->sent = next;
-    sending->progress_ns = node->now_ns;
+    sending->accepted_ns = node->now_ns;
+
     /* The minimum send rate doubles with each snapshot transfer that failed because the log entries
      * after the snapshot were deleted before it finished. */
     struct node_snapshots *all = &node->snapshots;
@@ -495,7 +516,7 @@ static enum tl_err on_next(struct node *node, struct node_sending *sending, uint
         begin_chunks(node, sending, next);
     } else if (next > sending->acked && next <= sending->sent) {
         sending->acked = next;
-        sending->progress_ns = node->now_ns;
+        sending->accepted_ns = sending->job.whole.progress_ns = node->now_ns;
     }
     return TL_OK;
 }
@@ -564,13 +585,14 @@ void node_send_link_up(struct node_peer *peer)
 /* ---- periodic work in the event loop ---- */
 
 /* Returns true if the snapshot's receiver has been disconnected or has not accepted the snapshot
- * for SNAPSHOT_LOST_NS, and another peer could be served instead. */
+ * for SNAPSHOT_LOST_NS plus the time that a new cut would take, and another peer could be served
+ * instead. */
 static bool blocks_other_peer(struct node *node, const struct node_sending *sending)
 {
     TL_ASSERT(sending->state != SENDING_IDLE);
     uint64_t since_ns = sending->reached_ns;
-    if (sending->state == SENDING_OFFERING) since_ns = TL_MIN(since_ns, sending->progress_ns);
-    if (node->now_ns < since_ns + SNAPSHOT_LOST_NS) return false;
+    if (sending->state == SENDING_OFFERING) since_ns = TL_MIN(since_ns, sending->accepted_ns);
+    if (node->now_ns < since_ns + SNAPSHOT_LOST_NS + sending->cut_ns) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_same_group = group->id == sending->group;
@@ -601,7 +623,12 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
         return is_needed ? NULL : "the snapshot is no longer requested";
     }
     if (status->role != RAFT_LEADER) {
-        return sending->acked > 0 ? NULL : "this node is no longer the leader";
+        /* A slow cut is kept too, because otherwise no leader might last long enough for one. */
+        uint64_t cut_ns = sending->state == SENDING_CUTTING
+                              ? group->node->now_ns - sending->began_ns
+                              : sending->cut_ns;
+        bool is_costly = cut_ns > SNAPSHOT_SLOW_CUT_NS && !group->replica.is_muted;
+        return sending->acked > 0 || is_costly ? NULL : "this node is no longer the leader";
     }
     const struct raft_peer_status *peer = find_status(status, sending->peer);
     if (peer == NULL) return "the peer is no longer a member";
@@ -610,18 +637,6 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
      * continues. */
     if (peer->state == RAFT_REPLICATE) return "the peer no longer needs a snapshot";
     return NULL;
-}
-
-/* Returns true if sending the snapshot has made the table's file grow while the disk is nearly
- * full. A node without space for a temporary copy sends the snapshot from an open read transaction,
- * which keeps LMDB from reusing pages. That is allowed so that replicas can always be moved off a
- * full node. */
-static bool fills_disk(const struct node_group *group, const struct node_sending *sending)
-{
-    struct node *node = group->node;
-    return !sending->job.is_spooled &&
-           table_file_bytes(group->storage.table) > sending->table_file_bytes &&
-           node_space_now(node)->free_bytes < node_last_reserve_bytes(node);
 }
 
 static bool is_silent(const struct node *node, const struct node_sending *sending)
@@ -647,59 +662,74 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
         unneeded =
             node->is_stopping ? "this node is stopping" : "this replica is damaged or has diverged";
 
+    /* The log of a full disk keeps no entries for snapshots. */
+    struct long_job *whole = &sending->job.whole;
+    if (unneeded == NULL && is_cut && status.role == RAFT_LEADER && !sending->is_requested &&
+        group->log.base_index > sending->info.state.index) {
+        node_long_job_abort(node, whole, TL_ERR_NO_SPACE,
+                            "the log entries after the snapshot have been deleted");
+    }
+
     if (unneeded != NULL) {
         end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, unneeded);
-    } else if (is_cut && status.role == RAFT_LEADER && !sending->is_requested &&
-               group->log.base_index > sending->info.state.index) {
-        node_send_record_outdated(node);
-        end(node, sending, SEND_FAILED, "the log entries after the snapshot have been deleted");
-    } else if (is_cut && node->now_ns > sending->progress_ns + SNAPSHOT_PROGRESS_NS) {
-        end(node, sending, SEND_FAILED, "no progress");
-    } else if (sending->is_delegated && is_silent(node, sending)) {
+    } else if (whole->verdict != NULL) {
+        if (whole->error == TL_ERR_NO_SPACE) node_send_record_outdated(node);
+        end(node, sending, SEND_FAILED, whole->verdict);
+    } else if (sending->is_delegated && is_all && is_silent(node, sending)) {
         /* Give up, so that the leader can send the snapshot itself. The learner may be unable to
          * install ours: only the leader's snapshot may move the end of its log backward (see
          * raft_snapshot.c). */
         end(node, sending, SEND_FAILED, "the peer does not reply");
-    } else if (fills_disk(group, sending)) {
-        end(node, sending, SEND_FAILED, "the table grows, and the disk is nearly full");
     } else if (blocks_other_peer(node, sending)) {
         end(node, sending, SEND_FAILED, "the peer is unavailable, and another peer is waiting");
     }
     return sending->state == SENDING_RELEASING || sending->state == SENDING_IDLE;
 }
 
-static void step_trail(struct node_group *group)
+/* Advances the trail to the peer's position, and returns whether it is still needed. */
+static bool step_trail(struct node_group *group, struct snapshot_trail *trail)
 {
-    struct snapshot_trail *trail = &group->snapshot.trail;
-    if (trail->peer == RAFT_ID_NONE) return;
-    TL_ASSERT(group->raft != NULL);
+    struct node *node = group->node;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     const struct raft_peer_status *peer = find_status(&status, trail->peer);
-    if (status.role != RAFT_LEADER || peer == NULL || peer->is_caught_up ||
-        group->node->now_ns >= trail->until_ns) {
-        trail->peer = RAFT_ID_NONE;
-        return;
+    if (status.role != RAFT_LEADER || peer == NULL || peer->is_caught_up) return false;
+    if (trail->job.verdict != NULL) {
+        node_log(node, LOG_LEVEL_WARN, "catch_up_aborted", "group=%u to=%s reason=\"%s\"",
+                 group->id, address_of(node, trail->peer), trail->job.verdict);
+        return false;
     }
-    trail->from = TL_MAX(trail->from, peer->match + 1);
+
+    if (peer->match >= trail->from) {
+        trail->from = peer->match + 1;
+        trail->job.progress_ns = node->now_ns;
+    }
+    return trail->from > group->log.base_index;
+}
+
+static void step_trails(struct node_group *group)
+{
+    struct group_snapshot *snapshot = &group->snapshot;
+    for (uint32_t i = snapshot->trails_count; i-- > 0;) {
+        if (!step_trail(group, &snapshot->trails[i]))
+            snapshot->trails[i] = snapshot->trails[--snapshot->trails_count];
+    }
 }
 
 /* Returns the first entry that the log must keep because of a snapshot, or 0 if there is none. */
 static raft_index keep_from(const struct node_group *group)
 {
     const struct node_sending *sending = find(group->node, group->id);
-    const struct snapshot_trail *trail = &group->snapshot.trail;
-    const struct snapshot_delegation *delegation = &group->snapshot.delegation;
     raft_index from = UINT64_MAX;
     if (sending != NULL && sending->state != SENDING_RELEASING) from = sending->keep_from;
-    if (trail->peer != RAFT_ID_NONE) from = TL_MIN(from, trail->from);
-    if (delegation->peer != RAFT_ID_NONE) from = TL_MIN(from, delegation->index + 1);
+    for (uint32_t i = 0; i < group->snapshot.trails_count; i++)
+        from = TL_MIN(from, group->snapshot.trails[i].from);
     return from == UINT64_MAX ? 0 : from;
 }
 
 bool node_send_is_using(const struct node_group *group)
 {
-    return find(group->node, group->id) != NULL || group->snapshot.trail.peer != RAFT_ID_NONE ||
+    return find(group->node, group->id) != NULL || group->snapshot.trails_count > 0 ||
            group->snapshot.delegation.peer != RAFT_ID_NONE;
 }
 
@@ -718,7 +748,8 @@ static void maybe_spool(struct node *node, struct node_sending *sending)
     sending->flushes_count--;
     /* (1) The sender owns the snapshot while no background job runs. */
     TL_ASSERT(sending->snapshot != NULL);
-    if (sending->job.is_spooled) return;
+    /* The receiver gets no chunk during the copy, and would take a slow one for a stall. */
+    if (sending->job.is_spooled || sending->cut_ns > SNAPSHOT_SLOW_CUT_NS) return;
     if (!node_snapshot_has_spool_space(node_find_group(node, sending->group))) return;
     sending->job.is_spooled = true;
     sending->job.snapshot = TL_TAKE(&sending->snapshot);
@@ -730,6 +761,13 @@ static void step(struct node *node, struct node_sending *sending)
     TL_ASSERT(sending->state != SENDING_IDLE);
     if (is_reached(node, sending->peer)) sending->reached_ns = node->now_ns;
     if (sending->state == SENDING_RELEASING || end_if_over(node, sending)) return;
+
+    /* Waiting for a receiver that stores other snapshots is progress. */
+    if (sending->state == SENDING_OFFERING &&
+        node->now_ns < sending->heard_ns + SNAPSHOT_OFFER_NS &&
+        peer_of(node, sending->peer)->reported.is_copying)
+        sending->job.whole.progress_ns = node->now_ns;
+
     if (sending->state == SENDING_CHUNKS) send_rate_adjust(&node->snapshots.rate, node->now_ns);
     if (is_silent(node, sending)) {
         sending->heard_ns = node->now_ns;
@@ -757,7 +795,7 @@ void node_send_step(struct node *node)
     struct node_sending *idle = find_idle(node);
     if (idle != NULL) start_next_transfer(node, idle);
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        step_trail(node->groups[i]);
+        step_trails(node->groups[i]);
         node->groups[i]->log.keep_from = keep_from(node->groups[i]);
     }
 }
@@ -777,12 +815,10 @@ static uint64_t next_transfer_deadline(const struct node *node)
 static uint64_t sending_deadline(const struct node *node, const struct node_sending *sending)
 {
     if (sending->state != SENDING_OFFERING && sending->state != SENDING_CHUNKS) return NODE_NEVER;
-    uint64_t deadline_ns = sending->progress_ns + SNAPSHOT_PROGRESS_NS;
+    uint64_t deadline_ns = NODE_NEVER;
     if (sending->job.is_in_flight) return deadline_ns;
     /* While the receiver is disconnected, nothing can be sent, so sending sets no deadline. */
     bool is_up = is_reached((struct node *)node, sending->peer);
-    uint64_t lost_ns = sending->reached_ns + SNAPSHOT_LOST_NS;
-    if (!is_up && lost_ns > node->now_ns) deadline_ns = TL_MIN(deadline_ns, lost_ns);
     if (is_up && sending->state == SENDING_OFFERING) {
         deadline_ns = TL_MIN(deadline_ns, TL_MAX(sending->offer_ns, node->now_ns));
     } else if (is_up && has_chunk_to_send(sending)) {
@@ -800,10 +836,6 @@ uint64_t node_send_deadline(const struct node *node)
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
         const struct node_sending *sending = &node->snapshots.sendings[i];
         deadline_ns = TL_MIN(deadline_ns, sending_deadline(node, sending));
-    }
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct snapshot_trail *trail = &node->groups[i]->snapshot.trail;
-        if (trail->peer != RAFT_ID_NONE) deadline_ns = TL_MIN(deadline_ns, trail->until_ns);
     }
     return deadline_ns;
 }

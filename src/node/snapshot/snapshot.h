@@ -5,6 +5,7 @@
  * snapshot is to send its chunk 0. A "stage" is the receiver's incomplete new table.
  *
  *   job.c       the disk work, which runs on a separate snapshot thread
+ *   long_job.c  the rule that ends a job without progress, or one that pins too much space
  *   send.c      the sender: chooses the peer, sends the chunks, and handles failures
  *   receive.c   the receiver: accepts an offer, and builds a new table from the chunks
  *   install.c   the switch to the received table, and the deletion of the replaced one
@@ -57,22 +58,16 @@
 #define SNAPSHOT_BUSY_NS 100000000ull
 /* The time without any reply after which the sender offers the snapshot again. */
 #define SNAPSHOT_REPLY_NS 10000000000ull
-/* The time without progress after which the sender aborts a snapshot transfer. */
-#define SNAPSHOT_PROGRESS_NS 60000000000ull
+/* The time without progress after which a long job ends, also at the receiver of a snapshot. */
+#define JOB_STALLED_NS 60000000000ull
 /* The time after which a snapshot's sender may abandon an unavailable receiver for another peer. */
 #define SNAPSHOT_LOST_NS 5000000000ull
-/* The time without a chunk after which the receiver aborts a snapshot transfer. */
-#define SNAPSHOT_SILENCE_NS 60000000000ull
 /* The time without a chunk after which the receiver accepts a snapshot from another sender. */
 #define SNAPSHOT_REPLACE_NS 3000000000ull
 /* The minimum interval between warnings that a snapshot was refused for lack of disk space. */
 #define SNAPSHOT_REFUSED_NS 10000000000ull
-/* The maximum time for which the log is kept while a peer catches up after a snapshot. */
-#define SNAPSHOT_CATCH_UP_NS 120000000000ull
-
-/* The base time limit for creating a snapshot (reading the table and dividing it into chunks). The
- * time to send the table at the minimum send rate is added. */
-#define SNAPSHOT_CUT_NS 30000000000ull
+/* The duration from which a cut is slow, so that repeating it is avoided. */
+#define SNAPSHOT_SLOW_CUT_NS 5000000000ull
 
 /* A table up to this size is sent directly from its read transaction. A larger table is copied to a
  * temporary file first, because copying it later would interrupt the transfer. */
@@ -92,6 +87,10 @@ void node_backups_step(struct node *node);
 uint64_t node_backups_deadline(const struct node *node);
 void node_backup_done(struct node *node, struct node_backup *backup, enum tl_err err,
                       const struct tl_fault *fault);
+/* Schedules the next slice of a backup's cut, after a pause if this node is healing a replica. */
+void node_backup_continue(struct node *node, struct node_backup *backup);
+/* Aborts the backups that have temporary files, if that frees the missing space. */
+void node_backups_yield_space(struct node *node, uint64_t missing_bytes);
 bool node_backup_is_using(const struct node_group *group);
 void node_backups_close(struct node *node);
 
@@ -177,8 +176,9 @@ void node_install_close(struct node *node);
 /* Passes the job to the snapshot thread, which owns the job's contents until it completes. */
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind);
-/* Returns the time limit for reading a table of this size and dividing it into snapshot chunks. */
-uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes);
+/* Records the progress of a job that has returned from its thread. Returns true if only a slice has
+ * ended; the job then stays in flight, and its owner is not told. */
+bool node_snapshot_continue(struct node *node, struct node_snapshot_job *job, enum tl_err err);
 /* Prepares a job that reads the group's table, to create a snapshot or a compact copy. The caller
  * sets job->is_spooled, which selects writing to a temporary file. Returns false if the table
  * already has the maximum number of readers. */
@@ -195,6 +195,17 @@ const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault);
 bool node_snapshot_is_shortage(enum tl_err err);
 /* Frees the contents of a job that will not be executed. */
 void node_snapshot_job_clear(struct node_snapshot_job *job);
+
+/* ---- long_job.c ---- */
+/* Begins to watch a job, which pins pages or entries from now on. */
+void node_long_job_begin(const struct node_group *group, struct long_job *job,
+                         enum node_job_kind kind);
+/* Sets the job's verdict unless it has one, and records it for the status. `reason` is static. */
+void node_long_job_abort(struct node *node, struct long_job *job, enum tl_err err,
+                         const char *reason);
+/* Gives a verdict to the jobs that have to end. It precedes their owners' steps in a turn. */
+void node_long_jobs_step(struct node *node);
+uint64_t node_long_jobs_deadline(const struct node *node);
 
 /* ---- receive.c ---- */
 TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
@@ -242,11 +253,13 @@ bool node_send_accept_delegation(struct node_group *group, struct repair_request
 /* Returns true if this node cannot send the replica a snapshot now, because it is sending the
  * group's snapshot to another peer, or is at its limit of outgoing snapshots. */
 bool node_send_is_busy_for(const struct node_group *group, raft_id replica);
-/* Keeps the log after `index` until the replica, which has installed a snapshot, has caught up. */
+/* Keeps the log after `index` until the replica, which gets a snapshot, has caught up. */
 void node_send_keep_log(struct node_group *group, raft_id replica, raft_index index);
 /* Records that a snapshot was too slow: the log entries that follow it were deleted before the peer
  * had installed it. This raises the minimum send rate of later snapshots. */
 void node_send_record_outdated(struct node *node);
+/* Records that a slice of the cut has ended. */
+void node_send_record_slice(struct node *node, const struct node_sending *sending);
 void node_send_link_lost(struct node *node, raft_id peer);
 /* Cancels the delays before snapshots are sent again to a peer that has just connected, and so may
  * have restarted. */

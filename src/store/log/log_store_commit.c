@@ -398,16 +398,13 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
 
 #define SHORT_LOG_SHARE 32u /* A group's log is short below this fraction of the retention. */
 
-/* Returns the retention that applies to entry `index`, which is larger if a snapshot transfer needs
- * the entry. The result saturates, so that an unlimited retention does not overflow. */
+/* Returns the retention that applies to entry `index`, which is unlimited if a snapshot transfer
+ * needs the entry. The result saturates, so that an unlimited retention does not overflow. */
 static uint64_t retain_bytes_for(const struct log_store *store, const struct log_op *op,
                                  raft_index index)
 {
     bool is_needed = op->keep_from > 0 && index >= op->keep_from;
-    uint64_t factor = is_needed ? LOG_RETAIN_TRANSFER_FACTOR : 1;
-    bool fits = store->retain_bytes <= UINT64_MAX / 2 / factor;
-    uint64_t retain_bytes = fits ? store->retain_bytes * factor : UINT64_MAX / 2;
-    TL_ASSERT(retain_bytes >= TL_MIN(store->retain_bytes, UINT64_MAX / 2));
+    uint64_t retain_bytes = TL_MIN(is_needed ? UINT64_MAX : store->retain_bytes, UINT64_MAX / 2);
     return op->retain_bytes_max > 0 ? TL_MIN(retain_bytes, op->retain_bytes_max) : retain_bytes;
 }
 
@@ -480,6 +477,7 @@ static bool is_deletion_due(const struct log_commit *commit, const struct log_op
     /* Long logs are shortened first. A quiet group would otherwise lose even its newest entries to
      * the writes of a busy group, and its followers and the log archive could not catch up. */
     bool is_short = state->pages_count * commit->store->page_bytes < retain_bytes / SHORT_LOG_SHARE;
+    if (is_short && op->spares_short_log) return false;
     uint64_t slack_bytes = piece_bytes + (is_short ? 2 * (retain_bytes / SHORT_LOG_SHARE) : 0);
     return exceeds_retention(commit->store, retain_bytes + slack_bytes, 0);
 }

@@ -11,7 +11,7 @@
  * Invariants:
  * (1) each extent begins where the one before ends, and the last one ends at info.bytes
  * (2) a chunk has at least one item, and fits into SNAPSHOT_CHUNK_BYTES_MAX
- * (3) between two calls a snapshot has either its reader or a spool
+ * (3) a snapshot whose cut is complete has either its reader or a spool
  */
 
 #include "trilith/store/snapshot.h"
@@ -35,6 +35,7 @@ struct snapshot {
     struct snapshot_info info;
     struct table_reader *reader; /* reader with an open transaction; NULL once spooled */
     struct spool *spool;
+    struct cut *cut;        /* the cut in progress, or NULL */
     struct extent *extents; /* chunks_count - 1 elements; extents[i] describes chunk i + 1 */
     uint32_t extents_capacity;
 };
@@ -91,8 +92,9 @@ struct cut {
     const struct snapshot_cut_options *options;
     struct snapshot *snapshot;
     struct table_sums sums;
-    struct extent extent; /* extent of the chunk that is being filled */
-    struct buf *chunk;    /* buffer for the chunk that is being filled; NULL without a spool */
+    struct table_cursor cursor; /* the position of the next item */
+    struct extent extent;       /* extent of the chunk that is being filled */
+    struct buf *chunk; /* buffer for the chunk that is being filled; NULL without a spool */
     struct tl_fault *fault;
 };
 
@@ -168,26 +170,25 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
     return TL_OK;
 }
 
-static enum tl_err add_items(struct cut *cut)
+static enum tl_err add_items(struct cut *cut, bool *out_is_paused)
 {
-    struct table_cursor cursor;
-    enum tl_err err =
-        table_cursor_open(&cursor, cut->snapshot->reader, bytes_make(NULL, 0), false, cut->fault);
-    if (err != TL_OK) {
-        return err;
-    }
-
-    cursor.is_unchecked = true; /* add_item() makes stricter checks */
-    while (err == TL_OK && cursor.is_found) {
+    const struct snapshot_cut_options *options = cut->options;
+    struct table_cursor *cursor = &cut->cursor;
+    enum tl_err err = TL_OK;
+    while (err == TL_OK && cursor->is_found) {
         /* History items come last. If this key is in fact damaged, the sums reveal the skipped
          * items. */
-        if (env_key_is_history(cursor.env_key) && cut->options->omits_history) break;
-        if (cursor.env_key.data[0] != ENV_KEY_META) {
-            err = add_item(cut, cursor.env_key, cursor.value);
+        if (env_key_is_history(cursor->env_key) && options->omits_history) break;
+        uint32_t chunks_count = cut->snapshot->info.chunks_count;
+        if (cursor->env_key.data[0] != ENV_KEY_META) {
+            err = add_item(cut, cursor->env_key, cursor->value);
         }
-        if (err == TL_OK) err = table_cursor_next(&cursor, cut->fault);
+        if (err == TL_OK) err = table_cursor_next(cursor, cut->fault);
+
+        *out_is_paused = err == TL_OK && cut->snapshot->info.chunks_count > chunks_count &&
+                         options->should_pause != NULL && options->should_pause(options->context);
+        if (*out_is_paused) return TL_OK;
     }
-    table_cursor_close(&cursor);
     if (err == TL_OK) err = end_chunk(cut);
     if (err != TL_OK) {
         return err;
@@ -198,6 +199,33 @@ static enum tl_err add_items(struct cut *cut)
     return reason == NULL ? TL_OK : fail(cut->snapshot, TL_ERR_CORRUPT, reason, cut->fault);
 }
 
+static void cut_destroy(struct cut *cut)
+{
+    if (cut == NULL) return;
+    table_cursor_close(&cut->cursor);
+    buf_release(cut->chunk);
+    free(cut);
+}
+
+bool snapshot_is_paused(const struct snapshot *snapshot)
+{
+    return snapshot->cut != NULL;
+}
+
+enum tl_err snapshot_resume(struct snapshot *snapshot, const struct snapshot_cut_options *options,
+                            struct tl_fault *out_fault)
+{
+    snapshot->cut->options = options;
+    snapshot->cut->fault = out_fault;
+    bool is_paused = false;
+    enum tl_err err = add_items(snapshot->cut, &is_paused);
+    if (is_paused) return TL_OK;
+
+    cut_destroy(TL_TAKE(&snapshot->cut));
+    if (snapshot->spool != NULL) table_reader_destroy(TL_TAKE(&snapshot->reader));
+    return err;
+}
+
 /* Divides the items into chunks, and writes these to the spool if there is one. */
 static enum tl_err cut_items(struct snapshot *snapshot, const struct snapshot_cut_options *options,
                              struct tl_fault *fault)
@@ -206,16 +234,22 @@ static enum tl_err cut_items(struct snapshot *snapshot, const struct snapshot_cu
     snapshot->info.chunks_count = 1;
     snapshot->info.items_count = 0;
     snapshot->info.bytes = 0;
-    struct cut cut = {
-        .options = options,
-        .snapshot = snapshot,
-        .extent = {.bytes = SNAPSHOT_CHUNK_HEADER_BYTES},
-        .chunk = snapshot->spool != NULL ? buf_create(SNAPSHOT_CHUNK_BYTES_MAX) : NULL,
-        .fault = fault,
-    };
-    enum tl_err err = add_items(&cut);
-    buf_release(cut.chunk);
-    return err;
+
+    struct cut *cut = calloc(1, sizeof *cut);
+    TL_ASSERT(cut != NULL);
+    enum tl_err err =
+        table_cursor_open(&cut->cursor, snapshot->reader, bytes_make(NULL, 0), false, fault);
+    if (err != TL_OK) {
+        free(cut);
+        return err;
+    }
+
+    cut->cursor.is_unchecked = true; /* add_item() makes stricter checks */
+    cut->snapshot = snapshot;
+    cut->extent.bytes = SNAPSHOT_CHUNK_HEADER_BYTES;
+    cut->chunk = snapshot->spool != NULL ? buf_create(SNAPSHOT_CHUNK_BYTES_MAX) : NULL;
+    snapshot->cut = cut;
+    return snapshot_resume(snapshot, options, fault);
 }
 
 enum tl_err snapshot_spool(struct snapshot *snapshot, const struct snapshot_cut_options *options,
@@ -225,7 +259,7 @@ enum tl_err snapshot_spool(struct snapshot *snapshot, const struct snapshot_cut_
     TL_ASSERT(snapshot->spool == NULL);
     enum tl_err err = spool_create(options->dir, &snapshot->spool, out_fault);
     if (err == TL_OK) err = cut_items(snapshot, options, out_fault);
-    table_reader_destroy(TL_TAKE(&snapshot->reader));
+    if (err != TL_OK) table_reader_destroy(TL_TAKE(&snapshot->reader));
     return err;
 }
 
@@ -270,7 +304,7 @@ enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct tabl
         return err;
     }
 
-    snapshot_check(snapshot);
+    if (!snapshot_is_paused(snapshot)) snapshot_check(snapshot);
     *out_snapshot = snapshot;
     return TL_OK;
 }
@@ -280,6 +314,7 @@ void snapshot_destroy(struct snapshot *snapshot)
     if (snapshot == NULL) {
         return;
     }
+    cut_destroy(snapshot->cut);
     spool_destroy(snapshot->spool);
     table_reader_destroy(snapshot->reader);
     free(snapshot->extents);

@@ -372,6 +372,25 @@ static void print_broken_links(const json_t *cluster, bool is_brief)
     }
 }
 
+/* Prints the jobs that the members have aborted within the last day. */
+static void print_aborted_jobs(const struct cli_survey *survey, bool is_brief)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        size_t k;
+        json_t *job;
+        json_array_foreach(json_object_get(survey->members[i].status, "aborted_jobs"), k, job)
+        {
+            if (cli_json_number(job, "age_s") > 24 * 3600) continue;
+            if (is_brief && count++ == PROBLEMS_SHOWN_MAX) return;
+            (void)printf("%s aborted a %s of group %llu ", survey->members[i].address,
+                         cli_json_text(job, "job"), cli_json_number(job, "group"));
+            cli_print_duration(cli_json_number(job, "age_s"));
+            (void)printf(" ago: %s.\n", cli_json_text(job, "reason"));
+        }
+    }
+}
+
 static void print_unfinished_upgrade(const struct cli_survey *survey)
 {
     const json_t *formats = json_object_get(survey->cluster, "format_version");
@@ -453,6 +472,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
     cli_print_security(survey);
     print_unfinished_upgrade(survey);
     print_broken_links(cluster, is_brief);
+    print_aborted_jobs(survey, is_brief);
 
     if (cli_is_sharded(cluster)) {
         print_cross_tablet(survey);

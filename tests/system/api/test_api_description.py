@@ -171,6 +171,7 @@ STATUSES_NOT_TRIED = (
 FIELDS_NOT_SEEN = {
     "Transfer.*": "a snapshot is on its way for some milliseconds",
     "get /v1/cluster 200.waiting_for.*": "a move would have to wait, as it does in test_moves.py",
+    "*.aborted_jobs.*": "a job would have to lack space, as it does in test_long_jobs.py",
     "*.differs_at": "replicas do not differ",
     "*.differing": "replicas do not differ",
     "*.outgoing": "voters are exchanged within milliseconds",

@@ -19,8 +19,7 @@ class Settings:
 
 @pytest.fixture(scope="module")
 def cluster(settings):
-    # Retain less log than the follower misses, so that it needs a snapshot. During the transfer the
-    # leader keeps up to four times as much, which must hold the concurrent writes.
+    # Retain less log than the follower misses, so that it needs a snapshot.
     retain = max(settings.rows * 60, 4 << 20)
     with Cluster(3, options=["--log-retain", str(retain)]) as cluster:
         yield cluster

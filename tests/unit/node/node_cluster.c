@@ -672,7 +672,8 @@ static void run_snapshot(struct site *site)
     enum tl_err err = site->snapshot_err;
     site->snapshot_err = TL_OK;
     site->is_cutting = job->kind == SNAPSHOT_JOB_CUT;
-    site->cuts_count += site->is_cutting;
+    site->cuts_count += site->is_cutting && !job->is_unfinished;
+    site->snapshot_ran_ns = site->cluster->now_ns;
     site->cut_ns = 0;
     if (err == TL_OK) err = node_snapshot_job_run(job, &fault);
     site->is_cutting = false;
@@ -703,6 +704,7 @@ static bool work(struct site *site)
     bool holds_snapshots =
         site->holds_snapshots || (site->holds_finish && site->snapshots_count > 0 &&
                                   site->snapshots[0]->kind == SNAPSHOT_JOB_FINISH);
+    holds_snapshots |= site->cluster->now_ns < site->snapshot_ran_ns + site->snapshot_job_ns;
     if (site->snapshots_count > 0 && !holds_snapshots) {
         run_snapshot(site);
         has_worked = true;

@@ -68,8 +68,9 @@ struct site {
     bool skews_rows; /* whether the node stores wrong row timestamps, so that its state diverges */
     /* Whether node_find_group() pretends that the node has no replica of the data group. */
     bool lacks_data_group;
-    uint64_t tick_ns;      /* the time added to the node's clock at each reading */
-    uint64_t cut_chunk_ns; /* the simulated time needed to create one snapshot chunk */
+    uint64_t tick_ns;         /* the time added to the node's clock at each reading */
+    uint64_t snapshot_job_ns; /* the least time between two snapshot jobs or slices */
+    uint64_t cut_chunk_ns;    /* the simulated time needed to create one snapshot chunk */
     /* Whether to simulate a race: pending log reads run after an installed snapshot has replaced
      * the log on disk, but before the node is notified. */
     bool reads_at_switch;
@@ -101,7 +102,8 @@ struct site {
      * spaces. */
     char space_events[256];
     uint32_t cuts_count;
-    uint64_t ticked_ns; /* the total time that tick_ns has added to the node's clock */
+    uint64_t ticked_ns;       /* the total time that tick_ns has added to the node's clock */
+    uint64_t snapshot_ran_ns; /* when the last snapshot job ran */
     bool is_cutting;
     uint64_t cut_ns;           /* the simulated time spent on the snapshot that is being created */
     uint32_t reads_gone_count; /* the number of log reads that failed with TL_ERR_COMPACTED */

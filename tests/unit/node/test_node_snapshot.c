@@ -563,38 +563,18 @@ Test(node_snapshot, a_cut_that_fails_is_made_again)
     cluster_destroy(scene.cluster);
 }
 
-Test(node_snapshot, a_cut_may_take_as_long_as_its_table_would_be_on_its_way)
-{
-    uint64_t table_bytes = 100ull << 30;
-    cr_assert_eq(node_snapshot_cut_ns_max(0), 30 * CLUSTER_S);
-    cr_assert_geq(node_snapshot_cut_ns_max(table_bytes), table_bytes / SEND_RATE_MIN * CLUSTER_S);
-}
-
-Test(node_snapshot, a_cut_that_takes_too_long_ends_and_is_reported)
-{
-    struct scene scene = isolate_and_compact();
-    struct site *leader = &scene.cluster->sites[scene.leader];
-    leader->cut_chunk_ns = 20 * CLUSTER_S;
-    cluster_heal(scene.cluster);
-    cluster_pass(scene.cluster, CLUSTER_S);
-    cr_assert_geq(metrics_of(&scene, scene.leader)->snapshots_failed_count, 1);
-    cr_assert_not_null(strstr(leader->warning, "reason=\"reading the table took too long\""), "%s",
-                       leader->warning);
-    leader->cut_chunk_ns = CLUSTER_MS;
-    assert_level(&scene);
-    cluster_destroy(scene.cluster);
-}
-
 Test(node_snapshot, the_more_attempts_fail_the_longer_until_the_next)
 {
     struct scene scene = isolate_and_compact();
     struct site *leader = &scene.cluster->sites[scene.leader];
-    leader->cut_chunk_ns = 20 * CLUSTER_S;
     cluster_heal(scene.cluster);
-    cluster_pass(scene.cluster, 60 * CLUSTER_S);
+    for (uint32_t i = 0; i < 120; i++) {
+        leader->snapshot_err = TL_ERR_IO;
+        cluster_pass(scene.cluster, CLUSTER_S / 2);
+    }
     cr_assert_geq(leader->cuts_count, 4);
     cr_assert_leq(leader->cuts_count, 8);
-    leader->cut_chunk_ns = 0;
+    leader->snapshot_err = TL_OK;
     assert_level(&scene);
     cluster_destroy(scene.cluster);
 }
@@ -703,6 +683,242 @@ Test(node_snapshot, the_replaced_directory_goes_and_the_new_one_is_the_only_one)
     cr_assert_eq(data_dir_tables(dir, tables, TL_COUNT_OF(tables), &count, &fault), TL_OK);
     cr_assert_eq(count, 2, "one of each group");
     data_dir_close(dir);
+    cluster_destroy(scene.cluster);
+}
+
+/* ---- the rule for long jobs ---- */
+
+#define LITTLE_SPACE (4u << 20)
+
+/* Makes each chunk of a cut, and each other snapshot job, take this time. */
+static void slow_down(struct site *site, uint64_t step_ns)
+{
+    site->cut_chunk_ns = site->snapshot_job_ns = step_ns;
+}
+
+/* Returns why the node has last aborted a job of this kind, or "". */
+static const char *why_aborted(const struct site *site, enum node_job_kind kind)
+{
+    struct node_status status;
+    node_get_status(site->node, &status);
+    return status.aborted_jobs[kind].reason != NULL ? status.aborted_jobs[kind].reason : "";
+}
+
+static void leave_little_space(struct site *site)
+{
+    site->node->options.free_bytes_min = LITTLE_SPACE / 16;
+    site->free_bytes = LITTLE_SPACE;
+    cluster_pass(site->cluster, 2 * CLUSTER_S);
+}
+
+static uint64_t files_bytes(const struct site *site)
+{
+    return table_file_bytes(node_find_group(site->node, NODE_DATA_GROUP)->storage.table) +
+           log_store_file_bytes(site->node->store.log);
+}
+
+/* Overwrites a row until the leader aborts a job for its space. Returns the growth of its files. */
+static uint64_t write_until_aborted(struct scene *scene, enum node_job_kind kind)
+{
+    struct site *leader = &scene->cluster->sites[scene->leader];
+    uint64_t before = files_bytes(leader), free_bytes = leader->free_bytes;
+    leader->node->snapshots.aborted[kind].reason = NULL;
+    for (uint32_t i = 0; i < 400 && why_aborted(leader, kind)[0] == '\0'; i++) {
+        flush_once(scene);
+        cr_assert_lt(files_bytes(leader) - before, LITTLE_SPACE / 3);
+        leader->free_bytes = free_bytes - (files_bytes(leader) - before);
+    }
+    cr_assert_not_null(strstr(why_aborted(leader, kind), "a quarter of the free space"));
+    return files_bytes(leader) - before;
+}
+
+static uint64_t begin_backup(struct site *site)
+{
+    uint64_t id;
+    cr_assert_eq(node_backup_begin(site->node, NODE_DATA_GROUP, &id), TL_OK);
+    cluster_pass(site->cluster, 200 * CLUSTER_MS);
+    return id;
+}
+
+Test(node_snapshot, a_slow_snapshot_under_writes_is_cut_once_and_keeps_its_log)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    slow_down(leader, 2 * CLUSTER_S);
+    uint64_t began_ns = scene.cluster->now_ns;
+    cluster_heal(scene.cluster);
+    for (uint32_t i = 0; i < 100 && !is_level(&scene); i++) {
+        put_rows(&scene, 0, 5);
+        cluster_pass(scene.cluster, 10 * CLUSTER_S);
+    }
+    cr_assert(is_level(&scene));
+    cr_assert_gt(scene.cluster->now_ns - began_ns, 3 * JOB_STALLED_NS);
+    cr_assert_eq(leader->cuts_count, 1);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_slow_cut_survives_a_change_of_the_leader)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *old = &scene.cluster->sites[scene.leader];
+    old->holds_snapshots = scene.cluster->sites[scene.other].holds_snapshots = true;
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, 2 * SNAPSHOT_SLOW_CUT_NS);
+    old->is_raft_mute = true;
+    cr_assert(cluster_run(scene.cluster, 10 * CLUSTER_S, is_deposed, &scene));
+    cluster_pass(scene.cluster, CLUSTER_S);
+    old->is_raft_mute = old->holds_snapshots = false;
+    scene.leader = cluster_await_leader(scene.cluster);
+    assert_level(&scene);
+    cr_assert_eq(node_get_metrics(old->node)->snapshots_failed_count, 0);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_replica_that_waits_for_a_slow_cut_is_not_reported_as_lagging)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    slow_down(leader, CLUSTER_S);
+    cluster_heal(scene.cluster);
+    for (uint32_t i = 0; i < 2; i++) {
+        leader->holds_snapshots = i == 1;
+        cluster_pass(scene.cluster, 10 * CLUSTER_S);
+        struct report_group report;
+        node_group_report(node_find_group(leader->node, NODE_DATA_GROUP), &report);
+        cr_assert_eq(report.lagging != 0, leader->holds_snapshots);
+    }
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_transfer_without_progress_ends_and_releases_the_log)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    (void)stall(&scene);
+    cluster_pass(scene.cluster, JOB_STALLED_NS);
+    cr_assert_str_eq(why_aborted(leader, NODE_JOB_SNAPSHOT), "no progress for 60 s");
+    cr_assert_eq(node_find_group(leader->node, NODE_DATA_GROUP)->log.keep_from, 0);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, the_log_is_kept_while_a_receiver_catches_up_and_no_longer)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    const struct node_group *group = node_find_group(leader->node, NODE_DATA_GROUP);
+    (void)stall(&scene);
+    put_rows(&scene, 0, 100);
+    cluster_pass(scene.cluster, CLUSTER_S);
+    leader->holds_reads = true;
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, JOB_STALLED_NS / 2);
+    cr_assert_eq(metrics_of(&scene, scene.away)->snapshots_installed_count, 1);
+    cr_assert_gt(group->log.keep_from, 0);
+    cluster_pass(scene.cluster, JOB_STALLED_NS);
+    cr_assert_str_eq(why_aborted(leader, NODE_JOB_CATCH_UP), "no progress for 60 s");
+    cr_assert_eq(group->log.keep_from, 0);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_copy_whose_thread_hangs_releases_the_log)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    leader->holds_snapshots = true;
+    cr_assert_eq(node_defrag(leader->node, NODE_DATA_GROUP), TL_OK);
+    cluster_pass(scene.cluster, 2 * JOB_STALLED_NS);
+    cr_assert(leader->node->snapshots.defrag.is_running, "waiting in the queue is no stall");
+    leader->snapshots[0]->is_running = true;
+    cluster_pass(scene.cluster, JOB_STALLED_NS + CLUSTER_S);
+    cr_assert_str_eq(leader->node->snapshots.defrag.error, "no progress for 60 s");
+    cr_assert_not(node_find_group(leader->node, NODE_DATA_GROUP)->log.is_held);
+    leader->holds_snapshots = false;
+    cluster_pass(scene.cluster, CLUSTER_S);
+    cr_assert_eq(node_defrag(leader->node, NODE_DATA_GROUP), TL_OK);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_repeated_job_does_not_get_another_quarter_of_the_free_space)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    leave_little_space(leader);
+    for (uint32_t i = 0; i < 2; i++) {
+        leader->holds_snapshots = true;
+        uint64_t id = begin_backup(leader);
+        uint64_t grown_bytes = write_until_aborted(&scene, NODE_JOB_BACKUP);
+        cr_assert_eq(grown_bytes > LITTLE_SPACE / 8, i == 0);
+        cr_assert_eq(node_backup_renew(leader->node, id), TL_ERR_NO_SPACE);
+        leader->holds_snapshots = false;
+        for (uint32_t k = 0; k < 3; k++) flush_once(&scene);
+    }
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_backup_is_aborted_for_space_before_a_snapshot)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    leave_little_space(leader);
+    leader->holds_snapshots = true;
+    (void)begin_backup(leader);
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, 3 * CLUSTER_S);
+    (void)write_until_aborted(&scene, NODE_JOB_BACKUP);
+    cr_assert_str_eq(why_aborted(leader, NODE_JOB_SNAPSHOT), "");
+    (void)write_until_aborted(&scene, NODE_JOB_SNAPSHOT);
+    leader->holds_snapshots = false;
+    assert_level(&scene);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_snapshot_overtakes_the_cut_of_a_backup)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    leader->holds_snapshots = true;
+    (void)begin_backup(leader);
+    struct node_backup *backup = leader->node->snapshots.backups;
+    backup->job.chunk_limit = 1024;
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, CLUSTER_S);
+
+    leader->cut_chunk_ns = CLUSTER_S; /* one chunk in each slice */
+    leader->holds_snapshots = false;
+    while (leader->node->snapshots.sendings[0].state == SENDING_CUTTING)
+        (void)cluster_step(scene.cluster);
+    cr_assert_eq(backup->state, BACKUP_CUTTING);
+    assert_level(&scene);
+    cluster_pass(scene.cluster, CLUSTER_S);
+    cr_assert_eq(backup->state, BACKUP_READY);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_backup_gives_up_its_temporary_file_before_writes_are_refused)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *other = &scene.cluster->sites[scene.other];
+    leave_little_space(other);
+    uint64_t id = begin_backup(other);
+    other->free_bytes = other->node->options.free_bytes_min - 1;
+    cluster_pass(scene.cluster, 2 * CLUSTER_S);
+    cr_assert_eq(node_backup_renew(other->node, id), TL_ERR_NO_SPACE);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, backups_that_are_only_renewed_give_way_to_another)
+{
+    struct scene scene = formed();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    uint64_t ids[] = {begin_backup(leader), begin_backup(leader)}, id;
+    for (uint64_t at_ns = 0; at_ns <= NODE_BACKUP_UNREAD_NS; at_ns += 30 * CLUSTER_S) {
+        for (uint32_t i = 0; i < 2; i++)
+            cr_assert_eq(node_backup_renew(leader->node, ids[i]), TL_OK);
+        cr_assert_eq(node_backup_begin(leader->node, NODE_DATA_GROUP, &id), TL_ERR_FULL);
+        cluster_pass(scene.cluster, 30 * CLUSTER_S);
+    }
+    cr_assert_eq(node_backup_renew(leader->node, ids[0]), TL_ERR_TIMEOUT);
+    (void)begin_backup(leader);
     cluster_destroy(scene.cluster);
 }
 

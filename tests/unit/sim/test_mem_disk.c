@@ -240,7 +240,7 @@ Test(mem_disk, a_running_transfer_keeps_what_it_needs)
     cr_assert_eq(log_store_open(&options, &store, &fault), TL_OK);
     struct log_op op = {.group = 1, .deletable = 25, .keep_from = 11};
     cr_assert_eq(log_store_commit(store, &op, 1, &fault), TL_OK);
-    cr_assert_eq(op.out_base.index, 11, "84 bytes an entry: 4 x 400 bytes are 19 entries");
+    cr_assert_eq(op.out_base.index, 10);
     op = (struct log_op){.group = 1, .deletable = 25};
     cr_assert_eq(log_store_commit(store, &op, 1, &fault), TL_OK);
     cr_assert_eq(op.out_base.index, 25);

@@ -371,16 +371,22 @@ Test(log_store_install, a_running_transfer_keeps_what_it_needs)
     cr_assert_gt(base_after_appends(600u << 10, 0), 2000, "without it");
     fixture_teardown();
     fixture_setup();
-    cr_assert_eq(base_after_appends(600u << 10, 1000), 999, "4,000 entries are below 4 x 600 KiB");
+    cr_assert_eq(base_after_appends(100u << 10, 1000), 999, "3,000 entries are 14 retentions");
 }
 
-Test(log_store_install, a_transfer_keeps_no_more_than_four_times_the_retention)
+Test(log_store_install, a_transfer_does_not_cost_another_group_its_short_log)
 {
-    raft_index base = base_after_appends(200u << 10, 100);
-    cr_assert_gt(base, 1000);
-    uint64_t used_bytes = log_store_used_bytes(fixture_store);
-    cr_assert_geq(used_bytes, 4 * (200u << 10));
-    cr_assert_leq(used_bytes, 4 * (200u << 10) + (64u << 10));
+    (void)base_after_appends(600u << 10, 1);
+    struct log_model *model = model_create(2);
+    struct raft_hard_state hard_state = {.term = 1};
+    for (int i = 0; i < 3; i++) {
+        struct log_op op = {.group = 2, .hard_state = &hard_state, .spares_short_log = i < 2};
+        op.deletable = model->chain.last_index;
+        op.entries_count = 3;
+        op.entries = model_extend(model, ENTRY_COMMAND, op.entries_count, 100);
+        cr_assert_eq(model_commit(model, &op), TL_OK, "%s", fixture_fault.reason);
+        cr_assert_eq(model->base.index == 0, op.spares_short_log);
+    }
 }
 
 /* ---- read-only inspection of a log ---- */
