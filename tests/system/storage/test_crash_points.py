@@ -145,20 +145,12 @@ class Run:
     def restart_dead_during(self, procedure):
         """Runs `procedure` and meanwhile restarts the nodes that are killed, then clears all crash
         points. Returns the roles and crash points that were not reached."""
-        outdated, pause = outdated_snapshots(self.cluster), None
-        with ThreadPoolExecutor(2) as pool:
+        with ThreadPoolExecutor(1) as pool:
             future = pool.submit(procedure)
-            while not future.done() or (pause and not pause.done()):
+            while not future.done():
                 self.restart_dead()
-                # Pause the clients if their writes keep making Raft snapshots obsolete before they
-                # are installed.
-                if not pause and outdated_snapshots(self.cluster) > outdated:
-                    pause = pool.submit(self.load.pause)
                 time.sleep(0.05)
             future.result()
-        if pause:
-            pause.result()
-            self.load.resume()
         missed = []
         for node in list(self.armed):
             if node.kill(signal.SIGTERM) == 0:
@@ -174,18 +166,8 @@ class Run:
         files."""
         nodes = self.cluster.nodes
         self.cluster.wait_members(nodes)
-        # The nodes retain no log, so on a busy machine new writes can make every snapshot obsolete
-        # before it is installed.
-        outdated = outdated_snapshots(self.cluster)
-        wait_for(
-            lambda: all(node.ready() for node in nodes)
-            or not all(node.running for node in nodes)
-            or outdated_snapshots(self.cluster) > outdated,
-            120,
-            "the nodes to be ready",
-        )
-        self.load.pause()
         self.cluster.wait_ready(timeout=120)
+        self.load.pause()
         self.load.check()
         self.cluster.wait_equal()
         for node in nodes:
@@ -251,26 +233,13 @@ def compact_past(run, away):
     wait_for(lambda: all(log_of(n)[0] > last + 1 for n in rest), 30, "the log to be deleted")
 
 
-def outdated_snapshots(cluster):
-    return sum(
-        node.log_text().count("the log entries after the snapshot have been deleted")
-        for node in cluster.nodes
-    )
-
-
 def die_installing(run, point):
     """Kills a follower while it installs a snapshot. Returns the follower, and for each leftover
     table directory whether a newer table has replaced it."""
     away = run.cluster.followers()[0]
     compact_past(run, away)
     run.arm(away, "receiver", point)
-    outdated = outdated_snapshots(run.cluster)
-    wait_for(lambda: not away.running or outdated_snapshots(run.cluster) > outdated, 30, point)
-    # On a busy machine, new writes can make every snapshot obsolete before it is installed.
-    if away.running:
-        run.load.pause()
-        wait_for(lambda: not away.running, 30, point)
-        run.load.resume()
+    wait_for(lambda: not away.running, 60, point)
     assert run.has_died(away)
     used = [os.path.basename(group["table"]["directory"]) for group in inspect(away)]
     used_of = {group_of(table): number_of(table) for table in used}
