@@ -48,6 +48,12 @@
 /* How long a local log write may take before a leader that could not transfer leadership steps
  * down. */
 #define RAFT_DISK_SILENT_NS 1000000000ull
+/* The time that such a transfer gets, even if it begins late. */
+#define RAFT_DISK_TRANSFER_NS 300000000ull
+/* How long a local log write may take before a leader yields even to a voter that has stalled
+ * within RAFT_DISK_RECENT_NS. */
+#define RAFT_DISK_HUNG_NS 3000000000ull
+#define RAFT_DISK_RECENT_NS 60000000000ull
 /* A peer's disk counts as healthy if its oldest unfinished log write is younger than this. */
 #define RAFT_DISK_HEALTHY_NS 100000000ull
 /* A peer's disk counts as healthy only if the peer has reported on it within this time. */
@@ -201,11 +207,13 @@ struct raft_peer {
      * raft_reads.rounds. */
     uint64_t read_requests[RAFT_READ_ROUNDS_MAX];
 
-    /* The next four fields are kept when this node's role changes. */
+    /* The next six fields are kept when this node's role changes. */
     /* Age of the peer's oldest unfinished log write, according to its last report. */
     uint64_t disk_age_ns;
-    uint64_t disk_heard_ns;     /* when the peer last reported on its disk; 0 if never */
-    uint64_t disk_unhealthy_ns; /* when the peer last reported an unhealthy disk; 0 if never */
+    uint64_t disk_heard_ns;       /* when the peer last reported on its disk; 0 if never */
+    uint64_t disk_unhealthy_ns;   /* when the peer last reported an unhealthy disk; 0 if never */
+    uint64_t disk_stall_ns;       /* the duration of the peer's longest recent stall */
+    uint64_t disk_stall_until_ns; /* the time at which that stall is forgotten */
     /* True if the core's caller has excluded the peer from automatic leadership transfers. */
     bool is_unfit;
 

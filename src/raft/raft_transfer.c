@@ -15,6 +15,9 @@
  * The target must have just reported a healthy disk, because a transfer does not help if all disks
  * are stalled. It must also have reported no unhealthy disk for RAFT_DISK_STALLED_NS. Otherwise, at
  * the end of a stall of all disks, leadership would move to whichever peer first reports recovery.
+ *
+ * Disks that are equally slow stall at different times. So the leader's stall must also be twice as
+ * long as the longest recent stall of the target, up to RAFT_DISK_HUNG_NS.
  */
 
 #include "raft_internal.h"
@@ -145,14 +148,23 @@ void raft_set_disk_began(struct raft *raft, uint64_t began_ns)
     raft->disk_began_ns = began_ns;
 }
 
+static uint64_t recent_stall_ns(const struct raft *raft, const struct raft_peer *peer)
+{
+    return raft->now_ns < peer->disk_stall_until_ns ? peer->disk_stall_ns : 0;
+}
+
 void raft_set_peer_disk_age(struct raft *raft, raft_id peer_id, uint64_t age_ns)
 {
     struct raft_peer *peer = raft_peer_find(raft, peer_id);
-    if (peer != NULL) {
-        peer->disk_age_ns = age_ns;
-        peer->disk_heard_ns = raft->now_ns;
-        if (age_ns >= RAFT_DISK_HEALTHY_NS) peer->disk_unhealthy_ns = TL_MAX(raft->now_ns, 1u);
-    }
+    if (peer == NULL) return;
+    peer->disk_age_ns = age_ns;
+    peer->disk_heard_ns = raft->now_ns;
+    if (age_ns < RAFT_DISK_HEALTHY_NS) return;
+
+    peer->disk_unhealthy_ns = TL_MAX(raft->now_ns, 1u);
+    uint64_t longest_ns = recent_stall_ns(raft, peer);
+    peer->disk_stall_ns = TL_MIN(TL_MAX(longest_ns, age_ns), RAFT_DISK_HUNG_NS / 2);
+    if (age_ns >= longest_ns / 2) peer->disk_stall_until_ns = raft->now_ns + RAFT_DISK_RECENT_NS;
 }
 
 static uint64_t disk_age_ns(const struct raft *raft)
@@ -174,6 +186,7 @@ static raft_id healthy_target(const struct raft *raft)
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         const struct raft_peer *peer = &raft->peers[i];
         bool is_fit = may_take_over(raft, peer) && has_healthy_disk(raft, peer) &&
+                      disk_age_ns(raft) > 2 * recent_stall_ns(raft, peer) &&
                       peer->match >= raft->commit;
         if (is_fit && (best == NULL || is_better_target(peer, best))) {
             best = peer;
@@ -193,6 +206,7 @@ static void handle_slow_disk(struct raft *raft)
         raft->disk_stalls_count++;
         begin(raft, target);
     } else if (raft->disk_acted_ns > raft->disk_began_ns &&
+               raft->now_ns >= raft->disk_acted_ns + RAFT_DISK_TRANSFER_NS &&
                disk_age_ns(raft) > RAFT_DISK_SILENT_NS) {
         /* The leadership transfer for this stall has failed. Stepping down stops the heartbeats, so
          * the other nodes elect a leader. */

@@ -13,8 +13,9 @@
 #define HUNG_NS (5 * SIM_S) /* the duration of a hang of a leader's log commits */
 #define HUNG_APART_NS (16 * SIM_S)
 #define HUNG_CHECK_NS (50 * SIM_MS)
-/* The time in which a leader whose log commits hang must step down. */
-#define HUNG_MAX_NS (2 * SIM_S)
+/* The time in which a leader whose log commits hang must step down, even if the other disks
+ * have recently hung too. */
+#define HUNG_MAX_NS (4 * SIM_S)
 
 enum fault_kind {
     FAULT_CRASH,
@@ -328,7 +329,7 @@ static void hang_leader(struct sim *sim, struct sim_node *victim)
     sim_push(sim, sim->now_ns + HUNG_CHECK_NS, &event);
 }
 
-/* A leader whose log commit hangs must not lead for more than two seconds, because its clients
+/* A leader whose log commit hangs must not lead for longer than HUNG_MAX_NS, because its clients
  * would get no outcome. */
 static void judge_hung(struct sim *sim, const struct sim_event *event)
 {

@@ -269,7 +269,8 @@ TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
  * 0 if no commit is in flight. Called when that time changes, before raft_advance(). A node whose
  * commit is older than 500 ms does not campaign. A leader then transfers leadership if an
  * up-to-date voter has reported a healthy disk, at most once in ten seconds, and steps down when
- * that has not succeeded after a second. */
+ * that has not succeeded after a second. The leader waits up to three seconds if the voters have
+ * recently stalled too. */
 void raft_set_disk_began(struct raft *raft, uint64_t began_ns);
 
 /* Tells a leader whether its host is writing to many groups at once. A group then often has no

@@ -303,7 +303,7 @@ Test(raft_membership, disk_that_has_just_recovered_takes_nothing_over)
     lead(3, 0, 0);
     struct cluster_node *node = cluster_at(c, 1);
     raft_set_disk_began(node->raft, node->now_ns);
-    for (uint64_t ms = 0; ms < 700; ms += 50) {
+    for (uint64_t ms = 0; ms < 3200; ms += 50) {
         for (raft_id id = 2; id <= 3; id++) raft_set_peer_disk_age(node->raft, id, ms * MS);
         cluster_run(c, 50 * MS);
     }
@@ -315,6 +315,33 @@ Test(raft_membership, disk_that_has_just_recovered_takes_nothing_over)
         cluster_run(c, 50 * MS);
     }
     cr_assert_eq(cluster_status(c, 1).transfers_count, 1, "it was the leader's own");
+}
+
+/* Returns the milliseconds for which a leader's disk stalls until it begins a transfer, if the
+ * followers' disks have stalled some seconds before. */
+static uint64_t patience_ms(uint64_t followers_ms, uint64_t seconds)
+{
+    lead(3, 0, 0);
+    struct cluster_node *node = cluster_at(c, 1);
+    for (raft_id id = 2; id <= 3; id++) raft_set_peer_disk_age(node->raft, id, followers_ms * MS);
+    cluster_run(c, seconds * 1000 * MS);
+
+    raft_set_disk_began(node->raft, node->now_ns);
+    uint64_t ms = 0;
+    for (; cluster_status(c, 1).disk_stalls_count == 0 && ms < 10000; ms += 50) {
+        for (raft_id id = 2; id <= 3; id++) raft_set_peer_disk_age(node->raft, id, 0);
+        cluster_run(c, 50 * MS);
+    }
+    return ms / 100 * 100;
+}
+
+Test(raft_membership, leader_stays_if_the_other_disks_stall_as_long_at_other_times)
+{
+    cr_assert_eq(patience_ms(800, 20), 1600);
+    cluster_destroy(c);
+    cr_assert_eq(patience_ms(15000, 20), 3000, "a disk that hangs must not keep the leadership");
+    cluster_destroy(c);
+    cr_assert_eq(patience_ms(800, 61), 500, "an old stall is forgotten");
 }
 
 Test(raft_membership, disk_moves_leadership_once_in_ten_seconds)
