@@ -2,8 +2,8 @@
  * "commit" means a transaction that is synced to the local disk, not a Raft commit.
  *
  * Group commit: batches that arrive while a transaction is being synced are queued, and the next
- * transaction contains all of them. The thread never waits for further batches: on an idle system
- * that would only add latency, and on a busy one they accumulate during the sync anyway.
+ * transaction contains all of them. On a congested disk the thread may also wait for further
+ * batches (commit_delay.h).
  */
 
 #include "net_internal.h"
@@ -60,11 +60,58 @@ static void apply_delay(const struct log_writer *writer, uint64_t since_ns)
     }
 }
 
+/* Returns the number of entries in the jobs, and adds their size to *bytes. */
+static uint32_t count_entries(const struct job_list *jobs, uint64_t *bytes)
+{
+    uint32_t count = 0;
+    for (const struct job *job = jobs->first; job != NULL; job = job->next) {
+        for (uint32_t i = 0; i < job->batch->ops_count; i++) {
+            const struct log_op *op = &job->batch->ops[i];
+            count += op->entries_count;
+            for (uint32_t k = 0; k < op->entries_count; k++) *bytes += op->entries[k]->count;
+        }
+    }
+    return count;
+}
+
+/* Adds further jobs to the list while the next commit is to wait for them. */
+static void await_entries(struct log_writer *writer, struct job_list *jobs)
+{
+    struct commit_delay *delay = &writer->commit_delay;
+    if (delay->expected_count == 0) return;
+
+    uint32_t first_count = 0; /* the number of entries when the wait began */
+    for (;;) {
+        uint64_t bytes = 0;
+        uint32_t count = count_entries(jobs, &bytes);
+        uint64_t deadline_ns = commit_delay_deadline_ns(delay, count, bytes);
+        uint64_t now_ns = clock_boottime_ns();
+        if (now_ns >= deadline_ns) {
+            if (first_count > 0) commit_delay_record_wait(delay, count > first_count);
+            return;
+        }
+        if (first_count == 0) first_count = count;
+        worker_poll(&writer->worker, jobs, deadline_ns - now_ns);
+    }
+}
+
+/* Counts the entries that are concurrent with the commit of `part`, and moves the queued jobs to
+ * `jobs`. This must precede the completion, after which a client's next write could arrive. */
+static void expect_entries(struct log_writer *writer, const struct job_list *part,
+                           struct job_list *jobs)
+{
+    uint64_t bytes = 0;
+    worker_poll(&writer->worker, jobs, 0);
+    uint32_t count = count_entries(part, &bytes);
+    commit_delay_expect(&writer->commit_delay, count + count_entries(jobs, &bytes));
+}
+
 void log_writer_execute(struct worker *worker, struct job_list *jobs)
 {
     struct log_writer *writer = TL_CONTAINER_OF(worker, struct log_writer, worker);
     uint64_t slow_since_ns = 0;
     while (jobs->first != NULL) {
+        await_entries(writer, jobs);
         struct job_list part = {NULL, NULL};
         uint32_t ops_count;
         struct log_op *ops = gather(writer, jobs, &part, &ops_count);
@@ -72,9 +119,14 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         struct tl_fault fault = {.index = 0};
         uint64_t began_ns = clock_boottime_ns();
         enum tl_err err = log_store_commit(writer->store, ops, ops_count, &fault);
-        if (slow_since_ns == 0) slow_since_ns = clock_boottime_ns();
+        uint64_t ended_ns = clock_boottime_ns();
+        if (slow_since_ns == 0) slow_since_ns = ended_ns;
         apply_delay(writer, slow_since_ns);
         uint64_t duration_ns = clock_boottime_ns() - began_ns;
+
+        if (jobs->first == NULL) slow_since_ns = 0;
+        if (commit_delay_record_commit(&writer->commit_delay, began_ns, ended_ns))
+            expect_entries(writer, &part, jobs);
 
         if (ops == writer->ops) {
             scatter(writer, &part);

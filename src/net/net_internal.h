@@ -30,6 +30,7 @@
 #include <stdatomic.h>
 #include <uv.h>
 
+#include "trilith/store/commit_delay.h"
 #include "trilith/base/address.h"
 #include "trilith/wire/frame_parts.h"
 #include "trilith/net/admission.h"
@@ -132,6 +133,9 @@ void worker_init(struct worker *worker, const char *name, struct completions *co
 /* Releases the resources of a worker whose thread was joined or never started. */
 void worker_deinit(struct worker *worker);
 TL_MUST_CHECK enum tl_err worker_start(struct worker *worker);
+/* Appends the queued jobs to *jobs. If there are none, waits for at most timeout_ns first. Only the
+ * worker's own thread calls this function. */
+void worker_poll(struct worker *worker, struct job_list *jobs, uint64_t timeout_ns);
 void worker_submit(struct worker *worker, struct job *job);
 /* Asks the worker's thread to finish its queued jobs and end. The thread reports its end with a
  * JOB_WORKER_ENDED job, after which worker_join() returns without waiting. */
@@ -153,6 +157,7 @@ struct log_writer {
     struct log_store *store;
     /* The artificial delay of each write to the log on disk, for fault injection; 0 if none. */
     _Atomic uint32_t delay_ms;
+    struct commit_delay commit_delay;
     struct log_op ops[LOG_WRITER_OPS_MAX];
 };
 void log_writer_execute(struct worker *worker, struct job_list *jobs);

@@ -7,10 +7,12 @@
 
 #include "net_internal.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "trilith/base/error.h"
@@ -127,6 +129,22 @@ static bool worker_take(struct worker *worker, struct job_list *out_jobs)
     worker->queue = (struct job_list){NULL, NULL};
     lock_release(&worker->lock);
     return out_jobs->first != NULL;
+}
+
+void worker_poll(struct worker *worker, struct job_list *jobs, uint64_t timeout_ns)
+{
+    lock_acquire(&worker->lock);
+    if (worker->queue.first == NULL && timeout_ns > 0) {
+        struct timespec until;
+        (void)clock_gettime(CLOCK_MONOTONIC, &until);
+        timeout_ns += (uint64_t)until.tv_nsec;
+        until.tv_sec += (time_t)(timeout_ns / 1000000000);
+        until.tv_nsec = (long)(timeout_ns % 1000000000);
+        int rc = pthread_cond_clockwait(&worker->has_work, &worker->lock, CLOCK_MONOTONIC, &until);
+        TL_ASSERT(rc == 0 || rc == ETIMEDOUT);
+    }
+    job_list_append(jobs, &worker->queue);
+    lock_release(&worker->lock);
 }
 
 static void *worker_main(void *context)

@@ -12,6 +12,8 @@ libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memt
 libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/store/env/lmdb_tree.c \
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
     src/store/env/lmdb_walk.h src/store/env/key_segments.c src/store/env/key_segments.h
+libstore_a_SOURCES += include/trilith/store/writeout.h src/store/env/writeout.c
+libstore_a_SOURCES += include/trilith/store/commit_delay.h src/store/log/commit_delay.c
 libstore_a_SOURCES += include/trilith/store/library.h src/store/env/lmdb_library.c \
     src/store/env/lmdb_library.h
 libstore_a_SOURCES += include/trilith/store/crash.h src/store/env/lmdb_crash.c \
@@ -63,6 +65,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/unit/store/test_log_store_damage.c tests/unit/store/test_log_store_fault.c \
     tests/unit/store/test_log_store_rebuild.c tests/unit/store/test_log_store_tail.c \
     tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
+    tests/unit/store/test_commit_delay.c \
     tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
     tests/unit/store/log_store_fixture.h
 tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) $(LMDB_CFLAGS) \

@@ -42,6 +42,7 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/types.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -58,6 +59,9 @@ struct shared {
     _Atomic uint64_t page_full;      /* nonzero to fail the log's commits with MDB_PAGE_FULL */
     _Atomic uint64_t put_errors;     /* the set of groups whose flushes fail */
     _Atomic uint64_t put_crashes;    /* the set of groups whose flushes crash */
+    _Atomic uint64_t fail_writeout;  /* nonzero to fail the next sync_file_range() with EIO */
+    _Atomic uint64_t portion_writes; /* the most writes to a table between two write-backs */
+    _Atomic uint64_t portion_bytes;  /* the most bytes of such writes */
 };
 
 static struct shared *shared;
@@ -139,8 +143,41 @@ static void wait_while_disk_hangs(void)
     }
 }
 
+static _Thread_local uint64_t portion_writes, portion_bytes;
+
+/* Counts a write of pages to a table. The write of a meta page is shorter, and syncs itself. */
+static void count_write(int fd, ssize_t bytes)
+{
+    struct shared *s = fd >= 0 && fd < FDS_MAX && is_table[fd] ? shared_get() : NULL;
+    if (s == NULL || bytes <= 0 || bytes % 4096 != 0) return;
+    portion_writes++;
+    portion_bytes += (uint64_t)bytes;
+    if (portion_writes > s->portion_writes) s->portion_writes = portion_writes;
+    if (portion_bytes > s->portion_bytes) s->portion_bytes = portion_bytes;
+}
+
+ssize_t writev(int fd, const struct iovec *parts, int parts_count)
+{
+    static _Thread_local __typeof__(writev) *real_writev;
+    if (real_writev == NULL) real_writev = dlsym(RTLD_NEXT, "writev");
+    ssize_t rc = real_writev(fd, parts, parts_count);
+    count_write(fd, rc);
+    return rc;
+}
+
+int sync_file_range(int fd, off64_t offset, off64_t bytes, unsigned flags)
+{
+    __typeof__(sync_file_range) *real_sync = dlsym(RTLD_NEXT, "sync_file_range");
+    portion_writes = portion_bytes = 0;
+    if (shared_get() == NULL || atomic_exchange(&shared->fail_writeout, 0) == 0)
+        return real_sync(fd, offset, bytes, flags);
+    errno = EIO;
+    return -1;
+}
+
 int fdatasync(int fd)
 {
+    portion_writes = portion_bytes = 0;
     int (*real_fdatasync)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
     struct shared *s = shared_get();
     bool is_known = s != NULL && fd >= 0 && fd < FDS_MAX;
@@ -207,6 +244,7 @@ ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
     struct shared *s = fd >= 0 && fd < FDS_MAX && is_meta[fd] ? shared_get() : NULL;
     if (s != NULL && s->lose != 0) lose_meta(real_pwrite, fd, data, bytes, offset);
     ssize_t rc = real_pwrite(fd, data, bytes, offset);
+    count_write(fd, rc);
     if (fd >= 0 && fd < FDS_MAX && is_meta[fd] && rc == (ssize_t)bytes && shared_get() != NULL) {
         shared_get()->commits_count++;
     }

@@ -20,6 +20,7 @@
 #include "lmdb_crash.h"
 #include "lmdb_page.h"
 #include "lmdb_walk.h"
+#include "trilith/store/writeout.h"
 
 /* The size of a direct read. Writes to the file wait for such a read, so it is small. */
 #define CHUNK_BYTES (256u * 1024u)
@@ -387,11 +388,13 @@ enum tl_err file_check_rewrite(struct file_check *check, struct file_check_resul
     /* The caller's transaction keeps LMDB from reusing these pages. A page that no longer differs
      * proves nothing, because its intact copy may have been evicted. */
     uint64_t end = TL_MIN(check->compared_bytes / check->page_bytes, check->outer.tree.pages_count);
+    struct writeout writeout = {0};
     int error = 0;
     for (uint64_t number = 0; number < end && error == 0; number++) {
         if (!needs_rewrite(check, number)) continue;
         if (page_differs(check, number)) {
             error = write_page(check, number);
+            if (error == 0) error = writeout_step(&writeout, check->cached_fd, check->page_bytes);
             out_result->rewritten_count++;
         } else {
             out_result->is_inconclusive = true;

@@ -441,20 +441,3 @@ enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group, struct tl_fault *
     (void)close(fd); /* for a directory, only the result of fsync matters */
     return rc == 0 ? TL_OK : lmdb_env_fail(rc, "fsync of the directory", dir, group, out_fault);
 }
-
-int writeout_step(struct writeout *writeout, int fd, uint64_t bytes)
-{
-    writeout->bytes += bytes;
-    if (writeout->bytes < WRITEOUT_BYTES) {
-        return 0;
-    }
-    TL_ASSERT(fd >= 0);
-    writeout->bytes = 0;
-    const unsigned flags = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE;
-    if (sync_file_range(fd, 0, 0, flags) == 0) {
-        return 0;
-    }
-    /* Without support for the call, the kernel chooses when it writes. */
-    bool is_unknown = errno == ENOSYS || errno == EINVAL || errno == ESPIPE || errno == EOPNOTSUPP;
-    return is_unknown ? 0 : errno;
-}

@@ -76,17 +76,6 @@ TL_MUST_CHECK enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uin
 TL_MUST_CHECK enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, uint32_t group,
                                                struct tl_fault *out_fault);
 
-/* writeout_step() limits the dirty pages of a file that grows quickly: every WRITEOUT_BYTES it
- * starts write-back, and waits for that of the previous portion. This makes nothing durable. But an
- * error that it reports is not reported again by a later flush through the same descriptor (Linux,
- * file_fdatawait_range() advances the descriptor's position in the file's errors), so after an
- * error the file must not be used. Returns 0 or an errno. */
-#define WRITEOUT_BYTES (8u * 1024u * 1024u)
-struct writeout {
-    uint64_t bytes; /* bytes written since write-back was last started */
-};
-TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t bytes);
-
 /* Makes names created in `dir` durable. */
 TL_MUST_CHECK enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group,
                                             struct tl_fault *out_fault);

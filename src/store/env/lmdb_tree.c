@@ -124,12 +124,15 @@ void lmdb_request_value(struct bytes value)
 struct run {
     const uint8_t *first;
     size_t bytes;
-    size_t total_bytes; /* the size of all pages that have been added to any run */
+    size_t total_bytes;       /* the size of all pages that have been added to any run */
+    uint32_t submitted_count; /* the number of runs that have been requested */
 };
 
 static void run_submit(struct run *run)
 {
-    if (run->bytes > 0) request_bytes(run->first, run->bytes);
+    if (run->bytes == 0) return;
+    request_bytes(run->first, run->bytes);
+    run->submitted_count++;
     run->bytes = 0;
 }
 
@@ -306,14 +309,18 @@ static void enter_leaf(struct lmdb_read_ahead *ahead, struct bytes key)
     if (ahead->leaves_count < LEAVES_BEFORE_READ_AHEAD) return;
     if (ahead->leaves_ahead == 0) {
         path_find(&ahead->path, ahead->tree, key);
-    } else if (--ahead->leaves_ahead > ahead->leaves_count / 2) {
+    } else if (--ahead->leaves_ahead > ahead->leaves_requested / 2) {
         return;
     }
+
+    /* Half of the previous portion may still be in the device's queue. */
     struct run run = {0};
-    add_leaves(&run, &ahead->path, ahead->tree, ahead->is_reverse, bytes_make(NULL, 0),
-               ahead->leaves_count - ahead->leaves_ahead);
+    for (ahead->leaves_requested = 0; ahead->leaves_ahead < ahead->leaves_count &&
+                                      run.submitted_count < LMDB_REQUESTS_MAX * 2 / 3;
+         ahead->leaves_requested++, ahead->leaves_ahead++) {
+        add_leaves(&run, &ahead->path, ahead->tree, ahead->is_reverse, bytes_make(NULL, 0), 1);
+    }
     run_submit(&run);
-    ahead->leaves_ahead = ahead->leaves_count;
 }
 
 /* Requests the values of the current leaf, from that of `key` on. */
@@ -326,7 +333,8 @@ static void request_values(struct lmdb_read_ahead *ahead, struct bytes key)
         TL_MIN(TL_MAX(ahead->value_bytes, VALUES_AHEAD_BYTES_MIN), VALUES_AHEAD_BYTES_MAX);
     struct run run = {0};
     uint32_t index = find_node(tree, leaf, key);
-    while (index < page_nodes_count(leaf) && run.total_bytes < bytes_max) {
+    while (index < page_nodes_count(leaf) && run.total_bytes < bytes_max &&
+           run.submitted_count < LMDB_REQUESTS_MAX) {
         add_value(&run, tree, page_node_at(tree, leaf, index), ahead->value_bytes_max);
         ahead->items_ahead++;
         index = ahead->is_reverse ? index - 1 : index + 1; /* wraps around before the first node */

@@ -13,6 +13,9 @@
 #include "trilith/base/buf.h"
 
 #define LMDB_TREE_DEPTH_MAX 12u /* pages below this depth are not requested */
+/* The number of scattered reads that a cursor or a flush has in the device's queue. Log commits
+ * wait for these reads, and more of them hardly make a disk faster. */
+#define LMDB_REQUESTS_MAX 32u
 
 /* One committed version of a tree of an env. A zeroed struct is an empty tree. */
 struct lmdb_tree {
@@ -71,12 +74,13 @@ struct lmdb_read_ahead {
     bool is_reverse;
     size_t value_bytes_max; /* the size above which only the first page of a value is needed */
     /* These fields are private. */
-    const uint8_t *leaf;   /* the page of the cursor's previous key */
-    uint32_t leaves_count; /* the number of leaves that the cursor has entered */
-    uint32_t leaves_ahead; /* the number of requested leaves that the cursor has not entered */
-    struct lmdb_path path; /* the path to the last requested leaf */
-    size_t value_bytes;    /* the total size of the requested values */
-    uint32_t items_ahead;  /* the number of items of this leaf whose values are requested */
+    const uint8_t *leaf;       /* the page of the cursor's previous key */
+    uint32_t leaves_count;     /* the number of leaves that the cursor has entered */
+    uint32_t leaves_ahead;     /* the number of requested leaves that the cursor has not entered */
+    uint32_t leaves_requested; /* the number of leaves that were last requested together */
+    struct lmdb_path path;     /* the path to the last requested leaf */
+    size_t value_bytes;        /* the total size of the requested values */
+    uint32_t items_ahead;      /* the number of items of this leaf whose values are requested */
 };
 
 /* Requests the leaves and large values that follow an item, and the item's own value. Called for

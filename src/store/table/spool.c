@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "../env/lmdb_env.h"
+#include "trilith/store/writeout.h"
 
 #define SPOOL_NAME "spool.tmp" /* unlinked right after open; a crash may leave it empty */
 #define FILE_MODE 0600

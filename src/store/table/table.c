@@ -31,13 +31,15 @@
 #include "history_table.h"
 #include "../env/lmdb_env.h"
 #include "trilith/store/table_sums.h"
+#include "trilith/store/writeout.h"
 
 #define GROUP_0_RESERVED_BYTES (1024 * 1024)
 #define RESERVED_BYTES (128 * 1024)
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
 #define FLUSH_CHECK_KEYS 8u /* keys between two checks whether a flush has waited for the disk */
-#define FLUSH_PREFETCH_KEYS 512u /* keys whose pages a flush then requests together */
+/* The keys whose pages a flush then requests together. */
+#define FLUSH_PREFETCH_KEYS LMDB_REQUESTS_MAX
 
 static const uint8_t meta_key[] = {ENV_KEY_META};
 
@@ -802,7 +804,9 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
         return table->latched;
     }
     (void)lmdb_map_set_current(&table->map);
+    writeout_watch(table->fd);
     enum tl_err err = flush_steps(table, memtable, out_fault);
+    writeout_watch(-1);
     (void)lmdb_map_set_current(NULL);
 
     /* A split fails before the commit has written anything, so the table's state is known. */

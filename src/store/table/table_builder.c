@@ -29,6 +29,7 @@
 #include "../env/lmdb_env.h"
 #include "table_lmdb.h"
 #include "trilith/base/crash_point.h"
+#include "trilith/store/writeout.h"
 
 #define FILE_MODE 0600
 #define KEY_PADDING_BYTES 7u /* the zeros before a deferred key, so that it has at least 8 bytes */

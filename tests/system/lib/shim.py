@@ -19,6 +19,9 @@ FIELDS = (
     "page_full",
     "put_errors",
     "put_crashes",
+    "fail_writeout",
+    "portion_writes",
+    "portion_bytes",
 )
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 

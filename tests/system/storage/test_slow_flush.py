@@ -3,8 +3,7 @@ and catches up.
 
 Each flush of one node's table takes 2.5 s longer than it would, while 16 connections put values of
 64 KiB and clients that remember what was acknowledged write beside them. RssAnon of every node is
-sampled all the time. As leader, the node refuses what it cannot apply in time (503 stalled), and
-stays within the same bound.
+sampled all the time. As leader, the node delays the writes, and stays within the same bound.
 """
 
 import os

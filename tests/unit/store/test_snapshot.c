@@ -18,6 +18,7 @@
 #include "tmpdir.h"
 #include "trilith/base/crash_point.h"
 #include "trilith/store/snapshot.h"
+#include "trilith/store/writeout.h"
 
 #define CHUNKS_MAX 200u
 

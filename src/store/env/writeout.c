@@ -1,0 +1,75 @@
+/* writeout.c - sends background writes to the disk in small portions. */
+
+#include "trilith/store/writeout.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdbool.h>
+#include <time.h>
+
+#define MEAN_PORTIONS_COUNT 32u /* the number of portions over which their time is averaged */
+#define MEAN_NS_MIN 2000000u    /* the mean time of a portion below which a disk needs no pauses */
+#define PORTION_NS_MAX 100000000u /* the most that a single stall adds to the mean */
+#define SPREAD_PERCENT 85u
+/* The limit of a pause, which leaves a writer 2,000 IOPS if the disk stalls for other reasons. */
+#define PAUSE_NS_MAX 8000000u
+
+static _Thread_local int watched_fd = -1;
+static _Thread_local struct writeout watched;
+static _Thread_local uint64_t mean_ns;
+
+static uint64_t monotonic_ns(void)
+{
+    struct timespec now;
+    (void)clock_gettime(CLOCK_MONOTONIC, &now);
+    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+}
+
+/* Spreads the thread's portions evenly over time. An I/O limit grants a quota for each slice of
+ * time, such as 100 ms, and a writer that used the quota at once would stall the log for the rest
+ * of the slice. So a portion lasts nearly as long as the recent mean. The pauses are part of that
+ * mean, and therefore shrink until the limit is just reached. */
+static void spread(uint64_t spent_ns)
+{
+    uint64_t least_ns =
+        mean_ns < MEAN_NS_MIN ? 0 : TL_MIN(mean_ns / 100 * SPREAD_PERCENT, PAUSE_NS_MAX);
+    if (spent_ns < least_ns) {
+        const struct timespec pause = {.tv_nsec = (long)(least_ns - spent_ns)};
+        (void)nanosleep(&pause, NULL); /* a sleep that a signal interrupts is harmless */
+    }
+    uint64_t portion_ns = TL_MIN(TL_MAX(spent_ns, least_ns), PORTION_NS_MAX);
+    mean_ns = (mean_ns * (MEAN_PORTIONS_COUNT - 1) + portion_ns) / MEAN_PORTIONS_COUNT;
+}
+
+int writeout_step(struct writeout *writeout, int fd, uint64_t bytes)
+{
+    TL_ASSERT(fd >= 0);
+    writeout->writes_count++;
+    writeout->bytes += bytes;
+    if (writeout->writes_count < WRITEOUT_WRITES_COUNT && writeout->bytes < WRITEOUT_BYTES)
+        return 0;
+
+    *writeout = (struct writeout){0};
+    uint64_t began_ns = monotonic_ns();
+    if (sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0) {
+        spread(monotonic_ns() - began_ns);
+        return 0;
+    }
+
+    /* Without support for the call, the kernel chooses when it writes. A call without flags does
+     * nothing, and so distinguishes that from a failed write-back, which may have any errno. */
+    int error = errno;
+    bool is_supported = error != ENOSYS && sync_file_range(fd, 0, 0, 0) == 0;
+    return is_supported || error == EIO || error == ENOSPC ? error : 0;
+}
+
+void writeout_watch(int fd)
+{
+    watched_fd = fd;
+    watched = (struct writeout){0};
+}
+
+struct writeout *writeout_of(int fd)
+{
+    return fd == watched_fd ? &watched : NULL;
+}

@@ -1,0 +1,79 @@
+/* write_hooks.c - replaces the functions of the C library with which LMDB writes its pages.
+ *
+ * mdb_txn_commit() writes all pages of a flush and then syncs them, with no callback in between.
+ * The dynamic linker binds LMDB's calls to the program's own definitions, which pass each write on
+ * and then report it to writeout.h. LMDB aborts its transaction when a write fails, so it never
+ * writes a meta page after a failed write-back.
+ *
+ * The alternatives are worse. With O_DSYNC the disk would get one write at a time, O_DIRECT would
+ * evict the written pages from the page cache, and a flush cannot be divided into several
+ * transactions, because each must hold the state at one log index.
+ */
+
+#undef _FILE_OFFSET_BITS /* would give pwrite() the name pwrite64() */
+#undef _TIME_BITS
+
+#include <dlfcn.h>
+#include <errno.h>
+#include <stdatomic.h>
+#include <string.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+#include "trilith/store/writeout.h"
+
+/* Stores the replaced function of that name in the function pointer *out_function. */
+static void find_next(_Atomic(void *) *cache, const char *name, void *out_function)
+{
+    void *next = atomic_load_explicit(cache, memory_order_relaxed);
+    if (next == NULL) {
+        next = dlsym(RTLD_NEXT, name);
+        TL_ASSERT(next != NULL);
+        atomic_store_explicit(cache, next, memory_order_relaxed);
+    }
+    memcpy(out_function, &next, sizeof next);
+}
+
+/* Returns the result of a write, or -1 if the write-back of earlier writes has failed. */
+static ssize_t after_write(int fd, ssize_t count)
+{
+    struct writeout *writeout = writeout_of(fd);
+    int error = writeout != NULL && count > 0 ? writeout_step(writeout, fd, (uint64_t)count) : 0;
+    if (error == 0) return count;
+    errno = error == EINTR ? EIO : error; /* LMDB would repeat the write, and forget the error */
+    return -1;
+}
+
+ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
+{
+    static _Atomic(void *) cache;
+    ssize_t (*next)(int, const void *, size_t, off_t);
+    find_next(&cache, "pwrite", &next);
+    return after_write(fd, next(fd, data, bytes, offset));
+}
+
+ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset)
+{
+    return pwrite(fd, data, bytes, offset);
+}
+
+ssize_t writev(int fd, const struct iovec *parts, int parts_count)
+{
+    static _Atomic(void *) cache;
+    ssize_t (*next)(int, const struct iovec *, int);
+    find_next(&cache, "writev", &next);
+    if (fd < 0 || writeout_of(fd) == NULL) return next(fd, parts, parts_count);
+
+    /* Each part may be a large value, so one call may hold many portions. LMDB would treat a short
+     * write as an error. */
+    ssize_t total = 0;
+    for (int first = 0, end = 0; first < parts_count; first = end) {
+        size_t bytes = 0;
+        while (end < parts_count && bytes < WRITEOUT_BYTES) bytes += parts[end++].iov_len;
+        ssize_t count = after_write(fd, next(fd, parts + first, end - first));
+        if (count < 0) return count;
+        total += count;
+        if ((size_t)count < bytes) break;
+    }
+    return total;
+}

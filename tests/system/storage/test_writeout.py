@@ -1,0 +1,51 @@
+"""Checks that the installed LMDB's writes reach trilithd's hooks, which pace a flush."""
+
+import signal
+
+import pytest
+
+from lib.shim import start_with_shims
+
+KEYS = [f"k{number:04}" for number in range(600)]
+
+
+@pytest.fixture
+def node(new_cluster):
+    """Provides a single node with a shim."""
+    cluster = new_cluster(1, start=False)
+    start_with_shims(cluster)
+    return cluster.nodes[0]
+
+
+def put_all(node, keys, value):
+    for key in keys:
+        assert node.put(key, value * 3000).status in (200, 201)
+
+
+def test_a_flush_is_written_out_in_portions(node):
+    # The second flush frees scattered pages, and the later flushes write them one by one.
+    for step in 1, 3, 5, 3:
+        put_all(node, KEYS[::step], "a")
+        assert node.kill(signal.SIGTERM) == 0
+        node.start()
+        node.cluster.wait_ready()
+    assert node.shim.get("portion_writes") == 16
+
+
+def test_large_values_are_written_out_in_portions(node):
+    put_all(node, KEYS[:40], "a" * 100)
+    assert node.kill(signal.SIGTERM) == 0
+    assert 1 << 20 <= node.shim.get("portion_bytes") <= 3 << 20
+
+
+def test_a_failed_write_back_ends_the_node_and_loses_nothing(node):
+    """The kernel reports such an error once, so the flush's own sync would succeed."""
+    node.shim.set("fail_writeout", 1)
+    put_all(node, KEYS[:2], "b" * 300)
+    assert node.kill(signal.SIGTERM) == 4
+    assert node.shim.get("fail_writeout") == 0
+    assert "Input/output error" in node.log_text()
+
+    node.start()
+    node.cluster.wait_ready()
+    assert all(node.get(key).body == b"b" * 900_000 for key in KEYS[:2])
