@@ -14,6 +14,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/peers/faults.c src/node/peers/reports.c src/node/rules/health.c \
     src/node/rules/placement_heal.c src/node/rules/placement_demote.c src/node/rules/healer.h \
     src/node/peers/space.c src/node/replica/apply.c src/node/replica/flush.c \
+    src/node/replica/throttle.c src/node/requests/delay.c \
     src/node/replica/lifecycle.c src/node/requests/expiry.c src/node/requests/forward.c \
     src/node/requests/renewals.c \
     src/node/fetch/checkpoint.c src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
@@ -32,8 +33,8 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     include/trilith/node/placement_change.h include/trilith/node/placement_plan.h \
     include/trilith/node/requests.h include/trilith/node/status.h src/node/cluster/cluster.h \
     src/node/fetch/fetch.h src/node/host/host.h src/node/host/list.h src/node/host/report_state.h \
-    src/node/host/request_state.h \
     src/node/host/health_state.h src/node/host/job_state.h src/node/host/state.h include/trilith/node/placement_heal.h \
+    src/node/host/request_state.h src/node/host/throttle_state.h \
     src/node/leadership/leadership.h src/node/outbox/outbox.h src/node/peers/peers.h \
     src/node/replica/replica.h src/node/requests/requests.h src/node/rules/interval_tree.h \
     src/node/rules/lease_clock.h src/node/rules/log_time.h src/node/rules/send_rate.h \
@@ -58,7 +59,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_read.c tests/unit/node/test_node_readiness.c \
     tests/unit/node/test_node_records.c tests/unit/node/test_node_replicas.c \
     tests/unit/node/test_node_locks.c tests/unit/node/test_node_pace.c \
-    tests/unit/node/test_node_drain.c \
+    tests/unit/node/test_node_drain.c tests/unit/node/test_node_overload.c \
     tests/unit/node/test_node_recheck.c tests/unit/node/test_node_replace.c \
     tests/unit/node/test_node_report.c tests/unit/node/test_node_shards.c \
     tests/unit/node/test_node_snapshot.c tests/unit/node/test_node_space.c \

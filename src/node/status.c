@@ -24,10 +24,13 @@ bool node_serves(const struct node *node, raft_group group)
     return found != NULL && node_group_serves(found);
 }
 
-bool node_defers_reads(const struct node *node, raft_group group)
+bool node_defers_reads(const struct node *node, raft_group group, enum node_consistency consistency)
 {
     const struct node_group *found = node_find_group(node, group);
-    return found != NULL && node_group_defers_reads(found);
+    if (found == NULL) return false;
+    if (node_group_defers_reads(found)) return true;
+    return consistency != NODE_LOCAL && node_group_is_overloaded(found) &&
+           found->leader.id != RAFT_ID_NONE && found->leader.id != node->self;
 }
 
 uint64_t node_applied_time_us(const struct node *node, raft_group group)

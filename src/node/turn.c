@@ -254,6 +254,7 @@ static void turn_groups(struct node *node)
         node->groups[i]->writes.turn_bytes = 0;
     }
     node_share_memtables(node);
+    for (uint32_t i = 1; i < node->groups_count; i++) node_group_update_throttle(node->groups[i]);
     uint64_t apply_limit_ns = node_monotonic_ns(node) + NODE_APPLY_TURN_NS;
     do {
         node->requests.has_new = false;

@@ -435,6 +435,9 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 #define REPORT_FLAG_ASKING 2u
 #define REPORT_FLAG_HEALTH 4u
 #define REPORT_FLAG_TIMES 8u
+#define REPORT_FLAG_WRITE_RATES 16u
+#define REPORT_OPTIONAL_FLAGS \
+    (REPORT_FLAG_SLOW | REPORT_FLAG_ASKING | REPORT_FLAG_TIMES | REPORT_FLAG_WRITE_RATES)
 
 #define HEALTH_FLAG_SLOW_DISK 1u
 #define HEALTH_FLAG_DIVERGED 2u
@@ -474,21 +477,44 @@ static bool report_has_rates(const struct report *report)
     return false;
 }
 
+static void write_report_write_rates(struct buf *frame, const struct report_write_rates *rates)
+{
+    write_u32(frame, rates->groups);
+    for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
+        if ((rates->groups >> group & 1) != 0) write_u32(frame, rates->rates[group]);
+    }
+}
+
+static bool read_report_write_rates(struct reader *reader, struct report_write_rates *rates)
+{
+    rates->groups = read_u32(reader);
+    for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
+        if ((rates->groups >> group & 1) == 0) continue;
+        rates->rates[group] = read_u32(reader);
+        if (rates->rates[group] == 0) return false;
+    }
+    return rates->groups != 0 && (rates->groups & 1) == 0 &&
+           rates->groups >> 1 >> TABLETS_COUNT == 0;
+}
+
 struct buf *report_encode(const struct report *report)
 {
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     TL_ASSERT(report->down_count <= CLUSTER_MEMBERS_MAX);
     uint32_t group_bytes = report_group_bytes(report);
-    struct buf *frame = frame_begin(
-        REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-        report->down_count * (sizeof report->down[0] + sizeof report->unhealthy_s[0]) +
-        REPORT_NODE_BYTES + REPORT_HEALTH_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
+    struct buf *frame =
+        frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
+                    report->down_count * (sizeof report->down[0] + sizeof report->unhealthy_s[0]) +
+                    REPORT_NODE_BYTES + REPORT_HEALTH_BYTES + sizeof report->write_rates +
+                    REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
 
     write_u64(frame, report->placement_epoch);
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |
                               (report->is_asking ? REPORT_FLAG_ASKING : 0) |
-                              (report->has_times ? REPORT_FLAG_TIMES : 0) | REPORT_FLAG_HEALTH));
+                              (report->has_times ? REPORT_FLAG_TIMES : 0) |
+                              (report->write_rates.groups != 0 ? REPORT_FLAG_WRITE_RATES : 0) |
+                              REPORT_FLAG_HEALTH));
     write_u16(frame, (uint16_t)report->down_count);
     write_u32(frame, group_bytes);
     write_u64(frame, report->tentative_count);
@@ -508,6 +534,7 @@ struct buf *report_encode(const struct report *report)
     write_u64(frame, report->free_bytes);
     write_u64(frame, report->map_free_bytes);
     write_report_health(frame, &report->health);
+    if (report->write_rates.groups != 0) write_report_write_rates(frame, &report->write_rates);
 
     bool has_rates = report_has_rates(report);
     for (uint32_t i = 0; i < TABLETS_COUNT && has_rates; i++) {
@@ -564,8 +591,7 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     report.is_asking = (flags & REPORT_FLAG_ASKING) != 0;
     report.has_times = (flags & REPORT_FLAG_TIMES) != 0;
     report.down_count = read_u16(&reader);
-    if ((flags & ~(REPORT_FLAG_SLOW | REPORT_FLAG_ASKING | REPORT_FLAG_TIMES)) !=
-            REPORT_FLAG_HEALTH ||
+    if ((flags & ~REPORT_OPTIONAL_FLAGS) != REPORT_FLAG_HEALTH ||
         report.down_count > CLUSTER_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
@@ -592,6 +618,9 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     report.free_bytes = read_u64(&reader);
     report.map_free_bytes = read_u64(&reader);
     if (!read_report_health(&reader, &report.health)) return TL_ERR_INVALID;
+    if ((flags & REPORT_FLAG_WRITE_RATES) != 0 &&
+        !read_report_write_rates(&reader, &report.write_rates))
+        return TL_ERR_INVALID;
     if (reader_left(&reader) > REPORT_TABLES_BYTES) {
         for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
             report.rates[i].reads_per_s = read_u32(&reader);

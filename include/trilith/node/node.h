@@ -47,6 +47,8 @@
 #define NODE_BOOTSTRAP_ASK_INTERVAL_NS 100000000ull
 /* The longest time that a stopping leader waits for its successor. */
 #define NODE_HAND_OVER_MAX_NS 1000000000ull
+/* The limit of a group's memtables that wait for their flush. A backup may freeze one more. */
+#define NODE_FROZEN_MAX 2u
 #define NODE_LOG_COMMIT_SLOW_NS 500000000ull /* a log commit that takes longer is reported */
 
 /* The unsent bytes in a peer's connection at which the peer is sent no further entries. Entries

@@ -82,6 +82,7 @@ struct node_write {
     /* the round in which a renewal waits for others; 0 until a leader has decided that, and
      * UINT64_MAX for none */
     uint64_t renewal_round;
+    bool was_delayed;     /* true if the leader has delayed the write for the tables' flushes */
     bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
     int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
     uint64_t retry_ns;    /* the earliest time to send the write to forwarded_to again */
@@ -114,7 +115,7 @@ struct node_write {
  *   TL_ERR_AHEAD (no entry has the time of the causal token),
  *   TL_ERR_NO_SPACE (the leader, or too many voters, are below free_bytes_min),
  *   TL_ERR_MAP_FULL (the leader, or too many voters, have reached table_map_bytes or
- *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a memtable before a flush ends),
+ *   log_map_bytes), TL_ERR_STALLED (the leader's flushes are too far behind),
  *   TL_ERR_DIVERGED (this replica's state differs from that of the others),
  *   TL_ERR_DAMAGED (this replica is damaged, and no other replica leads),
  *   TL_ERR_LOCKED (a transaction across tablets or a checkpoint has not ended in time).
@@ -225,8 +226,10 @@ struct views *node_views(struct node *node, raft_group group);
  * other nodes reach; node_read() would then wait, so use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
 /* Returns whether reads of the group should be fetched from a peer, although this node serves the
- * group, because only the peer has verified its table since its start. */
-bool node_defers_reads(const struct node *node, raft_group group);
+ * group: only the peer has verified its table since its start, or the reads would wait for a
+ * flush. */
+bool node_defers_reads(const struct node *node, raft_group group,
+                       enum node_consistency consistency);
 /* Returns the time of the last applied entry, which is the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);
 /* Returns the whole seconds, at least 1, after which log time has certainly risen by `span_us` if

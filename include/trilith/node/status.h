@@ -352,6 +352,8 @@ struct node_metrics {
     uint64_t writes_failed_count;  /* writes that failed and were certainly not executed */
     uint64_t writes_unknown_count;
     uint64_t writes_forwarded_count;
+    uint64_t writes_delayed_count; /* writes that this leader has delayed for the tables' flushes */
+    uint64_t writes_delayed_ns;    /* the time during which at least one write was delayed */
     uint64_t reads_linearizable_count; /* successful reads only; see reads_failed_count */
     uint64_t reads_causal_count;
     uint64_t reads_local_count;

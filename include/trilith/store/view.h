@@ -17,8 +17,8 @@
 
 #include "trilith/store/table.h"
 
-/* limit of frozen memtables; at the limit apply waits and a leader refuses writes */
-#define VIEW_FROZEN_MAX 2u
+/* limit of frozen memtables */
+#define VIEW_FROZEN_MAX 3u
 #define VIEW_READERS_MAX 32u
 
 struct views;

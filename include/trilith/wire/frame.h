@@ -198,9 +198,18 @@ struct report_health {
     bool is_copying;        /* true if a copy to the member has recently made progress */
 };
 
+/* The rates of writes that a member's tables can take while their flushes are behind. */
+struct report_write_rates {
+    uint32_t groups; /* the data groups with a limit; any bit needs FORMATS_WRITE_RATES */
+    /* For each of them, the bytes per second, which are not 0. An entry counts with 512 further
+     * bytes. */
+    uint32_t rates[1 + TABLETS_COUNT];
+};
+
 /* The status that every member sends to all others. */
 struct report {
     struct report_health health;
+    struct report_write_rates write_rates;
     bool is_slow;   /* true if the next report may take two seconds */
     bool is_asking; /* true if the sender asks for reports at the full rate */
     uint32_t down_count;

@@ -65,13 +65,14 @@ bool exchange_is_elsewhere(const struct exchange *exchange)
     return http_has_cluster(server) && !node_serves(server->node, exchange->group);
 }
 
-/* Returns true if a row should be fetched: it is read at a position, its group is elsewhere, or a
- * peer's table is verified and the local table is not. */
+/* Returns true if a row should be fetched: it is read at a position, its group is elsewhere, or the
+ * local replica defers its reads. */
 static bool should_fetch(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     return exchange->options.at != NULL || exchange_is_elsewhere(exchange) ||
-           (http_has_cluster(server) && node_defers_reads(server->node, exchange->group));
+           (http_has_cluster(server) &&
+            node_defers_reads(server->node, exchange->group, exchange->options.consistency));
 }
 
 /* Returns whether even the largest value fits in the memory for clients. If not, callers read the

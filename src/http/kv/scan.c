@@ -534,7 +534,8 @@ static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     if (exchange->options.at != NULL) return false;
-    if (!http_is_sharded(server)) return !node_defers_reads(server->node, exchange->group);
+    if (!http_is_sharded(server))
+        return !node_defers_reads(server->node, exchange->group, exchange->options.consistency);
     return exchange->group != GROUP_NONE && exchange->options.consistency == NODE_LOCAL &&
            is_filled_here(exchange);
 }

@@ -224,6 +224,12 @@ static void add_writes(struct text *text, const struct node_metrics *metrics)
     add_line(text, "writes_total", "outcome=\"refused\"", metrics->writes_refused_count);
     add_line(text, "writes_total", "outcome=\"failed\"", metrics->writes_failed_count);
     add_line(text, "writes_total", "outcome=\"unknown\"", metrics->writes_unknown_count);
+    add_counter(text, "writes_delayed_total", "Writes that waited for the flushes of a table.",
+                metrics->writes_delayed_count);
+    add_head(text, "writes_delayed_seconds_total", "counter",
+             "Time during which writes waited for the flushes of a table.");
+    text_printf(text, "trilith_writes_delayed_seconds_total %.6f\n",
+                (double)metrics->writes_delayed_ns * 1e-9);
     add_counter(text, "writes_forwarded_total", "Writes forwarded to the leader.",
                 metrics->writes_forwarded_count);
     add_counter(text, "idempotent_retries_total", "Repeated writes that got the recorded result.",

@@ -291,6 +291,7 @@ static bool is_fresh(const struct node_group *group)
     TL_ASSERT(group->raft != NULL);
     if (!node_group_is_readable(group) || node_group_defers_reads(group)) return false;
     if (raft_role_of(group->raft) == RAFT_LEADER) return true;
+    if (node_group_is_overloaded(group)) return false;
     return group->leader.id != RAFT_ID_NONE && group->leader.caught_up_ns != 0 &&
            group->node->now_ns <
                group->leader.caught_up_ns + FRESH_NS + raft_heartbeat_pause_ns(group->raft);

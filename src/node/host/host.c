@@ -252,6 +252,11 @@ bool node_group_has_checked_peer(const struct node_group *group)
     return false;
 }
 
+bool node_group_is_overloaded(const struct node_group *group)
+{
+    return group->apply.is_stalled || group->throttle.rate == THROTTLE_RATE_MIN;
+}
+
 bool node_group_defers_reads(const struct node_group *group)
 {
     return group->repair.is_unchecked && raft_role_of(group->raft) != RAFT_LEADER &&

@@ -70,6 +70,8 @@ bool node_group_has_checked_peer(const struct node_group *group);
 /* Returns whether this replica passes its clients' reads to a peer, because only the peer's table
  * is verified. */
 bool node_group_defers_reads(const struct node_group *group);
+/* Returns whether the replica's memtables have at most their reserve left until a flush ends. */
+bool node_group_is_overloaded(const struct node_group *group);
 /* Returns whether fetches and applied entries may read the table: it is healthy, or it is the last
  * resort and its damage is confined to single items (snapshot/repair.c). */
 bool node_group_is_readable(const struct node_group *group);

@@ -34,6 +34,7 @@ struct received_report {
 
 /* The periodic status reports that this node sends to the other members (peers/reports.c). */
 struct node_reports {
+    uint64_t throttled_until_ns; /* the time after which no report with write rates is recent */
     uint64_t sent_ns;   /* when the last status report was sent to peers; 0 to send a report now */
     uint64_t slow_ns;   /* when the next report is due for the peers that get the slow rate */
     bool has_due;       /* true if pace.is_due is set for some peer */

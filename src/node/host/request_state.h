@@ -3,6 +3,7 @@
 #ifndef TL_NODE_REQUEST_STATE_H
 #define TL_NODE_REQUEST_STATE_H
 
+#include "throttle_state.h"
 #include "trilith/node/requests.h"
 
 /* The number and size of waiting requests. */
@@ -54,6 +55,8 @@ struct group_writes {
      * (peers/formats.c). */
     raft_term marked_term;
     uint32_t marked_formats;
+    struct write_bucket own_bucket;
+    struct write_bucket followers_bucket;
 };
 
 /* The group's waiting reads (requests/read.c). */
@@ -96,6 +99,8 @@ struct node_renewals {
 
 /* The requests of all groups (requests/). */
 struct node_requests {
+    struct write_bucket guaranteed_bucket; /* the rate that no follower may deny the writes */
+    uint64_t delayed_until_ns; /* the time up to which metrics.writes_delayed_ns is counted */
     struct node_load clients;
     /* the part of `clients` that each group has */
     struct node_load shares[NODE_ACROSS_TABLETS + 1];

@@ -489,6 +489,7 @@ struct node_replica_job {
 /* This node's knowledge of a member of the cluster, which may be this node itself. */
 struct node_peer {
     struct report_health reported;
+    struct report_write_rates write_rates; /* the limits that the peer has last reported */
     struct peer_observation observation;
     struct peer_leadership leadership;
     struct member member;
@@ -784,6 +785,7 @@ struct node_group {
     struct group_leader leader;
     struct group_apply apply;
     struct group_flush flush;
+    struct group_throttle throttle;
     struct group_repair repair;
     struct group_rebuild rebuild;
     struct group_snapshot snapshot;
@@ -930,6 +932,8 @@ struct node_flush {
     raft_index index;
     uint64_t began_ns;
     uint64_t freezes_count;
+    uint64_t recent_cost; /* the decaying sum of the costs of large flushes (node_write_cost()) */
+    uint64_t recent_ns;   /* the same sum of their durations */
     uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
     uint64_t measured_ns;
     /* the time until which the node counts as busy with writes, and so lets memtables exceed their

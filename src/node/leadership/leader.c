@@ -87,6 +87,14 @@ static bool has_healthy_disk(struct node *node, raft_id store)
     return peer != NULL && peer->log_commit_age_ms < NODE_LOG_COMMIT_HEALTHY_MS;
 }
 
+/* Returns whether neither the member's log nor its table of the group is stalled. */
+static bool keeps_up(const struct node_group *group, raft_id store)
+{
+    struct node *node = group->node;
+    return has_healthy_disk(node, store) &&
+           node_peer_write_rate(node, node_find_peer(node, store), group->id) != THROTTLE_RATE_MIN;
+}
+
 /* Returns whether the member has verified its table of the group, and is not rewriting it. */
 static bool is_table_ready_at(const struct node_group *group, raft_id store)
 {
@@ -129,8 +137,8 @@ static bool is_better(const struct node_group *group, const struct raft_peer_sta
     raft_id best_store = node_store_of(node, best->id);
     bool is_ready = is_table_ready_at(group, store);
     if (is_ready != is_table_ready_at(group, best_store)) return is_ready;
-    bool is_healthy = has_healthy_disk(node, store);
-    if (is_healthy != has_healthy_disk(node, best_store)) return is_healthy;
+    bool is_healthy = keeps_up(group, store);
+    if (is_healthy != keeps_up(group, best_store)) return is_healthy;
     bool has_space = node_space_lack(node, store) == TL_OK;
     if (has_space != (node_space_lack(node, best_store) == TL_OK)) return has_space;
     bool can_delete = node_group_space_lack(group, store, SPACE_NEED_NONE) == TL_OK;
@@ -486,8 +494,8 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
     if (peer->formats < FORMATS_NEWEST) return false; /* an older version */
     /* A newer placement may have drained the member, which would give the tablet back. */
     if (peer->placement_epoch > node->placement->epoch) return false;
-    return has_healthy_disk(node, id) && node_space_lack(node, id) == TL_OK &&
-           !node_differs(node, id) && node_check_successor(status, replica) == TRANSFER_DONE;
+    return node_space_lack(node, id) == TL_OK && !node_differs(node, id) &&
+           node_check_successor(status, replica) == TRANSFER_DONE;
 }
 
 /* Transfers the group's leadership to the replica that the cluster layout prefers, if possible.
@@ -506,7 +514,8 @@ static bool hand_to_preferred(struct node_group *group)
     if (node_send_is_using(group)) return false;
     raft_id replica = raft_id_of_replica(preferred->store, preferred->joined);
     if (node_group_is_damaged_at(group, preferred->store)) return false;
-    if (!is_table_ready_at(group, preferred->store)) return false;
+    if (!is_table_ready_at(group, preferred->store) || !keeps_up(group, preferred->store))
+        return false;
     if (!is_preferable(node, &status, replica)) return false;
     return raft_transfer(group->raft, replica) == TL_OK;
 }

@@ -146,6 +146,10 @@ bool node_group_reaches_leader(const struct node_group *group);
 bool node_tablet_lacks_quorum(const struct node *node, raft_group tablet);
 /* Returns true if this node has a replica of the group that may serve client reads. */
 bool node_group_serves(const struct node_group *group);
+/* Returns the rate that the peer's table of the group can take (group_throttle.rate), or 0 if the
+ * peer has not recently reported a limit. */
+uint32_t node_peer_write_rate(const struct node *node, const struct node_peer *peer,
+                              raft_group group);
 /* Returns true if the voters of the tablet (data group) are exactly the replicas that the cluster
  * has assigned to it. Replicas on members that are down may be missing. */
 bool node_tablet_is_settled(const struct node *node, raft_group tablet);

@@ -371,6 +371,24 @@ void node_tablet_sum_rates(const struct node *node, struct node_tablet_status *s
     }
 }
 
+/* ---- the rates that tables can take ---- */
+
+static void report_write_rates(const struct node *node, struct report_write_rates *rates)
+{
+    for (uint32_t i = 1; i < node->groups_count; i++) {
+        const struct node_group *group = node->groups[i];
+        if (group->throttle.rate == 0 || node_group_is_leaving(group)) continue;
+        rates->groups |= 1u << group->id;
+        rates->rates[group->id] = group->throttle.rate;
+    }
+}
+
+uint32_t node_peer_write_rate(const struct node *node, const struct node_peer *peer,
+                              raft_group group)
+{
+    return node->now_ns < peer->heard_ns + REPORT_FRESH_NS ? peer->write_rates.rates[group] : 0;
+}
+
 /* ---- sending and receiving ---- */
 
 static void report_tablets(struct node *node, struct report *report)
@@ -465,6 +483,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
     }
 
     uint32_t log_commit_us = report->health.log_commit_us;
+    uint32_t throttled = report->write_rates.groups;
     uint32_t down_count = node_is_observer(node, node->self) ? report->down_count : 0;
     report->unchecked = (uint32_t)node_find_unchecked(node);
     report->rewriting = node->snapshots.rewriting;
@@ -481,6 +500,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
 
         report->is_asking = node->now_ns < peer->pace.needed_until_ns;
         report->health.log_commit_us = peer->formats >= FORMATS_DRAIN ? log_commit_us : 0;
+        report->write_rates.groups = peer->formats >= FORMATS_WRITE_RATES ? throttled : 0;
         report->down_count = node_is_observer(node, peer->id) ? down_count : 0;
         report->has_times = report->down_count > 0 && peer->formats >= FORMATS_DEMOTION;
         node->metrics.frames_sent_count++;
@@ -523,6 +543,7 @@ void node_reports_step(struct node *node)
     check_presence(node, &report);
     node_report_health(node, &report);
     report_tablets(node, &report);
+    report_write_rates(node, &report.write_rates);
     memcpy(report.rates, reports->rates, sizeof report.rates);
 
     if (is_round) reports->sent_ns = node->now_ns;
@@ -543,6 +564,9 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     peer->group_0_revision = report.group_0_revision;
     peer->reached = report.reached;
     peer->reported = report.health;
+    peer->write_rates = report.write_rates;
+    if (report.write_rates.groups != 0)
+        node->reports.throttled_until_ns = node->now_ns + REPORT_FRESH_NS;
     node_digests_forget(node, peer->id, report.damaged);
     peer->damaged = report.damaged;
     peer->unchecked = report.unchecked;

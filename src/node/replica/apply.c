@@ -287,7 +287,7 @@ static void apply_batch(struct node_group *group, uint64_t limit_ns)
         if (group->state.group.index == group->core.applicable || !node_group_is_readable(group))
             return;
         node_group_maybe_freeze(group);
-        group->apply.is_stalled = views_frozen_count(group->storage.views) == VIEW_FROZEN_MAX &&
+        group->apply.is_stalled = views_frozen_count(group->storage.views) >= NODE_FROZEN_MAX &&
                                   node_group_is_memtable_full(group);
         /* A damaged table is never flushed, so the stall would not end. */
         if (group->apply.is_stalled && group->repair.is_damaged &&

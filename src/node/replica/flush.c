@@ -74,7 +74,9 @@ static void flush_check(const struct node_group *group)
 
 static bool can_freeze(const struct node_group *group)
 {
-    return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
+    /* Apply waits at a flush point, and must not wait there for the flushes of an overload. */
+    uint32_t count_max = node_group_is_at_flush_point(group) ? VIEW_FROZEN_MAX : NODE_FROZEN_MAX;
+    return views_frozen_count(group->storage.views) < count_max;
 }
 
 static uint32_t age_factor_of(const struct node_group *group, const struct buf *entry)
@@ -105,6 +107,9 @@ void node_group_note_applied(struct node_group *group, const struct buf *entry)
 static uint64_t aged_ns(const struct node_group *group)
 {
     TL_ASSERT(group->flush.memtable_began_ns != 0);
+    /* The flush would begin no earlier, and the rest of the memtable's capacity would be lost. */
+    if (views_frozen_count(group->storage.views) > 0) return NODE_NEVER;
+
     uint64_t age_ns = group->node->options.memtable_age_ns * group->flush.memtable_age_factor;
     if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.memtable_permille;
     bool is_aged = group->node->now_ns >= group->flush.memtable_began_ns + age_ns;
@@ -119,8 +124,6 @@ uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
     if (group->flush.memtable_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
-    /* Too many memtables are waiting to be flushed; the next flush must finish first. */
-    if (!can_freeze(group)) return NODE_NEVER;
     return aged_ns(group);
 }
 
@@ -164,32 +167,43 @@ static uint64_t flush_pages_max(const struct node_group *group)
     return bytes / 1000 * group->flush.memtable_permille / MEMTABLE_PAGE_BYTES;
 }
 
-bool node_group_is_memtable_full(const struct node_group *group)
+/* Returns the larger of `fill` and the used thousandths of a limit. */
+static uint64_t raise_fill(uint64_t fill, uint64_t used, uint64_t limit)
 {
-    if (!has_memtable(group)) return false;
+    return TL_MAX(fill, used * 1000 / TL_MAX(limit, 1u));
+}
+
+uint64_t node_group_memtable_fill(const struct node_group *group)
+{
+    if (!has_memtable(group)) return 0;
     TL_ASSERT(group->flush.memtable_permille > 0);
     const struct memtable *active = views_active(group->storage.views);
 
     /* The memtables of a damaged table are never flushed, so only the limits on memory apply. */
+    uint64_t fill = 0;
     bool is_flushed = !group->repair.is_damaged;
-    uint32_t permille = (is_flushed ? group->flush.memtable_permille : 1000) /
+    uint64_t permille = (is_flushed ? group->flush.memtable_permille : 1000) /
                         TL_MAX(group->node->flush.busy_groups_count, 1u);
     if (is_flushed && node_is_low_on_space(group->node)) {
         permille /= LOW_SPACE_MEMTABLE_SHARE;
         /* The log cannot delete entries before their flush, even if they have changed nothing. */
         uint64_t log_bytes = group->flush.memtable_entries_bytes * (group->node->groups_count - 1);
-        if (log_bytes > LOW_SPACE_LOG_BYTES) return true;
+        fill = raise_fill(fill, log_bytes, LOW_SPACE_LOG_BYTES + 1);
     }
+    if (is_flushed) fill = raise_fill(fill, memtable_pages(active), flush_pages_max(group) + 1);
 
-    if (memtable_is_full(active, permille)) return true;
-    if (is_flushed && memtable_pages(active) > flush_pages_max(group)) return true;
     uint64_t bytes_max = node_limit(group->node, MEMTABLE_BYTES_MAX);
-    if (memtable_bytes(active) >= bytes_max * permille / 1000) return true;
+    fill = raise_fill(fill, memtable_bytes(active), bytes_max * permille / 1000);
 
-    uint64_t rows_max = group->node->options.memtable_rows_max;
-    if (rows_max == 0) return false;
-    uint64_t rows_limit = TL_MAX(rows_max * group->flush.memtable_permille / 1000, 1u);
-    return memtable_keys_count(active) >= rows_limit;
+    uint64_t rows_max = MEMTABLE_ROWS_MAX * permille;
+    uint64_t option = group->node->options.memtable_rows_max;
+    if (option != 0) rows_max = TL_MIN(rows_max, option * group->flush.memtable_permille);
+    return raise_fill(fill, memtable_keys_count(active), rows_max / 1000);
+}
+
+bool node_group_is_memtable_full(const struct node_group *group)
+{
+    return node_group_memtable_fill(group) >= 1000;
 }
 
 struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t checkpoint)
@@ -282,6 +296,7 @@ static void freeze(struct node_group *group)
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
+    node_throttle_record_freeze(group);
     attach_histories(group);
     group->flush.memtable_revision = group->state.group.revision;
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
@@ -341,6 +356,7 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns)
     group->flush.durable_index = views_base(group->storage.views);
     memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
+    node_throttle_record_flush(group, began_ns);
 
     /* Measure the free space again, because the flush may have changed it. */
     node->store.space_read_ns = 0;

@@ -63,6 +63,17 @@ uint64_t node_group_freeze_deadline(const struct node_group *group);
 /* Returns true if the memtable that receives the group's writes has reached one of its size
  * limits. */
 bool node_group_is_memtable_full(const struct node_group *group);
+/* Returns how many thousandths of its nearest limit that memtable has used; 1000 or more if it is
+ * full. */
+uint64_t node_group_memtable_fill(const struct node_group *group);
+
+/* ---- throttle.c ---- */
+/* Records the active memtable, which is about to be frozen. */
+void node_throttle_record_freeze(struct node_group *group);
+/* Records the end of a flush that began at began_ns. */
+void node_throttle_record_flush(struct node_group *group, uint64_t began_ns);
+/* Computes group->throttle.rate. Called at the start of each turn. */
+void node_group_update_throttle(struct node_group *group);
 
 /* ---- lifecycle.c ---- */
 /* Reloads a data group's history of events (ENV_KEY_HISTORY) or of deletions from its table. */

@@ -117,7 +117,20 @@ TL_MUST_CHECK bool node_group_keep_write(struct node_group *group, struct node_w
  * have not been replicated yet. */
 bool node_write_is_held(const struct node *node, const struct node_write *write);
 
+/* ---- delay.c ---- */
+/* Updates a leader's limits of the rate of writes. Returns true if there may be a limit, so that
+ * each queued write needs node_group_admit_write(). */
+bool node_group_limits_writes(struct node_group *group);
+/* Returns true if the queued write may be proposed now. Otherwise the write stays queued until its
+ * retry_ns, or has failed with TL_ERR_STALLED. */
+bool node_group_admit_write(struct node_group *group, struct node_write *write);
+/* Counts a proposed write against those limits. */
+void node_group_charge_write(struct node_group *group, const struct node_write *write);
+
 /* ---- wait.c ---- */
+/* Returns whether a quarter of the places for waiting requests is free, also in the shares of the
+ * data group and the tenant. */
+bool node_has_spare_places(const struct node *node, raft_group group, uint16_t tenant);
 /* Returns TL_OK if the node accepts requests now, and otherwise TL_ERR_STOPPING, TL_ERR_STARTING,
  * TL_ERR_DIVERGED or TL_ERR_OTHER_CLUSTER. */
 TL_MUST_CHECK enum tl_err node_admit_request(const struct node *node);

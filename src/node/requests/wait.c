@@ -101,6 +101,18 @@ bool node_begin_request(struct node *node, raft_group group, uint16_t tenant, si
     return true;
 }
 
+bool node_has_spare_places(const struct node *node, raft_group group, uint16_t tenant)
+{
+    const struct node_requests *requests = &node->requests;
+    const uint32_t count_max = NODE_REQUESTS_MAX / 4 * 3;
+    uint32_t count = requests->clients.count;
+    if (node_tenant_is_limited(node, tenant) &&
+        tenant_exceeds_share(requests->tenants.loads[tenant].count, count, count_max)) {
+        return false;
+    }
+    return count + (node_is_sharded(node) ? requests->shares[group].count : 0) <= count_max;
+}
+
 void node_continue_request(struct node *node, raft_group group, uint16_t tenant)
 {
     add_request(node, group, tenant, 0);

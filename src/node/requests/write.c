@@ -3,7 +3,7 @@
  * A write comes from node_write() or from a peer. Its states:
  *
  *   QUEUED     Waits to be proposed or forwarded. Fails if no leader is found in time, if a size
- *              limit is reached, or at its deadline. Renewals wait here for others (renewals.c).
+ *              limit is reached, or at its deadline. Under overload, delay.c keeps it here. Renewals wait here for others (renewals.c).
  *   PROPOSED   Was appended to the Raft log while this node was the leader, and keeps waiting if
  *              leadership is lost. Succeeds when its entry is applied, and fails if an entry of
  *              another term replaces it. At its deadline the outcome is unknown.
@@ -331,7 +331,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->causal_token_round = 0;
     write->entry_bytes = write->entry->count;
     write->is_tentative = false;
-    write->was_locked = write->is_served = false;
+    write->was_locked = write->is_served = write->was_delayed = false;
     write->is_prepare = command_type_of(entry_payload(write->entry)) == COMMAND_PREPARE;
 
     node->requests.has_new = true;
@@ -557,6 +557,7 @@ static bool is_waiting_for_time(const struct node_group *group, const struct nod
 struct proposing {
     uint64_t time_us;
     bool lacks_space; /* true if at least the large writes are refused */
+    bool limits_rate; /* true if writes may have to wait for the tables (delay.c) */
 };
 
 /* Returns whether the leader must apply another entry before it can propose the command. The clock
@@ -626,6 +627,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
     node->store.proposed_bytes += write->entry_bytes;
+    if (proposing->limits_rate) node_group_charge_write(group, write);
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
     /* (4) Proposed writes are listed in log order. */
@@ -641,6 +643,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
 static void propose_queued(struct node_group *group, struct node_write *write,
                            const struct proposing *proposing)
 {
+    if (proposing->limits_rate && !node_group_admit_write(group, write)) return;
     const struct command command = command_of(write);
     if (asks_for_checkpoint(group->node, write)) {
         leave_state(group->node, write);
@@ -810,6 +813,7 @@ void node_group_push_writes(struct node_group *group)
     if (is_leader) {
         proposing.time_us = node_clock_us(node);
         proposing.lacks_space = node_group_space(group, SPACE_NEED_LARGE) != TL_OK;
+        proposing.limits_rate = node_group_limits_writes(group);
         propose_unlocked(group, &proposing);
         if (node_group_defer_renewals(group)) return;
     }
@@ -1033,7 +1037,8 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
         /* A write that may be in a log must not fail with "no leader", which means "not
          * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;
-        if (write->waits_for_time || write->awaits_leader || write->was_locked)
+        if (write->waits_for_time || write->awaits_leader || write->was_locked ||
+            write->was_delayed)
             abort_ns = NODE_NEVER;
         /* While the queue has a backlog, the delay comes from earlier writes and not from a missing
          * leader, so the write must not fail with "no leader". */

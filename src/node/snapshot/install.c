@@ -162,6 +162,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->flush.memtable_began_ns = 0;
     group->rebuild = (struct group_rebuild){.is_needed = false};
     group->apply.is_stalled = false;
+    group->throttle = (struct group_throttle){.rate = 0};
     node_group_reset_prefetch(group);
     memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
     node_group_reset_digests(group);

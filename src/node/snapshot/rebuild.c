@@ -154,6 +154,7 @@ void node_rebuild_switched(struct node *node)
     /* Applying entries needs a reader of the new table. */
     kv_table_destroy(TL_TAKE(&storage->kv));
     views_rebuilt(storage->views, storage->table);
+    group->throttle.frozen_costs[0] = 0; /* a rebuild says nothing about the speed of flushes */
     node_group_flushed(group, job->began_ns);
     enum tl_err err = kv_table_create(storage->views, &storage->kv);
     if (err != TL_OK) {

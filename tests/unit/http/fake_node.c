@@ -643,10 +643,11 @@ void node_count_request(struct node *node, raft_group tablet, bool is_write)
     *(is_write ? &status->writes_per_s : &status->reads_per_s) += 1;
 }
 
-bool node_defers_reads(const struct node *node, raft_group group)
+bool node_defers_reads(const struct node *node, raft_group group, enum node_consistency consistency)
 {
     (void)node;
     (void)group;
+    (void)consistency;
     return false;
 }
 

@@ -3,6 +3,7 @@
 #include <criterion/criterion.h>
 
 #include "node_cluster.h"
+#include "src/node/replica/replica.h"
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/snapshot_chunk.h"
 
@@ -100,19 +101,22 @@ static enum tl_err read_state(uint64_t id, struct group_state *out_state)
 }
 
 /* Each backup must contain the data as of its checkpoint, even if later writes are flushed before
- * the data is copied. Stalled flushes block writes only once the limit on unflushed memtables is
- * reached. */
+ * the data is copied. While NODE_FROZEN_MAX memtables wait, only a second checkpoint blocks
+ * writes. */
 Test(node_backup_checkpoint, a_snapshot_has_the_state_at_the_release_despite_slow_flushes)
 {
     struct write_op write_op;
-    uint64_t plain;
     site->holds_flush = site->holds_snapshots = true;
-    cr_assert(put(&write_op, "{a}1"));
+    for (uint32_t i = 0; i < NODE_FROZEN_MAX; i++) {
+        cr_assert(put(&write_op, "{a}1"));
+        struct node_group *group = node_find_group(site->node, TABLET);
+        node_group_want_flush(group, group->state.group.index);
+        cluster_pass(cluster, 100 * CLUSTER_MS);
+    }
+
     const uint64_t ids[] = {register_tablet(TABLET, 7), register_tablet(TABLET, 8)};
     raft_index indexes[2] = {create_checkpoint(ids[0])};
     cr_assert(put(&write_op, "{a}2"));
-    cr_assert_eq(node_backup_begin(site->node, TABLET, &plain), TL_OK);
-    cluster_pass(cluster, 100 * CLUSTER_MS);
     indexes[1] = create_checkpoint(ids[1]);
     cr_assert_not(put(&write_op, "{a}3"));
     site->holds_flush = false;

@@ -554,11 +554,12 @@ Test(node_start_check, the_only_checked_replica_is_elected_and_serves_the_reads)
         cr_assert_eq(cluster_await_leader(cluster), checked);
         cluster_pass(cluster, CLUSTER_S);
         for (uint32_t i = 0; i < 3; i++)
-            cr_assert_eq(node_defers_reads(cluster->sites[i].node, NODE_DATA_GROUP), i != checked);
+            cr_assert_eq(node_defers_reads(cluster->sites[i].node, NODE_DATA_GROUP, NODE_LOCAL),
+                         i != checked);
         for (uint32_t i = 0; i < 3; i++) cluster->sites[i].holds_snapshots = false;
         cluster_pass(cluster, CLUSTER_S);
         for (uint32_t i = 0; i < 3; i++)
-            cr_assert_not(node_defers_reads(cluster->sites[i].node, NODE_DATA_GROUP));
+            cr_assert_not(node_defers_reads(cluster->sites[i].node, NODE_DATA_GROUP, NODE_LOCAL));
         cluster_destroy(cluster);
     }
 }

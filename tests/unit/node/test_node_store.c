@@ -178,15 +178,15 @@ Test(node_store, leader_refuses_when_no_more_can_be_frozen)
     cluster_pass(cluster, 500 * CLUSTER_MS);
     struct node_group_status status;
     site_status(site, &status);
-    cr_assert_eq(status.frozen_count, VIEW_FROZEN_MAX);
+    cr_assert_eq(status.frozen_count, NODE_FROZEN_MAX);
     cr_assert_lt(status.state.index, status.raft.commit, "apply waits, the log does not");
     /* The leader's memtable flush is blocked, so writes through any node fail with
-     * TL_ERR_STALLED. */
+     * TL_ERR_STALLED, after half of their timeout. */
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         struct write_op refused;
         struct buf *entry = write_op_entry("refused", "1", false, 0, 0);
         cr_assert_eq(write_op_start(&refused, &cluster->sites[i], entry, 5 * CLUSTER_S), TL_OK);
-        cr_assert(cluster_run(cluster, CLUSTER_S, write_op_is_done, &refused));
+        cr_assert(cluster_run(cluster, 3 * CLUSTER_S, write_op_is_done, &refused));
         cr_assert_eq(refused.err, TL_ERR_STALLED, "%s", tl_err_name(refused.err));
     }
     site->holds_flush = false;

@@ -250,7 +250,7 @@ Test(view, counts_and_indexes_follow_freezes_and_flushes)
     apply();
     apply();
     freeze();
-    cr_assert_eq(views_frozen_count(views), VIEW_FROZEN_MAX);
+    cr_assert_eq(views_frozen_count(views), 2);
     cr_assert_eq(memtable_first(views_oldest_frozen(views)), 0);
     cr_assert_eq(memtable_first(views_active(views)), 3);
     flush_table();
@@ -267,7 +267,7 @@ static void expect_abort(void)
     tmpdir_destroy(dir);
 }
 
-Test(view, a_third_frozen_memtable_stops_the_process, .signal = SIGABRT)
+Test(view, too_many_frozen_memtables_stop_the_process, .signal = SIGABRT)
 {
     for (unsigned i = 0; i < VIEW_FROZEN_MAX; i++) {
         apply();

@@ -643,3 +643,24 @@ Test(leader_transfer_reply, has_a_verdict_or_an_error)
     cr_assert(accepts_leader_transfer_reply(payload_of(frame)));
     buf_release(frame);
 }
+
+Test(frame, report_has_write_rates_only_for_data_groups_with_a_limit)
+{
+    const struct report_write_rates cases[] = {
+        {.groups = 1u << 1 | 1u << TABLETS_COUNT, .rates = {[1] = 1, [TABLETS_COUNT] = UINT32_MAX}},
+        {.groups = 1u << 1},
+        {.groups = 1u << 0, .rates = {1}},
+        {.groups = 2u << TABLETS_COUNT},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        struct report report = {.write_rates = cases[i], .unchecked = 2};
+        struct buf *frame = report_encode(&report);
+        report = (struct report){.unchecked = 0};
+        enum tl_err err = report_decode(
+            bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES),
+            &report);
+        cr_assert_eq(err, i == 0 ? TL_OK : TL_ERR_INVALID);
+        if (err == TL_OK) cr_assert_arr_eq(&report.write_rates, &cases[i], sizeof cases[i]);
+        buf_release(frame);
+    }
+}
