@@ -136,7 +136,7 @@ check-exchange: $(system_test_needs)
 
 # Ten loads of ten minutes on limited disks. With -s, the workers of `-n` would lose their figures.
 check-volumes: trilithd trilith trilith-bench
-	TRILITH_TEST_DIR=$${TRILITH_TEST_DIR:-.} $(pytest) -v --no-skips --tier 3 --dist load \
+	TRILITH_TEST_DIR=$${TRILITH_TEST_DIR:-.} $(pytest) -v --no-skips --dist load --tier 3 \
 	    $(abs_srcdir)/tests/system/storage/test_long_jobs.py \
 	    $(abs_srcdir)/tests/system/storage/test_volumes.py $(OPTIONS)
 .PHONY: check-volumes

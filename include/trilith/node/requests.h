@@ -83,6 +83,7 @@ struct node_write {
      * UINT64_MAX for none */
     uint64_t renewal_round;
     bool was_delayed;     /* true if the leader has delayed the write for the tables' flushes */
+    bool is_timed;        /* the field of the command; set when the write first exceeds a limit */
     bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
     int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
     uint64_t retry_ns;    /* the earliest time to send the write to forwarded_to again */

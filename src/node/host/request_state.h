@@ -57,6 +57,7 @@ struct group_writes {
     uint32_t marked_formats;
     struct write_bucket own_bucket;
     struct write_bucket followers_bucket;
+    uint64_t starved_until_ns; /* the time until which writes with a TTL count as refused */
 };
 
 /* The group's waiting reads (requests/read.c). */
@@ -90,11 +91,13 @@ struct node_tenants {
 
 /* The rounds in which renewals wait for each other (requests/renewals.c). */
 struct node_renewals {
-    uint64_t round;         /* the number of the latest round */
-    uint64_t end_ns;        /* the end of the current round; 0 between rounds */
-    bool is_shared;         /* true if several renewals were in progress at once in that round */
-    uint32_t exempt_count;  /* the number of further renewals that do not wait */
-    uint32_t backoff_count; /* the value of exempt_count at the end of the latest round */
+    uint64_t round;          /* the number of the latest round */
+    uint64_t end_ns;         /* the end of the current round; 0 between rounds */
+    bool is_shared;          /* true if several renewals were in progress at once in that round */
+    uint32_t exempt_count;   /* the number of further renewals that do not wait */
+    uint32_t backoff_count;  /* the value of exempt_count at the end of the latest round */
+    uint64_t shortest_ttl_s; /* the shortest TTL that was recently set or renewed */
+    uint64_t shortest_until_ns; /* the time at which that TTL is forgotten */
 };
 
 /* The requests of all groups (requests/). */

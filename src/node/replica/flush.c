@@ -110,14 +110,14 @@ static uint64_t aged_ns(const struct node_group *group)
     /* The flush would begin no earlier, and the rest of the memtable's capacity would be lost. */
     if (views_frozen_count(group->storage.views) > 0) return NODE_NEVER;
 
-    uint64_t age_ns = group->node->options.memtable_age_ns * group->flush.memtable_age_factor;
+    uint64_t age_ns = group->node->options.memtable_age_ns;
     if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.memtable_permille;
     bool is_aged = group->node->now_ns >= group->flush.memtable_began_ns + age_ns;
     if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;
     uint64_t began_ns = group->flush.memtable_began_ns;
     uint64_t quiet_ns =
         TL_MIN(group->node->flush.busy_until_ns, began_ns + BUSY_AGE_FACTOR * age_ns);
-    return TL_MAX(began_ns + age_ns, quiet_ns);
+    return TL_MAX(began_ns + age_ns * group->flush.memtable_age_factor, quiet_ns);
 }
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
@@ -293,10 +293,10 @@ static void freeze(struct node_group *group)
     struct node *node = group->node;
     flush_check(group);
     TL_ASSERT(group->snapshot.installing == NULL);
+    node_throttle_record_freeze(group);
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
-    node_throttle_record_freeze(group);
     attach_histories(group);
     group->flush.memtable_revision = group->state.group.revision;
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));

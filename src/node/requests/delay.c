@@ -19,6 +19,8 @@
 #define BURST_MS 100u /* the time for which a bucket saves up its rate */
 #define DEBT_MS 1000u /* the longest time for which a large write delays the next write */
 #define FOLLOWER_DELAY_NS_MAX 250000000ull
+/* The delay of a write with a TTL from which the lease clock stops, and for how long it stops. */
+#define STARVED_NS 500000000ull
 
 /* ---- token buckets ---- */
 
@@ -77,6 +79,13 @@ void node_group_charge_write(struct node_group *group, const struct node_write *
 
 /* ---- admission ---- */
 
+static bool is_prepare_that(const struct node_write *write, enum prepare_wait wait)
+{
+    if (!write->is_prepare) return false;
+    const struct command command = node_write_command(write);
+    return attempt_step_of(&command).wait == wait;
+}
+
 /* Returns true if the write has to wait. It waits for a follower only if may_wait is set. */
 static bool exceeds_limit(const struct node_group *group, const struct node_write *write,
                           bool may_wait)
@@ -91,7 +100,10 @@ static bool exceeds_limit(const struct node_group *group, const struct node_writ
     if (type == COMMAND_RENEW || type == COMMAND_HOLD) return false;
     if (node_group_is_overloaded(group)) return true;
     if (command_has_flag(type, CMD_RENEWAL) || command_has_flag(type, CMD_URGENT)) return false;
+    if (is_prepare_that(write, PREPARE_WAITS_FOR_LOCKS)) return false;
 
+    /* Nothing is proposed and charged during a hold, so the whole queue would pass. */
+    if (write->was_delayed && group->state.group.hold_id != 0) return true;
     if (group->writes.own_bucket.tokens < 0) return true;
     return group->writes.followers_bucket.tokens < 0 &&
            node->requests.guaranteed_bucket.tokens < 0 && may_wait &&
@@ -118,7 +130,15 @@ bool node_group_admit_write(struct node_group *group, struct node_write *write)
                      node_has_spare_places(node, write->share, write->tenant);
     if (!exceeds_limit(group, write, has_time && has_place)) return true;
 
-    if (has_time && has_place) {
+    /* Clients also keep keys alive by writing them again. */
+    if (!write->was_delayed) write->is_timed = node_write_command(write).is_timed;
+    if (write->is_timed && (!has_place || node->now_ns >= write->submitted_ns + STARVED_NS))
+        group->writes.starved_until_ns = node->now_ns + STARVED_NS;
+
+    if (is_prepare_that(write, PREPARE_WAITS_NEVER)) {
+        /* The attempt may have locks in other tablets. The next attempt waits before it has any. */
+        node_write_finish_later(node, write, TL_ERR_LOCKED);
+    } else if (has_time && has_place) {
         delay(node, write);
     } else {
         node_write_finish_later(node, write, TL_ERR_STALLED);

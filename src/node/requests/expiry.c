@@ -32,7 +32,8 @@ static bool refuses_renewals(const struct node_group *group)
 {
     if (node_group_is_damaged_at(group, group->leader.id)) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER &&
-        (node_group_is_overloaded(group) || group->node->digests.is_diverged)) {
+        (node_group_is_overloaded(group) || group->node->now_ns < group->writes.starved_until_ns ||
+         group->node->digests.is_diverged)) {
         return true;
     }
     return raft_newest_conf(group->raft)->voters_count > 0 &&

@@ -23,9 +23,10 @@
 #define WAIT_US_MAX 250000ull
 #define TTL_SHARE 25u    /* a renewal waits for at most 1/25 of its TTL */
 #define TIMEOUT_SHARE 8u /* a renewal waits for at most 1/8 of its request's timeout */
-/* The window extends to either side of a third of the TTL by a sixth of the TTL, but at most by
- * this time, because a client may renew leases with short TTLs after those with long TTLs. */
+/* The window extends to either side of a third of the TTL by a sixth of the shortest TTL in use,
+ * because a client may renew leases with short TTLs after those with long TTLs. */
 #define WINDOW_US_MAX 2000000ull
+#define TTL_IN_USE_NS 60000000000ull
 /* The number of renewals that ends a round, so that the reserved places do not run out. */
 #define WAITING_MAX (NODE_RENEWALS_MAX / 4)
 #define LIST_LEASES_MAX 64u /* the most leases of a command that waits */
@@ -34,15 +35,26 @@
 
 /* ---- how long a renewal may wait ---- */
 
-/* Returns for how long the renewal of a deadline may wait. */
-static uint64_t deadline_slack_us(uint64_t now_us, uint64_t deadline_us, uint64_t ttl_s)
+void node_renewals_note_ttl(struct node *node, uint64_t ttl_s)
 {
+    struct node_renewals *renewals = &node->requests.renewals;
+    if (ttl_s > renewals->shortest_ttl_s && node->now_ns < renewals->shortest_until_ns) return;
+    renewals->shortest_ttl_s = ttl_s;
+    renewals->shortest_until_ns = node->now_ns + TTL_IN_USE_NS;
+}
+
+/* Returns for how long the renewal of a deadline may wait. */
+static uint64_t deadline_slack_us(struct node *node, uint64_t now_us, uint64_t deadline_us,
+                                  uint64_t ttl_s)
+{
+    node_renewals_note_ttl(node, ttl_s);
     uint64_t renewed_us = deadline_of_ttl(now_us, ttl_s);
     if (deadline_us == 0 || deadline_us > renewed_us) return 0;
 
     uint64_t age_us = renewed_us - deadline_us;
     uint64_t ttl_us = ttl_s * 1000000;
-    uint64_t window_us = TL_MIN(ttl_us / 6, WINDOW_US_MAX);
+    uint64_t window_us =
+        TL_MIN(node->requests.renewals.shortest_ttl_s * 1000000 / 6, WINDOW_US_MAX);
     if (age_us < ttl_us / 3 - window_us || age_us >= ttl_us / 3 + window_us) return 0;
     return TL_MIN(ttl_us / 3 + window_us - age_us, ttl_us / TTL_SHARE);
 }
@@ -56,7 +68,7 @@ static uint64_t touch_slack_us(const struct node_group *group, const struct comm
     struct row_header header;
     if (command->ttl_s == 0 || kv_table_get(group->storage.kv, env_key, &row) != TL_OK) return 0;
     if (row_decode(row, true, &header) != TL_OK) return 0;
-    return deadline_slack_us(now_us, header.expiry.deadline_us, command->ttl_s);
+    return deadline_slack_us(group->node, now_us, header.expiry.deadline_us, command->ttl_s);
 }
 
 static uint64_t leases_slack_us(const struct node_group *group, const struct command *command,
@@ -70,7 +82,7 @@ static uint64_t leases_slack_us(const struct node_group *group, const struct com
         struct lease lease;
         if (kv_table_get(group->storage.kv, env_key, &value) != TL_OK) return 0;
         if (lease_decode(env_key, value, &lease) != TL_OK) return 0;
-        uint64_t own_us = deadline_slack_us(now_us, lease.deadline_us, lease.ttl_s);
+        uint64_t own_us = deadline_slack_us(group->node, now_us, lease.deadline_us, lease.ttl_s);
         slack_us = TL_MIN(slack_us, own_us);
     }
     return slack_us;
@@ -83,10 +95,7 @@ static uint64_t slack_ns(struct node_group *group, const struct node_write *writ
     if (!node_group_may_stamp(group) || group->snapshot.installing != NULL) return 0;
     if (node_is_cold(group->node)) return 0; /* the loop thread must not wait for the disk */
 
-    struct command command;
-    enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    /* The command was encoded by this node, or validated when it arrived from a peer. */
-    TL_ASSERT(err == TL_OK);
+    const struct command command = node_write_command(write);
     /* A long list is worth a commit, and looking up its leases would prolong the turn. */
     if (command.type == COMMAND_RENEW && renew_count(&command) > LIST_LEASES_MAX) return 0;
 

@@ -95,6 +95,8 @@ void node_reads_resume(struct node *node, const raft_index stopped[NODE_GROUPS_M
 void node_group_refuse_reads(struct node_group *group, enum tl_err err);
 
 /* ---- renewals.c ---- */
+/* Records a TTL that a client uses. Short TTLs limit the waits of all renewals. */
+void node_renewals_note_ttl(struct node *node, uint64_t ttl_s);
 /* Decides whether a leader leaves its queued writes for a later pass. Returns true if all of them
  * are renewals that wait for further renewals. The table must not be damaged. */
 bool node_group_defer_renewals(struct node_group *group);
@@ -152,6 +154,8 @@ uint64_t node_lock_deadline_ns(const struct node *node, uint64_t submitted_ns, u
                                uint32_t commits_count);
 
 /* ---- write.c ---- */
+/* Decodes the command of a write that still owns its entry. */
+struct command node_write_command(const struct node_write *write);
 void node_group_push_writes(struct node_group *group);
 /* Completes the proposed writes whose outcome is decided now that the entry has been
  * applied. `result` is NULL unless the entry is a command. */

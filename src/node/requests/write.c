@@ -3,7 +3,8 @@
  * A write comes from node_write() or from a peer. Its states:
  *
  *   QUEUED     Waits to be proposed or forwarded. Fails if no leader is found in time, if a size
- *              limit is reached, or at its deadline. Under overload, delay.c keeps it here. Renewals wait here for others (renewals.c).
+ *              limit is reached, or at its deadline. Renewals wait here for others (renewals.c),
+ *              and other writes for overloaded tables (delay.c).
  *   PROPOSED   Was appended to the Raft log while this node was the leader, and keeps waiting if
  *              leadership is lost. Succeeds when its entry is applied, and fails if an entry of
  *              another term replaces it. At its deadline the outcome is unknown.
@@ -373,7 +374,7 @@ void node_write_cancel(struct node *node, struct node_write *write)
 
 /* ---- writes that wait for locks ---- */
 
-static struct command command_of(const struct node_write *write)
+struct command node_write_command(const struct node_write *write)
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
@@ -627,7 +628,6 @@ static void propose_one(struct node_group *group, struct node_write *write,
     write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
     node->store.proposed_bytes += write->entry_bytes;
-    if (proposing->limits_rate) node_group_charge_write(group, write);
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
     /* (4) Proposed writes are listed in log order. */
@@ -638,13 +638,15 @@ static void propose_one(struct node_group *group, struct node_write *write,
     write->proposed_ns = node->now_ns;
     leave_state(node, write);
     enter_state(node, write, WRITE_PROPOSED);
+    if (proposing->limits_rate) node_group_charge_write(group, write);
+    if (command->ttl_s != 0) node_renewals_note_ttl(node, command->ttl_s);
 }
 
 static void propose_queued(struct node_group *group, struct node_write *write,
                            const struct proposing *proposing)
 {
     if (proposing->limits_rate && !node_group_admit_write(group, write)) return;
-    const struct command command = command_of(write);
+    const struct command command = node_write_command(write);
     if (asks_for_checkpoint(group->node, write)) {
         leave_state(group->node, write);
         enter_state(group->node, write, WRITE_CHECKPOINT);
@@ -676,7 +678,7 @@ static void propose_unlocked(struct node_group *group, const struct proposing *p
                 continue;
             }
 
-            const struct command command = command_of(write);
+            const struct command command = node_write_command(write);
             bool is_free = write->is_prepare == (sweep == 1) && !is_blocked(group, write, &command);
             if (sweep == 1) claim(group, write, &command);
             if (is_free && writes->turn_bytes >= node_limit(node, NODE_PUSH_TURN_BYTES)) {
@@ -893,7 +895,7 @@ static void handle_result(struct node_group *group, struct node_write *write,
         write->entry = entry_create(ENTRY_COMMAND, payload.count);
         memcpy(write->entry->data + ENTRY_HEADER_BYTES, payload.data, payload.count);
         write->committed_ns = 0;
-        const struct command command = command_of(write);
+        const struct command command = node_write_command(write);
         wait_for_lock(group, write, &command);
     } else if (result->status == KV_TOO_MANY_ATTEMPTS) {
         node_write_finish_later(group->node, write, TL_ERR_FULL);

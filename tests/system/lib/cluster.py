@@ -558,7 +558,7 @@ class Cluster:
 
     def wait_flushed(self, timeout=60):
         """Waits until every node has flushed all applied writes to its key/value tables, which
-        happens up to 30 s after the last write."""
+        happens up to 30 s after the last write. No lease or expiring key may exist."""
 
         def is_flushed():
             time.sleep(0.5)

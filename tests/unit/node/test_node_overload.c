@@ -183,3 +183,21 @@ Test(node_overload, delayed_writes_move_to_the_next_leader)
     (void)write_for(1);
     cr_assert_eq(write_for(1).refused_count, 0);
 }
+
+Test(node_overload, a_key_does_not_expire_while_the_put_that_refreshes_it_is_delayed)
+{
+    const struct command command = {.type = COMMAND_PUT,
+                                    .key = bytes_of("alive"),
+                                    .value_bytes_max = VALUE_BYTES_MAX,
+                                    .is_timed = true,
+                                    .ttl_s = 3};
+    static struct write_op put = {.calls_count = 1};
+    set_speeds(0, 0);
+    for (uint32_t i = 0; i < 60; i++) {
+        if (put.calls_count > 0)
+            cr_assert_eq(write_op_start(&put, leader, command_encode(&command), 60 * CLUSTER_S),
+                         TL_OK);
+        (void)write_for(1);
+    }
+    cr_assert_eq(leader->node->metrics.keys_expired_count, 0);
+}

@@ -117,7 +117,7 @@ Test(node_rest, the_age_the_ttl_and_the_timeout_limit_the_wait)
         start(leader, 1, (struct command){.type = COMMAND_RENEW, .lease = 2},
               cases[i].timeout_ms * CLUSTER_MS);
         cr_assert_eq(await(1), cases[i].wait_ms, "case %u", i);
-        cluster_pass(cluster, 2 * ttl_s * CLUSTER_S);
+        cluster_pass(cluster, (ttl_s + 60) * CLUSTER_S);
     }
 }
 
@@ -218,6 +218,22 @@ Test(node_rest, a_serial_client_keeps_its_leases_beside_other_clients)
 Test(node_rest, a_serial_client_that_begins_with_a_pause_keeps_its_leases)
 {
     renew_serially(4, THIRD_NS, 200);
+}
+
+Test(node_rest, serial_clients_keep_a_short_lease_after_long_ones)
+{
+    form(1);
+    grant(0, 40, TTL_S);
+    grant(40, 2, 4);
+    for (uint32_t cycle = 0; cycle < 5; cycle++) {
+        cluster_pass(cluster, 2 * CLUSTER_S);
+        for (uint32_t i = 0; i < 42; i += 2) {
+            renew(leader, i);
+            renew(leader, i + 1);
+            await(i);
+            await(i + 1);
+        }
+    }
 }
 
 /* ---- ticks ---- */
