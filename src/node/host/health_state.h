@@ -34,7 +34,7 @@ struct commit_sample {
 /* The recent events from which a node reports its own health (peers/faults.c). */
 struct node_health {
     uint64_t stalled_ns;    /* the time at which a log commit was last found stalled, or 0 */
-    uint64_t copied_ns;     /* when a replica was last created or a new chunk was stored, or 0 */
+    uint64_t copied_ns;     /* when a replica was last created or its snapshot advanced, or 0 */
     uint64_t log_commit_ns; /* the moving average of the time of a log commit */
     uint64_t proposal_ns;   /* the moving average of the time from a proposal to its result */
     uint64_t proposed_ns;   /* the time of the last proposal in that average */

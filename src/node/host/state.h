@@ -53,6 +53,8 @@
 #define SNAPSHOT_SENDING_MAX 2u
 #define SNAPSHOT_RECEIVING_MAX 2u
 #define SNAPSHOT_TRAILS_MAX 4u /* limit of the peers for which a group keeps its log */
+/* The failed snapshots after which waiting for another cut no longer counts as progress. */
+#define SNAPSHOT_EXCUSED_FAILURES 3u
 
 /* The progress of sending one tentative write (a write accepted without a quorum) to its leader.
  * Such writes wait in the outbox, an on-disk queue, and are sent one at a time
@@ -268,7 +270,7 @@ struct node_snapshot_job {
     raft_group group;
     const struct node_io *io; /* provides the clock that ends a slice */
     uint64_t began_ns;
-    _Atomic bool is_running; /* true while a thread executes the job */
+    _Atomic bool is_running; /* true while a thread executes a step that should be short */
     struct long_job whole;   /* the long job of which this is a step; owned by the loop thread */
     /* A cut, a spool or a copy runs in slices, between which it stays in flight. */
     bool is_unfinished;
@@ -343,6 +345,7 @@ struct snapshot_delegation {
     uint64_t ask_ns;
     /* when the leader stops relying on the follower, unless it confirms again that it is sending */
     uint64_t until_ns;
+    uint64_t began_ns; /* when the follower first confirmed */
 };
 
 struct node_sending {
@@ -364,9 +367,9 @@ struct node_sending {
     uint64_t began_ns;
     uint64_t cut_ns;      /* the time that taking the snapshot took */
     uint64_t accepted_ns; /* when the cut ended, or the peer last accepted an offer or a chunk */
-    uint64_t heard_ns;
-    uint64_t reached_ns; /* when the peer was last connected */
-    uint64_t offer_ns;   /* the earliest time to offer the snapshot to the peer again */
+    uint64_t heard_ns;    /* when the peer last replied, or a slice of the cut ended */
+    uint64_t reached_ns;  /* when the peer was last connected */
+    uint64_t offer_ns;    /* the earliest time to offer the snapshot to the peer again */
 };
 
 enum receiving_state {
@@ -433,7 +436,8 @@ struct node_backup {
     struct snapshot *snapshot;
     uint32_t chunks_count;
     uint32_t read_count;  /* one more than the highest chunk that the client has read */
-    uint64_t advanced_ns; /* when the cut or read_count last advanced, in any tablet */
+    raft_index applied;   /* the applied index that was last seen while `read` waited */
+    uint64_t advanced_ns; /* when `applied`, the cut or read_count last advanced, in any tablet */
     uint64_t resume_ns;   /* when the cut continues after yielding to healing, or 0 */
     uint64_t used_ns;
     struct node_chunk_read *waiter;
@@ -457,6 +461,7 @@ struct node_scrub {
     bool is_requested;
     bool is_urgent;          /* true if the check for damage runs without pauses */
     bool is_growing;         /* true if a table grows so fast that its check must not pause */
+    uint32_t aborts_count;   /* the checks that were aborted since one has ended */
     uint64_t portion_ns;     /* when the check of the last portion began */
     uint64_t requests_count; /* the reads and writes that had been executed by then */
     uint64_t next_ns;        /* when the paused check for damage continues */
@@ -678,7 +683,9 @@ struct group_repair {
     raft_id source;      /* the member that is asked for a snapshot to replace the damaged table */
     /* when the member asked for a snapshot was chosen, or last confirmed a request */
     uint64_t confirmed_ns;
-    uint64_t ask_ns; /* when to next request a snapshot to replace the damaged table */
+    uint64_t chosen_ns;      /* when that member was chosen */
+    uint32_t failures_count; /* the sources that have confirmed, and then stopped */
+    uint64_t ask_ns;         /* when to next request a snapshot to replace the damaged table */
     /* the free space that the repair lacks, in bytes */
     uint64_t missing_bytes;
     bool is_log_full;  /* true if the replica accepts no entries until it is repaired */

@@ -86,14 +86,23 @@ static void name_replicas(const struct raft_conf *conf, struct report_group *rep
            report->learners_count * sizeof conf->learners[0]);
 }
 
-static void find_lagging(const struct node *node, const struct raft_status *status,
+/* Returns whether a snapshot is being prepared that the replica has to wait for. It must not be
+ * replaced because of the sender's slow disk. */
+static bool awaits_cut(const struct node_group *group, raft_id replica)
+{
+    struct node *node = group->node;
+    if (node->now_ns < node->snapshots.cutting_until_ns) return true;
+    const struct node_peer *peer = node_find_peer(node, node_store_of(node, replica));
+    return group->snapshot.delegation.peer == replica && peer != NULL &&
+           peer->snapshots[group->id].failures_count < SNAPSHOT_EXCUSED_FAILURES;
+}
+
+static void find_lagging(const struct node_group *group, const struct raft_status *status,
                          struct report_group *report)
 {
-    /* A replica that waits for this node's slow disk must not be replaced for that. */
-    bool is_cutting = node->now_ns < node->snapshots.cutting_until_ns;
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
-        bool is_waiting = is_cutting && peer->state == RAFT_NEEDS_SNAPSHOT;
+        bool is_waiting = peer->state == RAFT_NEEDS_SNAPSHOT && awaits_cut(group, peer->id);
         if ((peer->state == RAFT_REPLICATE || is_waiting) && peer->is_recently_active) continue;
         for (uint32_t k = 0; k < report->voters_count + report->learners_count; k++) {
             if (report->replicas[k] == peer->id && peer->id != status->leader)
@@ -119,7 +128,7 @@ void node_group_report(const struct node_group *group, struct report_group *out_
         .bytes = table_data_bytes(group->storage.table),
     };
     if (status.is_conf_committed) name_replicas(&status.conf, out_report);
-    find_lagging(group->node, &status, out_report);
+    find_lagging(group, &status, out_report);
 }
 
 bool node_tablet_report(const struct node *node, raft_group tablet, struct report_group *out_report)

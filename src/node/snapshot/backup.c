@@ -34,8 +34,10 @@
 #include <stdatomic.h>
 
 #define BACKUP_CHUNK_BYTES (1024u * 1024u)
-/* The time limit of the linearizable read with which a backup begins. */
+/* The time limit of the linearizable read with which a backup begins; see extend_read(). */
 #define BACKUP_READ_NS 5000000000ull
+/* The longest wait for a flush or for the snapshot thread. Clients have no limit of their own. */
+#define BACKUP_QUEUED_NS 3600000000000ull
 /* The pause of a cut during healing, in multiples of its last slice, and its limit. The cut does
  * not stop entirely, because healing may go on for ever. */
 #define YIELD_FACTOR 7u
@@ -134,6 +136,10 @@ void node_backup_continue(struct node *node, struct node_backup *backup)
 {
     backup->resume_ns = node->now_ns + TL_MIN(YIELD_FACTOR * backup->job.slice_ns, YIELD_MAX_NS);
     record_advance(node, backup);
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
+        struct node_backup *queued = &node->snapshots.backups[i];
+        if (queued->state == BACKUP_PINNED) queued->advanced_ns = node->now_ns;
+    }
     maybe_resume(node, backup);
 }
 
@@ -157,12 +163,14 @@ void node_backups_yield_space(struct node *node, uint64_t missing_bytes)
     }
 }
 
-/* Ends the backups that their clients only renew, so that these cannot keep others out. */
-static void end_unread(struct node *node)
+/* Ends the backups that their clients only renew, so that these cannot keep others out. Backups
+ * with and without a checkpoint have separate limits. */
+static void end_unread(struct node *node, bool has_checkpoint)
 {
     static const char reason[] = "no progress for 10 minutes, and another backup is waiting";
     for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
         struct node_backup *backup = &node->snapshots.backups[i];
+        if ((backup->checkpoint != 0) != has_checkpoint) continue;
         bool awaits_client = backup->state == BACKUP_READY || backup->state == BACKUP_REGISTERED;
         if (!awaits_client || node->now_ns < backup->advanced_ns + NODE_BACKUP_UNREAD_NS) continue;
         if (backup->state == BACKUP_READY)
@@ -177,6 +185,11 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
 {
     struct node_backup *backup = TL_CONTAINER_OF(read, struct node_backup, read);
     struct node *node = read->context;
+    if (backup->checkpoint != 0) {
+        read->read_index = 0; /* the replica is no longer catching up */
+        return;
+    }
+
     TL_ASSERT(backup->state == BACKUP_READING);
     if (err != TL_OK) {
         end(node, backup, err, tl_err_text(err));
@@ -184,6 +197,42 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     }
     backup->state = BACKUP_FLUSHING;
     node_group_want_flush(node_find_group(node, backup->group), read->read_index);
+}
+
+static enum tl_err begin_read(struct node *node, struct node_backup *backup, raft_group id)
+{
+    backup->read = (struct node_read){
+        .group = id,
+        .consistency = NODE_LINEARIZABLE,
+        .deadline_ns = node->now_ns + BACKUP_READ_NS,
+        .on_ready = on_read_ready,
+        .context = node,
+    };
+    bool is_ready = false;
+    enum tl_err err = node_read(node, &backup->read, &is_ready);
+    if (err != TL_OK) return err;
+    /* A linearizable read never completes at once, because a quorum must confirm the leader. */
+    TL_ASSERT(!is_ready);
+    return TL_OK;
+}
+
+/* Returns whether the backup's read has its index, and waits for the replica to apply it. */
+static bool is_catching_up(const struct node *node, const struct node_backup *backup)
+{
+    return backup->read.read_index > node_find_group(node, backup->group)->state.group.index;
+}
+
+/* Lets the read wait for as long as the replica applies entries. A replica that has committed
+ * entries left may pause longer, because it is waiting for a flush. */
+static void extend_read(struct node_group *group, struct node_backup *backup)
+{
+    if (backup->applied != group->state.group.index) record_advance(group->node, backup);
+    backup->applied = group->state.group.index;
+
+    struct raft_status status;
+    raft_get_status(group->raft, &status);
+    uint64_t pause_ns = status.commit > backup->applied ? JOB_STALLED_NS : BACKUP_READ_NS;
+    backup->read.deadline_ns = TL_MAX(backup->read.deadline_ns, backup->advanced_ns + pause_ns);
 }
 
 /* Begins the read transaction, once the table has reached the backup's index. */
@@ -286,7 +335,7 @@ static enum tl_err admit(struct node *node, raft_group id, uint64_t checkpoint,
     uint32_t at = 0;
     while (at < TL_COUNT_OF(snapshots->backups) && !is_free(&snapshots->backups[at])) at++;
     if (at == TL_COUNT_OF(snapshots->backups) || !is_within_limit(node, checkpoint)) {
-        end_unread(node); /* for the next attempt */
+        end_unread(node, checkpoint != 0); /* for the next attempt */
         return TL_ERR_FULL;
     }
     snapshots->backups_count = TL_MAX(snapshots->backups_count, at + 1);
@@ -317,18 +366,8 @@ enum tl_err node_backup_begin(struct node *node, raft_group id, uint64_t *out_id
     struct node_backup *backup;
     enum tl_err err = admit(node, id, 0, &backup);
     if (err != TL_OK) return err;
-    backup->read = (struct node_read){
-        .group = id,
-        .consistency = NODE_LINEARIZABLE,
-        .deadline_ns = node->now_ns + BACKUP_READ_NS,
-        .on_ready = on_read_ready,
-        .context = node,
-    };
-    bool is_ready = false;
-    err = node_read(node, &backup->read, &is_ready);
+    err = begin_read(node, backup, id);
     if (err != TL_OK) return err;
-    /* A linearizable read never completes at once, because a quorum must confirm the leader. */
-    TL_ASSERT(!is_ready);
     *out_id = open_backup(node, backup, id, 0);
     return TL_OK;
 }
@@ -348,6 +387,7 @@ enum tl_err node_backup_register(struct node *node, raft_group tablet, uint64_t 
     }
     enum tl_err err = admit(node, tablet, checkpoint, &backup);
     if (err != TL_OK) return err;
+    backup->read = (struct node_read){.deadline_ns = 0};
     backup->point = node_group_want_flush_at(node_find_group(node, tablet), checkpoint);
     *out_id = open_backup(node, backup, tablet, checkpoint);
     return TL_OK;
@@ -397,6 +437,10 @@ enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read)
     /* (2) An ended backup keeps its error for later requests. */
     if (!is_open(backup)) return backup->error;
     if (backup->waiter != NULL) return TL_ERR_BUSY;
+
+    /* The checkpoint precedes this request, so a read index tells how long to wait for it. */
+    if (backup->state == BACKUP_REGISTERED && backup->read.deadline_ns == 0)
+        (void)begin_read(node, backup, backup->group); /* otherwise only this request waits */
     backup->waiter = read;
     renew(node, backup);
     return TL_OK;
@@ -450,7 +494,7 @@ static void serve_waiter(struct node *node, struct node_backup *backup)
         deliver(backup, TL_ERR_NOT_FOUND, none);
     } else if (node->now_ns >= backup->waiter->deadline_ns) {
         /* The replica may never apply the entry, if it is cut off or has installed a snapshot. */
-        if (backup->state == BACKUP_REGISTERED)
+        if (backup->state == BACKUP_REGISTERED && !is_catching_up(node, backup))
             end(node, backup, TL_ERR_TIMEOUT, "the replica has not reached the checkpoint");
         deliver(backup, is_open(backup) ? TL_ERR_BUSY : backup->error, none);
     } else if (backup->state == BACKUP_READY && !backup->job.is_in_flight) {
@@ -491,6 +535,13 @@ static void step(struct node *node, struct node_backup *backup)
         pin(group, backup);
     } else if (backup->state < BACKUP_PINNED && group->rebuild.missing_bytes > 0) {
         end(node, backup, TL_ERR_NO_SPACE, "the table's flush waits for free space");
+    } else if (backup->state < BACKUP_FLUSHING) {
+        if (is_catching_up(node, backup)) extend_read(group, backup);
+    } else if (backup->state != BACKUP_READY || backup->job.is_in_flight) {
+        uint64_t since_ns =
+            backup->state == BACKUP_READY ? backup->job.began_ns : backup->advanced_ns;
+        if (node->now_ns >= since_ns + BACKUP_QUEUED_NS)
+            end(node, backup, TL_ERR_TIMEOUT, "the backup has waited an hour for the disk");
     }
 }
 

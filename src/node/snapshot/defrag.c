@@ -5,8 +5,8 @@
  * snapshot received from a peer. The replica keeps applying entries during the copy. The copy lacks
  * those entries, so they are applied again after the switch.
  *
- * The copy takes the place of the group's incoming snapshot (struct node_receiving), so no snapshot
- * of the group is accepted from a peer meanwhile.
+ * The copy takes the place of the group's incoming snapshot (struct node_receiving), so it ends
+ * when a peer offers a snapshot that the replica needs.
  *
  * A node also rewrites a table by itself, once the file has been mostly free for --defrag-after.
  * The replicas of a group take turns by the one-bit algorithm (Lamport, The Mutual Exclusion

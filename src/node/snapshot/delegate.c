@@ -24,7 +24,8 @@
 
 /* The time after which the leader stops relying on a follower to send a snapshot, unless the
  * follower confirms again. A follower whose attempt has failed does not confirm for at least
- * SNAPSHOT_RETRY_NS; this time is shorter, so that the leader notices the failure. */
+ * SNAPSHOT_RETRY_NS; this time is shorter, so that the leader notices the failure. Both
+ * are extended by node_send_grace_ns(). */
 #define DELEGATION_NS (3 * SNAPSHOT_ASK_NS)
 
 static bool needs_snapshot(const struct raft_status *status, raft_id replica)
@@ -54,7 +55,9 @@ static raft_id source_of(const struct node_group *group, const struct raft_peer_
 {
     const struct node_peer *peer =
         node_find_peer(group->node, node_store_of(group->node, follower->id));
-    bool may_ask = follower->id != group->replica.id && follower->is_caught_up && peer != NULL &&
+    /* The snapshot of a follower that has agreed does not depend on its later lag. */
+    bool is_current = follower->is_caught_up || group->snapshot.delegation.peer != RAFT_ID_NONE;
+    bool may_ask = follower->id != group->replica.id && is_current && peer != NULL &&
                    node_group_is_healthy_at(group, peer);
     return may_ask ? peer->id : RAFT_ID_NONE;
 }
@@ -85,6 +88,13 @@ static void end_if_over(struct node_group *group, const struct raft_status *stat
         node_send_record_outdated(group->node);
     } else if (is_needed && group->node->now_ns < delegation->until_ns) {
         return;
+    }
+
+    struct node_peer *learner =
+        node_find_peer(group->node, node_store_of(group->node, delegation->peer));
+    if (learner != NULL) {
+        struct snapshot_attempts *attempts = &learner->snapshots[group->id];
+        attempts->failures_count = is_needed ? attempts->failures_count + 1 : 0;
     }
     delegation->peer = RAFT_ID_NONE;
 }
@@ -150,8 +160,12 @@ void node_delegation_confirm(struct node_group *group, raft_id source,
     bool is_other = delegation->peer != RAFT_ID_NONE && delegation->peer != confirmation->replica;
     if (source != delegation->source || is_other) return;
     if (confirmation->index_min < group->log.base_index) return;
+
+    uint64_t now_ns = group->node->now_ns;
+    if (delegation->peer == RAFT_ID_NONE) delegation->began_ns = now_ns;
     delegation->peer = confirmation->replica;
     delegation->index = confirmation->index_min;
-    delegation->until_ns = group->node->now_ns + DELEGATION_NS;
+    delegation->until_ns =
+        now_ns + DELEGATION_NS + node_send_grace_ns(now_ns - delegation->began_ns);
     node_send_keep_log(group, delegation->peer, delegation->index);
 }

@@ -128,6 +128,17 @@ static uint64_t spooling_bytes(const struct node *node, const struct node_snapsh
     return table_data_bytes(node_find_group(node, job->group)->storage.table);
 }
 
+/* Returns the most space that an incoming snapshot or a defrag is expected to take from now on. */
+static uint64_t incoming_bytes(const struct node *node, const struct node_receiving *receiving)
+{
+    if (receiving->state != RECEIVING_COPYING && receiving->state != RECEIVING_STAGING) return 0;
+    const struct node_group *group = node_find_group(node, receiving->group);
+    if (receiving->state == RECEIVING_COPYING)
+        return table_data_bytes(group->storage.table) * (receiving->job.is_spooled ? 2 : 1);
+    uint32_t chunks_count = receiving->info.chunks_count;
+    return group->snapshot.offered_bytes / chunks_count * (chunks_count - receiving->stored);
+}
+
 bool node_snapshot_has_spool_space(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -136,6 +147,8 @@ bool node_snapshot_has_spool_space(const struct node_group *group)
         needed += spooling_bytes(node, &node->snapshots.sendings[i].job);
     for (uint32_t i = 0; i < node->snapshots.backups_count; i++)
         needed += spooling_bytes(node, &node->snapshots.backups[i].job);
+    for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++)
+        needed += incoming_bytes(node, &node->snapshots.receivings[i]);
     return node_free_bytes(node) > needed;
 }
 
@@ -357,6 +370,8 @@ static enum tl_err copy(struct node_snapshot_job *job, struct tl_fault *out_faul
     } while (job->is_unfinished && !count_chunk(job));
     if (job->is_unfinished) return TL_OK;
 
+    /* The last step reports no progress and grows with the table, so only space limits it. */
+    atomic_store(&job->is_running, false);
     snapshot_destroy(TL_TAKE(&job->snapshot));
     return err == TL_OK ? finish(job, out_fault) : err;
 }

@@ -5,7 +5,8 @@
  * transaction is open, and the log keeps the entries that the job will need. So a job ends if
  *
  *   1. it has made no progress for JOB_STALLED_NS, or
- *   2. all jobs together pin a quarter of the free space, or the job grows into its reserve.
+ *   2. all jobs together pin a quarter of the free space, or the job grows into its reserve, or
+ *   3. what it pins has nearly filled an LMDB map.
  *
  * The least important job ends first, and the others end only if the files still grow afterwards.
  * This file only gives the verdict. The owner of a job reports its progress, and ends it.
@@ -171,6 +172,12 @@ static const char *judge_space(struct node *node, const struct running_job *one,
     if (one->pins_entries &&
         log_store_used_bytes(node->store.log) > TL_MAX(log_bytes_max, one->job->log_used_bytes))
         return "the pinned entries have nearly filled the log's map";
+
+    /* Writes are refused by the size of the data, which does not include pinned pages. */
+    const struct table *table = node_find_group(node, one->job->group)->storage.table;
+    uint64_t file_bytes_max = node->options.table_map_bytes + node->options.map_headroom_bytes / 2;
+    if (one->pages_bytes > 0 && table_file_bytes(table) > file_bytes_max)
+        return "the pinned pages have nearly filled the table's map";
     if (one->pages_bytes == 0 && pinned_entries_bytes(node, one) == 0) return NULL;
 
     /* The job's own copy of the table does not lower its limit, but added space raises it. */
@@ -182,6 +189,18 @@ static const char *judge_space(struct node *node, const struct running_job *one,
     if (free_bytes < reserve_bytes(node, one->job->kind))
         return "the files grow, and too little space is left";
     return NULL;
+}
+
+/* Returns the free space below which backups give up their temporary files. They must do so before
+ * the temporary file of a snapshot reaches its own limit. */
+static uint64_t wanted_free_bytes(const struct node *node)
+{
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        const struct node_sending *sending = &node->snapshots.sendings[i];
+        if (sending->state == SENDING_CUTTING && sending->job.is_spooled)
+            return sending->job.free_bytes_min + node->options.free_bytes_min;
+    }
+    return node->options.free_bytes_min;
 }
 
 void node_long_jobs_step(struct node *node)
@@ -211,8 +230,8 @@ void node_long_jobs_step(struct node *node)
     }
 
     uint64_t free_bytes = node_space_now(node)->free_bytes;
-    if (free_bytes < node->options.free_bytes_min)
-        node_backups_yield_space(node, node->options.free_bytes_min - free_bytes);
+    uint64_t wanted_bytes = wanted_free_bytes(node);
+    if (free_bytes < wanted_bytes) node_backups_yield_space(node, wanted_bytes - free_bytes);
 }
 
 uint64_t node_long_jobs_deadline(const struct node *node)

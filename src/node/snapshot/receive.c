@@ -13,6 +13,8 @@
 
 #include "snapshot.h"
 
+#include <stdatomic.h>
+
 #include "trilith/node/placement_plan.h"
 
 /* The sizes in an LMDB file: a page, a page's header, and an item's header and pointer. */
@@ -193,6 +195,7 @@ static void stored(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->state == RECEIVING_STAGING);
     TL_ASSERT(receiving->stage != NULL);
     receiving->stored = snapshot_stage_next(receiving->stage);
+    receiving->heard_ns = node->now_ns; /* the sender may have been waiting for this disk */
     struct node_group *group = node_find_group(node, receiving->group);
     if (node_free_bytes(node) < node_receive_reserve_bytes(group)) {
         group->snapshot.overruns_count++;
@@ -380,6 +383,12 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     struct node_receiving *receiving = node_receive_find(node, info.group);
     /* A replica is not destroyed while it receives a snapshot. */
     if (receiving != NULL) TL_ASSERT(group != NULL);
+    if (receiving != NULL && receiving->state == RECEIVING_COPYING &&
+        node_receive_is_wanted(group, info.state.index)) {
+        atomic_store(&receiving->job.is_canceled, true);
+        node_receive_end(node, receiving, "a snapshot is about to replace the table");
+    }
+
     if (group == NULL || group->replica.is_muted || group == node->snapshots.rebuilding ||
         group == node->recheck.group || (receiving != NULL && receiving->peer == node->self)) {
         reply(node, peer, &busy); /* the table is being created, deleted, rewritten or checked */
@@ -389,7 +398,8 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
                receiving->state != RECEIVING_DROPPING) {
         resume(node, receiving, peer);
     } else {
-        bool is_quiet = node->now_ns > receiving->heard_ns + SNAPSHOT_REPLACE_NS;
+        bool is_quiet = !receiving->job.is_in_flight &&
+                        node->now_ns > receiving->heard_ns + SNAPSHOT_REPLACE_NS;
         if (node_receive_is_waiting(node, receiving) && (peer == receiving->peer || is_quiet)) {
             node_receive_end(node, receiving, "a different snapshot was offered");
         }

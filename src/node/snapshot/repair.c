@@ -60,12 +60,14 @@ static void ask(struct node_group *group)
     struct node *node = group->node;
     struct group_repair *repair = &group->repair;
     const struct node_peer *source = node_find_peer(node, repair->source);
+    uint64_t spent_ns = repair->confirmed_ns - repair->chosen_ns;
     if (source == NULL || !node_group_is_healthy_at(group, source) ||
-        node->now_ns >= repair->confirmed_ns + REPAIR_CONFIRM_NS) {
+        node->now_ns >= repair->confirmed_ns + REPAIR_CONFIRM_NS + node_send_grace_ns(spent_ns)) {
         source = choose_source(group);
         if (source == NULL) return;
         repair->source = source->id;
-        repair->confirmed_ns = node->now_ns;
+        repair->failures_count += spent_ns > 0;
+        repair->chosen_ns = repair->confirmed_ns = node->now_ns;
     }
     const struct repair_request request = {
         .group = group->id,
@@ -175,6 +177,17 @@ uint64_t node_repairs_deadline(const struct node *node)
 
 /* ---- frames ---- */
 
+/* Waiting for a slow cut counts as progress, because a replacement would have to wait as long. */
+static void record_confirmation(struct node_group *group)
+{
+    struct node *node = group->node;
+    struct group_repair *repair = &group->repair;
+    repair->confirmed_ns = node->now_ns;
+    if (repair->missing_bytes == 0 && repair->failures_count < SNAPSHOT_EXCUSED_FAILURES &&
+        node->now_ns >= repair->chosen_ns + SNAPSHOT_SLOW_CUT_NS)
+        node->health.copied_ns = node->now_ns;
+}
+
 enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload)
 {
     struct repair_request request;
@@ -187,7 +200,7 @@ enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload
         if (request.is_delegated) {
             node_delegation_confirm(group, peer, &request);
         } else if (peer == group->repair.source) {
-            group->repair.confirmed_ns = node->now_ns;
+            record_confirmation(group);
         }
         return TL_OK;
     }

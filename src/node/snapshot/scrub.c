@@ -32,6 +32,8 @@
 /* The delay before checking a table again whose check was abandoned, for example because its file
  * grew too much. */
 #define SCRUB_RETRY_NS 5000000000ull
+/* The most doublings of that delay. Each aborted check leaves the file somewhat larger. */
+#define SCRUB_RETRY_SHIFT_MAX 9u
 /* The pauses end when the table's file has grown by this share of its size, and by these bytes. */
 #define SCRUB_GROWTH_SHARE 40u
 #define SCRUB_GROWTH_BYTES (32u * 1024u * 1024u)
@@ -80,6 +82,7 @@ enum tl_err node_scrub(struct node *node, uint64_t *out_number)
      * check may have missed new damage. */
     *out_number = node->metrics.scrubs_count + (scrub->pending != 0 ? 2 : 1);
     scrub->is_requested = true;
+    scrub->next_ns = node->now_ns;
     scrub->is_urgent = true;
     return TL_OK;
 }
@@ -143,13 +146,15 @@ static void retry_later(struct node *node, const char *reason)
              reason);
     scrub->stage = SCRUB_IDLE;
     if (scrub->job.reads_disk) scrub->is_urgent = true;
-    scrub->next_ns = node->now_ns + SCRUB_RETRY_NS;
+    scrub->next_ns =
+        node->now_ns + (SCRUB_RETRY_NS << TL_MIN(scrub->aborts_count, SCRUB_RETRY_SHIFT_MAX));
 }
 
 /* Continues after a table's check has ended or has become unnecessary. */
 static void end_table(struct node_group *group)
 {
     struct node_scrub *scrub = &group->node->scrub;
+    scrub->aborts_count = 0;
     if (scrub->was_unchecked) {
         group->repair.is_unchecked = false;
         node_reports_wake(group->node);
@@ -270,6 +275,7 @@ static void step_table(struct node *node)
         scrub->is_growing = true;
         node_snapshot_job_clear(&scrub->job);
         retry_later(node, scrub->job.whole.verdict);
+        scrub->aborts_count++;
     } else {
         if (has_grown(group)) scrub->is_growing = true;
         check_portion(node);

@@ -139,6 +139,11 @@ void node_send_record_outdated(struct node *node)
     node->snapshots.outdated_count = TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);
 }
 
+uint64_t node_send_grace_ns(uint64_t spent_ns)
+{
+    return TL_MIN(spent_ns / 2, SNAPSHOT_GRACE_MAX_NS);
+}
+
 /* Delays the next snapshot for this peer after a failure, with exponential backoff. `cut_ns`, the
  * time that creating the snapshot took, is added to the delay, so that the node spends at most half
  * of its time on that expensive step even if all attempts fail. */
@@ -197,7 +202,10 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
      * leader keeps asking until it learns of the installation, which must not cause a second
      * snapshot. */
     if (outcome == SEND_FAILED || sending->is_delegated) {
-        delay_retry(node, group->id, peer, sending->cut_ns);
+        /* The requester learns of a failure only from a pause that outlasts its grace time. */
+        bool is_awaited = sending->is_requested && outcome == SEND_FAILED;
+        uint64_t grace_ns = is_awaited ? node_send_grace_ns(node->now_ns - sending->began_ns) : 0;
+        delay_retry(node, group->id, peer, TL_MAX(sending->cut_ns, grace_ns));
     }
 
     raft_index index = sending->info.state.index;
@@ -218,6 +226,17 @@ static bool has_repair_request(const struct node_group *group)
     return group->node->now_ns < group->snapshot.repair_until_ns;
 }
 
+/* Returns whether a cut has waited so long for the snapshot thread that others should be asked. */
+static bool is_thread_stuck(const struct node *node)
+{
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        const struct node_sending *sending = &node->snapshots.sendings[i];
+        if (sending->job.is_in_flight && node->now_ns > sending->heard_ns + JOB_STALLED_NS)
+            return true;
+    }
+    return false;
+}
+
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request)
 {
     struct node *node = group->node;
@@ -227,6 +246,7 @@ bool node_send_accept_repair(struct node_group *group, const struct repair_reque
         return false; /* only one replica is repaired at a time */
     }
     if (node->now_ns < peer_of(node, request->replica)->snapshots[group->id].retry_ns) return false;
+    if (is_thread_stuck(node)) return false;
     group->snapshot.repair = *request;
     group->snapshot.repair_until_ns = node->now_ns + SNAPSHOT_REPAIR_NS;
     group->snapshot.is_wanted = true;
@@ -420,11 +440,14 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
     node->metrics.snapshot_bytes_sent_count += bytes;
 }
 
-void node_send_record_slice(struct node *node, const struct node_sending *sending)
+void node_send_record_slice(struct node *node, struct node_sending *sending)
 {
-    /* A cut that is repeated after a failure is no progress for the peer. */
+    sending->heard_ns = node->now_ns;
+
+    /* A cut that is repeated again and again is no progress for the peer. */
     const struct node_peer *peer = peer_of(node, sending->peer);
-    if (peer != NULL && peer->snapshots[sending->group].failures_count == 0 &&
+    if (peer != NULL &&
+        peer->snapshots[sending->group].failures_count < SNAPSHOT_EXCUSED_FAILURES &&
         node->now_ns >= sending->began_ns + SNAPSHOT_SLOW_CUT_NS)
         node->snapshots.cutting_until_ns = node->now_ns + SNAPSHOT_SLOW_CUT_NS;
 }
@@ -603,7 +626,12 @@ static bool blocks_other_peer(struct node *node, const struct node_sending *send
         if (!is_waiting) continue;
         /* choose() returns the current receiver only if no other peer needs a snapshot. */
         raft_id peer = choose(sending, group).peer;
-        if (peer != RAFT_ID_NONE && !(is_same_group && peer == sending->peer)) return true;
+        if (peer == RAFT_ID_NONE || (is_same_group && peer == sending->peer)) continue;
+        /* A node that is busy with other snapshots would refuse that group too. A repair goes first
+         * anyway, because waiting for it may be the reason why the node reports a copy. */
+        const struct node_peer *receiver = peer_of(node, sending->peer);
+        bool is_busy = peer_of(node, peer) == receiver && receiver->reported.is_copying;
+        if (!is_busy || has_repair_request(group)) return true;
     }
     return false;
 }
@@ -619,7 +647,10 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
         /* When sending on the leader's behalf, stop if the leader no longer asks and the learner is
          * not accepting chunks, even if it has stored some: it may have left the group. */
         bool is_refused = sending->is_delegated && sending->state == SENDING_OFFERING;
-        bool is_needed = (sending->acked > 0 && !is_refused) || has_repair_request(group);
+        uint64_t now_ns = group->node->now_ns;
+        uint64_t until_ns =
+            group->snapshot.repair_until_ns + node_send_grace_ns(now_ns - sending->began_ns);
+        bool is_needed = (sending->acked > 0 && !is_refused) || now_ns < until_ns;
         return is_needed ? NULL : "the snapshot is no longer requested";
     }
     if (status->role != RAFT_LEADER) {

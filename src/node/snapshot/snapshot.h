@@ -68,6 +68,8 @@
 #define SNAPSHOT_REFUSED_NS 10000000000ull
 /* The duration from which a cut is slow, so that repeating it is avoided. */
 #define SNAPSHOT_SLOW_CUT_NS 5000000000ull
+/* The limit of node_send_grace_ns(). It is below the longest delay between failed transfers. */
+#define SNAPSHOT_GRACE_MAX_NS 10000000000ull
 
 /* A table up to this size is sent directly from its read transaction. A larger table is copied to a
  * temporary file first, because copying it later would interrupt the transfer. */
@@ -259,7 +261,10 @@ void node_send_keep_log(struct node_group *group, raft_id replica, raft_index in
  * had installed it. This raises the minimum send rate of later snapshots. */
 void node_send_record_outdated(struct node *node);
 /* Records that a slice of the cut has ended. */
-void node_send_record_slice(struct node *node, const struct node_sending *sending);
+void node_send_record_slice(struct node *node, struct node_sending *sending);
+/* Returns the additional time for which requests or confirmations may be missing, once this much
+ * time has been spent on a requested snapshot. */
+uint64_t node_send_grace_ns(uint64_t spent_ns);
 void node_send_link_lost(struct node *node, raft_id peer);
 /* Cancels the delays before snapshots are sent again to a peer that has just connected, and so may
  * have restarted. */

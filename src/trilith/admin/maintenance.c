@@ -23,6 +23,13 @@ static void pause_between_polls(void)
     (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
 }
 
+static unsigned long long clock_s(void)
+{
+    struct timespec now;
+    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with these arguments */
+    return (unsigned long long)now.tv_sec;
+}
+
 /* Sends a POST request, and returns the response's JSON or NULL. The requests of this file are safe
  * to retry. */
 static json_t *post(struct trilith_client *client, const char *path, const char *body,
@@ -76,6 +83,7 @@ struct job {
     const struct cli_member *member;
     struct trilith_client *client; /* makes single attempts */
     uint32_t timeout_ms;
+    unsigned long long begun_s;
     unsigned long long number; /* the number that the node has assigned to the job */
     json_t *status;            /* the node's latest /v1/status */
     char error[ERROR_BYTES];   /* empty unless the job has failed */
@@ -124,6 +132,7 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
     trilith_client_set_single_attempt(out_job->client);
     struct trilith_response response;
     json_t *root = job_request(out_job, path, body, &response);
+    out_job->begun_s = clock_s();
     out_job->number = cli_json_number(root, "number");
     if (root == NULL && response.code[0] != '\0') {
         (void)snprintf(out_job->error, sizeof out_job->error, "%s (%s)", response.message,
@@ -171,6 +180,19 @@ static int find_members(struct cli *cli, const char *verb, struct cli_survey *ou
 
 /* ---- scrub ---- */
 
+/* The node repeats an aborted check, but possibly much later and with the same result. */
+static void fail_if_aborted(struct job *job)
+{
+    const json_t *all = json_object_get(job->status, "aborted_jobs");
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        const json_t *one = json_array_get(all, i);
+        /* The additional second covers the rounding of both times. */
+        if (strcmp(cli_json_text(one, "job"), "scrub") == 0 &&
+            cli_json_number(one, "age_s") + 1 < clock_s() - job->begun_s)
+            fail(job, cli_json_text(one, "reason"));
+    }
+}
+
 static bool is_scrub_over(struct job *job)
 {
     const json_t *scrub = json_object_get(job->status, "scrub");
@@ -178,6 +200,7 @@ static bool is_scrub_over(struct job *job)
     if (!job_poll(job)) return true;
     scrub = json_object_get(job->status, "scrub");
     if (cli_json_number(scrub, "completed") >= job->number) return true;
+    fail_if_aborted(job);
     if (json_is_false(json_object_get(scrub, "running"))) fail(job, "the node has restarted");
     return has_failed(job);
 }

@@ -292,6 +292,16 @@ static void maybe_renew(struct fetch *fetch, const struct held *reading)
     fetch->renewed_ms = backup_clock_ms();
 }
 
+/* Tells a supervising program that the backup advances, even if there is no output yet. */
+static void report_progress(void)
+{
+    const char *path = getenv("TRILITH_PROGRESS_FILE");
+    FILE *file = path != NULL ? fopen(path, "ae") : NULL;
+    if (file == NULL) return;
+    (void)fputc('\n', file); /* a failure only looks like a stall */
+    (void)fclose(file);
+}
+
 /* Fetches a chunk, and retries while the node is preparing the snapshot. The first `busy` response
  * does not count as progress, because the node may still be waiting for a quorum. */
 static void get_chunk(struct fetch *fetch, struct chunk_request *get)
@@ -304,12 +314,16 @@ static void get_chunk(struct fetch *fetch, struct chunk_request *get)
         get->is_ok = request(source, "GET", path, NULL, &get->response);
         if (get->is_ok) {
             source->is_checked = true; /* Only the process that we checked knows the snapshot. */
+            report_progress();
             return;
         }
 
         uint64_t now_ms = backup_clock_ms();
         bool is_busy = strcmp(get->response.code, "busy") == 0;
-        if (is_busy && was_busy) get->busy_ms = now_ms;
+        if (is_busy && was_busy) {
+            get->busy_ms = now_ms;
+            report_progress();
+        }
         was_busy = is_busy;
         bool is_repeated =
             get->response.http_status == 0 && !source->is_silent && repeats_count++ < REPEATS_MAX;

@@ -214,6 +214,11 @@ def test_a_slow_upload_is_not_a_stall(site):
     site.back_up(faults=[SLOW], BACKUP_STALL_TIMEOUT="5s")
 
 
+def test_a_backup_that_advances_without_output_is_not_a_stall(site):
+    silent = "while ((SECONDS < 8)); do real >/dev/null; sleep 1; done; real"
+    site.back_up(faults=[("trilith", "backup*", silent)], BACKUP_STALL_TIMEOUT="5s")
+
+
 def test_only_intact_backups_are_restored(site):
     for key in ("first.key", "second.key", "wrong.key"):
         subprocess.run(["age-keygen", "-o", site.dir / key], check=True, capture_output=True)

@@ -1,6 +1,7 @@
 /* Tests of the tablet snapshots that a backup takes at a cluster-wide checkpoint. */
 
 #include <criterion/criterion.h>
+#include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/replica/replica.h"
@@ -142,6 +143,54 @@ Test(node_backup_checkpoint, registrations_are_bounded_and_expire_together)
     cr_assert_eq(node_backup_renew(site->node, ids[1]), TL_OK);
     cr_assert_eq(node_backup_renew(site->node, ids[2]), TL_ERR_NOT_FOUND);
     (void)register_tablet(1, 9);
+}
+
+Test(node_backup_checkpoint, an_unread_checkpoint_does_not_give_way_to_a_plain_snapshot)
+{
+    uint64_t other, id = register_tablet(1, 7);
+    for (uint64_t at_ns = 0; at_ns <= NODE_BACKUP_UNREAD_NS; at_ns += 50 * CLUSTER_S) {
+        cluster_pass(cluster, 50 * CLUSTER_S);
+        cr_assert_eq(node_backup_renew(site->node, id), TL_OK);
+    }
+    for (uint32_t i = 0; i <= NODE_BACKUPS_MAX; i++)
+        cr_assert_eq(node_backup_begin(site->node, 0, &other),
+                     i < NODE_BACKUPS_MAX ? TL_OK : TL_ERR_FULL);
+    cr_assert_eq(node_backup_renew(site->node, id), TL_OK);
+}
+
+Test(node_backup_checkpoint, a_replica_that_lags_may_reach_the_checkpoint_late)
+{
+    cluster_destroy(cluster);
+    cluster = cluster_create(3);
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].options.shards_count = 1;
+    cluster_form(cluster);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    site = cluster->sites;
+    if (node_find_group(site->node, TABLET)->leader.id == site->id) site++;
+
+    struct write_op write_op;
+    struct node_group *group = node_find_group(site->node, TABLET);
+    site->holds_flush = true;
+    for (uint32_t i = 0; i <= NODE_FROZEN_MAX; i++) {
+        cr_assert(put(&write_op, "{a}1"));
+        cluster_pass(cluster, 200 * CLUSTER_MS);
+        node_group_want_flush(group, group->state.group.index);
+    }
+    group->flush.memtable_permille = 1;
+    for (uint32_t i = 0; i < 2000 && !node_group_is_memtable_full(group); i++) {
+        char key[16];
+        snprintf(key, sizeof key, "{a}%u", i);
+        (void)put(&write_op, key);
+        cr_assert(cluster_run(cluster, 5 * CLUSTER_S, write_op_is_done, &write_op));
+    }
+
+    struct group_state state;
+    uint64_t id = register_tablet(TABLET, 7);
+    raft_index index = create_checkpoint(id);
+    for (uint32_t i = 0; i < 10; i++) cr_assert_eq(read_state(id, &state), TL_ERR_BUSY);
+    site->holds_flush = false;
+    cr_assert_eq(read_state(id, &state), TL_OK);
+    cr_assert_eq(state.index, index);
 }
 
 Test(node_backup_checkpoint, another_checkpoint_does_not_produce_the_snapshot)

@@ -779,6 +779,9 @@ Test(node_snapshot, a_replica_that_waits_for_a_slow_cut_is_not_reported_as_laggi
     struct scene scene = isolate_and_compact();
     struct site *leader = &scene.cluster->sites[scene.leader];
     slow_down(leader, CLUSTER_S);
+    node_find_peer(leader->node, scene.cluster->sites[scene.away].id)
+        ->snapshots[NODE_DATA_GROUP]
+        .failures_count = 1;
     cluster_heal(scene.cluster);
     for (uint32_t i = 0; i < 2; i++) {
         leader->holds_snapshots = i == 1;
@@ -922,6 +925,128 @@ Test(node_snapshot, backups_that_are_only_renewed_give_way_to_another)
     cluster_destroy(scene.cluster);
 }
 
+Test(node_snapshot, pinned_pages_do_not_fill_the_map)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *other = &scene.cluster->sites[scene.other];
+    other->holds_snapshots = true;
+    (void)begin_backup(other);
+    other->node->options.table_map_bytes = 2 * files_bytes(other);
+    other->node->options.map_headroom_bytes = 0;
+    for (uint32_t i = 0; i < 400 && why_aborted(other, NODE_JOB_BACKUP)[0] == '\0'; i++)
+        flush_once(&scene);
+    cr_assert_not_null(strstr(why_aborted(other, NODE_JOB_BACKUP), "the table's map"));
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, an_aborted_scrub_is_repeated_ever_later)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    struct node_scrub *scrub = &leader->node->scrub;
+    uint64_t number;
+    uint32_t count = 0;
+    slow_down(leader, 100 * CLUSTER_MS);
+    scrub->job.slice_bytes =
+        table_data_bytes(node_find_group(leader->node, NODE_DATA_GROUP)->storage.table) / 16;
+    cr_assert_eq(node_scrub(leader->node, &number), TL_OK);
+    for (uint32_t i = 0; i < 4000; i++) {
+        cluster_pass(scene.cluster, 50 * CLUSTER_MS);
+        if (scrub->job.check == NULL || scrub->group == 0 || scrub->job.whole.verdict != NULL)
+            continue;
+        scrub->job.whole.verdict = "a test says so";
+        count++;
+    }
+    cr_assert(count >= 3 && count <= 8, "%u attempts", count);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_repair_counts_as_advancing_while_its_cut_does)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *other = &scene.cluster->sites[scene.other];
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    slow_down(leader, 2 * CLUSTER_S);
+    const struct tl_fault fault = {.reason = "a test says so"};
+    node_report_read_error(other->node, NODE_DATA_GROUP, TL_ERR_CORRUPT, &fault);
+    const struct node_peer *peer = node_find_peer(leader->node, other->id);
+    cluster_pass(scene.cluster, 20 * CLUSTER_S);
+    cr_assert(peer->reported.is_copying);
+    leader->holds_snapshots = true;
+    cluster_pass(scene.cluster, 2 * JOB_STALLED_NS);
+    cr_assert_not(peer->reported.is_copying);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_defrag_reserves_its_space_and_gives_way_to_a_snapshot)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *away = &scene.cluster->sites[scene.away];
+    const struct node_group *group = node_find_group(away->node, NODE_DATA_GROUP);
+    away->free_bytes =
+        2 * away->node->options.free_bytes_min + table_data_bytes(group->storage.table) + 1;
+    away->holds_snapshots = true;
+    cr_assert(node_snapshot_has_spool_space(group));
+    cr_assert_eq(node_defrag(away->node, NODE_DATA_GROUP), TL_OK);
+    cr_expect_not(node_snapshot_has_spool_space(group));
+
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, 5 * CLUSTER_S);
+    cr_assert_not(away->node->snapshots.defrag.is_running);
+    away->holds_snapshots = false;
+    assert_level(&scene);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_backup_gives_up_its_temporary_file_for_that_of_a_snapshot)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    leave_little_space(leader);
+    uint64_t id = begin_backup(leader);
+    leader->holds_snapshots = true;
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, 3 * CLUSTER_S);
+    leader->node->snapshots.sendings[0].job.is_spooled = true;
+    leader->free_bytes = 3 * leader->node->options.free_bytes_min - 1;
+    cluster_pass(scene.cluster, 2 * CLUSTER_S);
+    cr_assert_eq(node_backup_renew(leader->node, id), TL_ERR_NO_SPACE);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_rival_does_not_replace_a_transfer_that_waits_for_the_receiver)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *old = &scene.cluster->sites[scene.leader];
+    cluster_heal(scene.cluster);
+    cr_assert(cluster_run(scene.cluster, 10 * CLUSTER_S, is_half_way, &scene));
+    scene.cluster->sites[scene.away].holds_snapshots = true;
+    flush_once(&scene);
+    old->is_raft_mute = true;
+    cluster_pass(scene.cluster, 15 * CLUSTER_S);
+    cr_assert_gt(scene.cluster->sites[scene.other].cuts_count, 0);
+    cr_assert_eq(metrics_of(&scene, scene.away)->snapshots_failed_count, 0);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_backup_waits_for_a_replica_that_lags)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *other = &scene.cluster->sites[scene.other];
+    other->holds_flush = true;
+    other->node->options.memtable_rows_max = 1;
+    for (uint32_t i = 0; i < NODE_FROZEN_MAX + 3; i++) flush_once(&scene);
+    cr_assert(node_find_group(other->node, NODE_DATA_GROUP)->apply.is_stalled);
+    uint64_t id = begin_backup(other);
+    cluster_pass(scene.cluster, 20 * CLUSTER_S);
+    cr_assert_eq(other->node->snapshots.backups[0].state, BACKUP_READING);
+    other->holds_flush = false;
+    cluster_pass(scene.cluster, 5 * CLUSTER_S);
+    cr_assert_eq(other->node->snapshots.backups[0].state, BACKUP_READY);
+    cr_assert_eq(node_backup_end(other->node, id), TL_OK);
+    cluster_destroy(scene.cluster);
+}
+
 /* ---- snapshots from followers ---- */
 
 static uint64_t count_delegated(const struct scene *scene)
@@ -965,6 +1090,26 @@ Test(node_snapshot, a_follower_sends_while_the_leader_is_busy)
     cr_assert_eq(count_delegated(&scene), 1);
     cr_assert_eq(metrics_of(&scene, scene.leader)->snapshot_bytes_sent_count, 0);
     release_leader_and_assert_level(&scene);
+}
+
+Test(node_snapshot, a_slow_delegated_cut_excuses_the_learner_and_survives_a_pause)
+{
+    struct scene scene = join_two_at_a_busy_leader(true);
+    struct site *source = scene.cluster->sites;
+    const struct node_group *group = node_find_group(source[scene.leader].node, NODE_DATA_GROUP);
+    while (source->id != group->snapshot.delegation.source) source++;
+    cluster_pass(scene.cluster, 20 * CLUSTER_S);
+    struct report_group report;
+    node_group_report(group, &report);
+    cr_expect_eq(__builtin_popcount(report.lagging), 1, "only the leader's own receiver");
+
+    cluster_isolate(scene.cluster, (uint32_t)(source - scene.cluster->sites));
+    cluster_pass(scene.cluster, 4 * CLUSTER_S);
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, 15 * CLUSTER_S);
+    cr_assert_eq(group->snapshot.delegation.source, source->id);
+    cr_assert_eq(node_get_metrics(source->node)->snapshots_failed_count, 0);
+    cluster_destroy(scene.cluster);
 }
 
 Test(node_snapshot, the_leader_sends_if_the_follower_stops_confirming)
