@@ -4,6 +4,7 @@
  * file's text is prepared in advance.
  */
 
+#include "lmdb_tree.h"
 #include "lmdb_crash.h"
 
 #include <errno.h>
@@ -89,6 +90,32 @@ enum table_marker lmdb_get_table_marker(const char *dir)
     if (!make_path(dir, path) || stat(path, &status) != 0) return TABLE_MARKER_NONE;
     bool is_known = (size_t)status.st_size < TL_COUNT_OF(causes);
     return is_known ? causes[status.st_size] : TABLE_MARKER_UNUSABLE;
+}
+
+/* LMDB does not reveal the address of its map, which need not be a multiple of the file's page
+ * size. But the first key is in the map, and its offset can be read from the file. */
+int lmdb_map_locate(struct lmdb_map *map, MDB_txn *txn, size_t page_bytes)
+{
+    MDB_envinfo info;
+    mdb_filehandle_t fd;
+    MDB_dbi dbi;
+    MDB_cursor *cursor = NULL;
+    int rc = mdb_env_info(mdb_txn_env(txn), &info);
+    if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(mdb_txn_env(txn), &fd);
+    if (rc == MDB_SUCCESS) rc = mdb_dbi_open(txn, NULL, 0, &dbi);
+    if (rc == MDB_SUCCESS) rc = mdb_cursor_open(txn, dbi, &cursor);
+    if (rc != MDB_SUCCESS) return rc;
+    MDB_val key;
+    MDB_val value;
+    rc = mdb_cursor_get(cursor, &key, &value, MDB_FIRST);
+    mdb_cursor_close(cursor);
+
+    size_t offset = 0;
+    if (rc == MDB_SUCCESS) rc = lmdb_tree_find_first_key(fd, page_bytes, &offset);
+    if (rc != MDB_SUCCESS) return rc;
+    map->begin = (uintptr_t)key.mv_data - offset;
+    map->bytes = info.me_mapsize;
+    return MDB_SUCCESS;
 }
 
 void lmdb_map_watch(const struct lmdb_map *map)

@@ -20,6 +20,10 @@ struct lmdb_map {
     size_t bytes;
 };
 
+/* Sets `begin` and `bytes`. The transaction is read-only, its unnamed database is not empty, and no
+ * commit runs. Returns LMDB's code. */
+TL_MUST_CHECK int lmdb_map_locate(struct lmdb_map *map, MDB_txn *txn, size_t page_bytes);
+
 /* These functions register and unregister a map, so that a crash at one of its addresses is
  * attributed to its environment. The map is borrowed while it is registered. */
 void lmdb_map_watch(const struct lmdb_map *map);

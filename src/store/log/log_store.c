@@ -606,6 +606,18 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
     return log_store_publish(store, fault);
 }
 
+static enum tl_err locate_map(struct log_store *store, struct tl_fault *fault)
+{
+    MDB_txn *txn = NULL;
+    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &txn);
+    if (rc == MDB_SUCCESS) {
+        rc = lmdb_map_locate(&store->map, txn, store->page_bytes);
+        mdb_txn_abort(txn);
+    }
+    if (rc == MDB_SUCCESS) return TL_OK;
+    return log_store_fail(store, rc, "finding the memory map", UINT32_MAX, 0, fault);
+}
+
 static enum tl_err open_env(struct log_store *store, const struct log_store_options *options,
                             struct tl_fault *fault)
 {
@@ -638,6 +650,7 @@ static enum tl_err open_env(struct log_store *store, const struct log_store_opti
     lmdb_map_catch_assertions(&store->map, store->env);
     (void)lmdb_map_set_current(&store->map);
     err = load(store, options->dir, fault);
+    if (err == TL_OK && !store->is_read_only) err = locate_map(store, fault);
     (void)lmdb_map_set_current(NULL);
     return err;
 }

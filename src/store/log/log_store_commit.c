@@ -13,6 +13,8 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
 
 #include "../env/lmdb_env.h"
 #include "../env/lmdb_walk.h"
@@ -24,6 +26,11 @@
 #define FREED_TREE_PAGES_MAX 4u
 /* The size after which a commit stops deleting the entries before a damaged entry. */
 #define DROP_BYTES_MAX (8u * 1024u * 1024u)
+/* The disk reads after which a commit deletes only as much as it must, the size that counts as one
+ * more read, and the number of deletions between two checks. */
+#define READS_COUNT_MAX 16
+#define READ_BYTES (128 * 1024)
+#define READS_CHECK_COUNT 8u
 
 enum tl_err log_commit_corrupt(const struct log_commit *commit, raft_index index,
                                const char *reason)
@@ -398,6 +405,31 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
 
 #define SHORT_LOG_SHARE 32u /* A group's log is short below this fraction of the retention. */
 
+static long thread_reads_count(void)
+{
+    struct rusage usage;
+    int rc = getrusage(RUSAGE_THREAD, &usage);
+    TL_ASSERT(rc == 0);
+    return usage.ru_majflt + usage.ru_inblock / (READ_BYTES / 512);
+}
+
+/* The logs of tablets are interleaved, so the kernel's read-ahead would make one commit read most
+ * of the file. It stays on at other times, for the readers of whole logs. */
+static void set_reads_old_pages(struct log_store *store, bool reads_old_pages)
+{
+    store->reads_old_pages = reads_old_pages;
+    if (!store->tail.exists) return;
+    (void)madvise((void *)store->map.begin, store->map.bytes,
+                  reads_old_pages ? MADV_RANDOM : MADV_NORMAL);
+}
+
+void log_store_expect_reads(struct log_store *store)
+{
+    if (store->reads_old_pages) return;
+    store->reads_count_max = thread_reads_count() + READS_COUNT_MAX;
+    set_reads_old_pages(store, true);
+}
+
 /* Returns the retention that applies to entry `index`, which is unlimited if a snapshot transfer
  * needs the entry. The result saturates, so that an unlimited retention does not overflow. */
 static uint64_t retain_bytes_for(const struct log_store *store, const struct log_op *op,
@@ -438,6 +470,7 @@ static enum tl_err delete_first(const struct log_commit *commit, struct log_op *
         return TL_OK;
     }
 
+    if (commit->store->tail.exists) lmdb_request_value(log_val_bytes(&value));
     struct entry_header header;
     if (!log_key_index(&key, &found) || found != index ||
         log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
@@ -497,18 +530,22 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
 
     /* A commit may always delete more records than it appends, so that the deletion keeps up.
      * Beyond that its work is limited, because it delays the commit (FORMAT.md 2, "One commit"). */
-    uint64_t always_count = (uint64_t)op->entries_count + LOG_DELETE_EXTRA;
+    log_store_expect_reads(commit->store);
+    uint64_t usual_count = (uint64_t)op->entries_count + LOG_DELETE_EXTRA;
     uint64_t count = 0;
     uint64_t bytes = 0;
     size_t last_bytes = 1;
     while (last_bytes > 0 && state->base.index < op->deletable &&
-           (count < always_count || (count < LOG_DELETE_MAX && bytes < 2 * piece_bytes))) {
+           (count < usual_count || (count < LOG_DELETE_MAX && bytes < 2 * piece_bytes))) {
         enum tl_err err = delete_first(commit, op, &last_bytes);
         if (err != TL_OK) {
             return err;
         }
         count++;
         bytes += last_bytes;
+
+        bool may_stop = count > 2ull * op->entries_count && count % READS_CHECK_COUNT == 0;
+        if (may_stop && thread_reads_count() >= commit->store->reads_count_max) break;
     }
 
     return state->base.index == base_index_before ? TL_OK : finish_deletion(commit, op);
@@ -804,6 +841,7 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     (void)lmdb_map_set_current(&store->map);
     enum tl_err err = write_ops(store, ops, ops_count, &fault);
     (void)lmdb_map_set_current(NULL);
+    if (store->reads_old_pages) set_reads_old_pages(store, false);
     if (err != TL_OK) {
         return latch(store, err, &fault, out_fault);
     }

@@ -139,6 +139,8 @@ struct log_store {
     _Atomic bool has_tail; /* stored with release order after the tail's creation is committed */
     _Atomic uint64_t used_bytes;
     _Atomic uint64_t file_bytes;
+    bool reads_old_pages; /* true after the running commit has called log_store_expect_reads() */
+    long reads_count_max; /* the count of the thread's reads at which that commit deletes less */
 };
 
 /* One group's log within a transaction. */
@@ -271,6 +273,9 @@ struct log_commit {
     bool appends_to_tail;    /* true if the current op appends to the shared tail */
     struct tl_fault *fault;
 };
+
+/* Prepares the running commit for reading pages that may have left the page cache. */
+void log_store_expect_reads(struct log_store *store);
 
 /* Finds a record of the commit's group like log_entry_get(). The group must have no entries in the
  * tail. */

@@ -217,6 +217,7 @@ enum tl_err log_tail_drain(const struct log_commit *commit)
 {
     struct log_store *store = commit->store;
     struct log_commit drain = {.store = store, .txn = commit->txn, .fault = commit->fault};
+    log_store_expect_reads(store);
     enum tl_err err = move_records(&drain);
 
     /* A group that still counts entries in the tail has lost them. */

@@ -341,30 +341,6 @@ static struct lmdb_tree tree_of(const struct table *table)
                               .root = root};
 }
 
-/* Finds the address range of the table's memory map. LMDB does not reveal the address of its map,
- * which need not be a multiple of the file's page size. But the first key is in the map, and its
- * offset can be read from the file. */
-static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
-{
-    MDB_envinfo info;
-    MDB_cursor *cursor = NULL;
-    int rc = mdb_env_info(table->env, &info);
-    if (rc == MDB_SUCCESS) rc = mdb_cursor_open(txn, table->dbi, &cursor);
-    if (rc != MDB_SUCCESS) return rc;
-    MDB_val key;
-    MDB_val value;
-    rc = mdb_cursor_get(cursor, &key, &value, MDB_FIRST);
-    mdb_cursor_close(cursor);
-
-    size_t offset = 0;
-    if (rc == MDB_SUCCESS) rc = lmdb_tree_find_first_key(table->fd, page_bytes, &offset);
-    if (rc != MDB_SUCCESS) return rc;
-    table->map.begin = (uintptr_t)key.mv_data - offset;
-    table->map.bytes = info.me_mapsize;
-    table->page_bytes = page_bytes;
-    return MDB_SUCCESS;
-}
-
 /* Checks the content of the env and loads its state. */
 static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
 {
@@ -388,7 +364,8 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
     if (err == TL_OK) {
         rc = mdb_env_get_fd(table->env, &table->fd);
-        if (rc == MDB_SUCCESS) rc = find_map(table, txn, stat.ms_psize);
+        table->page_bytes = stat.ms_psize;
+        if (rc == MDB_SUCCESS) rc = lmdb_map_locate(&table->map, txn, table->page_bytes);
         if (rc == MDB_SUCCESS) rc = record_sizes(table, &stat);
         if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
     }
