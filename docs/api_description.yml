@@ -1344,7 +1344,7 @@ paths:
                     required: [transactions, conflicts, recoveries]
                     properties:
                       transactions: {type: integer, format: int64, description: Transactions across tablets that this node has coordinated}
-                      conflicts: {type: integer, format: int64, description: Their attempts that a lock or a checkpoint has aborted}
+                      conflicts: {type: integer, format: int64, description: Their attempts that a lock or a checkpoint or an overload has aborted}
                       recoveries: {type: integer, format: int64, description: Recoveries of intents and commit records that this node has begun}
                   age_ms: {type: integer}
                   queues: {$ref: '#/components/schemas/Queues'}

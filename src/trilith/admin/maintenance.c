@@ -155,7 +155,10 @@ static bool job_poll(struct job *job)
     if (root == NULL) fail(job, cli_is_denied(&response) ? response.message : stopped);
     trilith_response_clear(&response);
     if (root == NULL) return false;
-    if (cli_json_number(root, "uptime_s") < cli_json_number(job->status, "uptime_s"))
+
+    /* The survey may be long ago, and a restart before the job began is harmless. */
+    if (job->status != job->member->status &&
+        cli_json_number(root, "uptime_s") < cli_json_number(job->status, "uptime_s"))
         fail(job, "the node has restarted");
     json_decref(job->status);
     job->status = root;
