@@ -18,6 +18,7 @@
 static struct log_op *gather(struct log_writer *writer, struct job_list *jobs,
                              struct job_list *part, uint32_t *out_ops_count)
 {
+    TL_ASSERT(jobs->first != NULL);
     uint32_t count = 0;
     while (jobs->first != NULL) {
         const struct node_log_batch *batch = jobs->first->batch;
