@@ -105,6 +105,7 @@ def begin_slow_snapshot(joiner):
 
 
 @pytest.mark.tier(3)
+@pytest.mark.own_process
 def test_jobs_succeed_on_a_slow_volume(tmp_path):
     keys = 110_000
     with aged_cluster(tmp_path, 3, keys, "--log-retain", "1MiB") as (cluster, members, joiner):
@@ -120,6 +121,7 @@ def test_jobs_succeed_on_a_slow_volume(tmp_path):
 
 
 @pytest.mark.tier(3)
+@pytest.mark.own_process
 def test_a_large_backup_succeeds_beside_gets(tmp_path):
     keys = 1_000_000
     with aged_cluster(tmp_path, 1, keys, memory=512 * MIB) as (_, members, _):
