@@ -22,7 +22,8 @@
  * lost.
  *
  * A proof is about committed revisions, so it stays true. All fetches of a range share it, whatever
- * their positions, and it is kept for later fetches until the table is replaced.
+ * their positions, and it is kept for later fetches until the table is replaced. Once it has read
+ * all rows, its gap is fixed, and it needs later events only to find the row of that single put.
  */
 
 #include "fetch.h"
@@ -40,7 +41,8 @@ static void restart(struct proof *proof, const struct kv_state *state, uint64_t 
     proof->found = (struct proof_findings){.begun = state->group.revision,
                                            .gap_last = gap_last,
                                            .events_last = gap_last,
-                                           .deletions_after = UINT64_MAX,
+                                           .deletions_after = gap_last,
+                                           .deletions_last = gap_last,
                                            .next_change = UINT64_MAX};
 }
 
@@ -48,12 +50,8 @@ static struct proof *create(const struct node_group *group, const struct fetch *
 {
     struct proof *proof = calloc(1, sizeof *proof + asked->start.count + asked->end.count);
     TL_ASSERT(proof != NULL);
-    uint8_t *end = proof->bounds + asked->start.count;
-    if (asked->start.count > 0) memcpy(proof->bounds, asked->start.data, asked->start.count);
-    if (asked->end.count > 0) memcpy(end, asked->end.data, asked->end.count);
     proof->group = group->id;
-    proof->range.start = bytes_make(proof->bounds, asked->start.count);
-    proof->range.end = bytes_make(end, asked->end.count);
+    proof->range = node_copy_range(asked->start, asked->end, proof->bounds);
     restart(proof, &group->state, group->state.group.revision);
     return proof;
 }
@@ -64,9 +62,16 @@ static bool is_for(const struct proof *proof, const struct fetch *asked)
            bytes_equal(proof->range.end, asked->end);
 }
 
+/* Returns the revision up to which a complete proof rules out changes after last_change. */
+static uint64_t proven_last(const struct proof_findings *found)
+{
+    return TL_MIN(found->begun, found->next_change - 1);
+}
+
 bool proof_begin(const struct node_group *group, struct node_fetch *fetch)
 {
-    if (fetch->fetch.position + 1 >= history_first(group->state.history)) return false;
+    uint64_t gap_last = history_first(group->state.history) - 1;
+    if (fetch->fetch.position >= gap_last) return false;
 
     struct proof **first = &group->node->fetches.proofs, **at = first;
     while (*at != NULL && !is_for(*at, &fetch->fetch)) at = &(*at)->next;
@@ -75,6 +80,8 @@ bool proof_begin(const struct node_group *group, struct node_fetch *fetch)
     proof->next = *first;
     *first = proof;
 
+    if (proof->found.has_read_rows && proven_last(&proof->found) < gap_last)
+        restart(proof, &group->state, group->state.group.revision);
     proof->fetches_count++;
     fetch->proof = proof;
     return true;
@@ -99,6 +106,7 @@ void proofs_invalidate(const struct node_group *group)
     for (struct proof *proof = group->node->fetches.proofs; proof != NULL; proof = proof->next) {
         if (proof->group == group->id) proof->found.is_invalid = true;
     }
+    quiet_clear(group->node);
 }
 
 void proof_end(struct node *node, struct node_fetch *fetch)
@@ -145,7 +153,7 @@ static void note_event(struct proof *proof, const struct event *event)
     struct row_header previous;
     if (!event->is_previous_dropped && row_decode(event->previous, true, &previous) == TL_OK) {
         note(proof, previous.revision, event->key, event->revision);
-    } else {
+    } else if (!proof->found.has_read_rows) {
         note(proof, proof->found.gap_last, no_key, 0); /* the row may have had any revision */
     }
 }
@@ -171,27 +179,48 @@ static bool examine(struct node *node, struct proof *proof, struct history *hist
     return true;
 }
 
-/* Returns the revision up to which a complete proof rules out changes after last_change. */
-static uint64_t proven_last(const struct proof_findings *found)
+/* Examines the new events of the history. Returns false if limit_ns is reached first. */
+static bool examine_events(struct node_group *group, struct proof *proof, uint64_t limit_ns)
 {
-    return TL_MIN(found->begun, found->next_change - 1);
+    return examine(group->node, proof, group->state.history, &proof->found.events_last,
+                   group->state.group.revision, limit_ns);
 }
 
-/* Adapts the proof to the present histories, and to a fetch at `position`. */
+/* Extends the examined deletions up to the end of the gap, and down to `position`. Returns false if
+ * limit_ns is reached first. */
+static bool examine_deletions(struct node_group *group, struct proof *proof, uint64_t position,
+                              uint64_t limit_ns)
+{
+    struct proof_findings *found = &proof->found;
+    struct history *deletions = group->state.deletions;
+    if (found->deletions_last + 1 < history_first(deletions))
+        found->deletions_after = found->deletions_last = position;
+    if (!examine(group->node, proof, deletions, &found->deletions_last, found->gap_last, limit_ns))
+        return false;
+    if (position >= found->deletions_after) return true;
+
+    if (position < found->lower_after || position > found->lower_last)
+        found->lower_after = found->lower_last = position;
+    if (!examine(group->node, proof, deletions, &found->lower_last, found->deletions_after,
+                 limit_ns))
+        return false;
+    found->deletions_after = found->lower_after;
+    return true;
+}
+
+/* Adapts the proof to the present history, and to a fetch at `position`. */
 static void adapt(struct proof *proof, const struct kv_state *state, uint64_t position)
 {
     struct proof_findings *found = &proof->found;
     uint64_t gap_last = history_first(state->history) - 1;
-    if (found->events_last < gap_last) found->gap_last = found->events_last = gap_last;
+    if (found->events_last < gap_last) {
+        found->events_last = gap_last;
+        if (!found->has_read_rows) found->gap_last = gap_last;
+    }
 
     bool is_too_old = found->has_read_rows && position >= proven_last(found);
     if (found->is_invalid || is_too_old || found->next_change <= found->gap_last) {
         restart(proof, state, state->group.revision);
-    }
-
-    if (position < found->deletions_after ||
-        found->deletions_last + 1 < history_first(state->deletions)) {
-        found->deletions_after = found->deletions_last = position;
     }
 }
 
@@ -219,7 +248,8 @@ static enum tl_err find_row(struct node_group *group, const struct proof *proof,
     return TL_ERR_NOT_FOUND;
 }
 
-/* Rebuilds the event of last_change, which is a single put. */
+/* Rebuilds the event of last_change, which is a single put. Returns TL_ERR_NOT_FOUND if its row
+ * is no longer where the proof has seen it. */
 static enum tl_err rebuild_event(struct node_group *group, const struct node_fetch *fetch,
                                  struct bytes *out_events)
 {
@@ -228,12 +258,12 @@ static enum tl_err rebuild_event(struct node_group *group, const struct node_fet
     struct event event = {.revision = proof->found.last_change,
                           .key = bytes_make(proof->key, proof->found.key_bytes)};
     enum tl_err err = find_row(group, proof, event.key, &event.row);
-    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_ERR_COMPACTED : err;
+    if (err != TL_OK) return err;
 
     struct row_header header;
     if (row_decode(event.row, true, &header) != TL_OK || header.revision != event.revision ||
         !row_value_is_valid(event.row, &header)) {
-        return TL_ERR_COMPACTED;
+        return TL_ERR_NOT_FOUND;
     }
     if (filter.has_previous && header.version > 1) return TL_ERR_COMPACTED;
     if (fetch->fetch.is_probe) return TL_OK;
@@ -258,10 +288,9 @@ enum tl_err proof_step(struct node_group *group, struct node_fetch *fetch, uint6
 
     bool had_read_rows = found->has_read_rows;
     adapt(proof, state, position);
-    bool is_current = examine(group->node, proof, state->history, &found->events_last,
-                              state->group.revision, limit_ns) &&
-                      examine(group->node, proof, state->deletions, &found->deletions_last,
-                              found->gap_last, limit_ns);
+    bool is_current = !proof_is_refuted(fetch) &&
+                      (found->has_read_rows || examine_events(group, proof, limit_ns)) &&
+                      examine_deletions(group, proof, position, limit_ns);
     /* If adapt() has restarted a complete proof, no rows were prefetched for this step. */
     if (is_current && !had_read_rows && !proof_is_refuted(fetch)) {
         bool is_done;
@@ -279,5 +308,13 @@ enum tl_err proof_step(struct node_group *group, struct node_fetch *fetch, uint6
                                         .revision = proven_last(found),
                                         .time_us = state->group.time_us,
                                         .has_events = true};
-    return found->last_change > position ? rebuild_event(group, fetch, &out_result->rows) : TL_OK;
+    if (found->last_change <= position) return TL_OK;
+
+    enum tl_err err = rebuild_event(group, fetch, &out_result->rows);
+    if (err != TL_ERR_NOT_FOUND) return err;
+    /* The row has been replaced, so it may be the previous row of a later event. */
+    if (!examine_events(group, proof, limit_ns)) return TL_ERR_BUSY;
+    if (proof_is_refuted(fetch)) return TL_ERR_COMPACTED;
+    err = rebuild_event(group, fetch, &out_result->rows);
+    return err == TL_ERR_NOT_FOUND ? TL_ERR_COMPACTED : err;
 }

@@ -361,6 +361,153 @@ Test(node_old_watch, a_put_is_not_rebuilt_without_its_requested_previous_row)
     expect_compacted();
 }
 
+/* ---- the reuse of a proof ---- */
+
+static uint64_t proof_items(void)
+{
+    return node_get_metrics(old_site->node)->watch_proof_items_count;
+}
+
+/* Checks that a watch below the history resumes and gets events_count events. Returns the number of
+ * rows and events that its proof has examined. */
+static uint64_t resume(uint64_t position, uint32_t events_count)
+{
+    uint64_t before = proof_items();
+    cr_assert_gt(old_first(), position + 1);
+    old_tally = (struct tally){0};
+    open_range(&old_watch, position, &old_tally);
+    do {
+        node_turn(old_site->node);
+        cluster_pass(old_cluster, 100 * CLUSTER_MS);
+        cr_assert_eq(old_tally.ends_count, 0);
+    } while (node_watch_resume(old_site->node, &old_watch));
+    cr_assert_eq(old_tally.events_count, events_count);
+    node_watch_close(old_site->node, &old_watch);
+    return proof_items() - before;
+}
+
+Test(node_old_watch, a_complete_proof_reads_later_events_only_for_a_replaced_row)
+{
+    delete_other_keys(10);
+    set_history(1u << 20);
+    cr_assert_geq(resume(old_position, 0), RANGE_KEYS_COUNT);
+    delete_other_keys(10);
+    cr_assert_eq(resume(old_position, 0), 0);
+    cr_assert_eq(resume(old_position - 1, 1), 0);
+    (void)execute(COMMAND_PUT, "r99");
+    cr_assert_eq(resume(old_position, 1), 0);
+    cr_assert_eq(resume(old_position - 1, 2), 21);
+}
+
+Test(node_old_watch, a_lower_position_reads_only_the_additional_deletions)
+{
+    old_position = execute(COMMAND_DELETE, "r50");
+    delete_other_keys(100);
+    cr_assert_geq(resume(old_position + 20, 0), RANGE_KEYS_COUNT);
+    cr_assert_eq(resume(old_position + 10, 0), 5);
+    cr_assert_eq(resume(old_position + 14, 0), 0);
+    cr_assert_eq(resume(old_position, 0), 5);
+    old_position--;
+    open_old_watch();
+    expect_compacted();
+}
+
+Test(node_old_watch, a_later_dropped_previous_row_does_not_refute_a_complete_proof)
+{
+    static const uint8_t value[EVENT_PREVIOUS_BYTES_MAX / 16];
+    delete_other_keys(10);
+    old_site->options.limits_divisor = 1;
+    set_history(4 * EVENT_PREVIOUS_BYTES_MAX);
+    (void)resume(old_position, 0);
+    for (uint32_t i = 0; i < 16; i++)
+        (void)execute_many(COMMAND_PUT, i, 1, bytes_make(value, sizeof value));
+    (void)execute_many(COMMAND_DELETE, 0, 17, bytes_of(""));
+    (void)execute(COMMAND_PUT, "r99");
+    (void)resume(old_position - 1, 1 + 16 + 17 + 1);
+}
+
+Test(node_old_watch, a_new_table_is_proven_again)
+{
+    delete_other_keys(10);
+    set_history(1u << 20);
+    uint64_t items_count = resume(old_position, 0);
+    cr_assert_eq(node_defrag(old_site->node, NODE_DATA_GROUP), TL_OK);
+    cluster_pass(old_cluster, 10 * CLUSTER_S);
+    cr_assert_eq(resume(old_position, 0), items_count);
+    cr_assert_eq(resume(old_position, 0), 0);
+}
+
+Test(node_old_watch, long_histories_are_examined_in_many_turns)
+{
+    enum { ROUNDS_COUNT = 40 };
+    delete_other_keys(10);
+    old_site->options.limits_divisor = 1;
+    set_history(16u << 20);
+    for (uint32_t i = 0; i < 2 * ROUNDS_COUNT; i++) {
+        (void)execute_many(i % 2 == 0 ? COMMAND_PUT : COMMAND_DELETE, 900, RANGE_KEYS_COUNT,
+                           bytes_of(""));
+    }
+    (void)execute(COMMAND_PUT, "r00");
+    open_old_watch();
+    old_watch.filter.end = bytes_of("r01");
+
+    old_site->tick_ns = CLUSTER_MS;
+    while (old_tally.events_count == 0) {
+        uint64_t before = proof_items();
+        node_turn(old_site->node);
+        cr_assert(old_tally.ends_count == 0 && proof_items() - before < 1500);
+    }
+    cr_assert_geq(proof_items(), 3 * ROUNDS_COUNT * RANGE_KEYS_COUNT);
+}
+
+/* ---- quiet spans ---- */
+
+/* Returns the number of turns until `count` watches of [start, end) have each got events_count
+ * events, and reached the revision `last`. */
+static uint32_t catch_up(uint32_t count, const char *start, const char *end, uint64_t last,
+                         uint32_t events_count)
+{
+    struct node_watch *watches = calloc(count, sizeof *watches);
+    struct tally tally = {0};
+    for (uint32_t i = 0; i < count; i++) {
+        open_range(&watches[i], old_position + i * 7 % 100, &tally);
+        watches[i].filter = (struct event_filter){.start = bytes_of(start), .end = bytes_of(end)};
+    }
+    uint32_t turns_count = 0;
+    for (bool is_behind = true; is_behind; turns_count++) {
+        node_turn(old_site->node);
+        cr_assert_eq(tally.ends_count, 0);
+        is_behind = false;
+        for (uint32_t i = 0; i < count; i++) {
+            (void)node_watch_resume(old_site->node, &watches[i]);
+            is_behind |= node_watch_position(old_site->node, &watches[i], 0) < last;
+        }
+    }
+    cr_assert_eq(tally.events_count, count * events_count);
+    for (uint32_t i = 0; i < count; i++) node_watch_close(old_site->node, &watches[i]);
+    free(watches);
+    return turns_count;
+}
+
+Test(node_old_watch, quiet_revisions_are_read_once_for_each_range)
+{
+    old_site->options.limits_divisor = 1;
+    set_history(16u << 20);
+    uint64_t last = 0;
+    for (uint32_t i = 0; i < 200; i++) {
+        last = execute_many(COMMAND_PUT, 900, RANGE_KEYS_COUNT, bytes_of(""));
+        if (i == 110) (void)execute(COMMAND_PUT, "a");
+        if (i == 120) (void)execute(COMMAND_PUT, "c");
+        if (i == 190) (void)execute(COMMAND_PUT, "b");
+    }
+    /* A watch that read all events would need about a turn. */
+    cr_assert_lt(catch_up(500, "b", "c", last, 1), 100);
+    (void)catch_up(2, "a", "c", last, 2);
+    (void)catch_up(2, "b", "d", last, 2);
+    /* These ranges need more spans than the node keeps. */
+    for (char end[] = "b!"; end[1] < 'z'; end[1]++) (void)catch_up(2, "b", end, last, 1);
+}
+
 /* ---- random writes between the steps of shared proofs, compared with a model ---- */
 
 #define REVISIONS_MAX 8000u
