@@ -24,8 +24,9 @@ class Trilith(compare.Trilith):
     def kill(self, index):
         self.cluster.nodes[index].kill()
 
-    def start_again(self, index):
-        self.cluster.nodes[index].start()
+    def start_again(self, *indexes):
+        for index in indexes:
+            self.cluster.nodes[index].start()
         self.cluster.wait_ready()
 
 
@@ -37,9 +38,10 @@ class Etcd(compare.Etcd):
         self.processes[index].kill()
         self.processes[index].wait()
 
-    def start_again(self, index):
-        self.run(self.processes[index].args)
-        self.processes[index] = self.processes.pop()
+    def start_again(self, *indexes):
+        for index in indexes:
+            self.run(self.processes[index].args)
+            self.processes[index] = self.processes.pop()
         health = ["etcdctl", "--endpoints", ",".join(self.addresses), "endpoint", "health"]
         wait_for(
             lambda: subprocess.run(health, capture_output=True, timeout=TIMEOUT).returncode == 0,

@@ -8,7 +8,7 @@ trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS
 EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/client_python.py \
     bench/cold.py bench/compare.py bench/cost.py bench/cost.txt bench/links.py bench/scale_cost.py \
     bench/compare_kubernetes.py bench/shard_throughput.py bench/timing.py bench/watch.py bench/README.md \
-    bench/rest.py
+    bench/compare_history.py bench/rest.py
 
 # $(run_bench)NAME.py runs a program of this folder.
 run_bench = $(system_test_environment) $(srcdir)/bench/

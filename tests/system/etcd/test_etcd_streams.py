@@ -26,6 +26,8 @@ from lib.etcd_api import (
     expect_error,
     message_of,
     prefix,
+    put_all,
+    resume_watches,
     to_json,
 )
 from lib.etcd_grpcio import Grpcio
@@ -398,3 +400,22 @@ def test_the_client_etcd3_works_across_a_restart(new_cluster, server):
             check_etcd3(etcd, modules)
     else:
         check_etcd3(new_cluster(1).nodes[0], modules)
+
+
+def test_many_watches_of_an_unchanged_range_resume_after_a_restart(new_cluster):
+    """A single node has no peer from which to get the older events, so the watches need a proof."""
+    cluster = new_cluster(1)
+    [node] = cluster.nodes
+    keys = [b"pods/%05d" % number for number in range(20_000)]
+    with Grpc(node) as client:
+        put_all(client, keys)
+        revision = client.must("range", key=b"a")["header"]["revision"]
+        for _ in range(8):
+            put_all(client, (b"other/%d" % number for number in range(50)), bytes(20_000))
+    stop(node)
+    cluster.wait_ready([node.start()])
+    with Grpc(node) as client:
+        resume_watches(client, 2000, prefix(b"pods/"), revision + 1, keys[-1])
+    # A proof that has begun after the put restarts once.
+    assert len(keys) <= node.metrics()["trilith_watch_proof_items_total"] < 3 * len(keys)
+    stop(node)

@@ -5,6 +5,7 @@ No kubelet is needed, because the pods are only assigned to a node.
 """
 
 import concurrent.futures
+import contextlib
 import json
 import os
 import time
@@ -13,8 +14,10 @@ from urllib.parse import quote
 import pytest
 
 from lib.cluster import run_trilith
+from lib.etcd_api import Grpc, prefix
 from lib.etcd_server import running_etcd
-from lib.kubernetes import CONTROLLERS, CORE, TOKEN, ControlPlane, Writers, paced, versions
+from lib.kubernetes import CONTROLLERS, CORE, TOKEN, Churn, ControlPlane, Writers, paced, versions
+from lib.memory import limited_cluster
 from lib.programs import restart_in_turn
 from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, wait_live
 
@@ -331,3 +334,83 @@ def test_a_running_control_plane_moves_from_etcd(new_cluster):
         plane.wait_status("/api/v1/namespaces/later/serviceaccounts/default", 200)
         scale(plane, 30)
         print(f"kubernetes: the move raised the revision from {revision} to {later}")
+
+
+# ---- many large objects ----
+
+
+def wait_cache(plane, revision):
+    """Waits until the cache of config maps has reached the revision."""
+    query = f"resourceVersion={revision}&resourceVersionMatch=NotOlderThan&labelSelector=absent"
+    plane.wait_status(f"{CORE}/configmaps?{query}", 200)
+
+
+def check_caches_were_filled_once(plane):
+    """The metric counts only the attempts that succeed, and the log has only those that fail."""
+    wait_caches(plane)
+    assert not [line for line in plane.log_lines("kube-apiserver") if "reinitializing" in line]
+    counts = plane.series("apiserver_watch_cache_initializations_total")
+    assert counts and not {labels: count for labels, count in counts.items() if count != 1}
+
+
+def check_cache_equals_store(plane, node):
+    start = b"/registry/configmaps/default/"
+    with Grpc(node) as client:
+        stored = client.must("range", **prefix(start), keys_only=True)
+    wait_cache(plane, stored["header"]["revision"])
+    with contextlib.closing(plane.connect()) as connection:
+        accept = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+        headers = {**bearer(TOKEN), "Accept": accept}
+        connection.request("GET", f"{CORE}/configmaps?resourceVersion=0", headers=headers)
+        cached = versions(json.load(connection.getresponse())["items"])
+    wanted = {row["key"][len(start) :].decode(): str(row["mod_revision"]) for row in stored["kvs"]}
+    assert not cached.items() ^ wanted.items()
+
+
+@contextlib.contextmanager
+def large_plane(count, rate):
+    """Starts an API server on `count` objects that change `rate` times a second, and checks its
+    caches before and after the block. All programs have their default options."""
+    with limited_cluster(3, 2 << 30) as cluster, ControlPlane(cluster.dir) as plane:
+        with Churn(cluster.nodes, count, rate) as churn:
+            plane.start_api_server([f"http://{node.address}" for node in cluster.nodes])
+            check_caches_were_filled_once(plane)
+            # If a page has expired, the API server silently repeats the list without a limit.
+            lists = ('operation="list"', 'resource="configmaps"')
+            assert plane.metric("etcd_requests_total", *lists) > 0
+            assert plane.metric("etcd_request_errors_total", *lists) == 0
+            yield cluster, plane, churn
+            check_caches_were_filled_once(plane)
+        check_cache_equals_store(plane, cluster.leader())
+        assert all(node.running for node in cluster.nodes)
+
+
+@pytest.mark.needs("cgroups", "disk", "py:hpack")
+def test_a_large_cache_is_filled_at_the_first_attempt():
+    with large_plane(count=7500, rate=300) as (_, _, churn):
+        churn.wait_progress()
+
+
+@pytest.mark.needs("cgroups", "disk", "py:hpack")
+def test_a_large_cache_survives_a_frozen_follower_and_a_rolling_restart():
+    with large_plane(count=15000, rate=100) as (cluster, plane, churn):
+        # Freeze the node that feeds the cache. The API server notices that only when a ping times
+        # out, and then resumes its watches on the other nodes.
+        churn.wait_progress(1000)
+        frozen = max(cluster.nodes, key=lambda node: node.metrics()["trilith_watch_messages_total"])
+        churn.nodes = [node for node in cluster.nodes if node is not frozen]
+        done = run_trilith(cluster.nodes, "leader", "transfer", churn.nodes[0].address)
+        assert cluster.leader() is not frozen, done
+        churn.wait_progress()
+        frozen.pause()
+        before = churn.updates_count
+        churn.wait_progress()
+        wait_cache(plane, churn.revision)
+        missed = churn.updates_count - before
+        assert missed > 2000, "the frozen node did not serve the watch"
+        frozen.resume()
+        check_caches_were_filled_once(plane)
+
+        restart_in_turn(cluster, churn.wait_progress)
+        plane.create(f"{CORE}/configmaps", "last")
+    print(f"kubernetes: the cache caught up with {missed} updates after a node froze")

@@ -475,6 +475,22 @@ def put_all(client, keys, value=b""):
         )
 
 
+def resume_watches(client, count, watched, start_revision, key):
+    """Opens `count` watches of an unchanged range on 20 streams, and at once puts one of its keys.
+    Checks that this put is the first event of each watch."""
+    requests = [{"create_request": {**watched, "start_revision": start_revision}}] * (count // 20)
+    streams = [client.open("watch", *requests) for _ in range(20)]
+    revision = client.must("put", key=key)["header"]["revision"]
+    for stream in streams:
+        served = set()
+        while len(served) < len(requests):
+            response = stream.read()
+            assert "code" not in response and "canceled" not in response, response
+            if "created" not in response:
+                assert [event["kv"]["mod_revision"] for event in response["events"]] == [revision]
+                served.add(response.get("watch_id", 0))
+
+
 def nested_txn(depth, *ops):
     """Returns a transaction with `depth` levels, whose innermost level executes the operations."""
     return {"success": list(ops) if depth == 1 else [{"request_txn": nested_txn(depth - 1, *ops)}]}

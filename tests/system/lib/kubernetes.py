@@ -5,11 +5,13 @@ import http.client
 import itertools
 import json
 import os
+import random
 import re
 import threading
 import time
 
-from lib.cluster import Response, free_ports, trusting
+from lib.cluster import Response, free_ports, trusting, wait_for
+from lib.etcd_api import Grpc, delimited, message_of
 from lib.programs import Programs
 from lib.secured import TIMEOUT, Certificate, bearer, expect, openssl, replace
 
@@ -20,6 +22,7 @@ CORE = "/api/v1/namespaces/default"
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 BROKEN = (OSError, http.client.HTTPException)
 IDLE_S = 30  # the longest pause on one connection; the API server closes it after 90 s
+OBJECT_BYTES = 20_000
 
 
 def environment_of(container, pod, namespace, labels):
@@ -145,17 +148,17 @@ class ControlPlane(Programs):
 
         self.wait_for(paced(has_status), TIMEOUT, f"{status} from {path}")
 
+    def series(self, name):
+        """Returns the values of the API server's metric `name` by the text of their labels."""
+        text = expect(self.request("GET", "/metrics"), 200).body.decode()
+        found = re.findall(rf"^{name}{{(.*)}} (\S+)$", text, re.MULTILINE)
+        return {labels: float(value) for labels, value in found}
+
     def metric(self, name, *labels):
         """Returns the sum of the API server's metric `name` over the series that have all of the
         labels."""
-        series = re.findall(
-            rf"^{name}{{(.*)}} (\S+)$",
-            expect(self.request("GET", "/metrics"), 200).body.decode(),
-            re.MULTILINE,
-        )
-        return sum(
-            float(value) for found, value in series if all(label in found for label in labels)
-        )
+        series = self.series(name).items()
+        return sum(value for found, value in series if all(label in found for label in labels))
 
 
 def paced(condition):
@@ -214,3 +217,69 @@ class Writers:
             return all(len(self.created[kind]) >= wanted[kind] for kind in wanted)
 
         self.plane.wait_for(has_progressed, TIMEOUT, "new objects")
+
+
+def stored_config_map(number):
+    """Returns the put with which the API server would store a config map of OBJECT_BYTES."""
+    name = b"large-%05d" % number
+    metadata = delimited(1, name) + delimited(3, b"default") + delimited(5, name)
+    data = delimited(1, b"value") + delimited(2, os.urandom(OBJECT_BYTES // 2).hex().encode())
+    kind = delimited(1, b"v1") + delimited(2, b"ConfigMap")
+    body = delimited(1, metadata) + delimited(2, data)
+    return {
+        "key": b"/registry/configmaps/default/" + name,
+        "value": b"k8s\0" + delimited(1, kind) + delimited(2, body),
+    }
+
+
+class Churn:
+    """A context manager that stores `count` large config maps, and then updates `rate` of them a
+    second through the first of `nodes` that works. It writes to the store as another API server
+    would, so the rate does not depend on the API server under test."""
+
+    BATCH = 20
+
+    def __init__(self, nodes, count, rate):
+        self.nodes, self.count, self.rate = list(nodes), count, rate
+        self.updates_count, self.revision, self.is_over = 0, 0, False
+
+    def __enter__(self):
+        with Grpc(self.nodes[0]) as client:
+            for at in range(0, self.count, self.BATCH):
+                puts = map(stored_config_map, range(self.count)[at : at + self.BATCH])
+                client.must("txn", success=[{"request_put": put} for put in puts])
+        self.began = time.monotonic()
+        self.pool = concurrent.futures.ThreadPoolExecutor(1)
+        self.result = self.pool.submit(self.run)
+        return self
+
+    def __exit__(self, kind, *_):
+        self.is_over = True
+        self.pool.shutdown(wait=kind is None)
+        if kind is None:
+            self.result.result()
+            rate = self.updates_count / (time.monotonic() - self.began)
+            assert rate > 0.9 * self.rate, f"only {rate:.0f} updates a second were executed"
+
+    def run(self):
+        while not self.is_over:
+            time.sleep(max(0, self.began + self.updates_count / self.rate - time.monotonic()))
+            any(map(self.update, self.nodes))
+
+    def update(self, node):
+        """Sends a batch of concurrent puts, and returns whether any has succeeded."""
+        puts = map(stored_config_map, random.sample(range(self.count), self.BATCH))
+        try:
+            with Grpc(node) as client:
+                calls = [client.start("put", message_of("put", put)) for put in puts]
+                responses = [call.result() for call in calls]
+        except (OSError, AssertionError):  # The node has refused or closed the connection.
+            return False
+        revisions = [found["header"]["revision"] for found in responses if "header" in found]
+        self.revision = max([self.revision, *revisions])
+        self.updates_count += len(revisions)
+        return bool(revisions)
+
+    def wait_progress(self, count=400):
+        wanted = self.updates_count + count
+        wait_for(lambda: self.updates_count >= wanted or self.result.done(), TIMEOUT, "updates")

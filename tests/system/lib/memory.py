@@ -6,7 +6,7 @@ import os
 import re
 import signal
 
-from lib.cluster import wait_for
+from lib.cluster import Cluster, wait_for
 
 
 class Cgroup:
@@ -42,6 +42,19 @@ class Cgroup:
         for path in (f"{self.path}/node", self.path):
             with contextlib.suppress(OSError):
                 os.rmdir(path)
+
+
+@contextlib.contextmanager
+def limited_cluster(count, limit, options=()):
+    """Yields a running cluster in which each node has `limit` bytes of memory."""
+    with contextlib.ExitStack() as stack:
+        cgroups = [stack.enter_context(Cgroup(number, limit)) for number in range(count)]
+        cluster = stack.enter_context(Cluster(count, options, start=False))
+        for node, cgroup in zip(cluster.nodes, cgroups):
+            node.wrapper = cgroup.wrapper
+            node.start()
+        cluster.wait_ready()
+        yield cluster
 
 
 def table_files(node):

@@ -5,7 +5,7 @@ import os
 import signal
 import subprocess
 
-from lib.cluster import wait_for
+from lib.cluster import wait_for, wait_output
 
 
 class Programs:
@@ -62,9 +62,11 @@ class Programs:
 
 
 def restart_in_turn(cluster, wait_for_progress):
-    """Restarts each node in turn with SIGTERM, and checks that clients make progress both during and after each
-    restart."""
+    """Restarts each node in turn as docs/operations/upgrade.md prescribes, and checks that clients
+    progress both during and after each restart."""
+    secret = ["--secret-file", cluster.keys.secret_file] if cluster.keys else []
     for node in cluster.nodes:
+        wait_output(cluster.nodes, [*secret, "members", "can-stop", node.address], 0)
         assert node.kill(signal.SIGTERM) == 0, node.log_text()[-3000:]
         wait_for_progress()
         node.start()

@@ -13,8 +13,8 @@ import subprocess
 
 import pytest
 
-from lib.cluster import Cluster, program, run_trilith, wait_for
-from lib.memory import Cgroup
+from lib.cluster import program, run_trilith, wait_for
+from lib.memory import limited_cluster
 
 pytestmark = [pytest.mark.needs("cgroups", "disk"), pytest.mark.alone]
 
@@ -95,18 +95,6 @@ def test_nodes_run_in_a_small_address_space(new_cluster, count, options):
 
 
 # ---- nodes with limited memory ----
-
-
-@contextlib.contextmanager
-def limited_cluster(count, limit, options=()):
-    with contextlib.ExitStack() as stack:
-        cgroups = [stack.enter_context(Cgroup(number, limit)) for number in range(count)]
-        cluster = stack.enter_context(Cluster(count, options, start=False))
-        for node, cgroup in zip(cluster.nodes, cgroups):
-            node.wrapper = cgroup.wrapper
-            node.start()
-        cluster.wait_ready()
-        yield cluster
 
 
 def unread_responses(node, count):
