@@ -39,7 +39,8 @@ libhttp_a_SOURCES += src/http/compat/causal.c src/http/compat/causal.h src/http/
 libhttp_a_SOURCES += src/http/etcd/auth.c \
     src/http/etcd/call.c src/http/etcd/call.h src/http/etcd/cluster.c \
     src/http/etcd/errors.c src/http/etcd/etcd.h src/http/etcd/health.c src/http/etcd/keys.c src/http/etcd/kv.c \
-    src/http/etcd/lease.c src/http/etcd/reads.c src/http/etcd/sorter.c src/http/etcd/sorter.h \
+    src/http/etcd/lease.c src/http/etcd/list.c \
+    src/http/etcd/reads.c src/http/etcd/sorter.c src/http/etcd/sorter.h \
     src/http/etcd/election.c src/http/etcd/queue.c src/http/etcd/queue.h src/http/etcd/stream.c src/http/etcd/txn.c src/http/etcd/watch.c
 libhttp_a_SOURCES += src/http/router/browser.c src/http/router/router.c src/http/router/router.h
 libhttp_a_SOURCES += src/http/protocol/chunks.c src/http/protocol/chunks.h \

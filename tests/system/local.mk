@@ -69,7 +69,7 @@ system: $(system_test_needs) libtrilith.so.1
 # long-NAME runs test_NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
 LONG_TESTS = backup clocks crash disk_damage emptied_disks failover handover hostile large_restart log_verify long_keys loop_latency members \
     folders log_archive log_archive_defects log_archiver power_cut repair resharding slow_flush snapshot soak tentative transactions \
-    undelete upgrade client_examples client_scenarios
+    undelete upgrade client_examples client_scenarios etcd_lists
 long-backup: OPTIONS = --set rows=1000000 -k shapes
 long-client_examples: OPTIONS = -k faults --set rounds=20
 long-client_scenarios: OPTIONS = --tier 3
@@ -77,6 +77,7 @@ long-clocks: OPTIONS = --set seeds=50
 long-crash: OPTIONS = --set rounds=100
 long-disk_damage: OPTIONS = -k random_damage --set rounds=200
 long-emptied_disks: OPTIONS = --tier all
+long-etcd_lists: OPTIONS = --tier 3
 long-failover: OPTIONS = --set tries=20
 long-handover: OPTIONS = --tier all --set tries=20 --set rounds=5
 long-folders: OPTIONS = --tier 2,3

@@ -27,6 +27,8 @@ static const struct method methods[] = {
     {METHOD("/etcdserverpb.KV/Txn", "kv/txn", txn_request, serve_txn)},
     {METHOD("/etcdserverpb.KV/DeleteRange", "kv/deleterange", delete_request, serve_delete)},
     {METHOD("/etcdserverpb.KV/Compact", "kv/compaction", compact_request, serve_compact)},
+    {METHOD("/etcdserverpb.KV/RangeStream", NULL, range_request, serve_range_stream),
+     .is_server_stream = true},
     {METHOD("/etcdserverpb.Watch/Watch", "watch", watch_request, serve_watch), .is_stream = true},
     {METHOD("/etcdserverpb.Lease/LeaseGrant", "lease/grant", grant_request, serve_grant)},
     {METHOD("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", lease_id, serve_keep_alive),

@@ -11,6 +11,7 @@
 
 #include "etcd.h"
 #include "message.h"
+#include "trilith/store/revision_scan.h"
 
 #define GRPC_PREFIX_BYTES 5u /* the compressed flag and length before each message */
 
@@ -111,6 +112,12 @@ struct etcd_error {
       "a transaction may delete at most 1024 keys, and delete or write at most 4 MiB")             \
     X(ETCD_RESPONSE_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \
       "the response would exceed 128 MiB; read the range in pages with a limit")                   \
+    X(ETCD_MESSAGE_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                 \
+      "the response would exceed 2 GiB; use RangeStream, or read the range in pages")              \
+    X(ETCD_RANGE_OUTDATED, GRPC_UNAVAILABLE,                                                       \
+      "the revision of the range was compacted while the response was sent; repeat the call")      \
+    X(ETCD_STREAM_SORTED, GRPC_UNIMPLEMENTED, "RangeStream does not support custom sort orders")   \
+    X(ETCD_STREAM_FILTERED, GRPC_UNIMPLEMENTED, "RangeStream does not support revision filters")   \
     X(ETCD_EXECUTED_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \
       "the writes were executed, but the response would exceed 128 MiB")                           \
     X(ETCD_DEFRAG_FAILED, GRPC_FAILED_PRECONDITION,                                                \
@@ -258,6 +265,19 @@ void key_value_of_event(Etcd__KeyValue *out_message, struct bytes key, struct by
 
 /* ---- reads.c: the rows of a response ---- */
 
+#define SLICE_NS 1000000u
+#define STEPS_PER_CLOCK_READ 8u /* steps between two readings of the clock */
+#define STEP_COST_BYTES 32u     /* the cost of a step, charged to the turn's budget */
+
+/* The rows of a large Range that the first pass has measured, but not encoded. */
+struct list_rest {
+    struct key_range range; /* the keys of the whole Range */
+    uint64_t revision;
+    struct key_copy start; /* the key of the first row */
+    uint64_t rows_count;   /* 0 if the response is complete */
+    uint64_t bytes;        /* the size of the rows in protobuf */
+};
+
 struct read {
     /* The options; key, range_end and serializable are ignored. */
     const Etcd__RangeRequest *request;
@@ -270,6 +290,9 @@ struct read {
     /* For reads_add_comparison(), the condition and its outcome; otherwise NULL. */
     const struct txn_condition *condition;
     bool *holds;
+    /* For the only read of a call, the place for the rows that are left to list_respond(); NULL if
+     * all rows must be in memory. */
+    struct list_rest *rest;
 };
 
 /* Prepares for up to `count` reads. May be called again after the reads are done. */
@@ -300,6 +323,18 @@ void reads_run_after(struct etcd_call *call, const struct kv_result *result, uin
  * needs_events it also accepts a revision at which only unchanged keys can be read. */
 enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revision,
                                       uint64_t present, bool needs_events);
+/* Runs a slice of a scan in the exchange's view, and reports damage to the node. */
+enum etcd_status reads_scan(struct etcd_call *call, struct revision_scan *scan,
+                            struct view_reader *reader, bool *out_is_done);
+/* These functions return whether a request filters by revisions, and whether a row passes. */
+bool range_has_filters(const Etcd__RangeRequest *request);
+bool range_selects(const Etcd__RangeRequest *request, const struct row_header *header);
+
+/* ---- list.c ---- */
+
+/* Responds with call->rows and the rows of `rest`, which is in the pool. `response` is a
+ * RangeResponse or RangeStreamResponse without rows. Replaces call->state. */
+void list_respond(struct etcd_call *call, ProtobufCMessage *response, struct list_rest *rest);
 
 /* ---- kv.c and txn.c ---- */
 
@@ -312,6 +347,7 @@ void txn_put(struct etcd_call *call);
 /* ---- the handlers ---- */
 
 void serve_range(struct etcd_call *call);
+void serve_range_stream(struct etcd_call *call);
 void serve_put(struct etcd_call *call);
 void serve_delete(struct etcd_call *call);
 void serve_compact(struct etcd_call *call);

@@ -1,4 +1,4 @@
-/* kv.c - the calls Range, Put, DeleteRange and Compact. */
+/* kv.c - the calls Range, RangeStream, Put, DeleteRange and Compact. */
 
 #include "call.h"
 
@@ -21,29 +21,68 @@ enum etcd_status range_check(const Etcd__RangeRequest *request)
     return is_known ? ETCD_OK : ETCD_SORT_OPTION;
 }
 
-static void on_range_read(struct etcd_call *call, uint64_t revision)
+/* Returns what is wrong with a request of RangeStream, which in etcd has fewer options. */
+static enum etcd_status range_stream_check(const Etcd__RangeRequest *request)
 {
-    Etcd__RangeResponse *response = call->state;
-    response->header = call_header(call, revision);
-    call_respond(call, response);
+    enum etcd_status status = range_check(request);
+    if (status != ETCD_OK) return status;
+    bool is_by_key = request->sort_order == ETCD__SORT_ORDER__ASCEND &&
+                     request->sort_target == ETCD__SORT_TARGET__KEY;
+    if (request->sort_order != ETCD__SORT_ORDER__NONE && !is_by_key) return ETCD_STREAM_SORTED;
+    return range_has_filters(request) ? ETCD_STREAM_FILTERED : ETCD_OK;
 }
 
-void serve_range(struct etcd_call *call)
+struct range_call {
+    Etcd__RangeResponse response;
+    struct list_rest rest;
+    bool is_stream;
+};
+
+static void on_range_read(struct etcd_call *call, uint64_t revision)
+{
+    struct range_call *state = call->state;
+    state->response.header = call_header(call, revision);
+    Etcd__RangeStreamResponse last = ETCD__RANGE_STREAM_RESPONSE__INIT;
+    last.range_response = &state->response;
+    ProtobufCMessage *response = state->is_stream ? &last.base : &state->response.base;
+    if (state->rest.rows_count > 0) {
+        list_respond(call, response, &state->rest);
+    } else {
+        call_respond(call, response);
+    }
+}
+
+static void start_range(struct etcd_call *call, bool is_stream)
 {
     const Etcd__RangeRequest *request = call->request;
-    enum etcd_status status = range_check(request);
+    enum etcd_status status = is_stream ? range_stream_check(request) : range_check(request);
     if (status != ETCD_OK) {
         call_fail(call, status);
         return;
     }
     struct key_range range = key_range_make(call->exchange->pool, request->key, request->range_end);
     if (!call_authorize(call, RIGHT_READ, range)) return;
-    call->state = call_new(call, &etcd__range_response__descriptor);
+
+    struct range_call *state = exchange_alloc(call->exchange, sizeof *state);
+    *state = (struct range_call){.response = ETCD__RANGE_RESPONSE__INIT, .is_stream = is_stream};
+    call->state = state;
     reads_begin(call, 1);
-    reads_add(call,
-              (struct read){
-                  .request = request, .range = range, .response = call->state, .field = FIELD_KVS});
+    reads_add(call, (struct read){.request = request,
+                                  .range = range,
+                                  .response = &state->response.base,
+                                  .field = FIELD_KVS,
+                                  .rest = range.is_single ? NULL : &state->rest});
     reads_run(call, request->serializable, on_range_read);
+}
+
+void serve_range(struct etcd_call *call)
+{
+    start_range(call, false);
+}
+
+void serve_range_stream(struct etcd_call *call)
+{
+    start_range(call, true);
 }
 
 /* ---- Put ---- */

@@ -147,6 +147,14 @@ void message_add_element(struct text *text, enum encoding encoding, uint32_t num
     add_packed(text, element, bytes);
 }
 
+size_t message_element_bytes(const ProtobufCMessage *element)
+{
+    size_t length = protobuf_c_message_get_packed_size(element);
+    size_t bytes = 2 + length; /* with the tag, and the last byte of the length */
+    for (; length >= 0x80; length >>= 7) bytes++;
+    return bytes;
+}
+
 void message_add_bytes_element(struct text *text, enum encoding encoding, uint32_t number,
                                struct bytes element)
 {

@@ -74,6 +74,8 @@ void message_add_element(struct text *text, enum encoding encoding, uint32_t num
                          const ProtobufCMessage *element);
 void message_add_bytes_element(struct text *text, enum encoding encoding, uint32_t number,
                                struct bytes element);
+/* Returns the number of bytes that message_add_element() adds in protobuf. */
+size_t message_element_bytes(const ProtobufCMessage *element);
 /* Sets a field of the message to the pre-encoded elements, which are borrowed and may be empty.
  * Only one field of a message can be set this way. */
 void message_set_elements(h2o_mem_pool_t *pool, ProtobufCMessage *message, uint32_t number,

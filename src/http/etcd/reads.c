@@ -10,6 +10,8 @@
  * number from its last key on in range_counts.h. A later page subtracts the rows between that key
  * and its own start. These may be many, because clients send each page to another node.
  *
+ * A large Range in key order keeps only its first rows. It measures the others for list.c.
+ *
  * The work is done in slices. If memory is short, the reads free their memory and restart when
  * enough is available, so that no two calls wait for each other.
  */
@@ -19,15 +21,12 @@
 #include "call.h"
 #include "sorter.h"
 #include "trilith/store/range_counts.h"
-#include "trilith/store/revision_scan.h"
 
-#define SLICE_NS 1000000u
 #define SLICE_BYTES (1024u * 1024u)
-#define STEPS_PER_CLOCK_READ 8u /* steps between two readings of the clock */
-#define STEP_COST_BYTES 32u     /* the cost of a step, charged to the turn's budget */
+#define LIST_BUFFERED_BYTES (1024u * 1024u) /* a larger list is streamed */
 #define PAGE_BYTES_MAX (32u * 1024u * 1024u)
-/* A page uses at most this fraction of --client-memory, because a page that can never fit would
- * always fail. */
+/* A page in a transaction uses at most this fraction of --client-memory, because a page that can
+ * never fit would always fail. */
 #define PAGE_MEMORY_SHARE 8u
 #define RESPONSE_BYTES_MAX (128u * 1024u * 1024u)
 #define ROWS_BYTES 512u /* the initial capacity of call->rows */
@@ -107,6 +106,45 @@ static bool is_within(uint64_t revision, int64_t min, int64_t max)
     return (int64_t)revision >= min && (max == 0 || (int64_t)revision <= max);
 }
 
+bool range_has_filters(const Etcd__RangeRequest *request)
+{
+    return request->min_mod_revision != 0 || request->max_mod_revision != 0 ||
+           request->min_create_revision != 0 || request->max_create_revision != 0;
+}
+
+bool range_selects(const Etcd__RangeRequest *request, const struct row_header *header)
+{
+    return is_within(header->revision, request->min_mod_revision, request->max_mod_revision) &&
+           is_within(header->create_revision, request->min_create_revision,
+                     request->max_create_revision);
+}
+
+/* Returns whether the row is left to list.c, where lists wait their turn for memory. */
+static bool is_deferred(const struct reads *reads, const Etcd__KeyValue *row)
+{
+    const struct list_rest *rest = present(reads)->read.rest;
+    if (rest == NULL || reads->sorter.rows_max > 0) return false;
+    const struct http_server *server = reads->call->exchange->server;
+    bool is_short = server->held_bytes > server->options.held_bytes_max / 2;
+    return rest->rows_count > 0 || reads->call->rows.count + row->value.len >
+                                       (is_short ? HTTP_SMALL_BYTES : LIST_BUFFERED_BYTES);
+}
+
+static void defer_row(struct reads *reads, const Etcd__KeyValue *row)
+{
+    const struct read *read = &present(reads)->read;
+    struct list_rest *rest = read->rest;
+    if (rest->rows_count++ == 0) {
+        rest->range = read->range;
+        rest->revision = reads->scan.revision;
+        rest->bytes = 0;
+        (void)key_copy_set(&rest->start, reads->call->exchange->pool, bytes_of_field(row->key));
+        reads->scan.has_no_values = true;
+    }
+    rest->bytes += message_element_bytes(&row->base);
+    reads->added_count++;
+}
+
 /* Returns whether a read in key order needs no more rows. */
 static bool is_page_full(const struct reads *reads)
 {
@@ -116,7 +154,7 @@ static bool is_page_full(const struct reads *reads)
     size_t memory_bytes = reads->call->exchange->server->options.held_bytes_max;
     size_t page_bytes = TL_MIN(memory_bytes / PAGE_MEMORY_SHARE, PAGE_BYTES_MAX);
     return reads->added_count >= (uint64_t)limit ||
-           reads->call->rows.count >= state->rows_at + page_bytes;
+           (state->read.rest == NULL && reads->call->rows.count >= state->rows_at + page_bytes);
 }
 
 /* Returns whether a read in key order has found a row for the next page. */
@@ -138,9 +176,7 @@ static void end_page(struct reads *reads, struct bytes key)
     buf_release(reads->page_last);
     reads->page_last = buf_copy(key);
     reads->before_last_count = reads->rows_count - 1;
-    reads->scan.has_no_rows = request->min_mod_revision == 0 && request->max_mod_revision == 0 &&
-                              request->min_create_revision == 0 &&
-                              request->max_create_revision == 0;
+    reads->scan.has_no_rows = !range_has_filters(request);
 }
 
 static bool on_row(void *context, struct bytes key, struct bytes row)
@@ -158,11 +194,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
 
     struct row_header header;
     if (row_decode(row, true, &header) != TL_OK) return false;
-    if (!is_within(header.revision, request->min_mod_revision, request->max_mod_revision) ||
-        !is_within(header.create_revision, request->min_create_revision,
-                   request->max_create_revision)) {
-        return true;
-    }
+    if (!range_selects(request, &header)) return true;
     reads->matched_count++;
     if (is_page_full(reads)) {
         reads->scan.has_no_rows = true;
@@ -171,9 +203,14 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
 
     Etcd__KeyValue message;
     key_value_init(&message, key, row_value(row, &header), &header);
-    if (!reads_values(request)) {
-        message.value.len = 0;
-    } else {
+    if (!reads_values(request)) message.value.len = 0;
+    if (is_deferred(reads, &message)) {
+        defer_row(reads, &message);
+        if (is_page_full(reads)) end_page(reads, key);
+        return true;
+    }
+
+    if (reads_values(request)) {
         view_request_value(row);
         if (!row_value_is_valid(row, &header)) return false;
     }
@@ -336,6 +373,7 @@ static enum etcd_status begin_read(struct reads *reads)
     struct read_state *state = present(reads);
     const Etcd__RangeRequest *request = state->read.request;
     state->rows_at = reads->call->rows.count;
+    if (state->read.rest != NULL) state->read.rest->rows_count = 0;
     reads->rows_count = reads->matched_count = reads->added_count = reads->before_last_count = 0;
     begin_scan(reads);
 
@@ -383,25 +421,32 @@ static void end_read(struct reads *reads)
     if (++reads->done_count == reads->comparisons_count) reads->on_compared(reads->call);
 }
 
+enum etcd_status reads_scan(struct etcd_call *call, struct revision_scan *scan,
+                            struct view_reader *reader, bool *out_is_done)
+{
+    struct exchange *exchange = call->exchange;
+    const struct node *node = exchange->server->node;
+    struct tl_fault fault;
+    enum tl_err err = revision_scan_run(scan, reader, node_history(node, NODE_DATA_GROUP),
+                                        node_deletions(node, NODE_DATA_GROUP), exchange->revision,
+                                        out_is_done, &fault);
+    if (err == TL_OK) return ETCD_OK;
+    if (err == TL_ERR_COMPACTED) return ETCD_COMPACTED;
+    (void)exchange_view_failed(exchange, err, &fault);
+    return ETCD_NOT_EXECUTED;
+}
+
 /* Runs a slice of the current scan, and begins the next stage if the scan has ended. */
 static enum etcd_status continue_scan(struct reads *reads, struct view_reader *reader)
 {
-    struct exchange *exchange = reads->call->exchange;
-    const struct node *node = exchange->server->node;
-    struct tl_fault fault;
     bool is_done;
-    enum tl_err err = revision_scan_run(&reads->scan, reader, node_history(node, NODE_DATA_GROUP),
-                                        node_deletions(node, NODE_DATA_GROUP), exchange->revision,
-                                        &is_done, &fault);
-    if (err != TL_OK && err != TL_ERR_COMPACTED) {
-        (void)exchange_view_failed(exchange, err, &fault);
-        return ETCD_NOT_EXECUTED;
-    }
+    enum etcd_status status = reads_scan(reads->call, &reads->scan, reader, &is_done);
+    if (status == ETCD_NOT_EXECUTED) return status;
 
     if (reads->stage == READ_SCANNING) {
-        if (err == TL_ERR_COMPACTED) return ETCD_COMPACTED;
+        if (status == ETCD_COMPACTED) return status;
         if (is_done) reads->stage = READ_SORTING;
-    } else if (err == TL_ERR_COMPACTED) {
+    } else if (status == ETCD_COMPACTED) {
         /* The missing row is outside the range, so the page can still count for itself. */
         begin_scan(reads);
         buf_release(TL_TAKE(&reads->counted_start));
@@ -498,6 +543,7 @@ static void attach_rows(struct reads *reads)
     struct etcd_call *call = reads->call;
     for (uint32_t i = reads->comparisons_count; i < reads->count; i++) {
         const struct read_state *state = &reads->all[i];
+        if (state->read.rest != NULL && state->read.rest->rows_count > 0) continue;
         size_t at = i == 0 ? 0 : state->rows_at;
         message_set_elements(call->exchange->pool, state->read.response, state->read.field,
                              bytes_make(call->rows.data + at, state->rows_end - at));
@@ -521,7 +567,8 @@ static void describe_range(const struct reads *reads, const struct read_state *s
         .items_max = PREFETCH_SLICE_ITEMS,
         .bytes_max = SLICE_BYTES,
         .has_no_values = request->count_only || !reads_values(request) ||
-                         (has_begun && (reads->scan.has_no_rows || is_page_full(reads))) ||
+                         (has_begun && (reads->scan.has_no_rows || reads->scan.has_no_values ||
+                                        is_page_full(reads))) ||
                          (condition != NULL && condition->type != TXN_IF_VALUE),
     };
     prefetch_add_rows(prefetch, range);

@@ -17,7 +17,7 @@ static void check(const struct exchange *exchange)
     if (exchange->waiting == EXCHANGE_PAUSED) TL_ASSERT(exchange->on_resume != NULL);
     if (exchange->waiting == EXCHANGE_AWAITING_CLUSTER) TL_ASSERT(exchange->on_resume != NULL);
     /* After the response has begun the exchange waits only to send the rest of the body. */
-    if (exchange->has_responded) {
+    if (exchange->has_responded && exchange->next_piece == NULL) {
         TL_ASSERT(exchange->waiting == EXCHANGE_IDLE || exchange->waiting == EXCHANGE_PAUSED);
     }
 }

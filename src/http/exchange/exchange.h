@@ -244,6 +244,7 @@ struct http_server {
     size_t strangers_bytes;
     uint32_t exchanges_waiting_count;
     uint32_t exchanges_writing_count;
+    uint32_t lists_waiting_count; /* large Ranges that wait for memory (etcd/list.c) */
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
     /* True once the node has a cluster; is_sharded and cluster_number are then valid. */
     bool has_mode;
@@ -321,8 +322,8 @@ struct http_request {
 
 struct http_protocol {
     /* Sends the status and exchange->response_fields. With a content_length of SIZE_MAX the
-     * response has no Content-Length, and has a body only if exchange->stream is set. The protocol
-     * then calls exchange_on_client_gone() if the client disconnects during the stream. */
+     * response has no Content-Length, and has a body only if exchange->stream or next_piece is set.
+     * The protocol calls exchange_on_client_gone() if the client disconnects during a stream. */
     void (*begin)(struct exchange *exchange, int status, size_t content_length);
     /* Sends a piece of the body. Unless the piece is the last one, the protocol calls
      * respond_on_sent() in a later turn. The piece stays valid until then, and may be empty or
@@ -497,6 +498,9 @@ struct exchange {
     struct bytes unsent;              /* the rest of the body; in the pool or static */
     const struct bytes *unsent_parts; /* the parts of the body that follow `unsent` */
     uint32_t unsent_parts_count;
+    bool is_piece_unsent;          /* true from respond_piece() until that piece has been sent */
+    bool is_body_broken;           /* true if the protocol must report the body as incomplete */
+    exchange_on_resume next_piece; /* the callback of respond_in_pieces(), or NULL */
     /* True if a result has set revision and causal_token_us; otherwise the response reports the
      * group's current state. */
     bool has_position;
@@ -808,6 +812,13 @@ void respond(struct exchange *exchange, int status, struct bytes content_type, s
 /* Like respond(), for a body in one or more parts, none of which is empty. */
 void respond_parts(struct exchange *exchange, int status, const char *content_type,
                    const struct bytes *parts, uint32_t parts_count);
+/* Begins a response with the status 200, whose body is produced as the client reads it. Unlike a
+ * stream, it is finite, and continues while the connection is ending. next_piece is called now and
+ * after each piece but the last. It calls respond_piece() once, and may wait before that. */
+void respond_in_pieces(struct exchange *exchange, const char *content_type,
+                       exchange_on_resume next_piece);
+/* Sends at most HTTP_PIECE_BYTES, which stay valid until next_piece is called. */
+void respond_piece(struct exchange *exchange, struct bytes piece, bool is_last);
 /* Responds with the text, or with 429 if its memory was refused. */
 void respond_built(struct exchange *exchange, int status, const char *content_type,
                    const struct text *text);

@@ -174,12 +174,14 @@ static void send_piece(struct exchange *exchange)
 
 void respond_on_sent(struct exchange *exchange)
 {
+    exchange_on_resume next = exchange->next_piece != NULL ? exchange->next_piece : send_piece;
+    exchange->is_piece_unsent = false;
     if (exchange->stream != NULL) {
         stream_on_sent(exchange);
     } else if (http_turn_has_budget(exchange->server)) {
-        send_piece(exchange);
+        next(exchange);
     } else {
-        exchange_pause(exchange, send_piece);
+        exchange_pause(exchange, next);
     }
 }
 
@@ -232,6 +234,23 @@ void respond_parts(struct exchange *exchange, int status, const char *content_ty
     exchange->unsent_parts_count = parts_count - 1;
     respond_header(exchange, "Content-Type", bytes_of(content_type));
     send_response(exchange, status, bytes, parts[0]);
+}
+
+void respond_in_pieces(struct exchange *exchange, const char *content_type,
+                       exchange_on_resume next_piece)
+{
+    exchange->next_piece = next_piece;
+    respond_header(exchange, "Content-Type", bytes_of(content_type));
+    respond_begin(exchange, 200, SIZE_MAX);
+    next_piece(exchange);
+}
+
+void respond_piece(struct exchange *exchange, struct bytes piece, bool is_last)
+{
+    TL_ASSERT(!exchange->is_piece_unsent && piece.count <= HTTP_PIECE_BYTES);
+    exchange->is_piece_unsent = true;
+    exchange_use_turn(exchange, piece.count);
+    exchange->protocol->send(exchange, piece, is_last);
 }
 
 void respond_text(struct exchange *exchange, int status, const char *body)

@@ -163,6 +163,8 @@ static bool is_slow(const struct http_connection *connection)
     }
     const struct exchange *exchange = connection->exchange;
     if (exchange != NULL && !exchange->has_responded) return false;
+    if (exchange != NULL && exchange->next_piece != NULL && !exchange->is_piece_unsent)
+        return false;
     if (exchange != NULL && exchange->stream != NULL && exchange->stream->piece == NULL)
         return false;
     return uv_now(connection->server->loop) - connection->waiting_since_ms >= HTTP_PATIENCE_MS;

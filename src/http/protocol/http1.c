@@ -70,10 +70,9 @@ static void begin_response(struct exchange *exchange, int status, size_t content
     req->res.reason = status_reason(status);
     req->res.content_length = content_length;
     copy_fields(exchange, &req->res.headers);
-    if (exchange->stream != NULL) {
-        if (!stream_keeps_connection(http1)) req->http1_is_persistent = 0;
-        http_connection_begin_stream(http1->connection);
-    }
+    bool is_streamed = exchange->stream != NULL || exchange->next_piece != NULL;
+    if (is_streamed && !stream_keeps_connection(http1)) req->http1_is_persistent = 0;
+    if (exchange->stream != NULL) http_connection_begin_stream(http1->connection);
     http_connection_wait(http1->connection);
     http1->generator = (h2o_generator_t){.proceed = on_proceed};
     h2o_start_response(req, &http1->generator);
@@ -86,13 +85,15 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
     /* Turn off keep-alive if needed. h2o set http1_is_persistent when it read the request, but
      * reads it again when it sends the response headers with the first piece, and after the last
      * piece. */
-    if (exchange->server->state != SERVER_OPEN ||
+    if (exchange->server->state != SERVER_OPEN || exchange->is_body_broken ||
         credentials_has_client_expired(http1->connection->tls)) {
         http1->req->http1_is_persistent = 0;
     }
-    if (exchange->stream != NULL) http_connection_wait(http1->connection);
+    if (exchange->stream != NULL || exchange->next_piece != NULL)
+        http_connection_wait(http1->connection);
+    h2o_send_state_t end = exchange->is_body_broken ? H2O_SEND_STATE_ERROR : H2O_SEND_STATE_FINAL;
     h2o_send(http1->req, &part, piece.count > 0 ? 1 : 0,
-             is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
+             is_last ? end : H2O_SEND_STATE_IN_PROGRESS);
 }
 
 static void count_memory(struct exchange *exchange)

@@ -100,11 +100,13 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     struct http2_session *session = http2_session_of(context);
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || !call->has_piece) return NGHTTP2_ERR_DEFERRED;
+    if (call->exchange.is_body_broken) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE; /* a reset */
 
     size_t count = TL_MIN(capacity, call->piece.count);
     if (count > 0) memcpy(out_bytes, call->piece.data, count);
     call->piece = bytes_skip(call->piece, count);
-    call->progress_ms = uv_now(session->server->loop);
+    /* In a response of unlimited size only a whole piece is progress, or it might never end. */
+    if (call->exchange.next_piece == NULL) call->progress_ms = uv_now(session->server->loop);
 
     /* The handler is asked for the next piece only after nghttp2 has returned (invariant 2 in
      * http2.h). */

@@ -870,6 +870,8 @@ static void add_http(struct text *text, const struct http_server *server)
               "Memory held by incomplete request bodies and unsent responses.", server->held_bytes);
     add_gauge(text, "http_held_limit_bytes", "Limit of http_held_bytes (--client-memory).",
               server->options.held_bytes_max);
+    add_gauge(text, "etcd_lists_waiting", "Large Ranges that wait for --client-memory.",
+              server->lists_waiting_count);
 
     add_gauge(text, "http_connections", "Connections open.", server->connections_count);
     add_gauge(text, "logins_waiting", "Logins and new passwords that wait for a hash.",

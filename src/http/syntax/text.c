@@ -36,7 +36,7 @@ static void text_resize(struct text *text, size_t capacity)
     }
     char *data = realloc(*text->block, capacity);
     TL_ASSERT(data != NULL);
-    if (is_in_pool) memcpy(data, text->data, text->count);
+    if (is_in_pool && text->count > 0) memcpy(data, text->data, text->count);
     *text->block = data;
     text->data = data;
     text->capacity = capacity;

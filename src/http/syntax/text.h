@@ -33,7 +33,8 @@ struct text text_make(h2o_mem_pool_t *pool, size_t capacity);
 /* Ensures capacity for `count` more bytes. Returns false if the memory is refused. */
 bool text_reserve(struct text *text, size_t count);
 
-/* Frees the memory of a text that has reserve(), and sets is_refused. */
+/* Frees the memory of a text that has reserve(), and sets is_refused. The text can be used again
+ * after that field is cleared. */
 void text_discard(struct text *text);
 
 void text_add(struct text *text, struct bytes bytes);

@@ -580,6 +580,8 @@ def test_a_sharded_cluster_refuses_all_calls_but_those_of_auth(new_cluster):
         with transport(cluster.nodes[0]) as client:
             for name in set(CALLS) - {"authenticate", *AUTH_CALLS}:
                 expect_error(client.call(name), UNIMPLEMENTED, "shards")
+    with Grpc(cluster.nodes[0]) as client:
+        expect_error(client.call("range_stream"), UNIMPLEMENTED, "shards")
     Etcdctl(cluster.nodes).fails("a cluster with shards", "put", "a", "1")
     health = cluster.nodes[0].request("GET", "/health")
     assert health.status == 503 and "/readyz" in health.json()["reason"]

@@ -514,7 +514,8 @@ def test_unread_ranges_do_not_fragment_the_heap():
         put_all(stack.enter_context(Grpc(node)), (b"k%04d" % i for i in range(3000)), VALUE[:1000])
         before = node.rss_anon()
         for _ in range(30):
-            grpc_calls("range", [prefix(b"k")], 50)(node, stack)
+            # Unlike a Range, a transaction keeps its whole response in memory.
+            grpc_calls("txn", [{"success": [{"request_range": prefix(b"k")}]}], 50)(node, stack)
 
         def is_over():
             """Checks the node's memory, and returns whether the node has aborted a connection or,
@@ -580,7 +581,10 @@ def check_snapshots(cluster, keys):
                 read_pages(gateway, prefix(b"big/"), 10000),
             ]
             page = grpc.must("range", **prefix(b"big/"), limit=10000)
-            assert page.get("more"), "a page ends at 32 MiB"
+            reads.append((page["kvs"], page["header"]["revision"]))
+            get = {"request_range": prefix(b"big/") | {"limit": 10000}}
+            page = grpc.must("txn", success=[get])["responses"][0]["response_range"]
+            assert page.get("more"), "a page in a transaction ends at 32 MiB"
     finally:
         is_done.set()
         writer.join()
@@ -679,8 +683,8 @@ def check_lost_history(client):
 
 
 def test_data_beyond_the_limits_of_memory_and_history(node):
-    """Checks that a response larger than --client-memory is refused, and that a slow reader of a
-    watch loses no events."""
+    """Checks that a sorted response larger than --client-memory is refused, and that a slow reader
+    of a watch loses no events."""
     with Grpc(node) as client, Grpc(node) as slow:
         stream = slow.watch(**prefix(b"m"))
         for i in range(40):
@@ -691,8 +695,7 @@ def test_data_beyond_the_limits_of_memory_and_history(node):
         assert [(event["kv"]["key"], event["kv"]["value"]) for event in events] == [
             (b"m%02d" % i, VALUE) for i in range(40)
         ]
-        for more in ({}, {"sort_order": "DESCEND"}):
-            expect_error(client.call("range", **prefix(b"m"), **more), EXHAUSTED)
+        expect_error(client.call("range", **prefix(b"m"), sort_order="DESCEND"), EXHAUSTED)
         for limit in (8, 500):
             assert [row["key"] for row in read_pages(client, prefix(b"m"), limit)[0]] == [
                 b"m%02d" % i for i in range(40)

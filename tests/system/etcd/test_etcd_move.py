@@ -340,7 +340,7 @@ def test_the_listed_commands_create_the_users_and_roles(new_cluster):
 
 
 def test_the_manual_moves_data_back_to_etcd(new_cluster):
-    """Runs the manual's commands on a store that exceeds one response."""
+    """Runs the manual's commands on a store that exceeds the response of a transaction."""
     script = re.search(
         r"^## Moving back to etcd$.*?^```sh\n(.*?)^```",
         text_of("docs/etcd.md"),
@@ -352,7 +352,7 @@ def test_the_manual_moves_data_back_to_etcd(new_cluster):
         put_all(old, [b"\0", b"\xff", *KEYS], b"\0small")
         for number in range(129):
             assert node.put(f"large/{number:03}", bytes([number]) * MIB).status == 201
-        expect_error(old.call("range", **ALL), EXHAUSTED, "128 MiB")
+        expect_error(old.call("txn", success=[{"request_range": ALL}]), EXHAUSTED, "128 MiB")
         began = time.monotonic()
         old.must("put", key=b"-leased key", value=b"v", lease=old.must("grant", TTL=1000)["ID"])
         path = os.path.dirname(program("trilith")) + os.pathsep + os.environ["PATH"]

@@ -112,6 +112,11 @@ AUTH_CALLS = {
     )
 }
 CALLS |= AUTH_CALLS
+# The gateway lacks RangeStream.
+GRPC_CALLS = CALLS | {
+    "range_stream": ("/etcdserverpb.KV/RangeStream", None, "RangeRequest", "RangeStreamResponse")
+}
+PADDING_FIELD = 15  # fills the message of a Range that has failed
 STREAMS = ("watch", "keepalive")
 
 
@@ -194,6 +199,9 @@ def decode(kind, data):
     while at < len(data):
         tag, at = read_varint(data, at)
         value, at = read_varint(data, at)
+        if (kind, tag >> 3) == ("RangeResponse", PADDING_FIELD):
+            assert at + value == len(data)
+            break
         name, field_kind, is_repeated = fields[tag >> 3]
         if tag & 7 == 2:
             value, at = data[at : at + value], at + value
@@ -219,7 +227,7 @@ def framed(data):
 
 def message_of(name, request):
     """Encodes a request as a length-prefixed gRPC message."""
-    return framed(encode(CALLS[name][2], request))
+    return framed(encode(GRPC_CALLS[name][2], request))
 
 
 # ---- encoding and decoding the gateway's JSON ----
@@ -307,13 +315,15 @@ class GrpcStream:
         end = 5 + int.from_bytes(response.body[1:5], "big")
         data = bytes(response.body[5:end])
         del response.body[:end]
-        return decode(CALLS[self.name][3], data)
+        return decode(GRPC_CALLS[self.name][3], data)
 
     def result(self):
         """Returns the response of a unary gRPC call, or its error."""
         first = self.read()
-        assert "code" in first or self.read() == error_of(0, ""), self.response
-        return first
+        if "code" in first:
+            return first
+        status = self.read()
+        return first if status["code"] == 0 else status
 
 
 class Grpc(Calls, Client):
@@ -327,7 +337,7 @@ class Grpc(Calls, Client):
     def fields(self, name):
         return fields_of(
             "POST",
-            CALLS[name][0],
+            GRPC_CALLS[name][0],
             ("content-type", "application/grpc"),
             ("te", "trailers"),
             *self.metadata,

@@ -7,12 +7,14 @@ The library has its own HTTP/2 and its default limits, such as 4 MiB for a messa
 import os
 import queue
 
-from lib.etcd_api import CALLS, Calls, decode, encode, error_of
+from lib.etcd_api import GRPC_CALLS, Calls, decode, encode, error_of
 from lib.secured import TIMEOUT, read
 
 # For each etcd call: its gRPC path, and its request and response types.
 METHODS = {
-    **{name: (path, request, response) for name, (path, _, request, response) in CALLS.items()},
+    **{
+        name: (path, request, response) for name, (path, _, request, response) in GRPC_CALLS.items()
+    },
     "defragment": ("/etcdserverpb.Maintenance/Defragment", "Empty", "HeaderResponse"),
     "health": ("/grpc.health.v1.Health/Check", "HealthRequest", "HealthResponse"),
     "health_watch": ("/grpc.health.v1.Health/Watch", "HealthRequest", "HealthResponse"),
