@@ -4055,6 +4055,7 @@ components:
         intent_age_ms: {type: integer, description: The time for which this replica has had its oldest intent; 0 without intents}
         commit_records: {type: integer, description: Committed transactions across tablets whose other parts may be incomplete}
         history_first: {type: integer, description: The oldest revision that this replica can show to a watch; 0 in group 0}
+        backfilling: {type: boolean, description: Whether the replica may still get older events of the history from a peer}
         chain_hash: {type: string, description: Only for a caller with the right admin}
         rows_digest: {type: string, description: Only for a caller with the right admin}
         records_digest: {type: string, description: Only for a caller with the right admin}

@@ -368,6 +368,10 @@ static enum tl_err dispatch_frame(struct node *node, struct node_peer *peer, enu
         return node_on_fetch(node, peer->id, payload);
     case FRAME_FETCH_REPLY:
         return node_on_fetch_reply(node, peer->id, payload);
+    case FRAME_BACKFILL:
+        return node_on_backfill(node, peer->id, payload);
+    case FRAME_BACKFILL_REPLY:
+        return node_on_backfill_reply(node, peer->id, payload);
     case FRAME_REPAIR:
         return node_on_repair(node, peer->id, payload);
     case FRAME_HELLO: /* these frame types are handled by the network layer */
@@ -449,6 +453,7 @@ void node_on_peer_down(struct node *node, raft_id id, enum peer_class class, boo
     if (class == PEER_CLASS_FORWARD) peer->forward_lost_ns = node->now_ns;
     if (class == PEER_CLASS_FORWARD) node_writes_link_lost(node, id);
     if (class == PEER_CLASS_FORWARD) node_fetches_link_lost(node, id);
+    if (class == PEER_CLASS_FORWARD) node_backfill_link_lost(node, id);
     if (class == PEER_CLASS_BULK) node_send_link_lost(node, id);
 
     /* A refused connection shows that the peer's process has ended, so its followers need not wait

@@ -18,6 +18,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/replica/throttle.c src/node/requests/delay.c \
     src/node/replica/lifecycle.c src/node/requests/expiry.c src/node/requests/forward.c \
     src/node/requests/renewals.c \
+    src/node/fetch/backfill.c \
     src/node/fetch/checkpoint.c src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
     src/node/requests/log_query.c src/node/requests/read.c src/node/requests/tentative.c \
     src/node/requests/wait.c src/node/requests/write.c src/node/rules/interval_tree.c \
@@ -52,7 +53,8 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_backup.c \
     tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
-    tests/unit/node/test_node_expiry.c tests/unit/node/test_node_watch.c \
+    tests/unit/node/test_node_expiry.c tests/unit/node/test_node_backfill.c \
+    tests/unit/node/test_node_watch.c \
     tests/unit/node/test_node_rest.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \
     tests/unit/node/test_node_log.c tests/unit/node/test_node_member.c \

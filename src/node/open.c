@@ -302,12 +302,15 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     copy_options(node, options);
     init_random(node);
     prng_init(&node->watches.prng, node->incarnation);
-    node->histories.bytes_max = options->history_bytes;
+    node->histories.base_bytes = options->history_bytes;
+    node->histories.extra_bytes = options->history_extra_bytes;
     node->histories.block_bytes = (size_t)node_limit(node, HISTORY_BLOCK_BYTES);
     node->attempts.check_ns = NODE_NEVER;
-    node->deletions.bytes_max = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
+    node->deletions.base_bytes = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
     node->deletions.block_bytes = node->histories.block_bytes;
+    node->backfill.check_ns = NODE_NEVER;
     node_enter(node);
+    node_histories_step(node);
 
     node->bootstrap.seeds_count = TL_MIN(options->seeds_count, SHARDED_MEMBERS_MAX);
     for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++)

@@ -228,6 +228,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node_defrag_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_rebuild_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_watches_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node->backfill.check_ns);
     deadline_ns = TL_MIN(deadline_ns, node_prefetches_deadline(node));
     if (node->requests.has_new) deadline_ns = node->now_ns;
     return deadline_ns;
@@ -272,6 +273,8 @@ static void turn_groups(struct node *node)
     if (!node->is_failed) node_recovery_step(node);
     if (node->is_failed) return;
 
+    node_histories_step(node);
+    node_backfill_step(node);
     node_prefer_leaders(node);
     node_changes_step(node);
     stop_step(node);

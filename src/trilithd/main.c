@@ -481,6 +481,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.flush_bytes = options->flush_bytes;
     pump_options.node.election_timeout_ns = options->election_timeout_ns;
     pump_options.node.history_bytes = (size_t)options->history_bytes;
+    pump_options.node.history_extra_bytes = (size_t)options->history_extra_bytes;
     pump_options.node.scrub_interval_ns = options->scrub_interval_ns;
     pump_options.node.defrag_after_ns = options->defrag_after_ns;
     pump_options.node.skips_start_check = options->skips_start_check;

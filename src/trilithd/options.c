@@ -29,6 +29,7 @@
 #define HISTORY_DEFAULT (64 * MIB)
 #define HISTORY_MIN (16 * MIB) /* enough for the largest revision */
 #define HISTORY_MAX (1024 * GIB)
+#define HISTORY_MEMORY_SHARE 8u /* the fraction of the memory up to which the default grows */
 #define CLIENT_MEMORY_MAX (1024 * GIB)
 #define IDEMPOTENCY_RECORDS_MAX (16u * 1024u * 1024u)
 #define TABLE_MAP_MIN (64 * MIB) /* two memtables and the pages a flush replaces */
@@ -744,6 +745,10 @@ static enum tl_err get_memory(struct settings *settings, struct options *options
         err = get_size(settings, sizes[i].id, TL_MAX(share, sizes[i].low), sizes[i].low,
                        sizes[i].high, sizes[i].out_bytes);
     }
+
+    uint64_t grown_bytes = TL_MIN(options->memory_bytes / HISTORY_MEMORY_SHARE, HISTORY_MAX);
+    if (settings->all[SETTING_HISTORY].text == NULL && grown_bytes > options->history_bytes)
+        options->history_extra_bytes = grown_bytes - options->history_bytes;
     return err;
 }
 
@@ -879,5 +884,5 @@ uint64_t options_memory_needed_bytes(const struct options *options, bool is_shar
     uint64_t values_count = is_sharded ? TABLETS_COUNT * TABLET_VALUES_IN_MEMORY : 0;
     return MEMORY_CONSTANT_BYTES + values_count * options->value_bytes_max +
            MEMORY_DIVIDED_BYTES / options->memory_divisor + options->client_memory_bytes +
-           options->flush_bytes + options->history_bytes;
+           options->flush_bytes + options->history_bytes + options->history_extra_bytes;
 }

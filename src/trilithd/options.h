@@ -93,6 +93,7 @@ struct options {
     uint32_t idempotency_records;
     uint64_t client_memory_bytes;
     uint64_t history_bytes;
+    uint64_t history_extra_bytes; /* the further memory for recent events; 0 with --history */
     uint64_t flush_bytes;
     uint64_t memory_bytes;   /* the memory that the process may use */
     uint32_t memory_divisor; /* the divisor of the limits that have no option; 1 to 8 */

@@ -207,7 +207,7 @@ static const struct {
                          "SIZE",
                          {NULL, NULL},
                          "Memory for the recent changes from which watches resume, at least 16MiB "
-                         "(64MiB)"},
+                         "(ten minutes of changes, from 64MiB to an eighth of the memory)"},
     [SETTING_FLUSH_MEMORY] = {"flush-memory",
                               "SIZE",
                               {NULL, NULL},

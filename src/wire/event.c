@@ -73,9 +73,12 @@ static bool row_is_valid(struct bytes row)
 bool events_are_valid(struct bytes events, uint64_t after, uint64_t last)
 {
     struct reader reader = reader_make(events);
+    size_t revision_bytes = 0;
     for (struct event event; event_next(&reader, &event);) {
         if (event.revision <= after || event.revision > last) return false;
         if (!row_is_valid(event.row) || !row_is_valid(event.previous)) return false;
+        revision_bytes = (event.revision == after + 1 ? revision_bytes : 0) + event_bytes(&event);
+        if (revision_bytes > EVENT_REVISION_BYTES_MAX) return false;
         /* The next event may belong to the same revision. */
         after = event.revision - 1;
     }

@@ -3,6 +3,7 @@
 #include "trilith/wire/fetch.h"
 
 #include "trilith/wire/lease.h"
+#include "trilith/wire/tablet.h"
 
 #define FLAG_REVERSE 1u
 #define FLAG_NO_VALUES 2u
@@ -17,6 +18,7 @@
 #define REPLY_FLAG_RECORD 2u
 #define REPLY_FLAG_EVENTS 4u
 #define REPLY_FLAG_LEASE 8u
+#define BACKFILL_HEAD_BYTES 24u
 
 _Static_assert(LEASE_PAGE_BYTES_MAX <= FETCH_RESULT_BYTES_MAX,
                "a result holds any page of a lease");
@@ -376,4 +378,41 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
                          events_are_valid(result->rows, fetch->position, result->revision);
     }
     return false;
+}
+
+/* ---- backfill ---- */
+
+struct buf *backfill_encode(enum frame_type type, const struct backfill *backfill)
+{
+    const struct history_piece *piece = &backfill->piece;
+    struct buf *frame = frame_begin(BACKFILL_HEAD_BYTES + piece->events.count);
+    write_u32(frame, backfill->group);
+    write_u32(frame, piece->age_ms);
+    write_u64(frame, piece->first);
+    write_u64(frame, piece->last);
+    write_bytes(frame, piece->events);
+    frame_seal(frame, type);
+    return frame;
+}
+
+enum tl_err backfill_decode(struct bytes payload, struct backfill *out_backfill)
+{
+    struct reader reader = reader_make(payload);
+    struct backfill backfill = {.group = read_u32(&reader)};
+    struct history_piece *piece = &backfill.piece;
+    piece->age_ms = read_u32(&reader);
+    piece->first = read_u64(&reader);
+    piece->last = read_u64(&reader);
+    piece->events = read_bytes(&reader, reader_left(&reader));
+    if (reader.failed || backfill.group == 0 || backfill.group > TABLETS_COUNT ||
+        piece->first > piece->last) {
+        return TL_ERR_INVALID;
+    }
+
+    bool is_valid = piece->first == 0
+                        ? piece->events.count == 0 && piece->age_ms == 0
+                        : events_are_valid(piece->events, piece->first - 1, piece->last);
+    if (!is_valid) return TL_ERR_INVALID;
+    *out_backfill = backfill;
+    return TL_OK;
 }

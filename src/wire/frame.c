@@ -93,7 +93,8 @@ enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
         get_u16(at + AT_ZERO_6) != 0 || get_u32(at + AT_ZERO_12) != 0) {
         return TL_ERR_INVALID;
     }
-    if (type < FRAME_HELLO || type > FRAME_PING_REPLY || payload_bytes > payload_bytes_max(type)) {
+    if (type < FRAME_HELLO || type > FRAME_BACKFILL_REPLY ||
+        payload_bytes > payload_bytes_max(type)) {
         return TL_ERR_INVALID;
     }
     *out_header = (struct frame_header){

@@ -332,6 +332,10 @@ static void try_frame_payloads(struct bytes source)
     if (repair_request_decode(source, &repair) == TL_OK) {
         expect_frame_payload(source, repair_request_encode(&repair));
     }
+    struct backfill backfill;
+    if (backfill_decode(source, &backfill) == TL_OK) {
+        expect_frame_payload(source, backfill_encode(FRAME_BACKFILL_REPLY, &backfill));
+    }
     struct snapshot_ack ack;
     if (snapshot_ack_decode(source, &ack) == TL_OK) {
         expect_frame_payload(source, snapshot_ack_encode(&ack));

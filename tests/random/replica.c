@@ -117,7 +117,7 @@ void replica_init(struct replica *replica, struct run *run, const char *dir, uin
     replica->log_options.tail_bytes = 16 * KIB * any_size(64);
     replica->kept_bytes = ONE_OF(16 * KIB, 128 * KIB, MIB, 8 * MIB);
     replica->pool =
-        (struct history_pool){.bytes_max = MIB * any_size(64), .block_bytes = HISTORY_BLOCK_BYTES};
+        (struct history_pool){.base_bytes = MIB * any_size(64), .block_bytes = HISTORY_BLOCK_BYTES};
     start(replica);
     replica_catch_up(replica);
 }

@@ -608,6 +608,8 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .limits_divisor = sim->swarm.limits_divisor,
         .snapshot_chunk_bytes = sim->swarm.snapshot_chunk_bytes,
         .history_bytes = sim->swarm.history_bytes,
+        /* Histories of different lengths make the nodes depend on each other. */
+        .history_extra_bytes = node->number % 2 * 4 * sim->swarm.history_bytes,
         .bootstrap_formats = sim->swarm.bootstrap_formats,
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
         .is_non_voting = node->is_non_voting,

@@ -210,6 +210,7 @@ struct node_options {
     uint32_t idempotency_records; /* --idempotency-records; 0 to use the limit in each command */
     bool has_tentative_writes;    /* --tentative-writes */
     size_t history_bytes;         /* --history; default 64 MiB */
+    size_t history_extra_bytes;   /* the further memory for recent events (history.h); default 0 */
     bool awaits_restore;          /* --await-restore */
     uint64_t scrub_interval_ns;   /* --scrub-interval; default 24 h; 0 to scrub only on request */
     uint64_t replace_after_ns;    /* --replace-after; default 10 min; 0 to replace no member */

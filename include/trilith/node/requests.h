@@ -245,6 +245,8 @@ const struct group_state *node_applied_state(const struct node *node, raft_group
 struct history *node_history(const struct node *node, raft_group group);
 /* Returns the history of deletions of a replica, or NULL if node_history() is NULL. */
 struct history *node_deletions(const struct node *node, raft_group group);
+/* Returns whether node_history() may still get older events from a peer. */
+bool node_is_backfilling(const struct node *node, raft_group group);
 /* Returns how stale a local read may be, in ms. That is the time since this replica was last known
  * to be caught up with a leader. */
 uint64_t node_age_ms(const struct node *node, raft_group group);
@@ -320,6 +322,7 @@ struct node_fetch {
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
+    bool was_below_history; /* true if the local history lacked the position at the start */
     bool was_locked;        /* true if the fetch has waited for a lock on some replica */
     struct buf *locked_key; /* the key of a range or lease whose lock the fetch awaits, or NULL */
     bool has_read_index;    /* true if `read` has succeeded since the fetch last chose a node */

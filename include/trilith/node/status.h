@@ -64,6 +64,8 @@ struct node_group_status {
     uint32_t damaged_count; /* members whose table of the group is damaged, including this node */
     raft_id damaged[CLUSTER_MEMBERS_MAX];
     uint64_t history_first; /* the first revision that this node can deliver to a watch, or 0 */
+    uint64_t history_ms;    /* the time for which the history is at least complete */
+    bool is_backfilling;    /* see node_is_backfilling() */
     uint64_t intent_age_ms; /* the time for which this replica has had its oldest intent, or 0 */
     bool is_damaged;        /* true if the table on this node is damaged */
     bool has_healthy_peer;  /* true if is_damaged and a connected member can replace the table */

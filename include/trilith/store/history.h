@@ -1,16 +1,17 @@
 /* history.h - the recent events of a replica, in memory.
  *
  * Role:       The log contains requests, not their effects, so watches read the history instead.
- *             Events are appended to blocks. The histories of a node share one memory limit, at
- *             which the oldest block of any history is dropped.
+ *             Events are appended to blocks. The histories of a node share a pool, which drops the
+ *             oldest block of any history when it is full. Beyond a base amount, the pool also
+ *             drops blocks for their age.
  *
  *             A replica has a second history, of deletions, in another pool. Its events have no
  *             rows, so it reaches back much further. Together with the revisions of the rows, it
  *             can prove that a range has not changed since an old revision.
  *
- *             Scans at past revisions share an index of the events by key. Events enter the index
- *             when a scan needs them, so writes alone do not pay for it, and leave with their
- *             block.
+ *             Scans at past revisions and lagging watches share an index of the events by key.
+ *             Events enter the index when a reader needs them, so writes alone do not pay for it,
+ *             and leave with their block.
  * Thread:     the loop thread.
  */
 
@@ -19,32 +20,41 @@
 
 #include "trilith/wire/event.h"
 
-#define HISTORY_BLOCK_BYTES (64u * 1024u) /* size of a block; a larger event gets its own block */
+#define HISTORY_BLOCK_BYTES (64u * 1024u) /* size of a block; large events get their own blocks */
+#define HISTORY_AGE_MS 600000u /* the age up to which events may use a pool's extra_bytes */
 /* history_read() ends after the revision with which it has selected this many bytes, or has
  * examined this many events. */
 #define HISTORY_READ_BYTES (64u * 1024u)
 #define HISTORY_READ_EVENTS 2048u
 #define HISTORY_READ_BYTES_MAX (HISTORY_READ_BYTES + EVENT_REVISION_BYTES_MAX)
 
+struct event_node;
 struct history;
 struct history_block;
 struct range_counts;
 struct table;
 
-/* The memory of all histories of a node. The owner sets bytes_max and block_bytes, and zeroes the
- * rest.
- */
+/* The memory of all histories of a node. The owner sets the first three fields, zeroes the rest,
+ * and keeps now_ms current. */
 struct history_pool {
-    size_t bytes_max;
-    size_t block_bytes; /* HISTORY_BLOCK_BYTES, or less in tests */
-    size_t bytes;
-    /* The memory of the indexes. It is not part of `bytes`, or a scan could displace the events
-     * that it needs. */
-    size_t index_bytes;
+    size_t base_bytes;   /* the memory for events of any age */
+    size_t extra_bytes;  /* the further memory for recent events, and for the indexes */
+    size_t block_bytes;  /* HISTORY_BLOCK_BYTES, or less in tests */
+    int64_t now_ms;      /* the time of a monotonic clock */
+    size_t bytes;        /* the memory of the blocks, including the dropped_blocks */
+    size_t events_count; /* the events in these blocks */
+    size_t index_bytes;  /* the memory of the indexes, including the dropped_index */
+    size_t peak_bytes;   /* the highest value of `bytes` since memory was returned to the kernel */
     uint64_t scan_steps_count; /* the keys and events that revision scans have examined */
-    struct history_block *oldest;
-    struct history_block *newest;
+    struct history *histories;
+    /* The unused memory that is freed in steps, because it can have gigabytes. */
+    struct history_block *dropped_blocks;
+    struct event_node *dropped_index;
 };
+
+/* Frees a bounded amount of the memory that is unused or has expired. Returns whether more is
+ * left. */
+bool history_pool_step(struct history_pool *pool);
 
 /* Creates an empty history of a group that is at the given revision. The pool is borrowed. */
 struct history *history_create(struct history_pool *pool, uint64_t revision);
@@ -52,6 +62,8 @@ void history_destroy(struct history *history); /* accepts NULL */
 
 /* Returns the lowest revision from which the history is complete. */
 uint64_t history_first(const struct history *history);
+/* Returns how far back in time the history is at least complete. */
+uint64_t history_age_ms(const struct history *history);
 
 /* Appends a copy of the event, whose revision must not be below that of the last event. */
 void history_add(struct history *history, const struct event *event);
@@ -60,6 +72,17 @@ void history_skip(struct history *history, uint64_t revision);
 /* Drops the events above `revision`, which the group is going to apply again. `revision` must not
  * be below history_first(). */
 void history_rewind(struct history *history, uint64_t revision);
+
+/* Returns whether there are revisions below the history, and the pool has not dropped them. */
+bool history_wants_older(const struct history *history);
+/* Copies about bytes_max of the events that end with the revision piece->last, but always whole
+ * revisions. That revision must be applied, and at least history_first(). Sets the piece's other
+ * fields, and returns the buffer of its events, which the caller releases. */
+struct buf *history_get_piece(struct history *history, size_t bytes_max,
+                              struct history_piece *piece);
+/* Prepends a copy of the piece, which must end at history_first() - 1. history_wants_older() must
+ * hold. A full pool drops the oldest blocks, which may be those of the piece. */
+void history_prepend(struct history *history, const struct history_piece *piece);
 
 /* The events that a flush writes to the table. The flusher thread reads them while the loop thread
  * appends to the history. */

@@ -53,8 +53,16 @@ struct event event_at(const uint8_t *encoded);
 /* Returns the key of an event that event_write() has written at `encoded`. */
 struct bytes event_key_at(const uint8_t *encoded);
 /* Returns whether the bytes are a sequence of events with valid row headers, whose revisions do not
- * decrease and lie in (after, last]. */
+ * decrease, lie in (after, last], and have at most EVENT_REVISION_BYTES_MAX each. */
 bool events_are_valid(struct bytes events, uint64_t after, uint64_t last);
+
+/* All events of the revisions from `first` to `last`, as one replica passes them to another. */
+struct history_piece {
+    uint64_t first;
+    uint64_t last;
+    uint32_t age_ms; /* the time since the sender has applied the events, or less */
+    struct bytes events;
+};
 
 /* Returns whether the env key, which must not be empty, has the kind of a history item. */
 static inline bool env_key_is_history(struct bytes env_key)

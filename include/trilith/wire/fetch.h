@@ -156,4 +156,15 @@ TL_MUST_CHECK enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_
 /* Returns whether a result from a peer has the form that the fetch asks for. */
 bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result);
 
+/* A request for the events that end with the revision piece.last, or its reply. The piece's other
+ * fields are zero in a request, and in the reply of a node that lacks the revision. */
+struct backfill {
+    raft_group group;
+    struct history_piece piece;
+};
+/* Returns a sealed FRAME_BACKFILL or FRAME_BACKFILL_REPLY. */
+struct buf *backfill_encode(enum frame_type type, const struct backfill *backfill);
+/* Decodes either frame, and checks the events like fetch_reply_decode(). */
+TL_MUST_CHECK enum tl_err backfill_decode(struct bytes payload, struct backfill *out_backfill);
+
 #endif

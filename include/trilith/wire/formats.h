@@ -23,6 +23,7 @@
 #define FORMATS_ARCHIVE_INDEXES 7u /* the first version with log indexes in schedules */
 #define FORMATS_PARTNERS 7u        /* the first version in which tokens share leases */
 #define FORMATS_USERS 7u           /* the first version with passwords, roles and blocked names */
+#define FORMATS_BACKFILL 7u /* the first version whose nodes send older events to each other */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -40,6 +40,8 @@ enum frame_type {
     FRAME_INQUIRY_REPLY = 20,
     FRAME_PING = 21, /* a time of the sender's clock, which the reply repeats */
     FRAME_PING_REPLY = 22,
+    FRAME_BACKFILL = 23, /* a request for older events (fetch.h) */
+    FRAME_BACKFILL_REPLY = 24,
 };
 /* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK. */
 #define FRAME_PART_BYTES_MAX (128u * 1024u)

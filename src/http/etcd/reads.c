@@ -48,6 +48,8 @@ struct reads {
     reads_on_done on_done;
     uint32_t comparisons_count;
     void (*on_compared)(struct etcd_call *call);
+    int64_t awaited_revision; /* the revision for whose events the reads wait */
+
     uint64_t revision;   /* the revision to read at; 0 to use the next view's */
     bool follows_write;  /* true if a write has fixed the revision, even for a restart */
     size_t first_at;     /* the size of call->rows before these reads */
@@ -347,6 +349,15 @@ enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revi
     return is_compacted ? ETCD_COMPACTED : ETCD_OK;
 }
 
+/* Returns whether a backfill may yet make the revision readable. */
+static bool is_history_expected(const struct etcd_call *call, int64_t revision)
+{
+    const struct node *node = call->exchange->server->node;
+    return revision > 0 && node_is_backfilling(node, NODE_DATA_GROUP) &&
+           (uint64_t)revision >= node_applied_state(node, NODE_DATA_GROUP)->compacted_revision &&
+           (uint64_t)revision + 1 < history_first(node_history(node, NODE_DATA_GROUP));
+}
+
 static void begin_scan(struct reads *reads)
 {
     const struct read *read = &present(reads)->read;
@@ -519,9 +530,34 @@ static void restart(struct exchange *exchange)
     }
 }
 
+static void on_history_wait(struct exchange *exchange)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    if (http_now_ns() >= exchange_deadline(exchange) || exchange->server->state != SERVER_OPEN) {
+        call_fail(call, ETCD_NOT_EXECUTED);
+    } else if (is_history_expected(call, call->reads->awaited_revision)) {
+        exchange_sleep(exchange, on_history_wait);
+    } else {
+        restart(exchange);
+    }
+}
+
+bool reads_maybe_await_history(struct etcd_call *call, int64_t revision)
+{
+    if (!is_history_expected(call, revision)) return false;
+    discard(call->reads);
+    call->reads->awaited_revision = revision;
+    exchange_sleep(call->exchange, on_history_wait);
+    return true;
+}
+
 static void handle_error(struct reads *reads, enum etcd_status status)
 {
     struct etcd_call *call = reads->call;
+    if (status == ETCD_COMPACTED &&
+        reads_maybe_await_history(call, present(reads)->read.request->revision))
+        return;
+
     bool is_outdated = status == ETCD_COMPACTED && !reads->follows_write &&
                        present(reads)->read.request->revision <= 0;
     bool may_fit = status == ETCD_OVERLOADED && reads->first_at == 0 &&

@@ -511,8 +511,9 @@ static void on_revision(struct etcd_call *call, uint64_t revision)
     if (status == ETCD_OK)
         status = reads_check_revision(call, survey->revision_min, revision, true);
     if (status == ETCD_OK) {
+        call->exchange->deadline_ns = 0; /* the write gets a timeout of its own */
         start_write(call);
-    } else {
+    } else if (status != ETCD_COMPACTED || !reads_maybe_await_history(call, survey->revision_min)) {
         call_fail(call, status);
     }
 }

@@ -227,6 +227,13 @@ static void on_prefetched(struct node_prefetch *prefetch)
 
 /* ---- arrival ---- */
 
+static bool is_below_history(const struct node *node, const struct node_fetch *fetch)
+{
+    if (!fetch->fetch.is_at && fetch->fetch.kind != FETCH_EVENTS) return false;
+    const struct history *history = node_history(node, fetch->fetch.group);
+    return history != NULL && fetch->fetch.position < history_first(history) - 1;
+}
+
 static enum tl_err submit(struct node *node, struct node_fetch *fetch)
 {
     enum tl_err err = node_admit_request(node);
@@ -246,6 +253,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;
     fetch->is_compacted_here = false;
+    fetch->was_below_history = is_below_history(node, fetch);
     fetch->was_locked = false;
     fetch->has_read_index = false;
     fetch->past = NULL;
@@ -313,11 +321,8 @@ static bool is_fresh(const struct node_group *group)
                group->leader.caught_up_ns + FRESH_NS + raft_heartbeat_pause_ns(group->raft);
 }
 
-/* Lists the ids of the nodes that have a replica of the group, and returns their number. This
- * includes replicas that are being removed, which may still be the only ones
- * with the group's rows. */
-static uint32_t list_stores(const struct node *node, raft_group group,
-                            raft_id out_stores[CLUSTER_MEMBERS_MAX])
+uint32_t node_list_stores(const struct node *node, raft_group group,
+                          raft_id out_stores[CLUSTER_MEMBERS_MAX])
 {
     TL_ASSERT(node->placement != NULL);
     uint32_t count = 0;
@@ -379,7 +384,7 @@ static bool is_damaged_everywhere(struct node *node, const struct node_fetch *fe
     const struct node_group *group = node_find_group(node, fetch->fetch.group);
     if (group != NULL ? !is_damaged_here(group, fetch) : fetch->damaged_at == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, fetch->fetch.group, stores);
+    uint32_t count = node_list_stores(node, fetch->fetch.group, stores);
     for (uint32_t i = 0; i < count; i++) {
         const struct node_peer *peer = node_find_peer(node, stores[i]);
         if (peer == NULL || stores[i] == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
@@ -404,7 +409,7 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
     raft_id stores[CLUSTER_MEMBERS_MAX];
     raft_group group = fetch->fetch.group;
-    uint32_t count = list_stores(node, group, stores);
+    uint32_t count = node_list_stores(node, group, stores);
     if (count == 0) return RAFT_ID_NONE;
     raft_id leader = leader_of(node, group);
     if (fetch->asked == RAFT_ID_NONE && may_ask(node, fetch, leader)) return leader;
@@ -564,11 +569,30 @@ static bool has_events_here(const struct node *node, const struct node_fetch *fe
 static bool is_compacted_everywhere(struct node *node, const struct node_fetch *fetch)
 {
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, fetch->fetch.group, stores);
+    uint32_t count = node_list_stores(node, fetch->fetch.group, stores);
     uint32_t askable_count = 0;
     for (uint32_t i = 0; i < count; i++) askable_count += may_ask(node, fetch, stores[i]) ? 1 : 0;
     if (askable_count > 0) return fetch->compacted_count >= askable_count;
     return fetch->is_compacted_here || fetch->compacted_count > 0;
+}
+
+/* Ends a fetch whose events no reachable replica had, unless a backfill has brought them since.
+ * A node that has restarted may also lack connections yet. So during a backfill the fetch waits for
+ * the first peer until its deadline, and for the others briefly. */
+static void maybe_end_compacted(struct node *node, struct node_fetch *fetch)
+{
+    raft_group group = fetch->fetch.group;
+    if (fetch->was_below_history && node_history(node, group) != NULL &&
+        !is_below_history(node, fetch)) {
+        fetch->was_below_history = fetch->is_compacted_here = false;
+    } else if (!node_is_backfilling(node, group) ||
+               (fetch->compacted_count > 0 &&
+                node->now_ns >= fetch->submitted_ns + NODE_LEADER_WAIT_NS)) {
+        finish_later(node, fetch, TL_ERR_COMPACTED);
+        return;
+    }
+    fetch->compacted_count = 0;
+    try_again(node, fetch);
 }
 
 static void seek_events(struct node *node, struct node_fetch *fetch)
@@ -578,7 +602,7 @@ static void seek_events(struct node *node, struct node_fetch *fetch)
     } else if (fetch->is_inbound) {
         finish_later(node, fetch, TL_ERR_FOREIGN);
     } else if (is_compacted_everywhere(node, fetch)) {
-        finish_later(node, fetch, TL_ERR_COMPACTED);
+        maybe_end_compacted(node, fetch);
     } else {
         ask(node, fetch);
     }
@@ -595,7 +619,7 @@ static bool awaits_frames(struct node *node, const struct node_fetch *fetch)
     node_pace_need(node, leader);
     if (group == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = list_stores(node, group, stores);
+    uint32_t count = node_list_stores(node, group, stores);
     bool needs_all = fetch->fetch.is_at || fetch->fetch.kind == FETCH_EVENTS;
     bool is_waiting = false;
     for (uint32_t i = 0; i < count; i++) {
@@ -622,7 +646,7 @@ void node_fetches_seek(struct node *node)
         } else if (fetch->fetch.is_at && past_read_is_possible(group, fetch)) {
             make_ready(node, fetch);
         } else if (fetch->fetch.is_at && is_compacted_everywhere(node, fetch)) {
-            finish_later(node, fetch, TL_ERR_COMPACTED);
+            maybe_end_compacted(node, fetch);
         } else if (group != NULL && is_fresh(group) && !is_damaged_here(group, fetch) &&
                    !fetch->is_compacted_here) {
             read_here(node, fetch);

@@ -5,6 +5,14 @@
 
 #include "../requests/requests.h"
 
+/* ---- backfill.c ---- */
+/* Asks a peer for older events, if that is due. */
+void node_backfill_step(struct node *node);
+void node_backfill_link_lost(struct node *node, raft_id peer);
+TL_MUST_CHECK enum tl_err node_on_backfill(struct node *node, raft_id peer, struct bytes payload);
+TL_MUST_CHECK enum tl_err node_on_backfill_reply(struct node *node, raft_id peer,
+                                                 struct bytes payload);
+
 /* ---- checkpoint.c ---- */
 void node_checkpoints_step(struct node *node);
 uint64_t node_checkpoints_deadline(const struct node *node);
@@ -22,6 +30,11 @@ TL_MUST_CHECK enum tl_err node_on_fetch_reply(struct node *node, raft_id peer,
                                               struct bytes payload);
 void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
+/* Lists the ids of the nodes that have a replica of the group, and returns their number. This
+ * includes replicas that are being removed, which may still be the only ones
+ * with the group's rows. */
+uint32_t node_list_stores(const struct node *node, raft_group group,
+                          raft_id out_stores[CLUSTER_MEMBERS_MAX]);
 
 /* ---- locks.c ---- */
 /* Returns whether a fetch whose read index is applied must wait for an intent. */

@@ -150,4 +150,19 @@ struct node_checkpoints {
     uint64_t held_ns;           /* the duration of the previous checkpoint */
 };
 
+/* A replica's progress in getting older events from its peers (fetch/backfill.c). */
+struct group_backfill {
+    bool has_ended;
+    raft_id asked; /* the peer that was asked last, or RAFT_ID_NONE */
+    /* The following fields are reset by each piece that arrives. */
+    uint64_t stalled_ns; /* the time for which no peer could be asked, or has replied */
+    uint32_t lacking_count;
+    raft_id lacking[RAFT_MEMBERS_MAX]; /* the peers that lack the next revision */
+};
+
+struct node_backfill {
+    raft_group awaited; /* the group whose reply this node waits for, or 0 */
+    uint64_t check_ns;  /* the end of that wait, or the time of the next request */
+};
+
 #endif

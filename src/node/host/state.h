@@ -813,6 +813,7 @@ struct node_group {
     struct group_reads reads;
     struct group_expiry expiry;
     struct group_hold hold;
+    struct group_backfill backfill;
 };
 
 /* The meaning of the last reply from one of the initial member addresses (--view), while this node
@@ -1169,6 +1170,7 @@ struct node {
     struct node_watches watches;
     struct history_pool histories;
     struct history_pool deletions; /* the memory of the histories of deletions */
+    struct node_backfill backfill;
     struct node_outbox outbox;
     struct node_log_queries log_queries;
 

@@ -290,9 +290,20 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind)
 {
     struct history *history =
         kind == ENV_KEY_HISTORY ? group->state.history : group->state.deletions;
+    if (kind == ENV_KEY_HISTORY) {
+        group->backfill = (struct group_backfill){.has_ended = false};
+        if (group->node->backfill.awaited == 0) group->node->backfill.check_ns = 0;
+    }
     if (group->repair.has_stand_in || history_load(history, group->storage.table, kind)) return;
     node_log(group->node, LOG_LEVEL_WARN, "history_dropped",
              "group=%u reason=\"the events in the table cannot be read\"", group->id);
+}
+
+void node_histories_step(struct node *node)
+{
+    node->histories.now_ms = node->deletions.now_ms = (int64_t)(node->now_ns / 1000000);
+    node->requests.has_new |= history_pool_step(&node->histories);
+    node->requests.has_new |= history_pool_step(&node->deletions);
 }
 
 /* Creates the group's memtables and state machine on top of its table, which must already have been

@@ -78,6 +78,8 @@ void node_group_update_throttle(struct node_group *group);
 /* ---- lifecycle.c ---- */
 /* Reloads a data group's history of events (ENV_KEY_HISTORY) or of deletions from its table. */
 void node_group_load_history(struct node_group *group, enum env_key_kind kind);
+/* Tells the histories the time, and lets them free memory. */
+void node_histories_step(struct node *node);
 /* Loads the Raft configuration at the table's applied index into apply.conf. */
 TL_MUST_CHECK enum tl_err node_group_load_conf(struct node_group *group,
                                                struct tl_fault *out_fault);

@@ -111,13 +111,32 @@ void event_index_remove(struct event_node **index, struct bytes key, uint64_t of
     balance(index);
 }
 
-void event_index_clear(struct event_node **index)
+void event_index_drop(struct event_node **index, struct event_node **dropped)
 {
-    if (*index == NULL) return;
-    event_index_clear(&(*index)->children[0]);
-    event_index_clear(&(*index)->children[1]);
-    free(*index);
-    *index = NULL;
+    struct event_node **link = index;
+    while (*link != NULL) link = &(*link)->children[1];
+    *link = *dropped;
+    *dropped = TL_TAKE(index);
+}
+
+size_t event_index_free(struct event_node **dropped, size_t steps_max)
+{
+    /* Rotations move the lowest node to the root. Each node is moved at most once. */
+    size_t count = 0;
+    for (size_t i = 0; i < steps_max && *dropped != NULL; i++) {
+        struct event_node *root = *dropped;
+        struct event_node *lower = root->children[0];
+        if (lower != NULL) {
+            root->children[0] = lower->children[1];
+            lower->children[1] = root;
+            *dropped = lower;
+        } else {
+            *dropped = root->children[1];
+            free(root);
+            count++;
+        }
+    }
+    return count;
 }
 
 /* Returns the event that is nearest to `key` on the given side of it, or NULL. */

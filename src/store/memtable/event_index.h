@@ -2,7 +2,7 @@
  *
  * Role:       An index is the pointer to the root of a balanced tree, and NULL while it is empty.
  *             Each event has a distinct offset, which is higher for later events. All functions but
- *             event_index_clear() take logarithmic time.
+ *             event_index_free() take logarithmic time.
  * Thread:     the loop thread.
  * Ownership:  the encoded events are borrowed until they are removed.
  */
@@ -19,7 +19,10 @@ struct event_node;
 void event_index_add(struct event_node **index, const uint8_t *encoded, uint64_t offset);
 /* Removes an event, which must be in the index. */
 void event_index_remove(struct event_node **index, struct bytes key, uint64_t offset);
-void event_index_clear(struct event_node **index);
+/* Empties an index, and adds its nodes to `dropped`, which is NULL at first and is not an index. */
+void event_index_drop(struct event_node **index, struct event_node **dropped);
+/* Frees dropped nodes in at most steps_max steps, up to two for each node. Returns their number. */
+size_t event_index_free(struct event_node **dropped, size_t steps_max);
 
 /* Returns the earliest event of the lowest key above `key`, or NULL. With is_inclusive, `key`
  * itself qualifies too. Events below offset_min are ignored. */

@@ -2,31 +2,35 @@
  *
  * Invariants:
  *   1. the blocks of a history, in their order, have all events from revision `first` on.
- *   2. no block is empty, and the pool lists the blocks in the order of their creation.
+ *   2. no block is empty, and the times and offsets of a history's blocks do not decrease.
  *   3. the index has exactly the events in the first indexed_bytes of each block.
  */
 
 #include "trilith/store/history.h"
 
+#include <malloc.h>
 #include <stdlib.h>
 
 #include "event_index.h"
 #include "trilith/store/range_counts.h"
 
 struct history_block {
-    struct history_block *older; /* the previous block in the pool's list */
-    struct history_block *newer;
-    struct history *history;
-    uint64_t last; /* the revision of the last event */
+    struct history_block *next; /* the link of a block that is in no history */
+    uint64_t last;              /* the revision of the last event */
+    int64_t time_ms;            /* the pool's time of the last event */
     struct buf *events;
-    uint64_t offset; /* the total capacity of all blocks that the history has had before */
+    uint64_t offset; /* the offset of the first event in the index */
     size_t indexed_bytes;
+    uint32_t events_count;         /* the events that were added, including rewound events */
     uint32_t indexed_blocks_count; /* full blocks from this one on that are known to be indexed */
 };
 
 struct history {
     struct history_pool *pool;
+    struct history *next; /* the next history of the pool */
     uint64_t first;
+    int64_t first_ms; /* the pool's time since which the history is complete */
+    bool is_trimmed;  /* true if the pool has dropped the events below `first` */
     struct history_block **ring;
     uint32_t capacity; /* a power of two */
     uint32_t oldest;   /* position of the oldest block in `ring` */
@@ -38,7 +42,6 @@ struct history {
     size_t hint_offset;
     uint64_t next_offset; /* the offset of the next block */
     struct event_node *index;
-    size_t index_bytes;
     uint32_t assists_count; /* the number of further calls of history_add() that extend the index */
     struct range_counts range_counts;
 };
@@ -47,6 +50,16 @@ struct history {
 /* When a scan runs out of time while it extends the index, this many new events are indexed at
  * once. Otherwise the scan might never catch up with the writes. */
 #define ASSISTS_MAX 16384u
+#define OFFSET_FIRST (UINT64_C(1) << 56) /* leaves offsets for prepended blocks */
+#define LARGE_EVENT_SHARE 4u /* an event above this fraction of a block gets its own block */
+#define UNUSED_SHARE 16u     /* the fraction of a complete block that may stay unused */
+/* The work of skip_unselected(), which takes about as long as the read before it. */
+#define SKIP_INDEXED_EVENTS 64u
+#define SKIP_KEYS_MAX 32u
+/* The work of one history_pool_step(). */
+#define STEP_BLOCKS 8u
+#define STEP_INDEX_NODES 4096u
+#define RETURNED_BYTES (16u * 1024u * 1024u) /* the shrinkage at which the kernel gets pages back */
 
 static struct history_block *block_at(const struct history *history, uint32_t number)
 {
@@ -56,36 +69,30 @@ static struct history_block *block_at(const struct history *history, uint32_t nu
 
 /* ---- the index ---- */
 
-static void set_index_bytes(struct history *history, size_t bytes)
-{
-    history->pool->index_bytes = history->pool->index_bytes - history->index_bytes + bytes;
-    history->index_bytes = bytes;
-}
-
 static void index_next_event(struct history *history, struct history_block *block)
 {
     const uint8_t *encoded = block->events->data + block->indexed_bytes;
     const struct event event = event_at(encoded);
     event_index_add(&history->index, encoded, block->offset + block->indexed_bytes);
     block->indexed_bytes += event_bytes(&event);
-    set_index_bytes(history, history->index_bytes + EVENT_INDEX_NODE_BYTES);
+    history->pool->index_bytes += EVENT_INDEX_NODE_BYTES;
 }
 
-static void unindex_block(struct history *history, const struct history_block *block)
+static void unindex_block(struct history *history, struct history_block *block)
 {
     for (size_t at = 0; at < block->indexed_bytes;) {
         const struct event event = event_at(block->events->data + at);
         event_index_remove(&history->index, event.key, block->offset + at);
         at += event_bytes(&event);
-        set_index_bytes(history, history->index_bytes - EVENT_INDEX_NODE_BYTES);
+        history->pool->index_bytes -= EVENT_INDEX_NODE_BYTES;
     }
+    block->indexed_bytes = 0;
 }
 
 /* Drops what scans have derived from the replica: the index and the counts. */
 static void forget_scans(struct history *history)
 {
-    event_index_clear(&history->index);
-    set_index_bytes(history, 0);
+    event_index_drop(&history->index, &history->pool->dropped_index);
     history->assists_count = 0;
     for (uint32_t i = 0; i < history->count; i++) {
         struct history_block *block = block_at(history, i);
@@ -139,32 +146,129 @@ void history_count_scan_steps(struct history *history, uint64_t steps_count)
 
 /* ---- blocks ---- */
 
-static void free_block(struct history_block *block)
+static struct history_block *create_block(struct history_pool *pool, size_t bytes)
 {
-    struct history_pool *pool = block->history->pool;
-    unindex_block(block->history, block); /* invariant 3 */
-    *(block->older != NULL ? &block->older->newer : &pool->oldest) = block->newer;
-    *(block->newer != NULL ? &block->newer->older : &pool->newest) = block->older;
-    pool->bytes -= block->events->capacity;
-    block->history->has_hint = false;
-    buf_release(block->events);
-    free(block);
+    struct history_block *block = malloc(sizeof *block);
+    TL_ASSERT(block != NULL);
+    *block = (struct history_block){.events = buf_create(bytes)};
+    pool->bytes += bytes;
+    pool->peak_bytes = TL_MAX(pool->peak_bytes, pool->bytes);
+    return block;
+}
+
+static void drop_block(struct history *history, struct history_block *block)
+{
+    unindex_block(history, block); /* invariant 3 */
+    history->has_hint = false;
+    history->count--;
+    block->next = history->pool->dropped_blocks;
+    history->pool->dropped_blocks = block;
 }
 
 static void drop_oldest(struct history *history)
 {
     struct history_block *block = block_at(history, 0);
     history->first = TL_MAX(history->first, block->last + 1); /* invariant 1 */
+    history->first_ms = block->time_ms;
+    history->is_trimmed = true;
     history->oldest = (history->oldest + 1) & (history->capacity - 1);
-    history->count--;
-    free_block(block);
+    drop_block(history, block);
 }
 
 static void drop_newest(struct history *history)
 {
-    free_block(block_at(history, history->count - 1));
-    history->count--;
+    drop_block(history, block_at(history, history->count - 1));
 }
+
+/* Frees the unused capacity of a block that gets no further events, if that is worth a copy. */
+static void maybe_shrink_block(struct history *history, struct history_block *block)
+{
+    size_t unused_bytes = block->events->capacity - block->events->count;
+    if (unused_bytes <= block->events->capacity / UNUSED_SHARE) return;
+
+    size_t indexed_bytes = block->indexed_bytes;
+    unindex_block(history, block);
+    struct buf *events = buf_copy(buf_bytes(block->events));
+    buf_release(block->events);
+    block->events = events;
+    history->pool->bytes -= unused_bytes;
+    while (block->indexed_bytes < indexed_bytes) index_next_event(history, block);
+}
+
+/* ---- the pool ---- */
+
+/* Returns the history that has the pool's oldest block, or NULL if all are empty. */
+static struct history *find_oldest(const struct history_pool *pool)
+{
+    struct history *oldest = NULL;
+    for (struct history *history = pool->histories; history != NULL; history = history->next) {
+        if (history->count == 0) continue;
+        if (oldest == NULL || block_at(history, 0)->time_ms < block_at(oldest, 0)->time_ms)
+            oldest = history;
+    }
+    return oldest;
+}
+
+/* Frees a block: one that is dropped, or else the oldest. Returns false if there is none. */
+static bool free_block(struct history_pool *pool)
+{
+    if (pool->dropped_blocks == NULL) {
+        struct history *history = find_oldest(pool);
+        if (history == NULL) return false;
+        drop_oldest(history);
+    }
+    struct history_block *block = pool->dropped_blocks;
+    pool->dropped_blocks = block->next;
+    pool->bytes -= block->events->capacity;
+    pool->events_count -= block->events_count;
+    buf_release(block->events);
+    free(block);
+    return true;
+}
+
+static void free_index_nodes(struct history_pool *pool, size_t steps_max)
+{
+    pool->index_bytes -= event_index_free(&pool->dropped_index, steps_max) * EVENT_INDEX_NODE_BYTES;
+}
+
+/* Returns the memory limit of the blocks. The memory of the index is set aside for all events, so
+ * that a scan cannot displace the events that it needs. */
+static size_t limit_bytes(const struct history_pool *pool)
+{
+    size_t index_bytes = pool->events_count * EVENT_INDEX_NODE_BYTES;
+    return pool->base_bytes + pool->extra_bytes - TL_MIN(index_bytes, pool->extra_bytes);
+}
+
+static void make_space(struct history_pool *pool, size_t bytes)
+{
+    while (pool->bytes + bytes > limit_bytes(pool) && free_block(pool)) continue;
+}
+
+static bool has_surplus_block(const struct history_pool *pool)
+{
+    if (pool->dropped_blocks != NULL) return true;
+    const struct history *history = pool->bytes > pool->base_bytes ? find_oldest(pool) : NULL;
+    if (history == NULL) return false;
+    const struct history_block *block = block_at(history, 0);
+    if (pool->bytes - block->events->capacity < pool->base_bytes) return false;
+    return pool->now_ms - block->time_ms > HISTORY_AGE_MS;
+}
+
+bool history_pool_step(struct history_pool *pool)
+{
+    if (pool->dropped_index != NULL) free_index_nodes(pool, STEP_INDEX_NODES);
+    uint32_t count = 0;
+    while (count < STEP_BLOCKS && has_surplus_block(pool) && free_block(pool)) count++;
+
+    /* The allocator on its own returns only the top of the heap. */
+    if (pool->bytes + RETURNED_BYTES <= pool->peak_bytes) {
+        pool->peak_bytes = pool->bytes;
+        (void)malloc_trim(0);
+    }
+    return count == STEP_BLOCKS || pool->dropped_index != NULL;
+}
+
+/* ---- life cycle and changes ---- */
 
 static void grow_ring(struct history *history)
 {
@@ -183,48 +287,55 @@ static void grow_ring(struct history *history)
 static struct history_block *add_block(struct history *history, size_t event_bytes)
 {
     struct history_pool *pool = history->pool;
-    size_t bytes = TL_MAX(event_bytes, pool->block_bytes);
-    while (pool->oldest != NULL && pool->bytes + bytes > pool->bytes_max) {
-        drop_oldest(pool->oldest->history); /* invariant 2 */
-    }
-    struct history_block *block = malloc(sizeof *block);
-    TL_ASSERT(block != NULL);
-    *block = (struct history_block){.older = pool->newest,
-                                    .history = history,
-                                    .events = buf_create(bytes),
-                                    .offset = history->next_offset};
-    history->next_offset += block->events->capacity;
-    *(pool->newest != NULL ? &pool->newest->newer : &pool->oldest) = block;
-    pool->newest = block;
-    pool->bytes += block->events->capacity;
+    if (history->count > 0) maybe_shrink_block(history, block_at(history, history->count - 1));
+    bool is_large = event_bytes > pool->block_bytes / LARGE_EVENT_SHARE;
+    size_t bytes = is_large ? event_bytes : pool->block_bytes;
+    make_space(pool, bytes);
+
+    struct history_block *block = create_block(pool, bytes);
+    block->offset = history->next_offset;
+    history->next_offset += bytes;
     if (history->count == history->capacity) grow_ring(history);
     history->ring[(history->oldest + history->count++) & (history->capacity - 1)] = block;
     return block;
 }
-
-/* ---- life cycle and changes ---- */
 
 struct history *history_create(struct history_pool *pool, uint64_t revision)
 {
     struct history *history = calloc(1, sizeof *history);
     TL_ASSERT(history != NULL);
     history->pool = pool;
-    history->first = revision + 1;
+    history->next = pool->histories;
+    pool->histories = history;
+    history_skip(history, revision);
     return history;
 }
 
 void history_destroy(struct history *history)
 {
     if (history == NULL) return;
-    forget_scans(history);
-    while (history->count > 0) drop_newest(history);
+    history_skip(history, 0);
+    struct history_pool *pool = history->pool;
+    struct history **link = &pool->histories;
+    while (*link != history) link = &(*link)->next;
+    *link = history->next;
     free(history->ring);
     free(history);
+
+    /* A pool without histories owns no memory. */
+    if (pool->histories != NULL) return;
+    free_index_nodes(pool, SIZE_MAX);
+    while (free_block(pool)) continue;
 }
 
 uint64_t history_first(const struct history *history)
 {
     return history->first;
+}
+
+uint64_t history_age_ms(const struct history *history)
+{
+    return (uint64_t)(history->pool->now_ms - history->first_ms);
 }
 
 void history_add(struct history *history, const struct event *event)
@@ -236,7 +347,10 @@ void history_add(struct history *history, const struct event *event)
         block = add_block(history, bytes);
     }
     event_write(block->events, event);
+    block->events_count++;
+    history->pool->events_count++;
     block->last = event->revision;
+    block->time_ms = history->pool->now_ms;
     if (history->assists_count > 0) {
         history->assists_count--;
         index_next_event(history, block);
@@ -248,6 +362,9 @@ void history_skip(struct history *history, uint64_t revision)
     forget_scans(history);
     while (history->count > 0) drop_newest(history);
     history->first = revision + 1;
+    history->first_ms = history->pool->now_ms;
+    history->is_trimmed = false;
+    history->next_offset = OFFSET_FIRST;
 }
 
 void history_rewind(struct history *history, uint64_t revision)
@@ -321,25 +438,108 @@ bool history_next(struct history_cursor *cursor, struct event *out_event)
     return true;
 }
 
-/* Returns the revision after which the newest blocks begin that together hold about bytes_max of
- * events. The result is at least `after`. */
-static uint64_t find_delta(const struct history *history, uint64_t after, size_t bytes_max)
+/* Returns the revision after which those blocks begin that end with block number end - 1, and
+ * together hold about bytes_max of events. The result is at least `after`, and otherwise below the
+ * last revision of these blocks and below `last`. */
+static uint64_t find_older(const struct history *history, uint64_t after, uint64_t last,
+                           uint32_t end, size_t bytes_max)
 {
     size_t bytes = 0;
-    for (uint32_t i = history->count; i-- > 0 && block_at(history, i)->last > after;) {
+    for (uint32_t i = end; i-- > 0 && block_at(history, i)->last > after;) {
         const struct history_block *block = block_at(history, i);
-        bool is_older = block->last < block_at(history, history->count - 1)->last;
+        bool is_older = block->last < TL_MIN(last, block_at(history, end - 1)->last);
         if (bytes >= bytes_max && is_older) return block->last;
         bytes += block->events->count;
     }
     return after;
 }
 
+bool history_wants_older(const struct history *history)
+{
+    return history->first > 1 && !history->is_trimmed;
+}
+
+struct buf *history_get_piece(struct history *history, size_t bytes_max,
+                              struct history_piece *piece)
+{
+    TL_ASSERT(piece->last >= history->first);
+    uint32_t end = TL_MIN(find_block(history, piece->last) + 1, history->count);
+    uint64_t after = find_older(history, history->first - 1, piece->last, end, bytes_max);
+    struct history_cursor cursor = history_seek(history, after);
+
+    size_t bytes = 0;
+    int64_t time_ms = history->first_ms;
+    struct event event;
+    for (struct history_cursor ahead = cursor;
+         history_next(&ahead, &event) && event.revision <= piece->last;) {
+        bytes += event_bytes(&event);
+        time_ms = block_at(history, ahead.block)->time_ms;
+    }
+    struct buf *events = buf_create(bytes);
+    while (events->count < bytes && history_next(&cursor, &event)) event_write(events, &event);
+
+    piece->first = after + 1;
+    piece->age_ms = (uint32_t)TL_MIN(history->pool->now_ms - time_ms, (int64_t)UINT32_MAX);
+    piece->events = buf_bytes(events);
+    return events;
+}
+
+/* Copies events into new blocks, and returns a list of them that begins with the newest. */
+static struct history_block *split_events(struct history_pool *pool, struct bytes events)
+{
+    struct history_block *newest = NULL;
+    while (events.count > 0) {
+        size_t bytes = 0;
+        uint64_t last = 0;
+        uint32_t count = 0;
+        for (; bytes < events.count; count++) {
+            const struct event event = event_at(events.data + bytes);
+            if (bytes > 0 && bytes + event_bytes(&event) > pool->block_bytes) break;
+            bytes += event_bytes(&event);
+            last = event.revision;
+        }
+
+        struct history_block *block = create_block(pool, bytes);
+        write_bytes(block->events, bytes_make(events.data, bytes));
+        block->events_count = count;
+        pool->events_count += count;
+        block->last = last;
+        block->next = newest;
+        newest = block;
+        events = bytes_skip(events, bytes);
+    }
+    return newest;
+}
+
+void history_prepend(struct history *history, const struct history_piece *piece)
+{
+    /* The oldest block of a trimmed history may have a part of the revision piece->last. */
+    TL_ASSERT(history_wants_older(history) && piece->last + 1 == history->first);
+    struct history_pool *pool = history->pool;
+    history->first = piece->first;
+    history->first_ms = TL_MIN(history->first_ms, pool->now_ms - piece->age_ms);
+    history->has_hint = false;
+
+    uint64_t offset = history->count > 0 ? block_at(history, 0)->offset : history->next_offset;
+    for (struct history_block *block = split_events(pool, piece->events); block != NULL;
+         block = block->next) {
+        offset -= block->events->count;
+        block->offset = offset;
+        block->time_ms = history->first_ms; /* invariant 2 */
+        if (history->count == history->capacity) grow_ring(history);
+        history->oldest = (history->oldest + history->capacity - 1) & (history->capacity - 1);
+        history->ring[history->oldest] = block;
+        history->count++;
+    }
+    make_space(pool, 0);
+}
+
 struct history_delta *history_delta_create(struct history *history, uint64_t after, uint64_t last,
                                            size_t bytes_max)
 {
     TL_ASSERT(after < last);
-    uint64_t skipped = find_delta(history, TL_MAX(after, history->first - 1), bytes_max);
+    uint64_t skipped =
+        find_older(history, TL_MAX(after, history->first - 1), last, history->count, bytes_max);
     struct history_cursor cursor = history_seek(history, skipped);
     uint32_t count = history->count - cursor.block;
     struct history_delta *delta = malloc(sizeof *delta + count * sizeof delta->slices[0]);
@@ -397,6 +597,34 @@ static bool select_parts(const struct event_filter *filter, struct event *event)
     return select_row(filter, &event->row) && select_row(filter, &event->previous);
 }
 
+static bool count_down(void *context)
+{
+    return --*(uint32_t *)context == 0;
+}
+
+/* Returns a revision from `after` to `last` up to which the filter selects no event.
+ *
+ * Thousands of watches of quiet ranges may resume at once, and each would read the whole history.
+ * So each read that has selected nothing extends the index a little. A single watch loses little
+ * time by that, and many watches soon complete the index and then skip the rest. */
+static uint64_t skip_unselected(struct history *history, const struct event_filter *filter,
+                                uint64_t after, uint64_t last)
+{
+    const struct history_cursor cursor = history_seek(history, after);
+    uint32_t left_count = SKIP_INDEXED_EVENTS;
+    if (!history_index(history, &cursor, count_down, &left_count)) return after;
+
+    struct event event = {.key = filter->start};
+    for (uint32_t i = 0; i <= SKIP_KEYS_MAX; i++) {
+        if (!history_find(&cursor, i == 0 ? HISTORY_FROM : HISTORY_ABOVE, event.key, &event) ||
+            !event_filter_has_key(filter, event.key)) {
+            return last;
+        }
+        last = TL_MIN(last, event.revision - 1);
+    }
+    return after;
+}
+
 enum tl_err history_read(struct history *history, const struct event_filter *filter, uint64_t after,
                          uint64_t last, struct buf *out_events, uint64_t *out_position,
                          uint32_t *out_visited_count)
@@ -413,7 +641,9 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
         if (event.revision > revision) {
             if (out_events->count >= HISTORY_READ_BYTES ||
                 *out_visited_count >= HISTORY_READ_EVENTS) {
-                *out_position = event.revision - 1;
+                *out_position = out_events->count > 0
+                                    ? event.revision - 1
+                                    : skip_unselected(history, filter, event.revision - 1, last);
                 break;
             }
             revision = event.revision;

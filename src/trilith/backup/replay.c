@@ -547,7 +547,7 @@ enum tl_err replay_apply_watched(struct replay *replay, const struct buf *entry,
                                  void *context)
 {
     /* The events of one entry are bounded by EVENT_REVISION_BYTES_MAX. */
-    struct history_pool pool = {.bytes_max = SIZE_MAX, .block_bytes = HISTORY_BLOCK_BYTES};
+    struct history_pool pool = {.base_bytes = SIZE_MAX, .block_bytes = HISTORY_BLOCK_BYTES};
     struct history *history = history_create(&pool, replay->state.group.revision);
     replay->state.history = history;
     enum tl_err err = replay_apply(replay, entry);

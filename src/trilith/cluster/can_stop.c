@@ -5,6 +5,9 @@
  * replicates to it, it has the committed entries, and its node responds to this command with the
  * expected store, is ready, and has an intact table.
  *
+ * A member must also stay while such a replica gets its history from its peers, because the member
+ * may be the last that has the events.
+ *
  * The check runs twice, and the second result decides. The pause lets the leaders notice a failure
  * that has just happened. It also lets followers, which always lag a little under load, reach the
  * commit indexes of the first check.
@@ -25,7 +28,14 @@
 #define PAUSE_MS 700 /* more than two default election timeouts */
 
 /* The reasons why a member must not be stopped. A higher value is a worse result. */
-enum obstacle { NO_OBSTACLE, LOSES_QUORUM, LOSES_LAST_COPY, IS_UNKNOWN, OBSTACLES_COUNT };
+enum obstacle {
+    NO_OBSTACLE,
+    LOSES_HISTORY,
+    LOSES_QUORUM,
+    LOSES_LAST_COPY,
+    IS_UNKNOWN,
+    OBSTACLES_COUNT
+};
 
 struct check {
     const char *address; /* the address of the member to be stopped; NULL with `zone` */
@@ -172,6 +182,14 @@ static enum obstacle check_voters(struct check *check, const struct cli_member *
     return member_set_is_empty(counted) ? LOSES_LAST_COPY : LOSES_QUORUM;
 }
 
+/* Returns whether the member may still need events of the group from a member to be stopped. */
+static bool needs_history(const struct check *check, const struct cli_member *member, uint32_t id)
+{
+    const json_t *group = cli_find_group(member->status, id);
+    return json_is_true(json_object_get(group, "backfilling")) &&
+           !is_stopped(check, member->address) && is_involved(check, id);
+}
+
 static enum obstacle check_group(struct check *check, uint32_t id)
 {
     const struct cli_survey *survey = &check->survey;
@@ -188,6 +206,7 @@ static enum obstacle check_group(struct check *check, uint32_t id)
         if (member != leader && find_defect(check, leader, id, member->address) != NULL) continue;
         const json_t *group = cli_find_group(member->cluster, id);
         enum obstacle obstacle = check_voters(check, leader, id, read_voters(survey, group));
+        if (obstacle == NO_OBSTACLE && needs_history(check, member, id)) obstacle = LOSES_HISTORY;
         if (obstacle > worst) worst = obstacle;
     }
     return worst;
@@ -208,7 +227,8 @@ static int code_of(const struct check *check)
     if ((check->groups[LOSES_QUORUM] | check->groups[LOSES_LAST_COPY]) != 0) {
         return TRILITH_CONDITION_FAILED;
     }
-    return check->groups[IS_UNKNOWN] != 0 ? TRILITH_UNAVAILABLE : TRILITH_OK;
+    if (check->groups[IS_UNKNOWN] != 0) return TRILITH_UNAVAILABLE;
+    return check->groups[LOSES_HISTORY] != 0 ? TRILITH_CONDITION_FAILED : TRILITH_OK;
 }
 
 /* Surveys the cluster, and sorts each group into check->groups by its obstacle. Returns a nonzero
@@ -247,6 +267,8 @@ static const struct {
     const char *name;
     const char *label;
 } outputs[OBSTACLES_COUNT] = {
+    [LOSES_HISTORY] = {"would_lose_history",
+                       "Groups whose history of changes another node is still copying"},
     [LOSES_QUORUM] = {"would_lose_quorum", "Groups that would lose their quorum"},
     [LOSES_LAST_COPY] = {"would_lose_last_copy", "Groups that would lose their last complete copy"},
     [IS_UNKNOWN] = {"unknown", "Groups whose state is unknown, because no leader responds"},
@@ -256,7 +278,7 @@ static void print_json(const struct check *check)
 {
     json_t *root = json_pack("{s:s, s:b}", kind_of(check), name_of(check), "can_stop",
                              code_of(check) == TRILITH_OK);
-    for (int obstacle = LOSES_QUORUM; obstacle < OBSTACLES_COUNT; obstacle++) {
+    for (int obstacle = LOSES_HISTORY; obstacle < OBSTACLES_COUNT; obstacle++) {
         cli_json_put(root, outputs[obstacle].name, cli_group_array(check->groups[obstacle]));
     }
     cli_json_put(root, "not_counted", json_incref(check->uncounted));
@@ -271,7 +293,7 @@ static void print_text(const struct check *check)
 {
     (void)printf("%s%s %s be stopped.\n", check->zone != NULL ? "Zone " : "", name_of(check),
                  code_of(check) == TRILITH_OK ? "can" : "must not");
-    for (int obstacle = LOSES_QUORUM; obstacle < OBSTACLES_COUNT; obstacle++) {
+    for (int obstacle = LOSES_HISTORY; obstacle < OBSTACLES_COUNT; obstacle++) {
         if (check->groups[obstacle] == 0) continue;
         (void)printf("%s:", outputs[obstacle].label);
         for (uint64_t set = check->groups[obstacle]; set != 0; set &= set - 1) {

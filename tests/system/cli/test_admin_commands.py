@@ -105,6 +105,10 @@ REFUSALS = {
     "lose their quorum: 0 1": {"voters": (0, 2), "learners": (1,)},
     "does not reach it": {"voters": (0, 2, 3), "outgoing": (0, 1, 2), "peer": {"active": False}},
     "lose their last complete copy: 0 1": {"voters": (0,), "learners": (1,)},
+    "is still copying: 1": {
+        "voters": (0, 1, 2, 3, 4),
+        "status": {"groups": [{"group": 1, "backfilling": True}]},
+    },
 }
 
 

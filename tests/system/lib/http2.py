@@ -180,7 +180,8 @@ class Client:
 
 
 def single(*options, **more):
-    return Cluster(1, ["--client-memory", str(CLIENT_MEMORY), *options], **more)
+    sizes = ["--client-memory", str(CLIENT_MEMORY), "--history", "64MiB"]
+    return Cluster(1, [*sizes, *options], **more)
 
 
 def finish(node):

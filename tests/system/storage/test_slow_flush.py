@@ -70,7 +70,7 @@ class Filler(Caller):
 @pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=pytest.mark.tier(3))])
 def test_memory_stays_bounded_and_the_node_catches_up(new_cluster, request, settings, role):
     seconds = settings.seconds
-    cluster = new_cluster(3, start=False)
+    cluster = new_cluster(3, ["--history", "64MiB"], start=False)
     start_with_shims(cluster)
     node = cluster.leader() if role == "leader" else cluster.followers()[0]
     i = cluster.nodes.index(node)

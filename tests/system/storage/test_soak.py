@@ -17,7 +17,8 @@ class Settings:
     keys = 100_000  # the number of keys that are overwritten
 
 
-def test_the_log_and_the_memory_stop_growing(cluster, settings):
+def test_the_log_and_the_memory_stop_growing(new_cluster, settings):
+    cluster = new_cluster(3, ["--history", "64MiB"])
     seconds = int(settings.minutes * 60)
     leader = cluster.leader()
     command = [program("trilith-bench"), "--targets", leader.address]

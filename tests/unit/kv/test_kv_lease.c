@@ -16,7 +16,7 @@ static struct history_pool pool;
 
 static void begin(void)
 {
-    pool = (struct history_pool){.bytes_max = 64u << 20, .block_bytes = HISTORY_BLOCK_BYTES};
+    pool = (struct history_pool){.base_bytes = 64u << 20, .block_bytes = HISTORY_BLOCK_BYTES};
     kv_fixture_init(&fixture);
     fixture.state.history = history_create(&pool, 0);
 }

@@ -17,7 +17,7 @@ static const struct event_filter all;
 
 static void begin(void)
 {
-    pool = (struct history_pool){.bytes_max = 32u << 20, .block_bytes = 4096};
+    pool = (struct history_pool){.base_bytes = 32u << 20, .block_bytes = 4096};
     history = history_create(&pool, 0);
     events = buf_create(HISTORY_READ_BYTES_MAX);
 }
@@ -26,7 +26,7 @@ static void end(void)
 {
     history_destroy(history);
     buf_release(events);
-    cr_assert_eq(pool.bytes, 0);
+    cr_assert(pool.bytes == 0 && pool.index_bytes == 0);
 }
 
 TestSuite(history, .init = begin, .fini = end, .timeout = 600);
@@ -110,11 +110,12 @@ Test(history, a_dropped_previous_row_compacts_only_the_watches_that_want_it)
 
 Test(history, the_oldest_block_of_all_histories_is_dropped)
 {
-    pool.bytes_max = 10 * pool.block_bytes;
+    pool.base_bytes = 10 * pool.block_bytes;
     struct history *other = history_create(&pool, 6);
     add_to(other, 7, "a", 1);
+    pool.now_ms++;
     add_revisions(1, 100, 500);
-    cr_assert_leq(pool.bytes, pool.bytes_max);
+    cr_assert_leq(pool.bytes, pool.base_bytes);
     cr_assert_eq(history_first(other), 8);
     uint64_t first = history_first(history);
     uint64_t position;
@@ -132,6 +133,157 @@ Test(history, rewound_revisions_can_be_added_again)
         add_revisions(revision + 1, 50, 500);
         expect_revisions(history, 1, 50);
     }
+}
+
+/* ---- memory ---- */
+
+static uint32_t run_steps(void)
+{
+    uint32_t count = 1;
+    while (history_pool_step(&pool)) count++;
+    return count;
+}
+
+static bool never(void *context)
+{
+    (void)context;
+    return false;
+}
+
+/* Indexes the events after a revision, and checks that the index finds the first of them. */
+static void expect_indexed(struct history *in, uint64_t after)
+{
+    const struct history_cursor cursor = history_seek(in, after);
+    struct event event;
+    cr_assert(history_index(in, &cursor, never, NULL));
+    cr_assert(history_find(&cursor, HISTORY_ABOVE, bytes_of("a"), &event));
+    cr_assert_eq(event.revision, after + 1);
+}
+
+Test(history, recent_events_use_the_extra_memory_until_they_expire)
+{
+    pool.base_bytes = 100000;
+    pool.extra_bytes = 4000000;
+    for (uint64_t second = 1; second <= 1000; second++) {
+        pool.now_ms += 1000;
+        add_revisions(second, second, 2000);
+        (void)run_steps();
+    }
+    cr_assert_eq(history_first(history), 400);
+    cr_assert_eq(history_age_ms(history), HISTORY_AGE_MS + 1000);
+
+    add_revisions(1001, 3000, 2000);
+    cr_assert_eq(history_age_ms(history), 0);
+    uint64_t first = history_first(history);
+    expect_indexed(history, first);
+    (void)run_steps();
+    size_t bytes = pool.bytes + pool.index_bytes;
+    cr_assert(history_first(history) == first && bytes > 4090000 && bytes <= 4100000);
+
+    pool.now_ms += 1000 * (int64_t)HISTORY_AGE_MS;
+    cr_assert_gt(run_steps(), 100);
+    cr_assert(pool.bytes >= 100000 && pool.bytes < 104000);
+    expect_revisions(history, history_first(history), 3000);
+}
+
+Test(history, no_sizes_of_events_waste_memory)
+{
+    for (uint32_t bytes = 1; bytes < 2 * pool.block_bytes; bytes += 97) {
+        for (uint32_t small_count = 0; small_count < 2; small_count++) {
+            history_skip(history, 0);
+            (void)run_steps();
+            size_t used_bytes = 0;
+            for (uint64_t revision = 1; revision <= 100; revision++) {
+                uint32_t value_bytes = revision % (small_count + 1) == 0 ? bytes : 0;
+                add_revisions(revision, revision, value_bytes);
+                used_bytes += 2 * (EVENT_HEAD_BYTES + 1 + ROW_HEADER_BYTES + value_bytes);
+                expect_indexed(history, revision / 2);
+            }
+            cr_assert_leq(pool.bytes, used_bytes * 16 / 15 + pool.block_bytes);
+        }
+    }
+}
+
+Test(history, a_large_history_is_freed_in_steps)
+{
+    for (uint64_t last = 20000; last <= 40000; last += 20000) {
+        add_revisions(last - 19999, last, 1);
+        expect_indexed(history, last - 20000);
+        history_skip(history, last);
+        cr_assert(history_pool_step(&pool) && pool.bytes > 0 && pool.index_bytes > 0);
+    }
+    (void)run_steps();
+    cr_assert(pool.bytes == 0 && pool.index_bytes == 0);
+}
+
+Test(history, many_reads_of_quiet_ranges_skip_the_other_events_and_miss_none)
+{
+    /* Among the rare keys, the lower ones change later. */
+    for (uint64_t revision = 1; revision <= 100000; revision++) {
+        const char rare[] = {'r', (char)(101 - revision / 1000), 0};
+        add_to(history, revision, revision % 1000 == 0 ? rare : "s", 0);
+    }
+    uint32_t reads_count = 0;
+    for (uint32_t i = 0; i < 1000; i++) {
+        uint32_t count = i % 50 == 49 ? 40 : i % 3;
+        const uint8_t start[] = {'r', (uint8_t)(1 + i % 60)};
+        const uint8_t end[] = {'r', (uint8_t)(start[1] + count)};
+        const struct event_filter filter = {.start = bytes_make(start, 2),
+                                            .end = bytes_make(end, 2)};
+        size_t bytes = 0;
+        for (uint64_t position = i; position < 100000; reads_count++) {
+            cr_assert_eq(read_from(history, &filter, position, 100000, &position), TL_OK);
+            bytes += events->count;
+        }
+        cr_assert_eq(bytes, count * (EVENT_HEAD_BYTES + 2 + ROW_HEADER_BYTES));
+    }
+    cr_assert_lt(reads_count, 1000 * (100000 / HISTORY_READ_EVENTS) / 5);
+}
+
+/* ---- pieces ---- */
+
+static void copy_piece(struct history *to, size_t bytes_max)
+{
+    struct history_piece piece = {.last = history_first(to) - 1};
+    struct buf *copied = history_get_piece(history, bytes_max, &piece);
+    cr_assert(piece.first <= piece.last && copied->count < bytes_max + 3 * pool.block_bytes);
+    history_prepend(to, &piece);
+    buf_release(copied);
+}
+
+Test(history, pieces_extend_a_history_and_its_index_and_keep_their_age)
+{
+    for (uint64_t revision = 1; revision <= 300; revision++) {
+        add_revisions(revision, revision, (uint32_t)(revision * revision % 3000));
+        pool.now_ms += 1000;
+    }
+    for (size_t bytes_max = 1; bytes_max < 20000; bytes_max *= 5) {
+        struct history_pool own = {.base_bytes = 32u << 20, .block_bytes = 2000};
+        struct history *copy = history_create(&own, 290);
+        while (history_wants_older(copy)) {
+            copy_piece(copy, bytes_max);
+            expect_revisions(copy, history_first(copy), 290);
+            expect_indexed(copy, 289);
+            expect_indexed(copy, history_first(copy) - 1);
+        }
+        cr_assert_eq(history_first(copy), 1);
+        cr_assert(history_age_ms(copy) > 250000 && history_age_ms(copy) <= 300000);
+        history_destroy(copy);
+    }
+}
+
+Test(history, pieces_do_not_displace_newer_events)
+{
+    add_revisions(1, 300, 1000);
+    pool.now_ms++;
+    struct history_pool own = {.base_bytes = 100000, .block_bytes = 4096};
+    struct history *copy = history_create(&own, 300), *other = history_create(&own, 0);
+    add_to(other, 1, "a", 1);
+    while (history_wants_older(copy)) copy_piece(copy, 10000);
+    cr_assert(own.bytes > 90000 && own.bytes <= 100000 && history_first(other) == 1);
+    expect_revisions(copy, history_first(copy), 300);
+    history_destroy(copy);
+    history_destroy(other);
 }
 
 /* ---- storing the history in a table ---- */

@@ -47,7 +47,7 @@ static void begin(void)
     cr_assert_eq(table_open(&options, &table, &fault), TL_OK, "%s", fault.reason);
     views = views_create(table);
     cr_assert_eq(view_reader_create(views, &reader), TL_OK);
-    pool = (struct history_pool){.bytes_max = 64u << 20, .block_bytes = 4096};
+    pool = (struct history_pool){.base_bytes = 64u << 20, .block_bytes = 4096};
     history = history_create(&pool, 0);
     deletions = history_create(&pool, 0);
     prng_init(&prng, 1);
@@ -200,7 +200,7 @@ Test(revision_scan, later_events_are_undone)
 
 Test(revision_scan, rows_and_counts_are_exact_in_both_directions_while_blocks_are_dropped)
 {
-    pool.bytes_max = 32 * pool.block_bytes;
+    pool.base_bytes = 32 * pool.block_bytes;
     for (uint32_t round = 0; round < 500; round++) {
         uint32_t first = (uint32_t)prng_below(&prng, KEYS_COUNT / 2);
         uint32_t limit = (uint32_t)prng_between(&prng, first + 2, KEYS_COUNT);

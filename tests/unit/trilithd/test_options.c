@@ -645,7 +645,9 @@ Test(options, the_defaults_follow_the_memory_and_fit_into_it)
         memory_bytes = mib << 20;
         cr_assert_eq(parse(A), TL_OK);
         cr_assert_leq(options_memory_needed_bytes(&options, mib >= 256), memory_bytes);
+        cr_assert_eq(options.history_bytes + options.history_extra_bytes, memory_bytes / 8);
     }
+    cr_assert(parse(A "--history 64MiB") == TL_OK && options.history_extra_bytes == 0);
     memory_bytes = 1u << 30;
     cr_assert_eq(parse(A "--history 1GiB"), TL_OK);
     cr_assert(options.client_memory_bytes == 128u << 20 && options.flush_bytes == 128u << 20);
