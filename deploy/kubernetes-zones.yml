@@ -73,7 +73,7 @@ items:
             enableServiceLinks: false
             automountServiceAccountToken: false
             # A node stops within ten seconds.
-            terminationGracePeriodSeconds: 15
+            terminationGracePeriodSeconds: 75
             securityContext:
               runAsNonRoot: true
               runAsUser: 999
@@ -127,6 +127,15 @@ items:
                   - {name: peer, containerPort: 18080}
                 # The probes need neither TLS nor a token. Only readiness depends on a quorum, because a
                 # restart does not help a node that has none.
+                lifecycle:
+                  preStop:
+                    exec:
+                      command:
+                        - timeout
+                        - "60"
+                        - sh
+                        - -c
+                        - while trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
                 startupProbe:
                   httpGet: {path: /livez, port: client}
                   periodSeconds: 2

@@ -56,8 +56,8 @@ spec:
       # The links to the services would be variables that begin with TRILITH_, like options.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # A node stops within ten seconds.
-      terminationGracePeriodSeconds: 15
+      # A node stops within ten seconds after its preStop hook.
+      terminationGracePeriodSeconds: 75
       securityContext:
         runAsNonRoot: true
         runAsUser: 999
@@ -131,6 +131,17 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
+          # A rollout waits only for readiness, but the previous pod may still be copying the
+          # history of changes from this pod.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - timeout
+                  - "60"
+                  - sh
+                  - -c
+                  - while trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
           # There is no limit for the CPU, because a throttled leader misses its heartbeats.
           resources:
             requests: {cpu: 500m, memory: 1Gi}

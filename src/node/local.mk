@@ -5,7 +5,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/cluster/replace.c \
     src/node/cluster/spare.c src/node/events.c src/node/fetch/fetch.c src/node/fetch/locks.c \
     src/node/fetch/past.c src/node/peers/voters.c \
-    src/node/fetch/proof.c src/node/fetch/quiet.c src/node/fetch/view.c src/node/fetch/watch.c src/node/host/core.c \
+    src/node/fetch/proof.c src/node/fetch/view.c src/node/fetch/watch.c src/node/host/core.c \
     src/node/host/host.c src/node/host/log_batch.c \
     src/node/host/prefetch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
     src/node/host/archives.c src/node/host/retention.c \

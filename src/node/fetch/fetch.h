@@ -100,20 +100,11 @@ TL_MUST_CHECK enum tl_err proof_step(struct node_group *group, struct node_fetch
 void proof_note_row(struct proof *proof, struct bytes key, uint64_t revision);
 /* Returns whether the fetch's proof has found a change that the fetch would miss. */
 bool proof_is_refuted(const struct node_fetch *fetch);
-/* Makes the group's proofs restart and calls quiet_clear(), because the group has a new table. That
+/* Makes the group's proofs restart, because the group has a new table. That
  * table may have fewer revisions, and the old table may have been wrong. */
 void proofs_invalidate(const struct node_group *group);
 /* Frees the proofs without fetches, except for the unused_max most recently used. */
 void proofs_trim(struct node *node, uint32_t unused_max);
-
-/* ---- quiet.c ---- */
-/* Like history_read() up to the group's applied revision, but skips the revisions in which earlier
- * calls have found no event of the same range. out_events must be empty. */
-TL_MUST_CHECK enum tl_err quiet_read(struct node_group *group, const struct event_filter *filter,
-                                     uint64_t after, struct buf *out_events, uint64_t *out_position,
-                                     uint32_t *out_visited_count);
-/* Frees all that quiet_read() remembers. */
-void quiet_clear(struct node *node);
 
 /* ---- view.c ---- */
 /* Returns whether the fetch reads from the local replica in several steps. */
@@ -151,16 +142,6 @@ struct buf *node_reset_events(struct node *node);
 void node_watches_step(struct node *node);
 uint64_t node_watches_deadline(const struct node *node);
 void node_watches_close(struct node *node);
-
-/* Copies both keys to `bounds`, and returns the range between the copies. */
-static inline struct event_filter node_copy_range(struct bytes start, struct bytes end,
-                                                  uint8_t *bounds)
-{
-    if (start.count > 0) memcpy(bounds, start.data, start.count);
-    if (end.count > 0) memcpy(bounds + start.count, end.data, end.count);
-    return (struct event_filter){.start = bytes_make(bounds, start.count),
-                                 .end = bytes_make(bounds + start.count, end.count)};
-}
 
 /* Records the key after which the next step of a fetch continues. An empty key means none. */
 static inline void node_fetch_set_seen(struct node_fetch *fetch, struct bytes key)

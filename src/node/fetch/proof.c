@@ -50,8 +50,12 @@ static struct proof *create(const struct node_group *group, const struct fetch *
 {
     struct proof *proof = calloc(1, sizeof *proof + asked->start.count + asked->end.count);
     TL_ASSERT(proof != NULL);
+    uint8_t *end = proof->bounds + asked->start.count;
+    if (asked->start.count > 0) memcpy(proof->bounds, asked->start.data, asked->start.count);
+    if (asked->end.count > 0) memcpy(end, asked->end.data, asked->end.count);
     proof->group = group->id;
-    proof->range = node_copy_range(asked->start, asked->end, proof->bounds);
+    proof->range.start = bytes_make(proof->bounds, asked->start.count);
+    proof->range.end = bytes_make(end, asked->end.count);
     restart(proof, &group->state, group->state.group.revision);
     return proof;
 }
@@ -106,7 +110,6 @@ void proofs_invalidate(const struct node_group *group)
     for (struct proof *proof = group->node->fetches.proofs; proof != NULL; proof = proof->next) {
         if (proof->group == group->id) proof->found.is_invalid = true;
     }
-    quiet_clear(group->node);
 }
 
 void proof_end(struct node *node, struct node_fetch *fetch)

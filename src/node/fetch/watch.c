@@ -382,8 +382,8 @@ static bool serve_part(struct node *node, struct watch_part *part)
     struct buf *events = node_reset_events(node);
     if (position < last) {
         uint32_t checked_count;
-        enum tl_err err = quiet_read(node_find_group(node, part->group), &part->watch->filter,
-                                     position, events, &position, &checked_count);
+        enum tl_err err = history_read(history, &part->watch->filter, position, last, events,
+                                       &position, &checked_count);
         node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
     }
@@ -477,7 +477,6 @@ void node_watches_close(struct node *node)
         watch->on_end(watch, watch->outcome);
     }
     buf_release(TL_TAKE(&node->watches.events));
-    quiet_clear(node);
 }
 
 /* ---- functions for the owner of a watch ---- */

@@ -186,8 +186,7 @@ struct group_watches {
     uint32_t waiting_count;
     /* how many watches at the head of the waiting list are still to be woken */
     uint32_t recheck_count;
-    uint64_t reported;   /* the group's highest revision that a leader has reported */
-    uint64_t quiet_last; /* a revision above which the group has no quiet span */
+    uint64_t reported; /* the group's highest revision that a leader has reported */
 };
 
 struct watch_list {
@@ -207,8 +206,6 @@ struct node_watches {
     uint64_t check_ns;
     struct prng prng;
     struct buf *events; /* the reusable buffer of watch events that node_reset_events() returns */
-    struct quiet_span *spans[64]; /* the newest spans of fetch/quiet.c, or NULL */
-    uint64_t spans_count;         /* the number of spans that were ever added */
 };
 
 /* The fetches: reads that are served by a local replica, or else sent to a peer that has a replica

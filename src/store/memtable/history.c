@@ -53,7 +53,9 @@ struct history {
 #define OFFSET_FIRST (UINT64_C(1) << 56) /* leaves offsets for prepended blocks */
 #define LARGE_EVENT_SHARE 4u /* an event above this fraction of a block gets its own block */
 #define UNUSED_SHARE 16u     /* the fraction of a complete block that may stay unused */
-/* The work of skip_unselected(), which takes about as long as the read before it. */
+/* A read tries to skip after as many unselected events as a block holds of this size. */
+#define SKIP_EVENT_BYTES 256u
+/* The work of skip_unselected(), which takes about as long as a whole read. */
 #define SKIP_INDEXED_EVENTS 64u
 #define SKIP_KEYS_MAX 32u
 /* The work of one history_pool_step(). */
@@ -605,8 +607,8 @@ static bool count_down(void *context)
 /* Returns a revision from `after` to `last` up to which the filter selects no event.
  *
  * Thousands of watches of quiet ranges may resume at once, and each would read the whole history.
- * So each read that has selected nothing extends the index a little. A single watch loses little
- * time by that, and many watches soon complete the index and then skip the rest. */
+ * So each read that selects nothing for a while extends the index a little. A single watch loses
+ * little time by that, and many watches soon complete the index and then skip the rest. */
 static uint64_t skip_unselected(struct history *history, const struct event_filter *filter,
                                 uint64_t after, uint64_t last)
 {
@@ -636,15 +638,22 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
     struct history_cursor cursor = history_seek(history, after);
     uint64_t revision = after;                /* revision of the events being selected */
     uint32_t whole_bytes = out_events->count; /* output size before the current revision */
+    size_t skip_at_count = history->pool->block_bytes / SKIP_EVENT_BYTES;
     for (struct event event; history_next(&cursor, &event) && event.revision <= last;) {
         /* A read ends only between two revisions, because its position is a revision. */
         if (event.revision > revision) {
             if (out_events->count >= HISTORY_READ_BYTES ||
                 *out_visited_count >= HISTORY_READ_EVENTS) {
-                *out_position = out_events->count > 0
-                                    ? event.revision - 1
-                                    : skip_unselected(history, filter, event.revision - 1, last);
+                *out_position = event.revision - 1;
                 break;
+            }
+            if (out_events->count == 0 && *out_visited_count >= skip_at_count) {
+                skip_at_count = SIZE_MAX;
+                uint64_t skipped = skip_unselected(history, filter, event.revision - 1, last);
+                if (skipped >= event.revision) {
+                    *out_position = skipped;
+                    break;
+                }
             }
             revision = event.revision;
             whole_bytes = out_events->count;

@@ -53,6 +53,7 @@ class Kubelet(threading.Thread):
         self.plane, self.network, self.image = plane, network, image
         self.containers = {}  # by the uids of their pods
         self.volumes = set()
+        self.stop_hooks = {}  # the lifecycle hooks of each pod, by its uid
         self.is_over, self.paused, self.error = threading.Event(), threading.Lock(), None
 
     def __enter__(self):
@@ -85,6 +86,8 @@ class Kubelet(threading.Thread):
     def synchronize(self):
         pods = {pod["metadata"]["uid"]: pod for pod in self.plane.get(NODE_PODS)["items"]}
         for uid in self.containers.keys() - pods.keys():
+            if hook := self.stop_hooks.get(uid):
+                docker("exec", self.containers[uid], *hook["preStop"]["exec"]["command"])
             docker("stop", self.containers[uid])
             assert (
                 docker("wait", self.containers[uid]) == "0"
@@ -174,6 +177,7 @@ class Kubelet(threading.Thread):
             self.image,
         )
         self.containers[pod["metadata"]["uid"]] = name
+        self.stop_hooks[pod["metadata"]["uid"]] = container.get("lifecycle")
 
     def probe(self, pod):
         name, [container] = self.containers[pod["metadata"]["uid"]], pod["spec"]["containers"]

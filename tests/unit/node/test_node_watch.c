@@ -460,7 +460,7 @@ Test(node_old_watch, long_histories_are_examined_in_many_turns)
     cr_assert_geq(proof_items(), 3 * ROUNDS_COUNT * RANGE_KEYS_COUNT);
 }
 
-/* ---- quiet spans ---- */
+/* ---- quiet ranges ---- */
 
 /* Returns the number of turns until `count` watches of [start, end) have each got events_count
  * events, and reached the revision `last`. */
@@ -489,7 +489,7 @@ static uint32_t catch_up(uint32_t count, const char *start, const char *end, uin
     return turns_count;
 }
 
-Test(node_old_watch, quiet_revisions_are_read_once_for_each_range)
+Test(node_old_watch, many_watches_skip_the_events_of_other_keys)
 {
     old_site->options.limits_divisor = 1;
     set_history(16u << 20);
@@ -504,8 +504,6 @@ Test(node_old_watch, quiet_revisions_are_read_once_for_each_range)
     cr_assert_lt(catch_up(500, "b", "c", last, 1), 100);
     (void)catch_up(2, "a", "c", last, 2);
     (void)catch_up(2, "b", "d", last, 2);
-    /* These ranges need more spans than the node keeps. */
-    for (char end[] = "b!"; end[1] < 'z'; end[1]++) (void)catch_up(2, "b", end, last, 1);
 }
 
 /* ---- random writes between the steps of shared proofs, compared with a model ---- */
