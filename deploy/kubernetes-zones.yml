@@ -72,7 +72,7 @@ items:
             # The links to the services would be variables that begin with TRILITH_, like options.
             enableServiceLinks: false
             automountServiceAccountToken: false
-            # A node stops within ten seconds.
+            # A node stops within ten seconds after its preStop hook.
             terminationGracePeriodSeconds: 75
             securityContext:
               runAsNonRoot: true
@@ -125,8 +125,6 @@ items:
                 ports:
                   - {name: client, containerPort: 8080}
                   - {name: peer, containerPort: 18080}
-                # The probes need neither TLS nor a token. Only readiness depends on a quorum, because a
-                # restart does not help a node that has none.
                 lifecycle:
                   preStop:
                     exec:
@@ -136,6 +134,8 @@ items:
                         - sh
                         - -c
                         - while trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
+                # The probes need neither TLS nor a token. Only readiness depends on a quorum, because a
+                # restart does not help a node that has none.
                 startupProbe:
                   httpGet: {path: /livez, port: client}
                   periodSeconds: 2

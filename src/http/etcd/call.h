@@ -323,8 +323,11 @@ void reads_run_after(struct etcd_call *call, const struct kv_result *result, uin
  * needs_events it also accepts a revision at which only unchanged keys can be read. */
 enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revision,
                                       uint64_t present, bool needs_events);
-/* Returns false unless the node may still get the events after `revision` from a peer. Otherwise
- * waits for them and repeats the call's reads, or fails the call at its deadline. */
+/* Returns whether the node lacks the events after `revision`, but may still get them from a
+ * peer. */
+bool reads_expect_history(const struct etcd_call *call, int64_t revision);
+/* Returns reads_expect_history(). If that holds, waits for the events and repeats the call's reads,
+ * or fails the call at its deadline. */
 bool reads_maybe_await_history(struct etcd_call *call, int64_t revision);
 /* Runs a slice of a scan in the exchange's view, and reports damage to the node. */
 enum etcd_status reads_scan(struct etcd_call *call, struct revision_scan *scan,

@@ -209,6 +209,14 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
     }
 
     enum etcd_status status = read_slice(list, reader);
+    if (status == ETCD_COMPACTED && reads_expect_history(list->call, request->revision)) {
+        if (http_now_ns() < exchange_deadline(exchange) && list->server->state == SERVER_OPEN) {
+            exchange_sleep(exchange, exchange_pause_view);
+            return;
+        }
+        status = ETCD_NOT_EXECUTED;
+    }
+
     /* In etcd, only RangeStream reports as compacted a revision that the client has not named. */
     if (status == ETCD_COMPACTED && request->revision <= 0 && list->form != LIST_MESSAGES)
         status = ETCD_RANGE_OUTDATED;

@@ -349,8 +349,7 @@ enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revi
     return is_compacted ? ETCD_COMPACTED : ETCD_OK;
 }
 
-/* Returns whether a backfill may yet make the revision readable. */
-static bool is_history_expected(const struct etcd_call *call, int64_t revision)
+bool reads_expect_history(const struct etcd_call *call, int64_t revision)
 {
     const struct node *node = call->exchange->server->node;
     return revision > 0 && node_is_backfilling(node, NODE_DATA_GROUP) &&
@@ -535,7 +534,7 @@ static void on_history_wait(struct exchange *exchange)
     struct etcd_call *call = exchange->etcd_call;
     if (http_now_ns() >= exchange_deadline(exchange) || exchange->server->state != SERVER_OPEN) {
         call_fail(call, ETCD_NOT_EXECUTED);
-    } else if (is_history_expected(call, call->reads->awaited_revision)) {
+    } else if (reads_expect_history(call, call->reads->awaited_revision)) {
         exchange_sleep(exchange, on_history_wait);
     } else {
         restart(exchange);
@@ -544,7 +543,7 @@ static void on_history_wait(struct exchange *exchange)
 
 bool reads_maybe_await_history(struct etcd_call *call, int64_t revision)
 {
-    if (!is_history_expected(call, revision)) return false;
+    if (!reads_expect_history(call, revision)) return false;
     discard(call->reads);
     call->reads->awaited_revision = revision;
     exchange_sleep(call->exchange, on_history_wait);
