@@ -805,6 +805,13 @@ struct history *node_deletions(const struct node *node, raft_group group)
     return node_history(node, group);
 }
 
+bool node_is_backfilling(const struct node *node, raft_group group)
+{
+    (void)node;
+    (void)group;
+    return false;
+}
+
 uint64_t node_age_ms(const struct node *node, raft_group group)
 {
     (void)node;
