@@ -5,7 +5,8 @@ info:
   description: |
     A durable, replicated key/value database. docs/api.md and docs/admin-api.md are the reference manual for this API, and
     docs/older-apis.md for /keys, /key-value-store* and /kvs. Every
-    response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control: no-store.
+    response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control, which is
+    no-store except for the dashboard's files.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
     This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.
 
@@ -3081,9 +3082,13 @@ paths:
       operationId: getDashboard
       tags: [node]
       summary: Returns the dashboard, a web page
+      parameters:
+        - {$ref: '#/components/parameters/IfChanged'}
+        - {name: Accept-Encoding, in: header, schema: {type: string}}
       security: []
       responses:
         '200': {$ref: '#/components/responses/DashboardFile'}
+        '304': {$ref: '#/components/responses/DashboardFileUnchanged'}
         '403': {$ref: '#/components/responses/Forbidden'}
   /ui/{file}:
     get:
@@ -3092,9 +3097,12 @@ paths:
       summary: Returns a file that the dashboard uses
       parameters:
         - {name: file, in: path, required: true, schema: {type: string, pattern: '^[a-z.]+\.(css|js|svg)$'}}
+        - {$ref: '#/components/parameters/IfChanged'}
+        - {name: Accept-Encoding, in: header, schema: {type: string}}
       security: []
       responses:
         '200': {$ref: '#/components/responses/DashboardFile'}
+        '304': {$ref: '#/components/responses/DashboardFileUnchanged'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
 
@@ -3546,9 +3554,21 @@ components:
       description: The dashboard's address, for requests that accept text/html
       headers:
         Location: {required: true, schema: {type: string, enum: [ui/]}}
+    DashboardFileUnchanged:
+      description: The cached file is still valid
+      headers:
+        ETag: {description: A hash of the file, required: true, schema: {type: string}}
+        Cache-Control: {required: true, schema: {type: string, enum: [no-cache]}}
+        Vary: {required: true, schema: {type: string, enum: [Accept-Encoding]}}
+        Content-Security-Policy: {required: true, schema: {type: string}}
+        X-Content-Type-Options: {required: true, schema: {type: string, enum: [nosniff]}}
     DashboardFile:
       description: One file of the dashboard
       headers:
+        ETag: {description: A hash of the file, required: true, schema: {type: string}}
+        Cache-Control: {required: true, schema: {type: string, enum: [no-cache]}}
+        Vary: {required: true, schema: {type: string, enum: [Accept-Encoding]}}
+        Content-Encoding: {schema: {type: string, enum: [gzip]}}
         Content-Security-Policy:
           description: The page may use only these files and the API of the same node
           required: true

@@ -62,26 +62,27 @@ $(libhttp_a_OBJECTS) $(tests_unit_test_etcd_message_OBJECTS): | src/http/etcd/et
 EXTRA_DIST += src/http/etcd/etcd.proto
 CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
 
-# The dashboard is part of the program. Each file becomes an array, and an element of ui_files[].
+# The dashboard is part of the program. Each file becomes a plain and a compressed array, and an element of
+# ui_files[]. gzip -n stores no time, so the result is reproducible.
 ui_files = src/http/ui/index.html src/http/ui/style.css src/http/ui/icon.svg src/http/ui/api.js \
     src/http/ui/app.js src/http/ui/bytes.js src/http/ui/charts.js src/http/ui/curl.js \
     src/http/ui/dom.js src/http/ui/editor.js src/http/ui/entries.js src/http/ui/events.js \
     src/http/ui/faults.js src/http/ui/format.js src/http/ui/history.js src/http/ui/keys.js \
     src/http/ui/login.js src/http/ui/logs.js src/http/ui/model.js src/http/ui/nodes.js \
     src/http/ui/raft.js src/http/ui/shards.js src/http/ui/summary.js
-src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js
+src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk
 	$(AM_V_GEN)$(MKDIR_P) $(@D) && { \
+	    array() { echo "static const uint8_t $$1[] = {"; od -An -v -tx1 | sed 's/ \(..\)/0x\1,/g'; echo '};'; }; \
+	    rows=; \
 	    for file in $^; do \
-	        echo "static const uint8_t $$(basename $$file | tr . _)[] = {"; \
-	        od -An -v -tx1 $$file | sed 's/ \(..\)/0x\1,/g'; \
-	        echo '};'; \
+	        name=$$(basename $$file); id=$$(echo $$name | tr . _); \
+	        test $$name != local.mk || continue; \
+	        array $$id <$$file; \
+	        GZIP= gzip -9n <$$file | array $${id}_gz; \
+	        hash=0x$$(sha256sum <$$file | cut -c1-16)u; \
+	        rows="$$rows {\"$$name\", {$$id, sizeof $$id}, {$${id}_gz, sizeof $${id}_gz}, $$hash},"; \
 	    done; \
-	    echo 'static const struct ui_file ui_files[] = {'; \
-	    for name in $(^F); do \
-	        array=$$(echo $$name | tr . _); \
-	        echo "{\"$$name\", {$$array, sizeof $$array}},"; \
-	    done; \
-	    echo '};'; \
+	    echo "static const struct ui_file ui_files[] = {$$rows};"; \
 	} >$@.new && mv $@.new $@
 src/http/status/libhttp_a-ui.$(OBJEXT): src/http/ui_files.inc
 CLEANFILES += src/http/ui_files.inc

@@ -149,6 +149,15 @@ bool exchange_accepts(const struct exchange *exchange, const char *media_type)
     return false;
 }
 
+bool exchange_has_etag(const struct exchange *exchange, uint64_t tag)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "if-none-match") && etags_have(field->value, tag)) return true;
+    }
+    return false;
+}
+
 /* Browsers list text/html in Accept when they open a page. Other clients accept any type. */
 bool exchange_is_from_browser(const struct exchange *exchange)
 {

@@ -487,9 +487,9 @@ struct exchange {
 
     /* The response. */
     bool has_responded;
-    bool is_position_hidden;            /* true to omit the Trilith- headers and Server-Timing */
-    bool is_head_minimal;               /* true to send only the headers that gRPC needs */
-    bool is_body_static;                /* true if the body is not counted as held memory */
+    bool is_position_hidden; /* true to omit the Trilith- headers and Server-Timing */
+    bool is_head_minimal;    /* true to send only the headers that gRPC needs */
+    bool is_body_static;     /* true for a built-in file: cacheable, and not held memory */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
     const struct http_field *trailers; /* used only if the protocol has peek(), that is, HTTP/2 */
@@ -730,6 +730,8 @@ void exchange_cancel(struct exchange *exchange);
 void exchange_on_client_gone(struct exchange *exchange);
 /* Returns whether an Accept header names the media type. */
 bool exchange_accepts(const struct exchange *exchange, const char *media_type);
+/* Returns whether an If-None-Match header matches the ETag with this number. */
+bool exchange_has_etag(const struct exchange *exchange, uint64_t tag);
 /* Returns whether the request comes from a browser that opens a page. */
 bool exchange_is_from_browser(const struct exchange *exchange);
 

@@ -195,8 +195,10 @@ void respond_begin(struct exchange *exchange, int status, size_t content_length)
 
     if (!exchange->is_head_minimal) {
         respond_header(exchange, "Server", bytes_of("trilith"));
-        /* Without this header a cache might serve a key that has been deleted. */
-        respond_header(exchange, "Cache-Control", bytes_of("no-store"));
+        /* Without this header a cache might serve a key that has been deleted. A built-in file
+         * may be stored, but must be revalidated, because an upgrade changes it. */
+        respond_header(exchange, "Cache-Control",
+                       bytes_of(exchange->is_body_static ? "no-cache" : "no-store"));
     }
     if (!exchange->is_position_hidden) add_position(exchange);
 

@@ -165,7 +165,7 @@ static enum refusal parse_op(const struct exchange *exchange, const struct param
         command->type = COMMAND_TOUCH;
         if (!command->is_timed) return REFUSAL_TOUCH;
     } else {
-        return REFUSAL_OP;
+        return params->all[PARAM_OP].is_present ? REFUSAL_OP : REFUSAL_OP_MISSING;
     }
     return exchange->request.body.count > 0 ? REFUSAL_BODY : REFUSAL_NONE;
 }
@@ -185,16 +185,6 @@ static void serve_post(struct exchange *exchange)
 
 /* ---- reads ---- */
 
-static bool is_unchanged(const struct exchange *exchange, uint64_t revision)
-{
-    for (size_t i = 0; i < exchange->request.fields_count; i++) {
-        const struct http_field *field = &exchange->request.fields[i];
-        if (text_is(field->name, "if-none-match") && etags_have(field->value, revision))
-            return true;
-    }
-    return false;
-}
-
 static void on_row(struct exchange *exchange, enum tl_err err, const struct row_view *row)
 {
     if (err == TL_ERR_NOT_FOUND) {
@@ -211,7 +201,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     uint64_t lease = row->header.expiry.lease;
     if (lease != 0) respond_number(exchange, "Trilith-Lease", lease);
     respond_sandbox(exchange);
-    if (is_unchanged(exchange, row->header.revision)) {
+    if (exchange_has_etag(exchange, row->header.revision)) {
         respond_empty(exchange, 304);
         return;
     }

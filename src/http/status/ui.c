@@ -8,11 +8,14 @@
 
 #define CONTENT_POLICY \
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+#define ETAG_BYTES 32u
 #define PAGE_NAME "index.html"
 
 struct ui_file {
     const char *name;
     struct bytes bytes;
+    struct bytes gzip_bytes;
+    uint64_t hash; /* the beginning of the SHA-256 of `bytes` */
 };
 
 #include "src/http/ui_files.inc" /* local.mk generates ui_files[] from src/http/ui/ and Chart.js */
@@ -37,16 +40,46 @@ static const struct ui_file *find_file(struct bytes name)
     return NULL;
 }
 
+static bool can_send_gzip(const struct exchange *exchange)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "accept-encoding") && codings_have(field->value, "gzip"))
+            return true;
+    }
+    return false;
+}
+
+static void send_file(struct exchange *exchange, const struct ui_file *file)
+{
+    /* The ETag is weak, because both encodings share it. */
+    struct text etag = text_make(exchange->pool, ETAG_BYTES);
+    text_add_string(&etag, "W/\"");
+    text_add_u64(&etag, file->hash);
+    text_add_string(&etag, "\"");
+    respond_header(exchange, "ETag", text_bytes(&etag));
+    respond_header(exchange, "Vary", bytes_of("Accept-Encoding"));
+    respond_header(exchange, "Content-Security-Policy", bytes_of(CONTENT_POLICY));
+    respond_header(exchange, "X-Content-Type-Options", bytes_of("nosniff"));
+    exchange->is_body_static = true;
+    if (exchange_has_etag(exchange, file->hash)) {
+        respond_empty(exchange, 304);
+        return;
+    }
+
+    bool is_gzip = can_send_gzip(exchange);
+    if (is_gzip) respond_header(exchange, "Content-Encoding", bytes_of("gzip"));
+    respond(exchange, 200, bytes_of(content_type_of(file)),
+            is_gzip ? file->gzip_bytes : file->bytes);
+}
+
 void ui_serve(struct exchange *exchange)
 {
     const struct ui_file *file = find_file(bytes_skip(exchange->path, strlen(UI_PREFIX)));
     if (file == NULL) {
         respond_refusal(exchange, REFUSAL_ROUTE);
     } else if (exchange_expect_get(exchange, NULL, 0)) {
-        respond_header(exchange, "Content-Security-Policy", bytes_of(CONTENT_POLICY));
-        respond_header(exchange, "X-Content-Type-Options", bytes_of("nosniff"));
-        exchange->is_body_static = true;
-        respond(exchange, 200, bytes_of(content_type_of(file)), file->bytes);
+        send_file(exchange, file);
     }
 }
 

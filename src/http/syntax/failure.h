@@ -19,7 +19,7 @@ struct failure {
 
 /* Requests that the HTTP layer refuses without the node. X(name, status, code, message) */
 #define REFUSAL_LIST(X)                                                                            \
-    X(REFUSAL_ROUTE, 404, "no_route", "no resource has this path")                                 \
+    X(REFUSAL_ROUTE, 404, "no_route", "no resource has this path; keys are at /v1/kv/KEY")         \
     X(REFUSAL_TLS_REQUIRED, 403, "tls_required",                                                   \
       "this node accepts requests only over TLS; use https://")                                    \
     X(REFUSAL_NO_TOKEN, 401, "unauthenticated",                                                    \
@@ -116,6 +116,8 @@ struct failure {
     X(REFUSAL_SHORT_KEY_LONG, 414, "key_too_long", "the key is longer than 480 bytes")             \
     X(REFUSAL_QUERY, 400, "bad_request",                                                           \
       "the query must have at most 100 parameters, each with a name")                              \
+    X(REFUSAL_OP_MISSING, 400, "bad_request",                                                      \
+      "use PUT to store a value (curl -X PUT); POST needs op=append, op=incr or op=touch")         \
     X(REFUSAL_OP, 400, "bad_request",                                                              \
       "op must be append, incr or touch; by must be an integer, and requires op=incr")             \
     X(REFUSAL_TTL, 400, "bad_request", "ttl must be a number of seconds from 1 to 1000000000")     \

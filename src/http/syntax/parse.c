@@ -210,6 +210,23 @@ bool etags_have(struct bytes text, uint64_t revision)
     return false;
 }
 
+bool codings_have(struct bytes text, const char *coding)
+{
+    while (text.count > 0) {
+        struct bytes item = slice(text, 0, find_byte(text, ','));
+        text = bytes_skip(text, TL_MIN(item.count + 1, text.count));
+        size_t semicolon = find_byte(item, ';');
+        if (!text_is_nocase(text_trim(slice(item, 0, semicolon)), coding)) continue;
+
+        /* The weight is the only parameter that a coding can have. */
+        for (size_t i = semicolon; i < item.count; i++) {
+            if (item.data[i] >= '1' && item.data[i] <= '9') return true;
+        }
+        return semicolon == item.count;
+    }
+    return false;
+}
+
 bool parse_ttl(struct bytes text, uint64_t *out_ttl_s)
 {
     return duration_parse_s(text, TTL_S_MAX, out_ttl_s);

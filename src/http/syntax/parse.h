@@ -67,6 +67,8 @@ bool parse_hex_u64(struct bytes text, uint64_t *out_value);
 bool parse_etag(struct bytes text, uint64_t *out_revision);
 /* Returns whether the value of If-None-Match is *, or lists the revision. */
 bool etags_have(struct bytes text, uint64_t revision);
+/* Returns whether the value of Accept-Encoding names the coding with a weight above 0. */
+bool codings_have(struct bytes text, const char *coding);
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency);
 

@@ -258,9 +258,15 @@ def operations(cluster, secured, isolated):
     return {
         "get /": [ask(200, "/"), ask(302, "/", Accept="text/html")],
         "get /ui": [ask(302, "/ui")],
-        "get /ui/": [ask(200, "/ui/"), ask(200, "/ui/", at=unformed)],
+        "get /ui/": [
+            ask(200, "/ui/"),
+            ask(200, "/ui/", at=unformed, Accept_Encoding="gzip"),
+            ask(304, "/ui/", If_None_Match="*"),
+        ],
         "get /ui/{file}": [
             *(ask(200, "/ui/" + name) for name in ("style.css", "app.js", "icon.svg")),
+            ask(200, "/ui/app.js", If_None_Match='"1"', Accept_Encoding="gzip"),
+            ask(304, "/ui/app.js", If_None_Match="*"),
             ask(404, "/ui/nothing"),
         ],
         "put /v1/kv/{key}": [

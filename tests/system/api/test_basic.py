@@ -2,6 +2,8 @@
 
 import base64
 import contextlib
+import gzip
+import hashlib
 import itertools
 import json
 import re
@@ -49,6 +51,30 @@ def test_conditional_writes_and_deletions(cluster):
 
     assert c.request("DELETE", "/v1/kv/stone").json()["deleted"] is True
     assert a.get("stone").status == 404 and a.request("DELETE", "/v1/kv/stone").status == 404
+
+
+def test_post_of_a_value_mentions_put(cluster):
+    r = cluster.nodes[0].request(
+        "POST", "/v1/kv/posted", "v", {"Content-Type": "application/x-www-form-urlencoded"}
+    )
+    assert r.status == 400 and "use PUT" in r.json()["error"]["message"]
+
+
+@pytest.mark.parametrize("path", ["/ui/", "/ui/chart.min.js"])
+def test_dashboard_is_compressed_and_cached_until_it_changes(cluster, path):
+    a, b, _ = cluster.nodes
+    plain = a.request("GET", path)
+    packed = a.request("GET", path, headers={"Accept-Encoding": "gzip"})
+    assert gzip.decompress(packed.body) == plain.body and len(packed.body) < len(plain.body) / 2
+    assert packed.body[3:8] == bytes(5), "a name or a time would make the build irreproducible"
+
+    # The ETag depends only on the content, so it differs after an upgrade if the file does.
+    etag = f'W/"{int(hashlib.sha256(plain.body).hexdigest()[:16], 16)}"'
+    cached = b.request("GET", path, headers={"If-None-Match": f'"1", {etag}'})
+    assert cached.status == 304
+    assert b.request("GET", path, headers={"If-None-Match": 'W/"1"'}).body == plain.body
+    for r in (plain, packed, cached):
+        assert (r.headers["ETag"], r.headers["Cache-Control"]) == (etag, "no-cache")
 
 
 def test_increments(cluster):

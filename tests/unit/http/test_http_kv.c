@@ -588,7 +588,7 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
         {"PUT", "/v1/kv/k", "Idempotency-Key: a\r\nIdempotency-Key: a\r\n", "v", 400,
          "Idempotency-Key"},
         {"PUT", "/v1/kv/k", "Trilith-Causal-Token: 1.5.x\r\n", "v", 400, "Trilith-Causal-Token"},
-        {"POST", "/v1/kv/k", "", "v", 400, "op must"},
+        {"POST", "/v1/kv/k", "", "v", 400, "use PUT"},
         {"POST", "/v1/kv/k?op=square", "", "v", 400, "op must"},
         {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400, "by must"},
         {"POST", "/v1/kv/k?op=incr&by=9223372036854775808", "", NULL, 400, "by must"},

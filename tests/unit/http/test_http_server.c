@@ -425,7 +425,7 @@ Test(http_server, no_cache_may_keep_an_response)
         "/metrics",
         "/nowhere",
         "/",
-        "/ui/",
+        "/ui/absent.js",
     };
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
         const char *value = header(request("GET", targets[i], "", NULL), "Cache-Control");

@@ -74,6 +74,32 @@ Test(http_ui, page_loads_only_files_of_the_dashboard)
     }
 }
 
+Test(http_ui, file_is_compressed_only_if_the_client_accepts_gzip)
+{
+    static const struct {
+        const char *codings;
+        bool is_gzip;
+    } cases[] = {
+        {"gzip, deflate, br", true},
+        {"br;q=0, GZIP ; q=0.001", true},
+        {"br\r\nAccept-Encoding: gzip", true},
+        {"", false},
+        {"identity", false},
+        {"gzip;q=0", false},
+        {"gzip;q=0.000, *;q=1", false},
+        {",;,gzipped,", false},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        char headers[80];
+        (void)snprintf(headers, sizeof headers, "Accept-Encoding: %s\r\n", cases[i].codings);
+        struct response *response = request("GET", "/ui/", headers, NULL);
+        cr_assert_eq(response->status, 200);
+        cr_assert_eq(header(response, "Content-Encoding") != NULL, cases[i].is_gzip, "%s", headers);
+        cr_assert_eq(body_of(response)[0], cases[i].is_gzip ? 0x1f : '<', "%s", headers);
+        cr_assert_str_eq(header(response, "Vary"), "Accept-Encoding");
+    }
+}
+
 Test(http_ui, head_has_the_length_alone)
 {
     struct response *response = request("GET", "/ui/app.js", "", NULL);
