@@ -111,3 +111,5 @@ def test_other_sources_are_rejected(script, tmp_path):
             file.write("other content")
     text = run(script, code=1, H2O_FILES=directory)
     assert "expected SHA-256" in text, text
+    text = run(script, "--download", tmp_path, code=1, H2O_FILES=directory)
+    assert "expected SHA-256" in text and not list(tmp_path.glob("h2o_*")), text

@@ -34,6 +34,7 @@ version=$(source/scripts/version)
 case $call in
 'build ') mkdir -p source/build ;;
 build-archive*) touch "$2/trilith-$version-linux.tar.gz" ;;
+'build-h2o --download '*) touch "$2"/h2o_2.{orig,debian}.tar.xz ;;
 *' distcheck') touch "source/build/trilith-$version.tar.xz" ;;
 *' check-package '*) mkdir -p "${call##*output=}" && touch "${call##*output=}/trilith_${version}_all.deb" ;;
 *' check-timing'*) echo '| failover | 9 s | at most 1 s | BEYOND |' && [[ $call == *--report ]] ;;
@@ -53,7 +54,7 @@ class Repository:
             self.write(name, text)
         for name in ("scripts/release", "scripts/version", "tests/run"):
             self.write(name, pathlib.Path(ROOT, name).read_text())
-        for name in ("bin/make", "scripts/build", "scripts/build-archive"):
+        for name in ("bin/make", "scripts/build", "scripts/build-archive", "scripts/build-h2o"):
             self.write(name, RECORDER)
         for name in (
             "bin/docker",
@@ -166,6 +167,8 @@ def test_a_release_resumes_after_a_failure(repository):
     assert sorted(sums.read_text().split()[1::2]) == [
         "debian-12/trilith_1.2.3_all.deb",
         "debian-13/trilith_1.2.3_all.deb",
+        "h2o_2.debian.tar.xz",
+        "h2o_2.orig.tar.xz",
         "trilith-1.2.3-linux.tar.gz",
         "trilith-1.2.3.tar.xz",
     ]
