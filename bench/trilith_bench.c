@@ -29,6 +29,7 @@ struct arguments {
 };
 
 static const struct argp_option options[] = {
+    {NULL, 'h', NULL, OPTION_HIDDEN, NULL, 0},
     {"targets", 't', "HOST:PORT,...", 0, "nodes; connections are spread over them", 0},
     {"connections", 'c', "N", 0, "keep-alive connections, one request each (64)", 0},
     {"seconds", 's', "N", 0, "measured time, after one second of warm-up (10)", 0},
@@ -127,6 +128,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     }
 
     switch (key) {
+    case 'h':
+        argp_state_help(state, stdout, ARGP_HELP_STD_HELP);
+        break;
     case OPTION_NO_ROUTING:
         settings->is_unrouted = true;
         break;

@@ -820,6 +820,14 @@ static bool is_retry_useless(const struct trilith_client *client,
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
 
+static void pause_after_round(struct trilith_client *client, const struct trilith_response *last,
+                              uint32_t ms)
+{
+    if (client->on_waiting != NULL) client->on_waiting(last->message);
+    client->on_waiting = NULL;
+    pause_ms(ms);
+}
+
 /* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
 static enum trilith_status run(struct trilith_client *client, struct request *request,
                                struct trilith_response *response)
@@ -835,6 +843,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
         enum client_verdict verdict = attempt(client, request, response);
+        if (response->http_status != 0) client->on_waiting = NULL;
         if (record_tls(client, verdict)) {
             (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
@@ -884,7 +893,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
         }
 
         if (is_round_over) {
-            pause_ms(pause);
+            pause_after_round(client, response, pause);
             pause = pause * 2 < PAUSE_MS_MAX ? pause * 2 : PAUSE_MS_MAX;
         }
     }
@@ -1011,7 +1020,10 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
     enum trilith_status status;
     while (!follow_once(client, &following, out_response, &status)) {
         fail_over(client);
-        if (following.tried % round_count(client) == 0) pause_ms(PAUSE_MS_MAX);
+        if (stream->has_served || out_response->http_status != 0) client->on_waiting = NULL;
+        if (following.tried % round_count(client) == 0) {
+            pause_after_round(client, out_response, PAUSE_MS_MAX);
+        }
         if (clock_ms() < following.deadline_ms) continue;
         if (!following.has_compacted) return TRILITH_UNAVAILABLE;
 

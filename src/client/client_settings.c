@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "client_state.h"
+#include "trilith/client/client_waiting.h"
 #include "trilith/client/client_credentials.h"
 
 static bool parse_endpoints(struct trilith_client *client, const char *list)
@@ -97,6 +98,11 @@ void trilith_client_set_single_attempt(struct trilith_client *client)
 void trilith_client_set_single_round(struct trilith_client *client)
 {
     client->is_single_round = true;
+}
+
+void client_set_on_waiting(struct trilith_client *client, void (*on_waiting)(const char *reason))
+{
+    client->on_waiting = on_waiting;
 }
 
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id)

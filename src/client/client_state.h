@@ -30,6 +30,7 @@ struct trilith_client {
     uint32_t lookup_s;   /* time for the first DNS lookup, in addition to the request's timeout */
     uint64_t attempt_ms; /* the timeout of one attempt; 0 if none */
     struct client_stop stop;
+    void (*on_waiting)(const char *reason); /* NULL after its call, or after any response */
     struct client_queue queue;
     bool checks_cluster;
     char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */

@@ -5,7 +5,7 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_response.c src/base/base64.c \
     src/client/client_queue.c src/client/client_tls.c src/client/client_tls.h \
     src/client/client_endpoint.c include/trilith/client/client_endpoint.h \
-    src/client/client_settings.c src/client/client_state.h \
+    src/client/client_settings.c src/client/client_state.h include/trilith/client/client_waiting.h \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client/client_pool.h \
     src/client/client_credentials.c include/trilith/client/client_credentials.h $(secret_sources)
 libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS)

@@ -11,6 +11,7 @@
 
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
+#include "trilith/base/hints.h"
 #include "trilith/store/library.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/schedule.h"
@@ -49,13 +50,13 @@ const struct argp_option command_options[] = {
     {"by", OPTION_BY, "N", 0, "the amount to add (1)", 0},
     {"if-match", OPTION_IF_MATCH, "REVISION", 0, "only if the key has this revision", 0},
     {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
-    {"ttl", OPTION_TTL, "TIME", 0, "the time to live (for lock: 10s; for schedule: 60s)", 0},
+    {"ttl", OPTION_TTL, "TIME", 0, "the time to live, such as 30s, 5m or 7d", 0},
     {"lease", OPTION_LEASE, "ID", 0, "delete the key when this lease ends", 0},
     {"tag", OPTION_TAG, "TAG", 0, "for keys that contain {TAG}; required with shards", 0},
     {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with PREFIX", 0},
     {"start", OPTION_START, "KEY", 0, "the first key of the range", 0},
     {"end", OPTION_END, "KEY", 0, "the end of the range, exclusive", 0},
-    {"all", OPTION_ALL, NULL, 0, "all keys, or a row for each node of a large cluster", 0},
+    {"all", OPTION_ALL, NULL, 0, "show a row for each node, also in a large cluster", 0},
     {"yes", OPTION_YES, NULL, 0, "with --all: do not ask for confirmation on a terminal", 0},
     {"since", OPTION_SINCE, "POSITION", 0, "continue after the line with this position", 0},
     {"previous", OPTION_PREVIOUS, NULL, 0, "include the previous values", 0},
@@ -65,13 +66,10 @@ const struct argp_option command_options[] = {
      0},
     {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
      "send this Idempotency-Key instead of a random one", 0},
-    {"group", OPTION_GROUP, "N", 0, "only this Raft group (default: all; for log: 1)", 0},
+    {"group", OPTION_GROUP, "N", 0, "only this Raft group (default: all)", 0},
     {"from", OPTION_FROM, "INDEX", 0, "the index of the first entry to show", 0},
     {"cluster", OPTION_CLUSTER, NULL, 0, "verify the log of every member, and compare the logs", 0},
-    {"limit", OPTION_LIMIT, "N", 0,
-     "end after N keys or N lines of a watch (no limit), or show N entries of the log (20) or N "
-     "events of the cluster (100)",
-     0},
+    {"limit", OPTION_LIMIT, "N", 0, "list at most N keys (default: all)", 0},
     {"delimiter", OPTION_DELIMITER, "TEXT", 0,
      "list by folder; this text ends the name of a folder", 0},
     {"reverse", OPTION_REVERSE, NULL, 0, "list keys in descending order", 0},
@@ -98,8 +96,7 @@ const struct argp_option command_options[] = {
     {"read", OPTION_READ, "PREFIX", 0, "the new token may read these keys; repeatable", 0},
     {"write", OPTION_WRITE, "PREFIX", 0, "the token may read and write these keys; repeatable", 0},
     {"admin", OPTION_ADMIN, NULL, 0, "the token may do everything", 0},
-    {"backup", OPTION_BACKUP, NULL, 0,
-     "export: read the keys from a backup; token add: the token may make backups", 0},
+    {"backup", OPTION_BACKUP, NULL, 0, "read the keys from a backup", 0},
     {"certificate", OPTION_CERTIFICATE, NULL, 0,
      "grant the rights to client certificates whose common name is NAME", 0},
     {"any-certificate", OPTION_ANY_CERTIFICATE, NULL, 0,
@@ -145,6 +142,12 @@ bool command_refuse(struct command *command, const char *format, ...)
     return false;
 }
 
+void command_print_error(const struct command *command)
+{
+    if (command->error[0] != '\0') (void)fprintf(stderr, "trilith: %s\n", command->error);
+    if (command->hint != NULL) (void)fprintf(stderr, "trilith: hint: %s\n", command->hint);
+}
+
 /* ---- words ---- */
 
 static bool refuse_with_usage(struct command *command, const char *reason)
@@ -159,8 +162,9 @@ static bool refuse_with_usage(struct command *command, const char *reason)
 static bool refuse_action(struct command *command, const char *typed)
 {
     const char *name = command->verb->name;
+    command->hint = typed != NULL ? hint_find(name, typed) : NULL;
     const char *meant = typed != NULL ? verb_suggest_action(name, typed) : NULL;
-    if (meant != NULL) {
+    if (meant != NULL && command->hint == NULL) {
         return command_refuse(command, "unknown action; did you mean \"%s %s\"?", name, meant);
     }
     struct text actions = {.count = 0};
@@ -179,7 +183,8 @@ static bool set_verb(struct command *command, const char *word)
 {
     command->verb = verb_find(word, NULL);
     if (command->verb != NULL) return true;
-    const char *meant = verb_suggest(word);
+    command->hint = hint_find("trilith", word);
+    const char *meant = command->hint == NULL ? verb_suggest(word) : NULL;
     if (meant == NULL) return command_refuse(command, "unknown verb \"%.60s\"", word);
     return command_refuse(command, "unknown verb \"%s\"; did you mean \"%s\"?", word, meant);
 }
@@ -194,6 +199,7 @@ bool command_add_word(struct command *command, char *word)
         command->verb = verb;
     }
     if (cli->args_count == command->verb->args_max) {
+        command->hint = hint_find(command->verb->name, HINT_EXTRA_ARGUMENT);
         return refuse_with_usage(command, "too many arguments");
     }
     cli->args[cli->args_count++] = word;
@@ -556,6 +562,9 @@ static bool check_options(struct command *command)
     for (const struct argp_option *option = command_options; option->name != NULL; option++) {
         if (option->key <= OPTION_TIMEOUT) continue;
         if ((command->given & ~verb->options & BIT(option->key)) == 0) continue;
+        char word[VERB_SYNOPSIS_BYTES];
+        (void)snprintf(word, sizeof word, "--%s", option->name);
+        command->hint = hint_find(verb->name, word);
         return command_refuse(command, "%s%s%s does not take --%s", verb->name,
                               verb->action != NULL ? " " : "",
                               verb->action != NULL ? verb->action : "", option->name);

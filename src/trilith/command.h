@@ -11,7 +11,7 @@
 
 /* The argp keys of the options. Every verb accepts the options up to OPTION_TIMEOUT. */
 enum {
-    OPTION_HELP = '?',
+    OPTION_HELP = 'h',
     OPTION_VERSION = 'V',
     OPTION_ENDPOINTS = 'e',
     OPTION_OUTPUT = 'o',
@@ -100,10 +100,12 @@ struct verb {
     int (*run)(struct cli *cli);
     int args_min; /* the minimum number of arguments, including the action */
     int args_max;
-    uint64_t options;    /* the set of options accepted in addition to the common ones */
-    uint32_t timeout_ms; /* the default of --timeout; 0 for the general default */
-    bool is_offline;     /* true if the verb needs no client */
-    const char *heading; /* the title of the help section that begins with this verb, or NULL */
+    uint64_t options;     /* the set of options accepted in addition to the common ones */
+    uint32_t timeout_ms;  /* the default of --timeout; 0 for the general default */
+    bool is_offline;      /* true if the verb needs no client */
+    const char *heading;  /* the title of the help section that begins with this verb, or NULL */
+    const char *summary;  /* the verb's line in the short help; NULL if that only names the verb */
+    const char *examples; /* commands without "trilith"; an indented line is a continuation */
 };
 
 extern const struct verb verbs[]; /* terminated by a row whose name is NULL */
@@ -128,6 +130,7 @@ struct command {
     struct trilith_credentials_options credentials;
     const char *config_file;         /* NULL if not given */
     char error[COMMAND_ERROR_BYTES]; /* the reason why a function returned false */
+    const char *hint;                /* static advice that belongs to `error`, or NULL */
 };
 
 extern const struct argp_option command_options[]; /* terminated by a row whose name is NULL */
@@ -136,6 +139,8 @@ void command_init(struct command *command, struct cli *cli);
 /* Sets command->error, and returns false. */
 __attribute__((format(printf, 2, 3))) bool command_refuse(struct command *command,
                                                           const char *format, ...);
+/* Prints the error and its hint on standard error, as far as they are set. */
+void command_print_error(const struct command *command);
 /* Adds the next word that is not an option: the verb, its action, or an argument. */
 bool command_add_word(struct command *command, char *word);
 /* Stores an option other than --help, --usage and --version. `text` is NULL for a flag. Otherwise
@@ -162,8 +167,8 @@ bool help_is_about(const struct command *topic, const struct verb *verb);
 /* Prints the verb's synopsis and, beside it, its description. */
 void help_print_row(const struct verb *verb);
 /* Prints the options of the set below a heading, or nothing if it is empty. */
-void help_print_own_options(uint64_t set);
-/* Prints the help of the topic's verb, or of the program if the topic has no verb. */
+void help_print_own_options(const char *verb_name, uint64_t set);
+/* Prints the help of the topic's verb, or the short help if the topic has no verb. */
 void help_print(const struct command *topic);
 /* Runs the verb `help`, which passes the topic of its arguments to `print`. */
 int help_run(const struct cli *cli, void (*print)(const struct command *topic));

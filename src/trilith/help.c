@@ -5,8 +5,14 @@
 #include "command.h"
 #include "common/node_config.h"
 
+#include "trilith/base/assert.h"
+
 #define TEXT_COLUMN 26 /* where the description of a verb or an option begins */
 #define LINE_COLUMNS 79
+
+static const char prologue[] =
+    "Usage: trilith [OPTION...] VERB [ARGUMENT...]\n"
+    "Reads, writes and manages a cluster of Trilith, a key/value database.";
 
 static const char epilogue[] =
     "`trilith VERB --help` shows the options of a verb. -- ends the options, so a\n"
@@ -29,6 +35,31 @@ static const char epilogue[] =
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown.";
+
+static const char short_epilogue[] =
+    "Examples:\n"
+    "  trilith demo\n"
+    "  trilith -e 10.0.0.1:8081 put color blue\n"
+    "\n"
+    "`trilith VERB --help` shows the options and examples of a verb.\n"
+    "`trilith help all` shows all verbs, common options, variables and exit codes.";
+
+/* The descriptions of options whose meaning for one verb is not that of command_options[]. */
+static const struct {
+    const char *verb_name;
+    int key;
+    const char *text;
+} own_meanings[] = {
+    {"delete", OPTION_ALL, "delete all keys"},
+    {"del", OPTION_ALL, "delete all keys"},
+    {"watch", OPTION_LIMIT, "exit after N lines with events"},
+    {"events", OPTION_LIMIT, "show N events (100)"},
+    {"log", OPTION_LIMIT, "show N entries (20)"},
+    {"log", OPTION_GROUP, "the Raft group (1)"},
+    {"lock", OPTION_TTL, "how long the lock outlasts a holder that has died (10s)"},
+    {"schedule", OPTION_TTL, "how long the turn lasts unless it is renewed (60s)"},
+    {"token", OPTION_BACKUP, "the token may make backups"},
+};
 
 /* Prints word-wrapped text beside a label that was just printed, or below a wide label. */
 static void print_description(int head_columns, const char *text)
@@ -71,18 +102,25 @@ static void print_option(const struct argp_option *option)
     print_description(columns, option->doc);
 }
 
-void help_print_own_options(uint64_t set)
+void help_print_own_options(const char *verb_name, uint64_t set)
 {
     if (set != 0) (void)puts("\nOptions:");
     for (const struct argp_option *option = command_options; option->name != NULL; option++) {
-        if (option->key > OPTION_TIMEOUT && (set & BIT(option->key)) != 0) print_option(option);
+        if (option->key <= OPTION_TIMEOUT || (set & BIT(option->key)) == 0) continue;
+        struct argp_option own = *option;
+        for (size_t i = 0; i < TL_COUNT_OF(own_meanings); i++) {
+            if (own_meanings[i].key == own.key &&
+                strcmp(own_meanings[i].verb_name, verb_name) == 0) {
+                own.doc = own_meanings[i].text;
+            }
+        }
+        print_option(&own);
     }
 }
 
-static void print_program(void)
+static void print_all(void)
 {
-    (void)puts(
-        "Usage: trilith [OPTION...] VERB [ARGUMENT...]\nReads and writes a Trilith cluster.");
+    (void)puts(prologue);
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
         if (verb->heading != NULL) (void)printf("\n%s:\n", verb->heading);
         help_print_row(verb);
@@ -92,6 +130,51 @@ static void print_program(void)
         if (option->key <= OPTION_TIMEOUT) print_option(option);
     }
     (void)printf("\n%s\n", epilogue);
+}
+
+/* Prints the verbs that have a summary, and then the names of the others. */
+static void print_summaries(void)
+{
+    const char *heading = NULL;
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (verb->heading != NULL) heading = verb->heading;
+        if (verb->summary == NULL) continue;
+        if (heading != NULL) (void)printf("\n%s:\n", heading);
+        heading = NULL;
+        const char *actions = verb->action != NULL ? "ACTION" : "[ACTION]";
+        const char *arguments = verb_has_actions(verb->name) ? actions : verb->arguments;
+        print_description(printf("  %s %s", verb->name, arguments), verb->summary);
+    }
+
+    int column = printf("\nMore verbs:");
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (verb->summary != NULL || verb != verb_find(verb->name, NULL)) continue;
+        if (column + 1 + (int)strlen(verb->name) > LINE_COLUMNS) column = printf("\n%11s", "");
+        column += printf(" %s", verb->name);
+    }
+    (void)putchar('\n');
+}
+
+static void print_short(void)
+{
+    (void)puts(prologue);
+    print_summaries();
+    (void)puts("\nOptions:");
+    for (const struct argp_option *option = command_options; option->name != NULL; option++) {
+        int key = option->key;
+        if (key < OPTION_USAGE || key == OPTION_TOKEN_FILE || key == OPTION_CA)
+            print_option(option);
+    }
+    (void)printf("\n%s\n", short_epilogue);
+}
+
+static void print_examples(const char *lines)
+{
+    while (lines[0] != '\0') {
+        int count = (int)strcspn(lines, "\n");
+        (void)printf("  %s%.*s\n", lines[0] == ' ' ? "" : "trilith ", count, lines);
+        lines += count + (lines[count] == '\n');
+    }
 }
 
 bool help_is_about(const struct command *topic, const struct verb *verb)
@@ -104,7 +187,7 @@ bool help_is_about(const struct command *topic, const struct verb *verb)
 void help_print(const struct command *topic)
 {
     if (topic->verb == NULL) {
-        print_program();
+        print_short();
         return;
     }
     (void)printf("Usage: trilith [OPTION...] %s [ARGUMENT...]\n\n", topic->verb->name);
@@ -114,8 +197,18 @@ void help_print(const struct command *topic)
         help_print_row(verb);
         options |= verb->options;
     }
-    help_print_own_options(options);
-    (void)puts("\n`trilith --help` shows the options that every verb takes, such as -e and -o.");
+    help_print_own_options(topic->verb->name, options);
+
+    (void)puts("\nExamples:");
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (help_is_about(topic, verb)) print_examples(verb->examples);
+    }
+    (void)puts("\n`trilith help all` shows the options that every verb takes, such as -e and -o.");
+}
+
+static bool is_for_all(const struct cli *cli)
+{
+    return cli->args_count == 1 && strcmp(cli->args[0], "all") == 0;
 }
 
 int help_run(const struct cli *cli, void (*print)(const struct command *topic))
@@ -123,9 +216,9 @@ int help_run(const struct cli *cli, void (*print)(const struct command *topic))
     struct cli words = {.args_count = 0};
     struct command topic;
     command_init(&topic, &words);
-    for (int i = 0; i < cli->args_count; i++) {
+    for (int i = 0; i < cli->args_count && !is_for_all(cli); i++) {
         if (command_add_word(&topic, cli->args[i])) continue;
-        (void)fprintf(stderr, "trilith: %s\n", topic.error);
+        command_print_error(&topic);
         return TRILITH_USAGE;
     }
     print(&topic);
@@ -134,5 +227,7 @@ int help_run(const struct cli *cli, void (*print)(const struct command *topic))
 
 int cli_help(struct cli *cli)
 {
-    return help_run(cli, help_print);
+    if (!is_for_all(cli)) return help_run(cli, help_print);
+    print_all();
+    return TRILITH_OK;
 }

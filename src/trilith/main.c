@@ -9,8 +9,10 @@
 #include "command.h"
 #include "version.h"
 
+#include "trilith/base/hints.h"
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
+#include "trilith/client/client_waiting.h"
 
 #define RANGE_TIMEOUT_MS 60000u /* for the deletion of a range, which may have many steps */
 
@@ -57,6 +59,8 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     if (key == OPTION_HELP || key == OPTION_USAGE || key == OPTION_VERSION) {
         parse->info_option = key;
         parse->is_after_verb = command->verb != NULL;
+    } else if (key == ARGP_KEY_INIT) {
+        state->err_stream = NULL; /* After a wrong option, argp then returns instead of exiting. */
     } else if (key == ARGP_KEY_ARG) {
         is_ok = parse_word(state, command, text);
     } else if (key == ARGP_KEY_END) {
@@ -66,8 +70,7 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     } else {
         return ARGP_ERR_UNKNOWN;
     }
-    if (!is_ok) argp_error(state, "%s", command->error);
-    return 0;
+    return is_ok ? 0 : EINVAL;
 }
 
 static const struct argp argp = {
@@ -86,6 +89,39 @@ static int print_information(const struct parse *parse)
     return TRILITH_OK;
 }
 
+/* Returns the hint for the first option that has one, or NULL. The error may be at another word,
+ * because argp reads etcdctl's --rev and --cert as abbreviations of flags. */
+static const char *find_option_hint(const struct command *command, int argc, char **argv)
+{
+    bool has_prefix = (command->given & BIT(OPTION_PREFIX)) != 0 && !command_has_arguments(command);
+    for (int i = 1; i < argc && strcmp(argv[i], "--") != 0; i++) {
+        if (argv[i][0] != '-' || (has_prefix && strstr(argv[i], "--prefix") == argv[i])) continue;
+        const char *hint = hint_find("trilith", argv[i]);
+        if (hint == NULL && command->verb != NULL) hint = hint_find(command->verb->name, argv[i]);
+        if (hint != NULL) return hint;
+    }
+    return NULL;
+}
+
+static int report_mistake(struct command *command, int argc, char **argv)
+{
+    const char *hint = find_option_hint(command, argc, argv);
+    if (hint != NULL) command->hint = hint;
+    command_print_error(command);
+    const struct verb *verb = command->verb;
+    (void)fprintf(stderr, "Try `trilith %s%s--help' for more information.\n",
+                  verb != NULL ? verb->name : "", verb != NULL ? " " : "");
+    return TRILITH_USAGE;
+}
+
+static void on_waiting(const char *reason)
+{
+    (void)fprintf(stderr,
+                  "trilith: waiting for a node (%s)\n"
+                  "trilith: hint: name a running node with -e HOST:PORT, or try `trilith demo`\n",
+                  reason);
+}
+
 static int run_verb(struct command *command)
 {
     struct cli *cli = command->cli;
@@ -96,6 +132,7 @@ static int run_verb(struct command *command)
     bool is_ready =
         command_is_offline(command) || cli_open(cli, command->config_file, &command->credentials);
     if (cli->client != NULL && verb->run != cli_shell) trilith_client_set_single_round(cli->client);
+    if (cli->client != NULL) client_set_on_waiting(cli->client, on_waiting);
     int code = is_ready ? command_run(command) : TRILITH_USAGE;
     cli_close(cli);
     return code;
@@ -120,9 +157,9 @@ int main(int argc, char **argv)
     };
     struct parse parse = {.info_option = 0};
     command_init(&parse.command, &cli);
-    argp_err_exit_status = TRILITH_USAGE;
-    /* argp exits with 2 on any error. Its built-in --help is disabled, because it would exit with 0
-     * wherever it appears. */
-    (void)argp_parse(&argp, argc, argv, ARGP_IN_ORDER | ARGP_NO_HELP, NULL, &parse);
+    /* argp's built-in --help is disabled, because it would exit with 0 wherever it appears. */
+    if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER | ARGP_NO_HELP, NULL, &parse) != 0) {
+        return report_mistake(&parse.command, argc, argv);
+    }
     return cli_flush(parse.info_option != 0 ? print_information(&parse) : run_verb(&parse.command));
 }

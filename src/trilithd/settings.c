@@ -8,9 +8,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "trilith/base/hints.h"
 #include "trilith/base/log.h"
 
-#define OPTION_KEY_FIRST 0x100 /* above all characters, because no option has a short name */
+#define OPTION_KEY_USAGE 0x100
+#define OPTION_KEY_FIRST 0x101 /* above all characters, because no setting has a short name */
 
 static const struct {
     const char *name;
@@ -290,6 +292,66 @@ static void set_borrowed(struct settings *settings, size_t id, enum setting_rank
 
 /* ---- command line ---- */
 
+/* The help shows these settings first. */
+static const enum setting_id essentials[] = {
+    SETTING_ADDRESS,     SETTING_VIEW,   SETTING_JOIN,        SETTING_DATA_DIR,
+    SETTING_SECRET_FILE, SETTING_CONFIG, SETTING_CHECK_CONFIG};
+
+/* The other groups of the help. A group ends where the next one begins in enum setting_id. */
+static const char *const headings[SETTINGS_COUNT] = {
+    [SETTING_LISTEN] = "Network:",
+    [SETTING_SHARDS] = "Shards and members:",
+    [SETTING_ALIAS] = "Security:",
+    [SETTING_LOG_RETAIN] = "Storage:",
+    [SETTING_REQUEST_TIMEOUT] = "Timing:",
+    [SETTING_MAX_VALUE_SIZE] = "Limits and memory:",
+    [SETTING_LOG_FORMAT] = "Logging:",
+    [SETTING_LIST_FORMAT] = "The older APIs:",
+    [SETTING_ALLOW_ANY_FS] = "Tests and experiments:",
+};
+
+static const struct argp_option fixed_options[] = {
+    {.doc = "Essential options:", .group = 1},
+    {.name = "help", .key = 'h', .doc = "Print this help", .group = -1},
+    {.name = "usage", .key = OPTION_KEY_USAGE, .doc = "List the options", .group = -1},
+    {.name = "version", .key = 'V', .doc = "Print the version", .group = -1},
+};
+
+/* Each setting may have a heading, and an empty row ends the list. */
+#define ARGP_ROWS_MAX (TL_COUNT_OF(fixed_options) + 2 * SETTINGS_COUNT + 1)
+
+static void list_options(struct argp_option out_rows[ARGP_ROWS_MAX])
+{
+    memcpy(out_rows, fixed_options, sizeof fixed_options);
+    struct argp_option *row = out_rows + TL_COUNT_OF(fixed_options);
+    int group = 1;
+    for (size_t i = 0; i < SETTINGS_COUNT; i++) {
+        if (headings[i] != NULL)
+            *row++ = (struct argp_option){.doc = headings[i], .group = ++group};
+        bool is_flag = table[i].argument == NULL;
+        bool is_essential = false;
+        for (size_t j = 0; j < TL_COUNT_OF(essentials); j++) is_essential |= essentials[j] == i;
+        *row++ = (struct argp_option){.name = table[i].name,
+                                      .key = OPTION_KEY_FIRST + (int)i,
+                                      .arg = is_flag ? "yes|no" : table[i].argument,
+                                      .flags = is_flag ? OPTION_ARG_OPTIONAL : 0,
+                                      .doc = table[i].help,
+                                      .group = is_essential ? 1 : group};
+    }
+    *row = (struct argp_option){.name = NULL};
+}
+
+/* Prints a hint for each of etcd's options, because a copied command line has several. */
+static void print_hints(int argc, char **argv)
+{
+    for (int i = 1; i < argc; i++) {
+        const char *hint = hint_find("trilithd", argv[i]);
+        if (hint == NULL) continue;
+        (void)fprintf(stderr, "trilithd: hint: etcd's %.*s: %s\n", (int)strcspn(argv[i], "="),
+                      argv[i], hint);
+    }
+}
+
 static error_t on_argp(int key, char *argument, struct argp_state *state)
 {
     struct settings *settings = state->input;
@@ -299,28 +361,44 @@ static error_t on_argp(int key, char *argument, struct argp_state *state)
                      table[id].name);
         return 0;
     }
-    if (key == ARGP_KEY_ARG) {
-        argp_error(state, "unexpected argument \"%s\"", argument);
+
+    switch (key) {
+    case 'h':
+        argp_state_help(state, stdout, ARGP_HELP_STD_HELP);
+        return 0;
+    case OPTION_KEY_USAGE:
+        argp_state_help(state, stdout, ARGP_HELP_USAGE | ARGP_HELP_EXIT_OK);
+        return 0;
+    case 'V':
+        if (argp_program_version != NULL) (void)puts(argp_program_version);
+        exit(0);
+    case ARGP_KEY_INIT:
+        state->err_stream = NULL; /* Otherwise argp would exit before ARGP_KEY_ERROR. */
+        return 0;
+    case ARGP_KEY_ARG:
+        (void)fprintf(stderr, "trilithd: unexpected argument \"%s\"\n", argument);
+        return EINVAL;
+    case ARGP_KEY_ERROR:
+        print_hints(state->argc, state->argv);
+        argp_state_help(state, stderr, ARGP_HELP_STD_ERR);
+        return 0;
+    default:
+        return ARGP_ERR_UNKNOWN;
     }
-    return ARGP_ERR_UNKNOWN;
 }
 
 static enum tl_err collect_arguments(struct settings *settings, int argc, char **argv)
 {
-    struct argp_option options[SETTINGS_COUNT + 1] = {{0}};
-    for (size_t i = 0; i < SETTINGS_COUNT; i++) {
-        bool is_flag = table[i].argument == NULL;
-        options[i] = (struct argp_option){.name = table[i].name,
-                                          .key = OPTION_KEY_FIRST + (int)i,
-                                          .arg = is_flag ? "yes|no" : table[i].argument,
-                                          .flags = is_flag ? OPTION_ARG_OPTIONAL : 0,
-                                          .doc = table[i].help};
-    }
+    struct argp_option options[ARGP_ROWS_MAX];
+    list_options(options);
 
     const struct argp argp = {
         .options = options,
         .parser = on_argp,
-        .doc = "A node of Trilith, a durable, replicated key/value database.\v"
+        .doc = "A node of Trilith, a durable, replicated key/value database.\n\n"
+               "A single node, and the first of three nodes:\n"
+               "  trilithd --address 127.0.0.1:8081\n"
+               "  trilithd --address a:8081 --view a:8081,b:8081,c:8081 --secret-file secret\v"
                "Defaults are in parentheses. Every option can also be set by an environment "
                "variable (TRILITH_LOG_RETAIN for --log-retain) or in the --config file. The order "
                "of precedence is: command line; TRILITH_ variables; the variables SOCKET_ADDRESS, "
@@ -337,7 +415,7 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "this node must not use, 4 storage failed. A restart cannot help after 2 and 3."};
 
     argp_err_exit_status = 2;
-    if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER, NULL, settings) != 0) {
+    if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER | ARGP_NO_HELP, NULL, settings) != 0) {
         return settings_refuse(settings, "the command line cannot be read");
     }
     return TL_OK;
@@ -438,8 +516,12 @@ static int on_pair(void *context, const char *section, const char *name, const c
     size_t id = 0;
     while (id < SETTINGS_COUNT && strcmp(table[id].name, name) != 0) id++;
     if (id == SETTINGS_COUNT || id == SETTING_CONFIG || id == SETTING_CHECK_CONFIG) {
-        (void)settings_refuse(settings, "%s:%u: unknown option \"%s\"", reading->path,
-                              reading->line, name);
+        char word[SETTING_VARIABLE_BYTES];
+        (void)snprintf(word, sizeof word, "--%s", name); /* A truncated name has no hint. */
+        const char *hint = hint_find("trilithd", word);
+        (void)settings_refuse(settings, "%s:%u: unknown option \"%s\"%s%s", reading->path,
+                              reading->line, name, hint != NULL ? "; " : "",
+                              hint != NULL ? hint : "");
         return 0;
     }
 

@@ -97,10 +97,11 @@ int main(int argc, char **argv)
 {
     struct options options = {.seed = 1, .seeds_count = 1};
     if (argc < 1 || !parse_options(argv + 1, &options)) {
-        fprintf(stderr,
+        bool is_help = argc == 2 && (strcmp(argv[1], "-h") == 0 || strcmp(argv[1], "--help") == 0);
+        fprintf(is_help ? stdout : stderr,
                 "usage: trilith-random [--seed FIRST] [--seeds COUNT] [--seconds TIME] [--queue]\n"
                 "                      [--old-pages 4096|16384|32768]\n");
-        return 2;
+        return is_help ? 0 : 2;
     }
 
     struct totals *totals =

@@ -27,14 +27,15 @@ struct arguments {
     bool is_verbose;
 };
 
-static int usage(void)
+static int usage(int argc, char **argv)
 {
-    fprintf(stderr,
+    bool is_help = argc == 2 && (strcmp(argv[1], "-h") == 0 || strcmp(argv[1], "--help") == 0);
+    fprintf(is_help ? stdout : stderr,
             "usage: trilith-sim [--seed N] [--seeds COUNT] [--profile NAME] [--nodes COUNT] "
             "[--trace] [--verbose]\n"
             "--nodes needs --profile zones, and a count from %u to %u.\n",
             SIM_ZONES_NODES_MIN, SIM_NODES_MAX);
-    return 2;
+    return is_help ? 0 : 2;
 }
 
 static bool parse_number(const char *text, uint64_t *out_number)
@@ -122,7 +123,7 @@ static bool print_counters(const struct sim_counters *sum, bool has_zones, bool 
 int main(int argc, char **argv)
 {
     struct arguments arguments;
-    if (!parse(argc, argv, &arguments)) return usage();
+    if (!parse(argc, argv, &arguments)) return usage(argc, argv);
     struct sim_options options = arguments.options;
     struct sim_counters sum = {0};
     for (uint64_t i = 0; i < arguments.seeds_count; i++) {

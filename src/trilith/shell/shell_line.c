@@ -264,7 +264,7 @@ bool shell_line_parse(const struct shell *shell, struct shell_line *out_line)
         report_literal(&shell->line, &reader.error);
     } else {
         (void)puts("Invalid command.");
-        (void)fprintf(stderr, "trilith: %s\n", out_line->command.error);
+        command_print_error(&out_line->command);
     }
     return false;
 }

@@ -403,7 +403,7 @@ void shell_print_help(const struct command *topic)
     }
 
     if (topic->verb != NULL) {
-        help_print_own_options(options);
+        help_print_own_options(topic->verb->name, options);
         return;
     }
 

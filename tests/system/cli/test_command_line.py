@@ -4,13 +4,14 @@
 import json
 import os
 import re
+import shlex
 import subprocess
 import time
 
 import pytest
 
 from lib import command_line
-from lib.cluster import Cluster, Keys, program, run_trilith, wait_for
+from lib.cluster import ROOT, Cluster, Keys, program, run_trilith, wait_for
 from lib.command_line import LONG_TIMEOUT, offline, online
 
 pytestmark = pytest.mark.tier(1)
@@ -27,14 +28,15 @@ def options_of(text):
 
 
 def test_help_lists_the_verbs_and_their_own_options():
-    text = offline("--help")
-    assert text == offline("help") == offline("-?")
+    short, text = offline("--help"), offline("help", "all")
+    assert short == offline("help") and len(short.splitlines()) <= 60
     assert text.index("  get KEY ") < text.index("  version ") < text.index("--endpoints"), text
     assert "--ttl" not in options_of(text) and "--ttl" in offline("--usage")
     for verb in set(re.findall(r"^  ([a-z]+)", text, re.MULTILINE)):
         own = offline(verb, "--help")
         assert own == offline("help", verb) and f"\n  {verb} " in own
-        assert max(map(len, (text + own).splitlines())) < 80, own
+        assert verb in short.split()
+        assert max(map(len, (short + text + own).splitlines())) < 80, own
     assert options_of(offline("get", "--help")) == {"--consistency", "--at"}
     assert offline("--help", "put", "k") == offline("put", "--help")
     assert options_of(offline("log", "--help")) == {"--group", "--from", "--limit", "--cluster"}
@@ -44,6 +46,113 @@ def test_help_lists_the_verbs_and_their_own_options():
         == {"--group", "--cluster"}
     )
     assert offline("version") == offline("--version") == offline("-V")
+    assert "show N events" in offline("events", "-h")
+
+
+def run(name, *words, **more):
+    return subprocess.run(
+        [program(name), *words], input="", capture_output=True, text=True, timeout=60, **more
+    )
+
+
+@pytest.mark.parametrize("name", ["trilith", "trilithd", "trilith-backup", "trilith-bench"])
+def test_h_prints_the_help(name):
+    done = run(name, "-h", check=True)
+    assert done.stdout.startswith("Usage: ") and done.stdout == run(name, "--help").stdout
+
+
+def examples_of(text):
+    return [shlex.split(line) for line in re.findall(r"(?m)^  trilithd? (.*(?:\n    .*)*)", text)]
+
+
+def assert_is_parsed(words, directory):
+    """The invalid endpoint and TMPDIR stop a command after it has been parsed."""
+    at = words.index("--") if "--" in words else len(words)
+    words = (
+        [re.sub("^http:", "ftp:", word) for word in words[:at]] + ["-e", "ftp://a:1"] + words[at:]
+    )
+    done = run("trilith", *words, cwd=directory, env={**os.environ, "TMPDIR": "/nowhere"})
+    assert done.returncode >= 0 and "--help'" not in done.stderr, done
+
+
+def test_each_verb_and_action_has_a_valid_example(tmp_path):
+    rows = re.findall(r"(?m)^  ([a-z]+(?: [a-z][\w-]*)?)", offline("help", "all"))
+    verbs = {row.split()[0] for row in rows}
+    examples = examples_of(offline("-h") + "".join(offline(verb, "-h") for verb in verbs))
+    assert len(rows) > 60
+    assert set(rows) <= {" ".join(words[:count]) for words in examples for count in (1, 2)}
+    for words in examples:
+        assert_is_parsed(words, tmp_path)
+
+
+def test_examples_for_keys_succeed(node):
+    for verb in "put get append incr touch scan ls txn history delete del".split():
+        for words in examples_of(offline(verb, "-h")):
+            online(node, *words)
+
+
+def test_help_of_the_server_begins_with_examples_and_essential_options(tmp_path):
+    text = run("trilithd", "-h").stdout
+    first = options_of(text[: text.index("Network:")])
+    assert {"--address", "--view", "--data-dir", "--secret-file"} <= first and len(first) < 10
+    offline("init", tmp_path)
+    assert examples_of(text)
+    for words in examples_of(text):
+        run("trilithd", *words, "--allow-any-fs", "--check-config", cwd=tmp_path, check=True)
+
+
+@pytest.mark.parametrize(
+    "line, hint",
+    [
+        ("trilith get a --prefix", "scan PREFIX"),
+        ("trilith get --prefix a", "scan PREFIX"),
+        ("trilith get a z", "scan --start"),
+        ("trilith get a --rev 5", "--at"),
+        ("trilith del a --prefix", "--prefix PREFIX"),
+        ("trilith snapshot save f", "backup FILE"),
+        ("trilith --cert=f get a", "--client-cert"),
+        ("trilith status -w json", "-o json"),
+        ("trilith lease grant 60", "--ttl"),
+        ("trilith lease keep-alive 1", "lease keep"),
+        ("trilithd --name a --initial-cluster=a=http://a:2380", "--view"),
+        ("trilith del --prefix a --ttl 1", None),
+        ("trilith put -- a b --user", None),
+        ("trilithd --initial", None),
+    ],
+)
+def test_habit_from_etcd_gets_a_hint(line, hint):
+    done = run(*line.split())
+    assert done.returncode == 2 and done.stdout == "" and "--help" in done.stderr, done
+    hints = "".join(re.findall("hint: .*", done.stderr))
+    assert hint in hints if hint else not hints, done
+
+
+def test_hints_name_only_valid_commands_and_options(tmp_path):
+    with open(f"{ROOT}/src/base/hints.c") as file:
+        rows = re.findall(r'\{"([^"]*)",\s+"[^"]*",\s+"([^}]*)"\}', file.read())
+    assert len(rows) > 30
+    server, client = (
+        re.findall(r"--[\w-]+", run(name, "--usage").stdout) for name in ("trilithd", "trilith")
+    )
+    for scope, text in rows:
+        assert set(re.findall(r"--[\w-]+", text)) <= set(server if scope == "trilithd" else client)
+        for command in re.findall("`(.*?)`", text):
+            assert_is_parsed(command.split(), tmp_path)
+
+
+@pytest.mark.parametrize("verb", ["get", "watch"])
+def test_command_says_at_once_that_it_waits_for_a_node(verb):
+    command = [program("trilith"), "-e", "127.0.0.1:1", "--timeout", "60s", verb, "a"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        text = process.stderr.readline() + process.stderr.readline()
+        process.kill()
+    assert process.returncode < 0 and "waiting for a node (127.0.0.1:1" in text and " -e " in text
+
+
+def test_waiting_is_reported_once_and_only_if_no_node_responds(node):
+    assert offline("get", "a", "--timeout", "500ms", code=5).count("waiting") <= 1
+    done = run("trilith", "-e", f"127.0.0.1:1,{node.address}", *LONG_TIMEOUT, "put", "waited", "v")
+    assert done.returncode == 0 and "waiting" not in done.stderr, done
 
 
 @pytest.mark.parametrize(
@@ -95,7 +204,7 @@ def test_endpoints_can_be_urls(node):
 
 
 @pytest.mark.parametrize(
-    "word", "-V --version --help --he -? --usage --HANG=0 --program-name=a -5".split()
+    "word", "-V --version --help --he -h --usage --HANG=0 --program-name=a -5".split()
 )
 def test_argument_like_an_option_needs_two_dashes(node, word):
     offline("put", "dash", word, code=2)

@@ -18,6 +18,7 @@ def help_of(name, *words):
 def options_in_help(name):
     text = help_of(name)
     if name == "trilith":  # It lists a verb's options only in that verb's help.
+        text = subprocess.check_output([program(name), "help", "all"], text=True)
         text += "".join(help_of(name, verb) for verb in set(re.findall(r"(?m)^  ([a-z]+)", text)))
     return set(re.findall(r"(?m)^ {1,6}(?:-[a-zA-Z?], )?(--[a-z0-9-]*)", text))
 

@@ -553,6 +553,7 @@ Test(options, mistakes_in_the_file_are_refused_with_their_line)
         const char *text;
         const char *named;
     } cases[] = {
+        {"initial-cluster = a\n", ":1: unknown option \"initial-cluster\"; use --view"},
         {"address = a:1\nadress = b:1\n", ":2: unknown option \"adress\""},
         {"address = a:1\n\nconfig = other\n", ":3: unknown option \"config\""},
         {"address = a:1\naddress = b:1\n", ":2: \"address\" is set twice"},
