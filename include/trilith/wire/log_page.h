@@ -1,7 +1,7 @@
 /* log_page.h - the body of a response of /v1/log/raw.
  *
  * Role:       A page is a head and consecutive committed entries of one group, in their stored
- *             encoding (docs/admin-api.md).
+ *             encoding (src/wire/FORMAT.md 1).
  * Thread:     pure.
  */
 
