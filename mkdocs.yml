@@ -1,0 +1,75 @@
+# The manual as a site: `mkdocs serve` shows it, and `mkdocs build` writes it to build-site.
+site_name: Trilith
+site_dir: build-site
+strict: true
+use_directory_urls: false
+hooks: [scripts/site/hooks.py]
+plugins:
+  - search:
+      separator: '\W+'
+extra_css: [site.css]
+theme:
+  name: readthedocs
+  custom_dir: scripts/site/theme
+  highlightjs: false # It would be loaded from another server.
+  navigation_depth: 2
+nav:
+  - Home: README.md
+  - Tutorial: tutorial.md
+  - FAQ: faq.md
+  - Guides for programs:
+      - Python: python.md
+      - JavaScript: javascript.md
+      - Examples, and C: source/examples/README.md
+      - Watches, locks and leases: watches.md
+      - Coming from etcd: etcd.md
+  - Guides for operators:
+      - Production checklist: operations/checklist.md
+      - Hardware: operations/hardware.md
+      - Debian package: operations/install.md
+      - Containers: operations/containers.md
+      - Kubernetes: operations/kubernetes.md
+      - Platforms and building: operations/platforms.md
+      - Configuration: operations/configure.md
+      - Security: security.md
+      - Monitoring: operations/monitor.md
+      - Backup and restore: operations/backup.md
+      - Restarts and upgrades: operations/upgrade.md
+      - Adding and replacing nodes: operations/members.md
+      - Autoscaling groups: operations/autoscaling.md
+      - Capacity: operations/capacity.md
+      - Sharding: sharding.md
+      - Troubleshooting: operations/troubleshoot.md
+      - Undelete: operations/undelete.md
+      - Disaster recovery: operations/disaster-recovery.md
+  - Reference:
+      - HTTP API: api.md
+      - Administration API: admin-api.md
+      - Older APIs: older-apis.md
+      - trilith(1): trilith.1.md
+      - trilithd(8): trilithd.8.md
+      - trilith-backup(1): trilith-backup.1.md
+      - Limits: limits.md
+      - Compatibility: compatibility.md
+      - Glossary: operations.md
+  - Explanations:
+      - Why Trilith: source/README.md
+      - Guarantees: guarantees.md
+      - How it is tested: correctness.md
+      - Performance: performance.md
+      - Experiments with Raft: experiments.md
+      - Design decisions: design.md
+      - Architecture: architecture.md
+  - Development:
+      - Contributing: source/CONTRIBUTING.md
+      - style.md
+      - debugging.md
+      - testing/simulator.md
+      - testing/system-tests.md
+      - testing/integration.md
+      - testing/random-commands.md
+      - testing/commit-model.md
+      - testing/fuzzing.md
+      - testing/planted-bugs.md
+      - testing/crash-points.md
+      - testing/coverage.md

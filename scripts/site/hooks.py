@@ -1,0 +1,140 @@
+"""Hooks with which MkDocs builds the manual; see mkdocs.yml.
+
+The pages are written in GitHub's Markdown, whose lists and code blocks MkDocs' own parser reads
+differently. So markdown-it renders everything but the headings, from which MkDocs makes the tables
+of contents. The manual pages, and the files outside docs/ to which pages link, join the site.
+
+A broken link or anchor, or a page that the navigation lacks, is a warning, and fails the build.
+"""
+
+import glob
+import json
+import logging
+import os
+import re
+import shutil
+import subprocess
+
+from markdown.extensions import Extension
+from markdown.preprocessors import Preprocessor
+from markdown_it import MarkdownIt
+from mkdocs.structure.files import File
+
+ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", ".."))
+OTHER_PAGES = ("README.md", "CONTRIBUTING.md", "examples/README.md")
+RELATIVE_LINK = re.compile(r'(<(?:a|img) [^>]*?(?:href|src)=")([^":#]*)(?:#([^"]*))?"')
+
+log = logging.getLogger("mkdocs.hooks")
+anchors = {}  # the ids in each page, by the path of its source
+links = []  # the page, the target's path and the anchor of each link
+copies = {}  # the source of each linked file outside docs/, by its path in the site
+
+
+class CommonMark(Extension):
+    def extendMarkdown(self, md):
+        md.preprocessors.register(RenderBlocks(md), "commonmark", 28)  # before fenced code
+
+
+class RenderBlocks(Preprocessor):
+    def run(self, lines):
+        parser = MarkdownIt().enable("table")
+        result, block = [], []
+        for token in parser.parse("\n".join(lines)):
+            block.append(token)
+            if token.level > 0 or token.nesting > 0:
+                continue
+            if token.type == "heading_close":
+                result += [f"{token.markup} {block[1].content}", ""]
+            else:
+                html = parser.renderer.render(block, parser.options, {})
+                result += [self.md.htmlStash.store(html), ""]
+            block = []
+        return result
+
+
+def github_anchor(heading, separator):
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", separator)
+
+
+def on_config(config):
+    config["markdown_extensions"].append(CommonMark())
+    config["mdx_configs"]["toc"] = {"slugify": github_anchor}
+    for collection in (anchors, links, copies):
+        collection.clear()
+
+
+def on_files(files, config):
+    pages = {f"source/{path}": path for path in OTHER_PAGES}
+    for name in glob.glob("*.[18]", root_dir=config["docs_dir"]):
+        files.remove(files.get_file_from_path(name))
+        pages[f"{name}.md"] = f"docs/{name}"
+    for name, path in pages.items():
+        file = File(name, config["docs_dir"], config["site_dir"], use_directory_urls=False)
+        file.abs_src_path = os.path.join(ROOT, path)
+        files.append(file)
+
+
+def on_nav(nav, files, **_):
+    listed = {page.file.src_path for page in nav.pages}
+    for file in files.documentation_pages():
+        if file.src_path not in listed:
+            log.warning(f"mkdocs.yml lacks the page {file.src_path}")
+
+
+def on_page_markdown(markdown, page, **_):
+    """Converts a manual page into headings with one block of HTML between them."""
+    if page.file.abs_src_path.endswith(".md"):
+        return markdown
+    html = subprocess.check_output(["mandoc", "-Thtml", "-Ofragment"], input=markdown, text=True)
+    html = html[html.index("<section") : html.rindex("</section>")]
+    html = re.sub(r"</?(section|a)\b[^>]*>", "", html)
+    parts = re.split(r"(?s)<h\d class=\"(S[hs])\"[^>]*>(.*?)</h\d>", html)
+    result = [f"# {page.title}"]
+    for kind, title, body in zip(parts[1::3], parts[2::3], parts[3::3]):
+        result.append(" ".join(["##" if kind == "Sh" else "###", *title.split()]))
+        result.append("<div>" + re.sub(r"\n(?=\s*\n)", "&#10;", body.strip()) + "</div>")
+    return "\n\n".join(result)
+
+
+def on_page_content(html, page, files, **_):
+    """Makes the relative links lead to the files of the site."""
+    source = page.file.abs_src_path
+    places = {file.abs_src_path: file.dest_path for file in files}
+    anchors[source] = set(re.findall(r' id="([^"]*)"', html))
+
+    def replace(match):
+        tag, path, anchor = match.groups()
+        target = os.path.normpath(os.path.join(os.path.dirname(source), path)) if path else source
+        links.append((page.file.src_path, target, anchor))
+        place = places.get(target)
+        if place is None:
+            # The suffix makes a browser show the file instead of saving it.
+            place = f"source/{os.path.relpath(target, ROOT)}.txt"
+            copies[place] = target
+        url = os.path.relpath(place, os.path.dirname(page.file.dest_path) or ".")
+        return f'{tag}{url}#{anchor}"' if anchor else f'{tag}{url}"'
+
+    return RELATIVE_LINK.sub(replace, html)
+
+
+def keep_only_sections(index_path):
+    """Removes the whole pages from the search index, because they repeat their sections."""
+    with open(index_path) as file:
+        index = json.load(file)
+    index["docs"] = [entry for entry in index["docs"] if "#" in entry["location"]]
+    with open(index_path, "w") as file:
+        json.dump(index, file)
+
+
+def on_post_build(config):
+    keep_only_sections(os.path.join(config["site_dir"], "search", "search_index.json"))
+    for page, target, anchor in links:
+        if not os.path.isfile(target):
+            log.warning(f"{page}: {target} is not a file")
+        elif anchor and target in anchors and anchor not in anchors[target]:
+            log.warning(f"{page}: {target} has no anchor {anchor}")
+    for place, source in copies.items():
+        if os.path.isfile(source):
+            path = os.path.join(config["site_dir"], place)
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            shutil.copyfile(source, path)
