@@ -346,11 +346,16 @@ def wait_cache(plane, revision):
 
 
 def check_caches_were_filled_once(plane):
-    """The metric counts only the attempts that succeed, and the log has only those that fail."""
+    """Returns how often each cache was filled. That metric counts only the attempts that succeed,
+    and the log has only those that fail."""
     wait_caches(plane)
     assert not [line for line in plane.log_lines("kube-apiserver") if "reinitializing" in line]
     counts = plane.series("apiserver_watch_cache_initializations_total")
-    assert counts and not {labels: count for labels, count in counts.items() if count != 1}
+    assert counts
+    for labels, count in counts.items():
+        # The API server creates two caches of service accounts when it starts.
+        assert count <= (2 if '"serviceaccounts"' in labels else 1), labels
+    return counts
 
 
 def check_cache_equals_store(plane, node):
@@ -374,13 +379,13 @@ def large_plane(count, rate):
     with limited_cluster(3, 2 << 30) as cluster, ControlPlane(cluster.dir) as plane:
         with Churn(cluster.nodes, count, rate) as churn:
             plane.start_api_server([f"http://{node.address}" for node in cluster.nodes])
-            check_caches_were_filled_once(plane)
+            counts = check_caches_were_filled_once(plane)
             # If a page has expired, the API server silently repeats the list without a limit.
             lists = ('operation="list"', 'resource="configmaps"')
             assert plane.metric("etcd_requests_total", *lists) > 0
             assert plane.metric("etcd_request_errors_total", *lists) == 0
             yield cluster, plane, churn
-            check_caches_were_filled_once(plane)
+            assert check_caches_were_filled_once(plane) == counts
         check_cache_equals_store(plane, cluster.leader())
         assert all(node.running for node in cluster.nodes)
 

@@ -267,8 +267,11 @@ class Churn:
             any(map(self.update, self.nodes))
 
     def update(self, node):
-        """Sends a batch of concurrent puts, and returns whether any has succeeded."""
-        puts = map(stored_config_map, random.sample(range(self.count), self.BATCH))
+        """Sends a batch of concurrent puts, and returns whether any has succeeded. The batch is
+        larger if updates are overdue, so that the latency does not limit the rate."""
+        overdue = int((time.monotonic() - self.began) * self.rate) - self.updates_count
+        size = min(self.BATCH + overdue, 5 * self.BATCH)
+        puts = map(stored_config_map, random.sample(range(self.count), size))
         try:
             with Grpc(node) as client:
                 calls = [client.start("put", message_of("put", put)) for put in puts]

@@ -426,6 +426,24 @@ Test(node_old_watch, a_later_dropped_previous_row_does_not_refute_a_complete_pro
     (void)resume(old_position - 1, 1 + 16 + 17 + 1);
 }
 
+Test(node_old_watch, a_refuted_proof_holds_when_the_history_has_grown_backwards)
+{
+    delete_other_keys(1);
+    const struct event event = {.revision = execute(COMMAND_DELETE, "r50"), .key = bytes_of("r50")};
+    delete_other_keys(10);
+    set_history(1u << 20);
+    open_old_watch();
+    expect_compacted();
+
+    struct buf *events = buf_create(event_bytes(&event));
+    event_write(events, &event);
+    const struct history_piece piece = {
+        .first = event.revision, .last = old_first() - 1, .events = buf_bytes(events)};
+    history_prepend(node_history(old_site->node, NODE_DATA_GROUP), &piece);
+    buf_release(events);
+    (void)resume(old_position, 1);
+}
+
 Test(node_old_watch, a_new_table_is_proven_again)
 {
     delete_other_keys(10);
