@@ -576,6 +576,11 @@ static void log_sizes(const struct options *options)
 
 static void log_client_defaults(const struct options *options)
 {
+    if (options->ignored_variable != NULL) {
+        log_event(LOG_LEVEL_WARN, "ignored_variable",
+                  "name=%s reason=\"the node is not started by the variables of the older APIs\"",
+                  options->ignored_variable);
+    }
     if (options->defaults_variable == NULL) return;
     log_event(LOG_LEVEL_INFO, "client_defaults", "variable=%s tentative_writes=%s list_format=%s",
               options->defaults_variable, options->has_tentative_writes ? "yes" : "no",

@@ -840,6 +840,7 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
     struct options options = {.memory_bytes = memory_bytes};
     out_message[0] = '\0';
     enum tl_err err = settings_collect(&settings, argc, argv, environment);
+    options.ignored_variable = settings.ignored_variable;
 
     /* The order matters, because later steps use the address, the view and the shards. */
     if (err == TL_OK) {

@@ -63,6 +63,8 @@ struct options {
     bool accepts_any_host;                                     /* true if an alias is "*" */
     bool allow_any_fs;
     bool has_fault_injection;
+    /* The first variable of the older APIs (static) that is set but does not apply, or NULL. */
+    const char *ignored_variable;
     /* "SOCKET_ADDRESS" or "ip_port" (static) if the address comes from that variable, which changes
      * the defaults of the next two fields; otherwise NULL. */
     const char *defaults_variable;

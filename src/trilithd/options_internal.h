@@ -75,7 +75,8 @@ struct setting {
 
 struct settings {
     struct setting all[SETTINGS_COUNT];
-    char *message; /* the first error; a buffer of OPTIONS_MESSAGE_BYTES */
+    const char *ignored_variable; /* see struct options */
+    char *message;                /* the first error; a buffer of OPTIONS_MESSAGE_BYTES */
 };
 
 TL_MUST_CHECK enum tl_err settings_collect(struct settings *settings, int argc, char **argv,

@@ -444,14 +444,30 @@ static const char *variable_find(char *const *environment, const char *name)
     return NULL;
 }
 
+/* Returns whether the node is started as by a script for the older APIs. Other nodes ignore the
+ * variables without a prefix, because a name such as K may be set for any other purpose. */
+static bool is_scripted(const struct settings *settings, char *const *environment)
+{
+    if (settings->all[SETTING_ADDRESS].rank == SETTING_OPTION) return false;
+    if (variable_find(environment, "SOCKET_ADDRESS") != NULL) return true;
+    if (variable_find(environment, "ip_port") != NULL) return true;
+
+    /* A script may use TRILITH_ADDRESS to avoid the defaults that come with these two. */
+    return variable_find(environment, "TRILITH_ADDRESS") != NULL &&
+           variable_find(environment, "VIEW") != NULL;
+}
+
 static void collect_environment(struct settings *settings, char *const *environment)
 {
+    bool uses_others = is_scripted(settings, environment);
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
         for (size_t j = 0; j < TL_COUNT_OF(table[i].variables); j++) {
             const char *name = table[i].variables[j];
             const char *text = name == NULL ? NULL : variable_find(environment, name);
-            if (text != NULL) {
+            if (text != NULL && uses_others) {
                 set_borrowed(settings, i, SETTING_OTHER, text, "variable ", name);
+            } else if (text != NULL && settings->ignored_variable == NULL) {
+                settings->ignored_variable = name;
             }
         }
         char name[SETTING_VARIABLE_BYTES];

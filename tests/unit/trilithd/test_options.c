@@ -536,6 +536,35 @@ Test(options, option_wins_over_variable_over_other_variable_over_file)
     cr_assert_str_eq(options.address, "option:1");
 }
 
+Test(options, other_variables_apply_only_to_a_node_that_they_start)
+{
+    static const struct {
+        const char *arguments, *environment, *file, *ignored;
+    } cases[] = {
+        {"", "K=3", "address = a:1", "K"},
+        {"", "SHARD_COUNT=1", "address = a:1", "SHARD_COUNT"},
+        {"", "VIEW=a:1,b:1 K=x", "address = a:1", "VIEW"},
+        {"", "TRILITH_ADDRESS=a:1 K=3", "", "K"},
+        {"--address a:1", "ip_port=a:1 VIEW=a:1,b:1 K=3", "", "ip_port"},
+        {"", "ip_port=a:1 K=3", "", NULL},
+        {"", "TRILITH_LISTEN=0.0.0.0 TRILITH_DATA_DIR=/d SOCKET_ADDRESS=a:1 K=3", "", NULL},
+        {"", "TRILITH_ADDRESS=a:1 ip_port=a:1 K=3", "", NULL},
+        {"", "TRILITH_ADDRESS=a:1 VIEW=a:1,b:1 K=3", "", NULL},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        cr_assert_eq(parse_file(cases[i].arguments, cases[i].environment, cases[i].file), TL_OK,
+                     "%zu: %s", i, message);
+        if (cases[i].ignored == NULL) {
+            cr_assert(options.replicas_count == 3 && options.ignored_variable == NULL, "%zu", i);
+        } else {
+            cr_assert_str_eq(options.ignored_variable, cases[i].ignored);
+            cr_assert(options.replicas_count == 0 && options.shards_count == 0 &&
+                          options.seeds_count == 1,
+                      "%zu", i);
+        }
+    }
+}
+
 Test(options, file_may_have_comments_a_section_and_continued_lines)
 {
     cr_assert_eq(parse_file("", "",
