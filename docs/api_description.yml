@@ -106,6 +106,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         content:
@@ -137,6 +138,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
         - $ref: '#/components/parameters/CausalToken'
       responses:
         '200':
@@ -187,6 +189,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         description: The data to append; only for op=append
@@ -272,6 +275,7 @@ paths:
         - {name: all, in: query, description: Deletes all keys; required without a range, allowEmptyValue: true, schema: {type: boolean}}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       responses:
         '200':
           description: The keys were deleted
@@ -386,6 +390,7 @@ paths:
           schema: {type: string, pattern: '^[^}]+$', maxLength: 4094}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       responses:
         '201':
           description: The new lease
@@ -458,6 +463,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       responses:
         '200':
           description: The lease was renewed
@@ -489,6 +495,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       responses:
         '200':
           description: The lease was revoked
@@ -522,6 +529,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
@@ -623,6 +631,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
@@ -721,6 +730,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       requestBody:
         required: true
         description: The Content-Type header is ignored
@@ -756,6 +766,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       responses:
         '200':
           description: Deleted
@@ -1080,6 +1091,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       requestBody:
         required: true
         content:
@@ -1114,6 +1126,7 @@ paths:
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
+        - $ref: '#/components/parameters/Nonce'
       responses:
         '200':
           description: Deleted
@@ -3218,6 +3231,11 @@ components:
       name: Trilith-Sequence
       in: header
       description: The number of this write in the session that Idempotency-Key names
+      schema: {type: integer, format: int64, minimum: 1}
+    Nonce:
+      name: Trilith-Nonce
+      in: header
+      description: A random number that is new for each write of a session, and the same in its retries
       schema: {type: integer, format: int64, minimum: 1}
   headers:
     Revision: {description: Revision of the data, schema: {type: integer, format: int64}}

@@ -7,6 +7,7 @@
  * Sessions:   all writes of a client share one idempotency record in the cluster, so keep a client
  *             for many writes. The child of a fork() gets a session and connections of its own.
  *             A lost connection also ends the session, because the process may have been copied.
+ *             If a copy has used the session first, the write is repeated in a new session.
  * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no

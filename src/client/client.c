@@ -899,8 +899,8 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
     }
 }
 
-/* Keeps copies of a process from sharing a session, in which their equal writes would count as
- * retries. A copy from a snapshot has the same pid, but loses its connections. The child of a
+/* Keeps copies of a process from sharing a session, in which their writes would get in each
+ * other's way. A copy from a snapshot has the same pid, but loses its connections. The child of a
  * fork() also gets its own connections; the inherited libcurl handle is not destroyed, because that
  * would end the parent's TLS connections. Returns false if memory is exhausted. */
 static bool detect_copy(struct trilith_client *client)
@@ -1048,6 +1048,7 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 static bool is_session_shared(const struct trilith_response *response)
 {
     return strcmp(response->code, "stale_sequence") == 0 ||
+           strcmp(response->code, "session_copied") == 0 ||
            strcmp(response->code, "idempotency_key_reused") == 0;
 }
 
@@ -1076,15 +1077,28 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
      * outcome, so neither needs an idempotency key. */
     bool is_in_session = request->is_write && !request->is_once && !request->is_renewal &&
                          !client_has_header(headers, "Idempotency-Key");
-    request->headers = client_make_headers(headers, is_in_session ? &client->session : NULL);
-    if (request->headers == NULL) {
-        return client_fail(out_response, TRILITH_USAGE, "a header is not valid");
-    }
+    for (;;) {
+        request->headers = client_make_headers(headers, is_in_session ? &client->session : NULL);
+        if (request->headers == NULL) {
+            trilith_response_clear(out_response);
+            return client_fail(out_response, TRILITH_USAGE, "a header is not valid");
+        }
 
-    enum trilith_status status = run(client, request, out_response);
-    if (is_in_session && is_session_shared(out_response)) client->session.sequence = 0;
-    curl_slist_free_all(request->headers);
-    return status;
+        enum trilith_status status = run(client, request, out_response);
+        curl_slist_free_all(request->headers);
+        if (!is_in_session || !is_session_shared(out_response)) return status;
+        client->session.sequence = 0;
+
+        /* Only this code proves that no attempt was executed, so that a new session may repeat the
+     * write. */
+        if (strcmp(out_response->code, "session_copied") != 0) return status;
+        uint64_t elapsed_ms = clock_ms() - request->begin_ms + PAUSE_MS_MIN;
+        if (client->is_single_attempt || client_is_stopped(client) ||
+            client_is_retry_too_late(elapsed_ms, client->timeout_ms)) {
+            return TRILITH_UNAVAILABLE;
+        }
+        pause_ms(PAUSE_MS_MIN);
+    }
 }
 
 enum trilith_status client_request(struct trilith_client *client, const char *method,

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/random.h>
+#include <time.h>
 
 #include "client_internal.h"
 
@@ -42,13 +43,29 @@ static bool make_key(char out_key[CLIENT_KEY_BYTES])
     return true;
 }
 
+/* Appends a number that differs between copies of this process. A generator in the process would be
+ * copied too, so each number comes from the kernel. The clock is added for a copied virtual machine
+ * whose kernel has not reseeded its own generator yet. */
+static bool append_nonce(struct curl_slist **list)
+{
+    uint64_t number;
+    if (getrandom(&number, sizeof number, 0) != (ssize_t)sizeof number) return false;
+    struct timespec now;
+    (void)clock_gettime(CLOCK_REALTIME, &now); /* cannot fail with a valid clock and pointer */
+    number ^= (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+
+    char nonce[24];
+    (void)snprintf(nonce, sizeof nonce, "%llu", (unsigned long long)(number % INT64_MAX + 1));
+    return append_header(list, "Trilith-Nonce", nonce);
+}
+
 static bool append_next_sequence(struct curl_slist **list, struct client_session *session)
 {
     if (session->sequence == 0 && !make_key(session->key)) return false;
     char sequence[24];
     (void)snprintf(sequence, sizeof sequence, "%llu", (unsigned long long)++session->sequence);
     return append_header(list, "Idempotency-Key", session->key) &&
-           append_header(list, "Trilith-Sequence", sequence);
+           append_header(list, "Trilith-Sequence", sequence) && append_nonce(list);
 }
 
 struct curl_slist *client_make_headers(const struct trilith_header *headers,

@@ -279,8 +279,8 @@ bool client_is_retry_too_late(uint64_t elapsed_ms, uint64_t timeout_ms);
 struct curl_slist;
 bool client_has_header(const struct trilith_header *headers, const char *name);
 /* Returns a request's headers as a libcurl list. Unless `session` is NULL, the list has the
- * session's Idempotency-Key and its next sequence number. Returns NULL if a header is not valid, or
- * memory or random bytes are not available. */
+ * session's Idempotency-Key, its next sequence number and a new nonce. Returns NULL if a header is
+ * not valid, or memory or random bytes are not available. */
 struct curl_slist *client_make_headers(const struct trilith_header *headers,
                                        struct client_session *session);
 

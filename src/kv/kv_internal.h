@@ -78,6 +78,14 @@ TL_MUST_CHECK enum tl_err kv_records_admit(struct kv_apply *apply, const struct 
 TL_MUST_CHECK enum tl_err kv_records_write(struct kv_apply *apply, const struct command *command,
                                            const struct kv_record *old,
                                            const struct kv_result *result);
+/* Restarts the age of an existing record that has a nonce. */
+TL_MUST_CHECK enum tl_err kv_records_renew(struct kv_apply *apply, const struct kv_record *old);
+
+/* Returns whether the `number` in the result of a retry is the entry time of the original. */
+static inline bool kv_retry_gets_time(const struct command *command)
+{
+    return command->type == COMMAND_PUT || command->type == COMMAND_DELETE;
+}
 
 /* Adds a record of a backup, unless its key has a record. No limit applies. */
 TL_MUST_CHECK enum tl_err kv_records_load(struct kv_apply *apply, struct bytes env_key,

@@ -256,12 +256,16 @@ enum tl_err kv_records_write(struct kv_apply *apply, const struct command *comma
     struct record record = {
         .fingerprint = command->fingerprint,
         .sequence = command->sequence,
+        .nonce = command->nonce,
         .status = (uint8_t)result->status,
         .result_flags = result->flags & KV_RESULT_ELSE,
         .revision = result->revision,
         .version = result->version,
         .number = result->number,
     };
+
+    /* The time of a record with a nonce may change (kv_records_renew()). */
+    if (record.nonce != 0 && kv_retry_gets_time(command)) record.number = (int64_t)apply->time_us;
 
     /* There are many records, and each is kept for minutes, so large results are not stored. But
      * a repeated range deletion would end early without the key at which it continues. */
@@ -272,6 +276,17 @@ enum tl_err kv_records_write(struct kv_apply *apply, const struct command *comma
 
     bool has_moved = store(apply, old, &record) && old->exists;
     /* Without this, old records would remain as long as all writes are in existing sessions. */
+    return has_moved ? evict_some(apply, NULL) : TL_OK;
+}
+
+enum tl_err kv_records_renew(struct kv_apply *apply, const struct kv_record *old)
+{
+    TL_ASSERT(old->exists && old->record.nonce != 0);
+    struct record record = old->record;
+    struct buf *results = buf_copy(record.results); /* The old value is about to be replaced. */
+    record.results = buf_bytes(results);
+    bool has_moved = store(apply, old, &record);
+    buf_release(results);
     return has_moved ? evict_some(apply, NULL) : TL_OK;
 }
 

@@ -202,9 +202,17 @@ static void result_from_record(const struct command *command, const struct recor
     result->flags = (uint8_t)(record->result_flags | KV_RESULT_REPLAYED);
     result->revision = record->revision;
     result->version = record->version;
-    bool has_number = command->type != COMMAND_PUT && command->type != COMMAND_DELETE;
+    bool has_number = !kv_retry_gets_time(command) || record->nonce != 0;
     result->number = has_number ? record->number : (int64_t)record->time_us;
     result->results = record->results;
+}
+
+/* Returns whether another process has used the command's sequence number. A missing nonce proves
+ * nothing, because a node drops the nonce until it knows that the upgrade is finished. */
+static bool is_from_copy(const struct command *command, const struct record *record)
+{
+    return command->sequence == record->sequence && command->nonce != 0 && record->nonce != 0 &&
+           command->nonce != record->nonce;
 }
 
 static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command *command,
@@ -214,6 +222,13 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     struct kv_record old;
     enum tl_err err = kv_records_find(apply, command->idempotency_key, &old);
     if (err != TL_OK) return err;
+
+    /* The client repeats the write in a new session. The record must then last as long as a new
+     * record, because it keeps a delayed attempt of that write from being executed too. */
+    if (is_from_copy(command, &old.record)) {
+        result->status = KV_SESSION_COPIED;
+        return kv_records_renew(apply, &old);
+    }
 
     /* Only a later request of a session replaces a record. Any other request that finds a record is
      * a retry, or is refused. */

@@ -15,10 +15,11 @@
 #define TIMED_BYTES 32u /* size of the timing fields, excluding the caller's name */
 #define HEAD_BYTES_MAX                                                                          \
     (HEAD_BYTES + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + 4u + PARTNERS_BYTES_MAX + KEYED_BYTES + \
-     SEQUENCE_BYTES)
+     SEQUENCE_BYTES + NONCE_BYTES)
 /* size of the optional idempotency key hash and fingerprint */
 #define KEYED_BYTES (2u * HASH_BYTES)
 #define SEQUENCE_BYTES 8u /* after these, in a session */
+#define NONCE_BYTES 8u
 #define FLAG_VALUE_IS_JSON 1u
 #define FLAG_KEYED 2u
 #define FLAG_TIMED 4u
@@ -26,7 +27,7 @@
 #define FLAG_SEQUENCE 16u
 #define FLAG_RECORDS 32u
 #define FLAG_COMPOUND 64u
-#define FLAGS_ALL 127u
+#define FLAG_NONCE 128u
 #define CALLER_ADMIN 1u
 #define CALLER_PARTNERS 2u
 #define CALLER_FIRST_TRY 4u
@@ -161,6 +162,7 @@ static bool session_is_valid(const struct command *command)
         return false;
     }
     return command->sequence <= (command->has_idempotency_key ? SEQUENCE_MAX : 0) &&
+           (command->nonce == 0 || command->sequence != 0) &&
            (!command->has_records || command->type == COMMAND_LOAD);
 }
 
@@ -285,6 +287,7 @@ struct buf *command_encode(const struct command *command)
 
     size_t head_bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
     if (command->sequence != 0) head_bytes += SEQUENCE_BYTES;
+    if (command->nonce != 0) head_bytes += NONCE_BYTES;
     if (command->is_timed) {
         head_bytes += TIMED_BYTES + command->caller.count;
         if (command->partners.count > 0) head_bytes += sizeof(uint32_t) + command->partners.count;
@@ -303,6 +306,7 @@ struct buf *command_encode(const struct command *command)
                               (command->is_extended ? FLAG_EXTENDED : 0) |
                               (command->is_compound ? FLAG_COMPOUND : 0) |
                               (command->sequence != 0 ? FLAG_SEQUENCE : 0) |
+                              (command->nonce != 0 ? FLAG_NONCE : 0) |
                               (command->has_records ? FLAG_RECORDS : 0)));
     write_u16(entry, (uint16_t)command->key.count);
     write_u16(entry, (uint16_t)command->content_type.count);
@@ -326,6 +330,7 @@ struct buf *command_encode(const struct command *command)
         write_bytes(entry, bytes_make(keyed, sizeof keyed));
     }
     if (command->sequence != 0) write_u64(entry, command->sequence);
+    if (command->nonce != 0) write_u64(entry, command->nonce);
 
     write_bytes(entry, command->key);
     write_bytes(entry, command->content_type);
@@ -371,7 +376,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.by = (int64_t)read_u64(&reader);
     command.origin = read_u64(&reader);
     command.causal_token_us = read_u64(&reader);
-    if (reader.failed || format != COMMAND_FORMAT || (flags & ~FLAGS_ALL) != 0 || zero != 0) {
+    if (reader.failed || format != COMMAND_FORMAT || zero != 0) {
         return TL_ERR_INVALID;
     }
 
@@ -395,6 +400,10 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
         command.sequence = read_u64(&reader);
         if (command.sequence == 0) return TL_ERR_INVALID; /* 0 is encoded without the flag */
     }
+    if ((flags & FLAG_NONCE) != 0) {
+        command.nonce = read_u64(&reader);
+        if (command.nonce == 0) return TL_ERR_INVALID;
+    }
 
     command.key = read_bytes(&reader, key_bytes);
     command.content_type = read_bytes(&reader, content_type_bytes);
@@ -409,6 +418,13 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
+static bool has_nonce(const struct command *command)
+{
+    if (!command->has_records) return command->nonce != 0;
+    struct load_traits traits;
+    return load_check_items(command->value, &traits) == NULL && traits.has_nonces;
+}
+
 bool command_is_enabled(const struct command *command, uint64_t formats)
 {
     /* Only an unfinished upgrade pays for decoding the transaction. */
@@ -418,6 +434,7 @@ bool command_is_enabled(const struct command *command, uint64_t formats)
     uint32_t first_format = command_row(command->type)->first_format;
     if (command->partners.count > 0 || command->is_first_try)
         first_format = TL_MAX(first_format, FORMATS_PARTNERS);
+    if (has_nonce(command)) first_format = TL_MAX(first_format, FORMATS_NONCES);
     struct txn *txn = txn_of_command(command);
     if (txn != NULL) first_format = TL_MAX(first_format, txn_traits(txn).first_format);
     txn_destroy(txn);

@@ -34,6 +34,7 @@ _Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the he
 #define RECORD_AT_STATUS 1u
 #define RECORD_AT_RESULT_FLAGS 2u
 #define RECORD_AT_ZERO_3 3u
+#define RECORD_AT_NONCE_LOW 4u /* The nonce fills two gaps of format version 6. */
 #define RECORD_AT_FINGERPRINT 8u
 #define RECORD_AT_POSITION 24u
 #define RECORD_AT_TIME 32u
@@ -41,7 +42,7 @@ _Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the he
 #define RECORD_AT_VERSION 48u
 #define RECORD_AT_NUMBER 56u
 #define RECORD_AT_RESULTS_BYTES 64u
-#define RECORD_AT_ZERO_68 68u
+#define RECORD_AT_NONCE_HIGH 68u
 #define RECORD_AT_SEQUENCE 80u
 #define RECORD_AT_CHECKSUM 88u
 _Static_assert(RECORD_AT_CHECKSUM + 8 == RECORD_BYTES, "the layout fills the record");
@@ -276,6 +277,8 @@ void record_encode(const struct record *record, uint8_t *out_bytes)
     hash_put(out_bytes + RECORD_AT_FINGERPRINT, record->fingerprint);
     put_u64(out_bytes + RECORD_AT_POSITION, record->position);
     put_u64(out_bytes + RECORD_AT_SEQUENCE, record->sequence);
+    put_u32(out_bytes + RECORD_AT_NONCE_LOW, (uint32_t)record->nonce);
+    put_u32(out_bytes + RECORD_AT_NONCE_HIGH, (uint32_t)(record->nonce >> 32));
     put_u64(out_bytes + RECORD_AT_TIME, record->time_us);
     put_u64(out_bytes + RECORD_AT_REVISION, record->revision);
     put_u64(out_bytes + RECORD_AT_VERSION, record->version);
@@ -307,8 +310,7 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
             checksum_of(bytes_make(at, RECORD_AT_CHECKSUM), results)) {
         return TL_ERR_CORRUPT;
     }
-    if (!is_zero(at + RECORD_AT_ZERO_3, RECORD_AT_FINGERPRINT - RECORD_AT_ZERO_3) ||
-        get_u32(at + RECORD_AT_ZERO_68) != 0) {
+    if (at[RECORD_AT_ZERO_3] != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
 
@@ -317,6 +319,8 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
         .key_checksum = get_u64(at + AT_KEY_CHECKSUM),
         .position = get_u64(at + RECORD_AT_POSITION),
         .sequence = get_u64(at + RECORD_AT_SEQUENCE),
+        .nonce =
+            (uint64_t)get_u32(at + RECORD_AT_NONCE_HIGH) << 32 | get_u32(at + RECORD_AT_NONCE_LOW),
         .time_us = get_u64(at + RECORD_AT_TIME),
         .status = at[RECORD_AT_STATUS],
         .result_flags = at[RECORD_AT_RESULT_FLAGS],

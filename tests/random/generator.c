@@ -463,6 +463,7 @@ static bool add_record_item(struct buf *items)
     uint8_t key[1 + HASH_BYTES] = {ENV_KEY_RECORD}, value[RECORD_BYTES];
     hash_put(key + 1, (struct hash128){.low = any_size(1000)});
     struct record record = {.status = KV_CREATED, .sequence = any_number(0, SEQUENCE_MAX)};
+    if (record.sequence != 0 && one_in(4)) record.nonce = any_number(0, UINT64_MAX);
     record.position = any_number(0, UINT64_MAX);
     record.time_us = any_number(0, UINT64_MAX);
     record_encode(&record, value);
@@ -564,6 +565,8 @@ static void maybe_add_idempotency_key(struct generator *gen, struct command *com
     } else {
         command->idempotency_key.low = any_size(1000);
         command->sequence = deviates(gen) ? any_number(0, SEQUENCE_MAX) : gen->model->steps_count;
+        if (command->sequence != 0 && gen->model->formats >= FORMATS_NONCES)
+            command->nonce = any_number(0, UINT64_MAX);
     }
 }
 
@@ -594,6 +597,7 @@ static void repeat_command(struct generator *gen)
     if (entry_type_of(entry) != ENTRY_COMMAND) return;
     struct command command;
     REQUIRE_OK(command_decode(entry_payload(entry), &command));
+    if (command.nonce != 0 && one_in(2)) command.nonce = any_number(0, UINT64_MAX); /* a copy */
     /* Only a restore repeats a load in time; later the leases of its rows may have ended. */
     if (command.type != COMMAND_LOAD || gen->stamp_us == 0) run_append(gen->run, &command);
 }

@@ -203,6 +203,8 @@ bool clocks_draw_repeat(struct sim *sim, struct client *client)
     clocks->repeated[client->number] = buf_acquire(past->entry);
     enum tl_err err = command_decode(entry_payload(past->entry), &client->command);
     TL_ASSERT(err == TL_OK);
+    /* Every third repeat with a nonce is the equal write of a copy of the client. */
+    if (client->command.nonce != 0 && client->ops_count % 3 == 0) client->command.nonce++;
     client->read_keys[0] = past->key;
     client->command.causal_token_us = client->causal_token_us;
     sim->result->counters.late_repeats++;
@@ -241,6 +243,7 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
     uint64_t number = ++clocks->effects_count;
     struct hash128 key = command->idempotency_key;
     key.low += command->sequence;
+    key.high += command->nonce; /* A copy may use the same sequence number in another tablet. */
     struct clock_item *item = map_get(&clocks->effects, key, &is_first);
     if (!is_first) {
         sim_trace(sim, "a request takes effect again");

@@ -98,7 +98,8 @@ struct model_attempt {
 struct model_record {
     struct hash128 key;
     uint64_t sequence; /* the write's sequence number in its session; 0 without a session */
-    bool has_moved;    /* true if a newer idempotency record has replaced this record */
+    uint64_t nonce;
+    bool has_moved; /* true if a newer idempotency record has replaced this record */
     struct hash128 fingerprint;
     uint64_t time_us;
     struct kv_result result;
@@ -121,6 +122,7 @@ struct model {
     uint64_t evictions_count;
     uint64_t session_evictions_count;
     uint64_t stale_sequences_count;
+    uint64_t copied_sessions_count;
     uint64_t idempotent_retries_count;
     uint64_t formats;
     uint64_t compacted_revision;

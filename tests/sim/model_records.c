@@ -102,10 +102,13 @@ static void write_record(struct model *model, struct model_record *old,
     struct model_record record = {
         .key = command->idempotency_key,
         .sequence = command->sequence,
+        .nonce = command->nonce,
         .fingerprint = fingerprint_of(command),
         .time_us = time_us,
         .result = *result,
     };
+    if (command->nonce != 0 && (command->type == COMMAND_PUT || command->type == COMMAND_DELETE))
+        record.result.number = (int64_t)time_us;
     record.result.flags &= KV_RESULT_ELSE;
     record.result.results = buf_bytes(results);
     store_record(model, old, record);
@@ -113,11 +116,18 @@ static void write_record(struct model *model, struct model_record *old,
 }
 
 static struct kv_result repeat(struct model *model, const struct command *command,
-                               const struct model_record *record)
+                               struct model_record *record, uint64_t time_us)
 {
     if (command->sequence < record->sequence) {
         model->stale_sequences_count++;
         return (struct kv_result){.status = KV_STALE_SEQUENCE};
+    }
+    if (TL_MIN(command->nonce, record->nonce) > 0 && command->nonce != record->nonce) {
+        model->copied_sessions_count++;
+        struct model_record renewed = *record;
+        renewed.time_us = time_us;
+        store_record(model, record, renewed);
+        return (struct kv_result){.status = KV_SESSION_COPIED};
     }
     if (!hash_equal(record->fingerprint, fingerprint_of(command))) {
         return (struct kv_result){.status = KV_KEY_REUSED};
@@ -125,7 +135,7 @@ static struct kv_result repeat(struct model *model, const struct command *comman
     model->idempotent_retries_count++;
     struct kv_result result = record->result;
     result.flags |= KV_RESULT_REPLAYED;
-    if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
+    if (record->nonce == 0 && (command->type == COMMAND_PUT || command->type == COMMAND_DELETE)) {
         result.number = (int64_t)record->time_us;
     }
     return result;
@@ -140,7 +150,7 @@ struct kv_result model_run_keyed(struct model *model, const struct command *comm
         return (struct kv_result){.status = KV_KEY_REUSED};
     }
     if (record != NULL && command->sequence <= record->sequence) {
-        return repeat(model, command, record);
+        return repeat(model, command, record, time_us);
     }
     if (record == NULL) evict_records(model, time_us, command);
     uint64_t count = record == NULL ? count_evictions(model, command) : 0;
@@ -165,6 +175,7 @@ void model_load_record(struct model *model, struct bytes env_key, struct bytes v
     const struct model_record record = {
         .key = hash_get(env_key.data + 1),
         .sequence = loaded.sequence,
+        .nonce = loaded.nonce,
         .fingerprint = loaded.fingerprint,
         .time_us = time_us,
         .result = {.status = (enum kv_status)loaded.status,

@@ -343,6 +343,7 @@ void oracle_deinit(struct sim *sim)
         buf_release(sim->ghosts[g].newest_payload);
         sim->result->counters.dedupe_hits += sim->models[g].idempotent_retries_count;
         sim->result->counters.stale_sequences += sim->models[g].stale_sequences_count;
+        sim->result->counters.copied_sessions += sim->models[g].copied_sessions_count;
         sim->result->counters.sessions_evicted += sim->models[g].session_evictions_count;
         sim->result->counters.records_evicted += sim->models[g].evictions_count;
         model_deinit(&sim->models[g]);

@@ -168,7 +168,7 @@ static void record_decide(struct sim *sim, raft_group group, const struct comman
 {
     struct sim_serial *serial = &sim->serial;
     sim->result->counters.cross_fenced += result->status == KV_FENCED;
-    if (result->status >= KV_LOCKED) return;
+    if (kv_status_is_internal(result->status)) return;
     serial->decisions = model_grow(serial->decisions, serial->decisions_count,
                                    &serial->decisions_capacity, sizeof *serial->decisions);
     struct decision *decision = &serial->decisions[serial->decisions_count++];
@@ -180,8 +180,10 @@ static void record_decide(struct sim *sim, raft_group group, const struct comman
     enum tl_err err = command_decode(entry_payload(entry), &decision->request);
     TL_ASSERT(err == TL_OK);
     if (command->has_idempotency_key != decision->request.has_idempotency_key ||
+        command->nonce != decision->request.nonce ||
         !hash_equal(command->fingerprint, decision->request.fingerprint)) {
-        sim_fail(sim, "[105] the DECIDE of attempt %" PRIu64 " lacks the request's fingerprint",
+        sim_fail(sim,
+                 "[105] the DECIDE of attempt %" PRIu64 " lacks the request's fingerprint or nonce",
                  command->origin);
     }
     bool is_replayed = (result->flags & KV_RESULT_REPLAYED) != 0;
@@ -349,7 +351,8 @@ raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement)
 static const struct decision *find_original(const struct sim *sim, const struct decision *decision)
 {
     const struct decision *original = decision;
-    while (original->results == NULL || original->request.sequence != decision->request.sequence ||
+    while (original->results == NULL || original->home != decision->home ||
+           original->request.sequence != decision->request.sequence ||
            !hash_equal(original->request.idempotency_key, decision->request.idempotency_key)) {
         TL_ASSERT(original > sim->serial.decisions);
         original--;

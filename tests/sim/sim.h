@@ -90,6 +90,7 @@
     X(at_forward)               \
     X(dedupe_hits)              \
     X(stale_sequences)          \
+    X(copied_sessions)          \
     X(sessions_evicted)         \
     X(records_evicted)          \
     X(log_reads_peer)           \

@@ -482,7 +482,7 @@ static void draw_extended(struct sim *sim, struct client *client, uint32_t key)
 
 /* Sets the idempotency key. Every second client uses sessions once the cluster allows them. It
  * abandons its session from time to time, so that idle sessions exist too. */
-static void name_write(struct client *client)
+static void name_write(const struct sim *sim, struct client *client)
 {
     struct command *command = &client->command;
     bool is_session = command->has_idempotency_key && client->number % 2 == 1;
@@ -490,6 +490,13 @@ static void name_write(struct client *client)
                              is_session};
     command->idempotency_key = hash_bytes(bytes_make(name, sizeof name));
     command->sequence = is_session ? client->ops_count : 0;
+
+    /* Some writes have no nonce. Some come from a copy of the client, which does not know that the
+     * previous sequence number is used. */
+    bool has_nonce = is_session && sim->models[NODE_DATA_GROUP].formats >= FORMATS_NONCES &&
+                     client->ops_count % 5 != 0;
+    command->nonce = has_nonce ? command->idempotency_key.high / 2 + client->ops_count : 0;
+    if (has_nonce && client->ops_count % 7 == 0 && !sim->swarm.is_contended) command->sequence--;
 }
 
 static void draw_write(struct sim *sim, struct client *client)
@@ -518,7 +525,7 @@ static void draw_write(struct sim *sim, struct client *client)
     client->read_keys[0] = (uint8_t)key;
     command->has_idempotency_key = prng_chance(&sim->work_random, sim->swarm.keyed_ppm) &&
                                    command_has_flag(command->type, CMD_KEYED);
-    name_write(client);
+    name_write(sim, client);
     command->causal_token_us = client->causal_token_us;
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);
 }

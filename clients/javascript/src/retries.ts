@@ -12,6 +12,8 @@ const RECORD_MS_MIN = 30_000; // An idempotency record lasts 60 s of log time, w
 const RECORDED = new Set(["condition_failed", "not_found", "no_lease", "not_integer", "overflow", "not_list"]);
 /** The errors that another node may not have, but that do not end with time. */
 const PER_NODE = new Set(["not_enabled", "compacted"]);
+/** The error that proves that no attempt of a write was executed, and permits a repeat in a new session. */
+export const SESSION_COPIED = "session_copied";
 
 /** The reason why an attempt has failed. */
 export interface Failure {
@@ -38,7 +40,7 @@ export function classify(result: Response | Breakdown): Failure {
   // A proxy may fail after it has passed the request on, and its response has no outcome.
   const mayBeExecuted = error.outcome === undefined ? status >= 500 : error.outcome !== "not_executed";
   const isTransient = mayBeExecuted ? code !== "stale_sequence" : [429, 503, 507].includes(status);
-  return { code, message, mayBeExecuted, isRetryable: isTransient || PER_NODE.has(code) };
+  return { code, message, mayBeExecuted, isRetryable: isTransient || PER_NODE.has(code) || code === SESSION_COPIED };
 }
 
 /**
@@ -78,7 +80,7 @@ export class Retries {
     if (this.isWrite && failure.mayBeExecuted) {
       this.outcome = "unknown";
       this.#deadline = Math.min(this.#deadline, began + RECORD_MS_MIN);
-    } else if (RECORDED.has(failure.code)) {
+    } else if (RECORDED.has(failure.code) || failure.code === SESSION_COPIED) {
       this.outcome = "not_executed";
     }
     if (this.#failuresCount === 0 || failure.code !== "unreachable") this.#reason = failure;

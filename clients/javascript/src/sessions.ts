@@ -1,7 +1,8 @@
-// Gives each write an Idempotency-Key and a sequence number.
+// Gives each write an Idempotency-Key, a sequence number and a nonce.
 //
-// Copies of a process, as restored from one snapshot, must not continue the same session: the cluster would take their
-// equal writes for retries. A copy loses its connections, so all sessions are abandoned when a connection is lost.
+// Copies of a process, as restored from one snapshot, must not continue the same session. A copy loses its
+// connections, so all sessions are abandoned when a connection is lost. If a copy notices that too late, the nonce of
+// its write keeps the cluster from taking the write for a retry.
 
 import { randomFillSync } from "node:crypto";
 import { closeSync, openSync, readSync } from "node:fs";
@@ -15,6 +16,7 @@ export interface WriteId {
   key: string;
   /** The number of the write in its session. */
   sequence: number;
+  nonce: bigint;
   /** The number of times that sessions were abandoned before this session began. */
   epoch: number;
 }
@@ -34,9 +36,14 @@ export function randomKey(): string {
   return bytes.toString("hex");
 }
 
+/** Returns a number that differs between copies of this process, through the clock even if their random bytes are equal. */
+function drawNonce(): bigint {
+  return BigInt.asUintN(63, BigInt(`0x${randomKey()}`) ^ process.hrtime.bigint()) || 1n;
+}
+
 export class Sessions {
-  /** The next id of each session that has no write in progress. */
-  #idle: WriteId[] = [];
+  /** The key and the next number of each session that has no write in progress. */
+  #idle: Pick<WriteId, "key" | "sequence">[] = [];
   #epoch = 0;
   #endedAt = 0;
 
@@ -48,12 +55,13 @@ export class Sessions {
       await nextTurn();
       await nextTurn();
     }
-    return this.#idle.pop() ?? { key: randomKey(), sequence: 1, epoch: this.#epoch };
+    const { key, sequence } = this.#idle.pop() ?? { key: randomKey(), sequence: 1 };
+    return { key, sequence, nonce: drawNonce(), epoch: this.#epoch };
   }
 
   /** Ends a write whose outcome is known. The session of any other write is abandoned. */
   end({ key, sequence, epoch }: WriteId): void {
-    if (epoch === this.#epoch) this.#idle.push({ key, sequence: sequence + 1, epoch });
+    if (epoch === this.#epoch) this.#idle.push({ key, sequence: sequence + 1 });
     this.#endedAt = Date.now();
   }
 

@@ -9,7 +9,7 @@ import { ClosedError, type Outcome, TrilithError } from "./errors.js";
 import { Name } from "./names.js";
 import { type Breakdown, type Check, Pool, type Request, Response } from "./pool.js";
 import { Renewals } from "./renewals.js";
-import { classify, type Failure, hasTlsFailed, Retries } from "./retries.js";
+import { classify, type Failure, hasTlsFailed, Retries, SESSION_COPIED } from "./retries.js";
 import { Routes } from "./routes.js";
 import { Sessions, type WriteId } from "./sessions.js";
 import { type Address, parseAddress, type Settings } from "./settings.js";
@@ -43,7 +43,7 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
 }
 
 function withId({ method, path, headers, body, signal }: Request, id: WriteId): Request {
-  headers = { "idempotency-key": id.key, "trilith-sequence": id.sequence.toString(), ...headers };
+  headers = { "idempotency-key": id.key, "trilith-sequence": `${id.sequence}`, "trilith-nonce": `${id.nonce}`, ...headers };
   return { method, path, headers, body, signal };
 }
 
@@ -228,6 +228,7 @@ export class Transport {
 
       const failure = classify(result);
       retries.record(failure, began);
+      if (failure.code === SESSION_COPIED) this.#sessions.abandon();
       this.checkActive(call.signal, retries.outcome);
       if (leader && (failure.isRetryable || DENIALS.includes(response?.status ?? 0))) continue;
       failure.isRetryable = this.#mayRetry(failure, response, codes.set(endpoint, failure.code));

@@ -98,5 +98,7 @@ for (const { puts, responses, requests: expected } of cases.sessions) {
     const db = await open(t, address);
     for (let i = 0; i < puts; i++) await db.put("k", "v").catch(() => {});
     assert.deepEqual(writeIds(requests), expected);
+    const firsts = (list) => list.map((item) => list.indexOf(item));
+    assert.deepEqual(firsts(requests.map(({ headers }) => headers["trilith-nonce"])), firsts(expected));
   });
 }

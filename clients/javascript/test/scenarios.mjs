@@ -1,6 +1,7 @@
 // The programs that tests/system/clients/test_client_scenarios.py describes and runs.
 
 import { once } from "node:events";
+import { readSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "trilith";
 
@@ -56,5 +57,9 @@ async function leases() {
   console.log(held.filter((lease) => !lease.held).length);
 }
 
-await [walk, wait, mirror, leases].find((mode) => mode.name === name)?.();
+async function count() {
+  while (readSync(0, Buffer.alloc(64)) > 0) console.log(`${await db.incr("n")}`);
+}
+
+await [walk, wait, mirror, leases, count].find((mode) => mode.name === name)?.();
 db.close();

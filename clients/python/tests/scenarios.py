@@ -59,5 +59,11 @@ async def leases(count, ttl):
         print(sum(lease.is_lost for lease in held))
 
 
+async def count():
+    async with trilith.aio.connect(timeout=60) as db:
+        for _ in sys.stdin:
+            print(await db.incr("n"))
+
+
 sys.stdout.reconfigure(line_buffering=True)
 asyncio.run(globals()[sys.argv[1]](*sys.argv[2:]))

@@ -274,6 +274,8 @@ class SharedCases(Base):
                 )
             ]
             self.assertEqual(sent, case["requests"], case)
+            nonces = server.header("Trilith-Nonce")
+            self.assertEqual([*map(nonces.index, nonces)], [*map(sent.index, sent)], case)
 
 
 class Requests(Base):

@@ -236,6 +236,13 @@ class _Call(Generic[T]):
                 self._may_be_executed = True
                 self._deadline = min(self._deadline, began + RECORD_SECONDS)
             raise
+        except TrilithError as error:
+            if error.code != "session_copied":
+                raise
+            # No attempt was executed, so the next attempt begins a new session.
+            self._may_be_executed = False
+            transport.sessions.abandon()
+            raise Unavailable(error.code, error.message, error.status) from None
 
     async def _try_leader_first(self) -> T:
         routes = self._transport.routes

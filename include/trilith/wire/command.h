@@ -39,6 +39,8 @@ struct command {
     struct hash128 idempotency_key; /* hash of the client's Idempotency-Key */
     /* the request's Trilith-Sequence, if the key names a session; 0 for a plain key or no key */
     uint64_t sequence;
+    /* the random number that tells copies of a session apart (Trilith-Nonce); 0 if there is none */
+    uint64_t nonce;
     /* command_fingerprint(); set by command_encode(), except for a COMMAND_DECIDE */
     struct hash128 fingerprint;
     /* the increment (INCR), format version (MARK), revision (COMPACT), tablet (GRANT) or id of the
@@ -149,18 +151,26 @@ enum kv_status {
     KV_NO_LEASE = 15,       /* HTTP 404: the lease does not exist, or has ended */
     KV_NOT_OWNER = 16,      /* HTTP 403: the lease was granted to another access token */
     KV_STALE_SEQUENCE = 17, /* HTTP 409: the session has a later request; not recorded */
-    /* The following statuses are not recorded, and no client gets them. */
+    /* The following four statuses are not recorded, and no client gets them. */
     KV_LOCKED = 18,   /* a lock or a hold has refused the command, which has had no effect */
     KV_PREPARED = 19, /* a PREPARE has stored its intent; `results` has the votes */
     KV_FENCED = 20,   /* a DECIDE or RESOLVE has found that the attempt cannot commit any more */
     KV_TOO_MANY_ATTEMPTS = 21, /* the tablet has reached its limit of intents or commit records */
+    /* HTTP 409: the session has a request with this sequence and another nonce; not recorded */
+    KV_SESSION_COPIED = 22,
 };
-#define KV_STATUS_LAST KV_TOO_MANY_ATTEMPTS
+#define KV_STATUS_LAST KV_SESSION_COPIED
 
 /* Returns whether the status is valid as the result of a whole command. */
 static inline bool kv_status_is_valid(enum kv_status status)
 {
     return status >= KV_CREATED && status <= KV_STATUS_LAST && status != KV_FOUND;
+}
+
+/* Returns whether the status is one that no client gets. */
+static inline bool kv_status_is_internal(enum kv_status status)
+{
+    return status >= KV_LOCKED && status <= KV_TOO_MANY_ATTEMPTS;
 }
 
 /* Returns whether an idempotency record may contain the status. */

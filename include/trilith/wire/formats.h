@@ -24,6 +24,7 @@
 #define FORMATS_PARTNERS 7u        /* the first version in which tokens share leases */
 #define FORMATS_USERS 7u           /* the first version with passwords, roles and blocked names */
 #define FORMATS_BACKFILL 7u /* the first version whose nodes send older events to each other */
+#define FORMATS_NONCES 7u   /* the first version with nonces in the writes of sessions */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -128,7 +128,8 @@ struct record {
     uint64_t key_checksum; /* env_key_checksum(), or 0 if the record has none */
     uint64_t position;     /* the record's position in the eviction queue */
     uint64_t sequence;     /* sequence number of the session's latest request; 0 for a plain key */
-    uint64_t time_us;      /* entry time */
+    uint64_t nonce;        /* nonce of that request; 0 if it had none */
+    uint64_t time_us;      /* entry time of the request, or of the latest refusal of a copy */
     uint8_t status;        /* enum kv_status */
     uint8_t result_flags;  /* struct kv_result.flags */
     uint64_t revision;

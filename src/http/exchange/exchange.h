@@ -363,6 +363,7 @@ struct request_options {
     bool has_idempotency_key;
     struct hash128 idempotency_key;
     uint64_t sequence;         /* Trilith-Sequence; 0 if the request has none */
+    uint64_t nonce;            /* Trilith-Nonce; 0 if the request has none */
     struct bytes content_type; /* empty if the request has none */
     bool has_content_type;
     /* The revisions at which rows are read, indexed by group - 1; NULL for the present. */

@@ -174,6 +174,13 @@ static const struct failure *parse_sequence(struct request_options *options, str
     return is_valid ? NULL : failure_of_refusal(REFUSAL_SEQUENCE);
 }
 
+static const struct failure *parse_nonce(struct request_options *options, struct bytes value)
+{
+    bool is_valid = options->nonce == 0 && parse_u64(value, &options->nonce) &&
+                    options->nonce >= 1 && options->nonce <= INT64_MAX;
+    return is_valid ? NULL : failure_of_refusal(REFUSAL_NONCE);
+}
+
 /* Parses the causal token. The node later checks whether it is ahead of the cluster's time. */
 static const struct failure *parse_causal_token(struct request_options *options, struct bytes value)
 {
@@ -204,6 +211,7 @@ static const struct failure *parse_field(struct exchange *exchange, const struct
     if (text_is(name, "trilith-causal-token")) return parse_causal_token(options, value);
     if (text_is(name, "idempotency-key")) return parse_idempotency_key(exchange, value);
     if (text_is(name, "trilith-sequence")) return parse_sequence(options, value);
+    if (text_is(name, "trilith-nonce")) return parse_nonce(options, value);
     if (!exchange->ignores_content_headers) {
         if (text_is(name, "content-type")) return parse_content_type(options, value);
         if (text_is(name, "content-encoding") && !text_is_nocase(value, "identity")) {
@@ -229,6 +237,8 @@ const struct failure *exchange_parse_options(struct exchange *exchange,
         failure = parse_field(exchange, &request->fields[i]);
     }
     if (failure != NULL) return failure;
+    if (exchange->options.nonce != 0 && exchange->options.sequence == 0)
+        return failure_of_refusal(REFUSAL_NONCE);
     bool lacks_key = exchange->options.sequence != 0 && !exchange->options.has_idempotency_key;
     return lacks_key ? failure_of_refusal(REFUSAL_SEQUENCE) : NULL;
 }

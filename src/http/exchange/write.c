@@ -118,6 +118,8 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     exchange->group = group;
 
     command->sequence = options->sequence;
+    if (options->nonce != 0 && node_formats(server->node) >= FORMATS_NONCES)
+        command->nonce = options->nonce;
     if (command->is_timed) {
         command->caller = exchange_caller_name(exchange);
         command->is_admin = exchange_is_admin(exchange);

@@ -33,6 +33,13 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
     struct range_deletion *deletion = exchange->range_deletion;
     const struct failure *failure =
         err != TL_OK ? failure_of_err(err) : failure_of_outcome(result->status);
+
+    /* The code session_copied promises that nothing was executed, and permits a repeat. */
+    static const struct failure overtaken = {
+        409, "stale_sequence",
+        "another process has used this Trilith-Sequence in a part of the range", true};
+    if (err == TL_OK && result->status == KV_SESSION_COPIED && deletion->deleted_count > 0)
+        failure = &overtaken;
     if (failure != NULL) {
         respond_error(exchange, failure);
         return;

@@ -103,13 +103,17 @@ const struct failure *failure_of_outcome(enum kv_status status)
         [KV_STALE_SEQUENCE] =
             {409, "stale_sequence",
              "the session has already executed a request with a higher Trilith-Sequence", true},
+        [KV_SESSION_COPIED] =
+            {409, "session_copied",
+             "another process has used this Trilith-Sequence; repeat the write in a new session",
+             false},
         [KV_TXN_TOO_LARGE] = {413, "txn_too_large",
                               "the transaction would write and return more than 4 MiB", false},
         [KV_NO_LEASE] = {404, "no_lease", "the lease does not exist, has expired or was revoked",
                          false},
         [KV_NOT_OWNER] = {403, "forbidden", "the lease was granted to another token", false},
     };
-    TL_ASSERT((size_t)status < TL_COUNT_OF(table));
+    TL_ASSERT((size_t)status < TL_COUNT_OF(table) && !kv_status_is_internal(status));
     return table[status].code != NULL ? &table[status] : NULL;
 }
 

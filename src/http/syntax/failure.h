@@ -164,6 +164,9 @@ struct failure {
     X(REFUSAL_SEQUENCE, 400, "bad_request",                                                        \
       "Trilith-Sequence must be a number from 1 to 2^63 - 1, be given only once, and be "          \
       "accompanied by an Idempotency-Key")                                                         \
+    X(REFUSAL_NONCE, 400, "bad_request",                                                           \
+      "Trilith-Nonce must be a number from 1 to 2^63 - 1, be given only once, and be "             \
+      "accompanied by a Trilith-Sequence")                                                         \
     X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
       "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
     X(REFUSAL_JSON, 400, "invalid_json",                                                           \

@@ -351,6 +351,7 @@ static struct buf *encode_substitute(const struct command *command)
         .has_idempotency_key = command->has_idempotency_key,
         .idempotency_key = command->idempotency_key,
         .sequence = command->sequence,
+        .nonce = command->nonce,
         .records_max = command->records_max,
     });
 }

@@ -408,8 +408,10 @@ static void write_http(struct connection *c)
                          c->idempotency_key);
     }
     if (has_idempotency_key(c) && c->sequence > 0) {
+        /* The nonce only has to cost the server as much as that of a library. */
         head += snprintf(c->request + head, space - (size_t)head,
-                         "Trilith-Sequence: %" PRIu64 "\r\n", c->sequence);
+                         "Trilith-Sequence: %" PRIu64 "\r\nTrilith-Nonce: %" PRIu64 "\r\n",
+                         c->sequence, bench.id / 4 + c->sequence);
     }
 
     c->response.head_bytes = 0;

@@ -18,6 +18,7 @@ RECORDS = 128
 SHARDS = ["--shards", "1"]
 LAST_SEQUENCE = 1000
 STALE = (409, "stale_sequence", "unknown")
+COPIED = (409, "session_copied", "not_executed")
 
 
 @pytest.fixture(scope="module", params=[False, True], ids=["unsharded", "with_shards"])
@@ -31,10 +32,12 @@ def cluster(has_shards):
         yield cluster
 
 
-def write(node, key, sequence, method="POST", path="/v1/kv/count?op=incr", body=None):
+def write(node, key, sequence, method="POST", path="/v1/kv/count?op=incr", body=None, nonce=None):
     headers = {"Idempotency-Key": key} if key else {}
     if sequence is not None:
         headers["Trilith-Sequence"] = str(sequence)
+    if nonce is not None:
+        headers["Trilith-Nonce"] = str(nonce)
     return node.request(method, path, body, headers)
 
 
@@ -91,6 +94,32 @@ def test_a_stale_range_deletion_deletes_nothing(cluster):
         assert a.get(f"late/{number}").body == b"new"
 
 
+@pytest.mark.parametrize("sequence, nonce", [(1, 0), (1, "x"), (1, ""), (1, 2**63), (None, 1)])
+def test_an_invalid_nonce_is_refused(cluster, sequence, nonce):
+    assert write(cluster.nodes[0], "s", sequence, nonce=nonce).status == 400
+
+
+def test_the_transaction_of_a_copy_is_refused_on_any_node(cluster):
+    keys = ("a", "stone")  # in different tablets
+    txn = json.dumps({"then": [{"op": "incr", "key": key} for key in keys]})
+    assert write(cluster.nodes[0], "t", 5, path="/v1/txn", body=txn, nonce=1).status == 200
+    for node in cluster.nodes:
+        assert error_of(write(node, "t", 5, path="/v1/txn", body=txn, nonce=2)) == COPIED
+        retry = write(node, "t", 5, path="/v1/txn", body=txn, nonce=1)
+        assert [result["value"] for result in retry.json()["results"]] == [1, 1]
+        assert [node.get(key).body for key in keys] == [b"1", b"1"]
+
+
+def test_a_copy_may_not_repeat_a_range_deletion_that_has_begun(cluster, has_shards):
+    node = cluster.nodes[0]
+    node.put("stone", "1")  # in an earlier tablet than a
+    assert write(node, "t", 6, "PUT", "/v1/kv/a", "1", nonce=1).status < 300
+    deletion = write(node, "t", 6, "DELETE", "/v1/kv?prefix=stone", nonce=2)
+    assert (error_of(deletion), node.get("stone").status) == (
+        (STALE, 404) if has_shards else (COPIED, 200)
+    )
+
+
 def test_a_session_survives_sigkill_of_all_nodes(cluster):
     assert write(cluster.nodes[1], "s", 3).status == 200
     for node in cluster.nodes:
@@ -134,7 +163,7 @@ def test_a_flood_of_plain_keys_is_refused_while_sessions_continue(cluster, flood
 
 @pytest.fixture(scope="module")
 def backup(cluster, flood):
-    assert write(cluster.nodes[0], "s", LAST_SEQUENCE).status == 200
+    assert write(cluster.nodes[0], "s", LAST_SEQUENCE, nonce=1).status == 200
     path = os.path.join(cluster.dir, "backup")
     run_trilith(cluster.nodes, "backup", path, check=True)
     return path
@@ -149,6 +178,8 @@ def test_a_restore_keeps_the_records_only_in_the_same_kind_of_cluster(
     run_trilith(target.nodes, "restore", backup, check=True)
 
     value = int(node.get("count").body)
+    if is_same_kind:
+        assert error_of(write(node, "s", LAST_SEQUENCE, nonce=2)) == COPIED
     assert write(node, "s", LAST_SEQUENCE).json()["value"] == (value if is_same_kind else value + 1)
     assert ("Trilith-Replayed" in put_plain(node, 0).headers) == is_same_kind
     run_trilith(target.nodes, "scrub", check=True)

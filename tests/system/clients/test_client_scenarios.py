@@ -12,11 +12,14 @@ mirror        Prints the number and the sum of the values in its first copy of t
               the copy is empty.
 leases N TTL  Prints `granted` when it has N leases. At the end of its input it prints how many are
               lost.
+count         Increments the key n for each line of input, and prints the value. It uses one thread.
 """
 
 import contextlib
 import json
 import os
+import signal
+import subprocess
 import time
 
 import pytest
@@ -25,7 +28,8 @@ from lib import limits
 from lib.balancer import Balancer
 from lib.client_libraries import LIBRARIES
 from lib.client_programs import Program, client_environment
-from lib.cluster import Cluster, program, wait_for
+from lib.cluster import ROOT, Cluster, program, wait_for
+from lib.shim import ALLOW_PRELOAD
 from lib.watches import write
 
 pytestmark = pytest.mark.slow
@@ -51,10 +55,11 @@ class Scene(contextlib.ExitStack):
         self.cluster = self.enter_context(Cluster(count, options))
         self.node = self.cluster.nodes[0]
 
-    def start(self, *words, command=None, endpoints=None):
+    def start(self, *words, command=None, endpoints=None, env=None):
         self.programs.append(
             Program(
-                [*(command or self.command), *words], client_environment(self.cluster, endpoints)
+                [*(command or self.command), *words],
+                client_environment(self.cluster, endpoints) | (env or {}),
             )
         )
         self.callback(self.programs[-1].kill)
@@ -71,6 +76,48 @@ class Scene(contextlib.ExitStack):
 
     def txn(self, operations):
         write(self.cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
+
+
+@pytest.fixture(scope="module")
+def copy_shim(tmp_path_factory):
+    """The environment of a program that can be copied. The shim is built without the flags of the
+    build, because an interpreter cannot load a sanitizer."""
+    path, source = (
+        tmp_path_factory.mktemp("shim") / "copy.so",
+        f"{ROOT}/tests/system/clients/copy_shim.c",
+    )
+    subprocess.run(["cc", "-D_GNU_SOURCE", "-shared", "-fPIC", "-o", path, source], check=True)
+    return {"LD_PRELOAD": str(path), **ALLOW_PRELOAD}
+
+
+def check_copies(command, env):
+    """Checks that the equal increments of three copies of a process all count."""
+    with Scene(lambda _: command, []) as scene:
+        original = scene.start(env=env)
+
+        def line(number):
+            scene.wait_for(lambda: len(original.lines) > number, f"line {number}", 60)
+            return int(original.lines[number])
+
+        original.send("incr n")
+        values = [line(0)]
+        original.process.send_signal(signal.SIGUSR2)
+        for number in (1, 3, 5):
+            pid = line(number)
+            original.send("incr n")
+            values.append(line(number + 1))
+            os.kill(pid, signal.SIGKILL)
+        assert (values, scene.node.get("n").body) == ([1, 2, 3, 4], b"4")
+
+
+def test_copies_of_a_process_lose_no_write(command, copy_shim):
+    interpreter, script = command("scenarios")
+    flags = ["--single-threaded"] if interpreter == "node" else []
+    check_copies([interpreter, *flags, script, "count"], copy_shim)
+
+
+def test_copies_of_the_command_line_lose_no_write(copy_shim):
+    check_copies([program("trilith"), "shell"], copy_shim)
 
 
 def test_transaction_functions_end(command, options):

@@ -70,10 +70,10 @@ def start_old(c, old):
 # ---- clients that write during the upgrade ----
 
 
-def increment(node, key, idempotency_key, sequence=None):
+def increment(node, key, idempotency_key, sequence=None, nonce=1):
     headers = {
         "Idempotency-Key": idempotency_key,
-        **({"Trilith-Sequence": str(sequence)} if sequence else {}),
+        **({"Trilith-Sequence": str(sequence), "Trilith-Nonce": str(nonce)} if sequence else {}),
     }
     return node.request("POST", f"/v1/kv/{key}?op=incr", headers=headers, timeout=6)
 
@@ -165,6 +165,9 @@ def check_mixed(c, upgraded):
     changes within MIXED_S seconds."""
     end, before = time.monotonic() + MIXED_S, terms_of(c.nodes)
     new, old = upgraded[0], next(node for node in c.nodes if node not in upgraded)
+    # The old format has no nonces, so the nodes ignore them.
+    for nonce, node in enumerate((new, old, new), 1):
+        assert increment(node, "mixed", "mixed", 1, nonce).json()["value"] == 1
     for node in (new, old):
         wait_for(lambda: is_connected(node), 10, "the connections")
         assert "upgrade" not in status_text([node])
@@ -248,6 +251,7 @@ def check_finished(c, versions):
     ]
     assert [response.json().get("value") for response in responses] == [1, 2, 2], responses
     assert increment(c.nodes[0], "session", "s", 1).json()["error"]["code"] == "stale_sequence"
+    assert increment(c.nodes[0], "session", "s", 2, 2).json()["error"]["code"] == "session_copied"
     check_equal_increments(c.nodes, "finished")
     check_attempts(c.nodes[0])
 
@@ -431,6 +435,15 @@ def test_directories_from_before_the_first_flush_open(options, old, new_cluster)
     c.wait_members(c.nodes)
     wait_equal(c)
     assert joiner.get("logged").body == b"1" and formats_of(c.nodes) == {OLD_FORMAT}
+
+
+def test_a_session_is_restored_into_the_old_format_without_its_nonce(old, new_cluster, tmp_path):
+    source, target = new_cluster(1), new_cluster(1, start=False)
+    assert increment(source.nodes[0], "n", "s", 1).json()["value"] == 1
+    expect(0, "Saved", source.nodes, "backup", str(tmp_path / "backup"))
+    start_old(target, old)
+    expect(0, "Restored", target.nodes, "restore", str(tmp_path / "backup"))
+    assert increment(target.nodes[0], "n", "s", 1).json()["value"] == 1
 
 
 @pytest.mark.needs("openssl", "zstd")

@@ -185,6 +185,13 @@ Test(cases, retries)
     }
 }
 
+static uint64_t nonce_of(const char *request)
+{
+    const char *header = strstr(request, "Trilith-Nonce: ");
+    cr_assert_not_null(header);
+    return strtoull(strchr(header, ' '), NULL, 10);
+}
+
 Test(cases, sessions)
 {
     static struct scene scene;
@@ -201,6 +208,11 @@ Test(cases, sessions)
         for (size_t j = 0; j < json_array_size(requests); j++) {
             snprintf(keys + strlen(keys), sizeof keys - strlen(keys), " %s",
                      json_string_value(json_array_get(requests, j)));
+            for (size_t k = 0; k < j; k++) {
+                const struct server *server = &scene.servers[0];
+                cr_assert_eq(nonce_of(server->requests[j]) == nonce_of(server->requests[k]),
+                             json_equal(json_array_get(requests, j), json_array_get(requests, k)));
+            }
         }
         expect_keys(&scene.servers[0], keys + 1);
     }

@@ -314,6 +314,61 @@ Test(kv_records, a_session_executes_higher_sequences_and_repeats_only_the_latest
     cr_assert(records_count() == 1 && fixture.state.group.sessions_count == 1);
 }
 
+static struct kv_result put_with_nonce(uint64_t sequence, uint64_t nonce, const char *value)
+{
+    struct command command = keyed(1, RECORDS_MAX);
+    command.type = COMMAND_PUT;
+    command.value = bytes_of(value);
+    command.sequence = sequence;
+    command.nonce = nonce;
+    return kv_fixture_do(&fixture, &command);
+}
+
+Test(kv_records, a_copy_is_refused_only_if_both_nonces_exist_and_differ)
+{
+    put_with_nonce(1, 0, "1");
+    cr_assert_eq(put_with_nonce(1, 7, "1").flags, KV_RESULT_REPLAYED);
+
+    const uint64_t nonce = UINT64_C(0x100000007);
+    cr_assert_eq(put_with_nonce(2, nonce, "1").version, 2);
+    cr_assert_eq(put_with_nonce(2, 7, "1").status, KV_SESSION_COPIED);
+    cr_assert_eq(put_with_nonce(2, nonce + 1, "2").status, KV_SESSION_COPIED);
+    cr_assert_eq(put_with_nonce(2, nonce, "1").flags, KV_RESULT_REPLAYED);
+    cr_assert_eq(put_with_nonce(2, 0, "1").flags, KV_RESULT_REPLAYED);
+    cr_assert_eq(put_with_nonce(2, nonce, "2").status, KV_KEY_REUSED);
+    cr_assert_eq(put_with_nonce(1, 7, "1").status, KV_STALE_SEQUENCE);
+    cr_assert_eq(put_with_nonce(3, 7, "1").version, 3);
+}
+
+Test(kv_records, a_delayed_attempt_of_a_refused_copy_is_refused_too)
+{
+    uint64_t time_us = put_with_nonce(1, 7, "1").time_us;
+    for (uint64_t n = 2; n <= 3; n++) {
+        fixture.time_us += RECORD_KEEP_US - SECOND_US;
+        do_keyed(n, 0); /* evicts old records */
+        cr_assert_eq(put_with_nonce(1, 8, "1").status, KV_SESSION_COPIED);
+    }
+    cr_assert_eq((uint64_t)put_with_nonce(1, 7, "1").number, time_us);
+}
+
+Test(kv_records, format_6_has_no_nonce_in_a_write_or_in_a_load)
+{
+    for (uint64_t nonce = 0; nonce <= 1; nonce++) {
+        const struct command put = {.type = COMMAND_PUT, .sequence = 1, .nonce = nonce};
+        cr_assert_eq(command_is_enabled(&put, 6), nonce == 0);
+
+        put_with_nonce(1 + nonce, nonce, "1");
+        uint8_t key[ENV_KEY_BYTES_MAX], item[256];
+        struct bytes env_key = record_env_key(1, key), value = buf_bytes(stored_record(1));
+        snapshot_item_write(item, env_key, value);
+        const struct command load = {.type = COMMAND_LOAD,
+                                     .has_records = true,
+                                     .value =
+                                         bytes_make(item, snapshot_item_bytes(env_key, value))};
+        cr_assert_eq(command_is_enabled(&load, 6), nonce == 0);
+    }
+}
+
 Test(kv_records, a_key_is_either_plain_or_a_session)
 {
     do_in_session(1, 0, 1);
