@@ -424,6 +424,12 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
 {
     const struct setting *join = &settings->all[SETTING_JOIN];
     if (join->text == NULL) {
+        /* Otherwise each node of that view would form a cluster of its own. */
+        if (settings->all[SETTING_VIEW].text == NULL && settings->ignored_view != NULL &&
+            strstr(settings->ignored_view, options->address) != NULL) {
+            refuse_bootstrap(options, "variable VIEW names this node, but applies only to an "
+                                      "address from a variable; use --view or TRILITH_VIEW");
+        }
         return TL_OK;
     }
     if (settings->all[SETTING_VIEW].text != NULL) {

@@ -76,6 +76,7 @@ struct setting {
 struct settings {
     struct setting all[SETTINGS_COUNT];
     const char *ignored_variable; /* see struct options */
+    const char *ignored_view;     /* the value of VIEW if that is ignored, or NULL */
     char *message;                /* the first error; a buffer of OPTIONS_MESSAGE_BYTES */
 };
 

@@ -402,7 +402,8 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "Defaults are in parentheses. Every option can also be set by an environment "
                "variable (TRILITH_LOG_RETAIN for --log-retain) or in the --config file. The order "
                "of precedence is: command line; TRILITH_ variables; the variables SOCKET_ADDRESS, "
-               "ip_port, VIEW, SHARD_COUNT and K; the file.\n"
+               "ip_port, VIEW, SHARD_COUNT and K, if a script for the older APIs starts the node; "
+               "the file.\n"
                "Without --shards and --replicas a cluster is one Raft group: every node has every "
                "key, and the cluster cannot be resharded.\n"
                "With either option a cluster does not have etcd's API.\n"
@@ -453,13 +454,28 @@ static bool is_scripted(const struct settings *settings, char *const *environmen
     if (variable_find(environment, "ip_port") != NULL) return true;
 
     /* A script may use TRILITH_ADDRESS to avoid the defaults that come with these two. */
-    return variable_find(environment, "TRILITH_ADDRESS") != NULL &&
-           variable_find(environment, "VIEW") != NULL;
+    if (variable_find(environment, "TRILITH_ADDRESS") == NULL) return false;
+    if (variable_find(environment, "VIEW") != NULL) return true;
+
+    /* With K and no other source of members, the node waits to be added, and forms no cluster. */
+    const struct setting *all = settings->all;
+    return variable_find(environment, "K") != NULL && all[SETTING_CONFIG].text == NULL &&
+           all[SETTING_VIEW].text == NULL && all[SETTING_JOIN].text == NULL;
 }
 
 static void collect_environment(struct settings *settings, char *const *environment)
 {
+    for (size_t i = 0; i < SETTINGS_COUNT; i++) {
+        char name[SETTING_VARIABLE_BYTES];
+        settings_name_variable((enum setting_id)i, name);
+        const char *text = variable_find(environment, name);
+        if (text != NULL) {
+            set_borrowed(settings, i, SETTING_VARIABLE, text, "variable ", name);
+        }
+    }
+
     bool uses_others = is_scripted(settings, environment);
+    if (!uses_others) settings->ignored_view = variable_find(environment, "VIEW");
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
         for (size_t j = 0; j < TL_COUNT_OF(table[i].variables); j++) {
             const char *name = table[i].variables[j];
@@ -469,12 +485,6 @@ static void collect_environment(struct settings *settings, char *const *environm
             } else if (text != NULL && settings->ignored_variable == NULL) {
                 settings->ignored_variable = name;
             }
-        }
-        char name[SETTING_VARIABLE_BYTES];
-        settings_name_variable((enum setting_id)i, name);
-        const char *text = variable_find(environment, name);
-        if (text != NULL) {
-            set_borrowed(settings, i, SETTING_VARIABLE, text, "variable ", name);
         }
     }
 }

@@ -563,6 +563,13 @@ Test(options, other_variables_apply_only_to_a_node_that_they_start)
                       "%zu", i);
         }
     }
+
+    cr_assert(parse_in("", "TRILITH_ADDRESS=a:1 K=3") == TL_OK && options.waits_to_be_added);
+    cr_assert_eq(parse_in("", "TRILITH_ADDRESS=a:1 TRILITH_VIEW=a:1,b:1 K=3"), TL_OK);
+    cr_assert_eq(options.replicas_count, 0);
+    cr_assert_eq(parse_in("--address a:1", "VIEW=a:1,b:1"), TL_OK);
+    cr_assert_not_null(strstr(options.bootstrap_refusal, "--view"));
+    cr_assert(parse_in("--address a:1", "VIEW=wide") == TL_OK && options.bootstrap_refusal[0] == 0);
 }
 
 Test(options, file_may_have_comments_a_section_and_continued_lines)
