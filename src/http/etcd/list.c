@@ -254,6 +254,7 @@ static void begin_batch(struct list *list)
         .context = list,
     };
     list->is_full = false;
+    exchange->is_read_restarted = false;
     exchange->deadline_ns = 0; /* a wait for the replica gets a timeout of its own */
     exchange_pause_view(exchange);
 }
