@@ -11,7 +11,7 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. Version 6 is closed, and version 7 is open. */
+/* These numbers are stored, and must not change. Versions 6 and 7 are closed. */
 #define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
 #define FORMATS_OLDEST 6u /* the oldest version that this program reads */
 #define FORMATS_NEWEST 7u /* the version of a new cluster */

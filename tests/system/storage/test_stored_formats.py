@@ -23,6 +23,7 @@ from urllib.parse import quote
 import pytest
 
 from lib.cluster import ROOT, Cluster, Node, run_trilith
+from lib.etcd_api import Gateway, add_user
 from lib.secured import add_token, ask, bearer, expect
 
 pytestmark = [
@@ -34,7 +35,7 @@ pytestmark = [
 ]
 
 ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
-CLOSED_VERSIONS = [6]
+CLOSED_VERSIONS = [6, 7]
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
 ALL_ROWS = "/v1/kv"
@@ -96,6 +97,20 @@ def write_compound_transaction(node, name):
     assert expect(node.request("POST", "/v3/kv/txn", json.dumps(txn)), 200).json()["succeeded"]
 
 
+def write_users(cluster, name):
+    """Creates a user with a password and a role, a blocked name, and a key with a partner's lease."""
+    node = cluster.node
+    with Gateway(node, cluster.keys.root) as admin:
+        add_user(admin, f"{name}-user", name, f"{name}/".encode())
+    cluster.trilith("token", "add", f"{name} blocked", "--certificate", "--read", name)
+    cluster.trilith("token", "remove", f"{name} blocked")
+
+    owner, partner = (bearer(add_token(node, f"{name}-{n}", write=[f"{name}/"])) for n in range(2))
+    granted = node.request("POST", f"/v1/leases?ttl={TTL_S}&tag={name}", headers=owner)
+    lease = expect(granted, 201).json()["lease"]
+    expect(node.put(quote(f"{name}/{{{name}}}shared") + f"?lease={lease}", "", partner), 201)
+
+
 def write_data(cluster, kind, name):
     """Writes keys below `name`. Returns the paths of reads that show these writes, and a token that
     may read the keys."""
@@ -103,10 +118,9 @@ def write_data(cluster, kind, name):
     expect(node.put(f"{name}/large", bytes(range(256)) * 40, {"Content-Type": "image/png"}), 201)
     expect(node.put(f"{name}/expiring?ttl={TTL_S}", "soon"), 201)
     for sequence in "1", "2", "2":
+        session = {"Trilith-Sequence": sequence, "Trilith-Nonce": sequence * 18}
         node.request(
-            "POST",
-            f"/v1/kv/{name}/count?op=incr",
-            headers={"Idempotency-Key": name, "Trilith-Sequence": sequence},
+            "POST", f"/v1/kv/{name}/count?op=incr", headers={"Idempotency-Key": name, **session}
         )
     assert node.get(f"{name}/count").body == b"2"
     cluster.trilith(
@@ -138,6 +152,11 @@ def write_data(cluster, kind, name):
         ),
         200,
     )
+
+    indexes = [1 for _ in cluster.read("/v1/status")["groups"]]
+    archived = json.dumps({"name": name, "time_ms": 1, "indexes": indexes})
+    expect(node.request("POST", "/v1/schedule/archived", archived), 200)
+    write_users(cluster, name)
 
     position = cluster.trilith("checkpoint")
     cluster.trilith("delete", "--prefix", f"{name}/txn/1")
@@ -192,29 +211,38 @@ def is_contained(expected, found):
     return expected == found
 
 
-def check_content(cluster, responses, tokens):
+def check_login(node, name):
+    with Gateway(node) as client:
+        ticket = client.must("authenticate", name=f"{name}-user", password=name)["token"]
+    expect(node.get(f"{name}/count", headers=bearer(ticket)), 200)
+
+
+def check_content(cluster, version, responses, tokens):
     for path, expected in responses.items():
         found = cluster.read(path)
         assert is_contained(expected, found), (path, expected, found)
     for name, token in tokens.items():
         expect(ask(cluster.node, bearer(token), "GET", f"/v1/kv/{name}/count"), 200)
+        if version >= 7:
+            check_login(cluster.node, name)
     cluster.trilith("scrub")
     expect(cluster.node.put("new", "value"), 201)
 
 
-def check_kind(kind, directory):
+def check_kind(version, kind, directory):
     with open(os.path.join(directory, "expected.json")) as file:
         expected = json.load(file)
     with FixedCluster(kind, start=False) as cluster:
         os.rename(os.path.join(directory, "data"), cluster.node.dir)
         cluster.node.start()
         cluster.wait_ready()
-        check_content(cluster, **expected)
+        check_content(cluster, version, **expected)
         assert "level=error" not in cluster.node.log_text()
     with FixedCluster(kind) as cluster:
         cluster.trilith("restore", os.path.join(directory, "backup"))
         check_content(
             cluster,
+            version,
             {ALL_ROWS: {"items": expected["responses"][ALL_ROWS]["items"]}},
             expected["tokens"],
         )
@@ -228,7 +256,7 @@ def unpack(name, directory):
 @pytest.mark.parametrize("version", CLOSED_VERSIONS)
 def test_data_of_a_closed_format_keeps_its_content(version, kind, tmp_path):
     unpack(version, tmp_path)
-    check_kind(kind, tmp_path / kind)
+    check_kind(version, kind, tmp_path / kind)
 
 
 def test_the_indexes_of_an_archive_are_stored_only_after_the_upgrade(tmp_path):
@@ -262,7 +290,7 @@ def test_data_of_the_open_format_is_read_back(tmp_path, settings):
         )
 
     for kind in KINDS:
-        check_kind(kind, tmp_path / kind)
+        check_kind(version, kind, tmp_path / kind)
 
 
 # ---- data that is too old ----
