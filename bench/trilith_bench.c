@@ -29,14 +29,13 @@ struct arguments {
 };
 
 static const struct argp_option options[] = {
-    {NULL, 'h', NULL, OPTION_HIDDEN, NULL, 0},
     {"targets", 't', "HOST:PORT,...", 0, "nodes; connections are spread over them", 0},
     {"connections", 'c', "N", 0, "keep-alive connections, one request each (64)", 0},
     {"seconds", 's', "N", 0, "measured time, after one second of warm-up (10)", 0},
     {"rate", OPTION_RATE, "N", 0, "requests a second; latencies count from the scheduled times", 0},
     {"keys", 'k', "N", 0, "uniform keys (100000)", 0},
     {"value-bytes", 'v', "N", 0, "size of values (256)", 0},
-    {"mode", 'm', "MODE", 0, "put, get, mixed, transfer or tagged-transfer (put)", 0},
+    {"mode", 'm', "MODE", 0, "put (the default), get, mixed, transfer or tagged-transfer", 0},
     {"family", 'a', "FAMILY", 0,
      "kv, key-value-store or kvs: where keys are (kv); redis or etcd: another server", 0},
     {"idempotency", 'i', "KIND", 0,
@@ -55,6 +54,7 @@ static const struct argp_option options[] = {
     {"client-cert", OPTION_CLIENT_CERT, "FILE", 0, "present this certificate instead of a token",
      0},
     {"client-key", OPTION_CLIENT_KEY, "FILE", 0, "the key of --client-cert", 0},
+    {NULL, 'h', NULL, 0, "the same as --help", -1},
     {0},
 };
 

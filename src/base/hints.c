@@ -25,6 +25,7 @@ static const struct {
     {"trilith", "--cacert --cert --key", "use --ca, --client-cert and --client-key"},
     {"trilith", "--user --password", "use --token-file; `token add NAME` creates a token"},
     {"trilith", "--command-timeout --dial-timeout", "use --timeout"},
+    {"trilith", HINT_NEGATIVE_NUMBER, "write -- before a negative number: `put -- KEY -1`"},
     {"get", "--prefix --keys-only --limit", "`scan PREFIX` lists the keys with a prefix"},
     {"get scan ls", "--from-key ...", "`scan --start A --end B` lists a range"},
     {"get scan ls", "--count-only", "use `scan PREFIX --count`"},
@@ -36,6 +37,9 @@ static const struct {
     {"lease", "...", "the time to live is an option: `lease grant --ttl 60s`"},
     {"lease", "keep-alive", "use `lease keep ID`"},
     {"lease", "timetolive", "use `lease show ID`"},
+    {"lease", "list", "leases cannot be listed here; `lease show ID` shows one lease"},
+    {"txn", "-i --interactive", "`txn FILE` reads a transaction as JSON with if, then and else"},
+    {"restore", "--data-dir", "start a new cluster first; `restore FILE` loads the backup into it"},
     {"members", "promote --peer-urls --learner",
      "`members add ADDRESS` takes the client address, and promotion is automatic"},
 

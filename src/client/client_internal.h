@@ -64,6 +64,8 @@ bool client_is_stopped(const struct trilith_client *client);
 /* Limits the time of each later attempt, so that a hung node does not use up the time for renewing
  * a lease or lock with this TTL. 0 removes the limit. */
 void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s);
+/* Calls the function of client_set_on_permanent_key(), unless it has been called before. */
+void client_report_permanent_key(struct trilith_client *client);
 
 /* ---- streams ---- */
 

@@ -280,7 +280,7 @@ static enum trilith_status check_queue(struct waiter *waiter, enum trilith_statu
 }
 
 /* Returns whether a read finds the lock's key. Unlike a PUT that fails, a read is no log entry. */
-static bool is_held(const struct waiter *waiter)
+static bool find_holder(const struct waiter *waiter)
 {
     const struct trilith_lock *lock = waiter->lock;
     struct trilith_response response;
@@ -288,6 +288,9 @@ static bool is_held(const struct waiter *waiter)
     enum trilith_status status =
         trilith_get(waiter->client, lock->key, lock->key_bytes, NULL, &response);
     client_limit_attempts(waiter->client, 0);
+    if (status == TRILITH_OK && response.ttl_s == 0 && response.lease == 0) {
+        client_report_permanent_key(waiter->client);
+    }
     trilith_response_clear(&response);
     return status == TRILITH_OK;
 }
@@ -321,7 +324,7 @@ static enum trilith_status wait_once(struct waiter *waiter, struct trilith_respo
     /* After a PUT with an unknown outcome, the holder may be this client. Only try_once() can
      * recognize that. */
     bool may_be_own = waiter->lock->value[0] != '\0';
-    return !may_be_own && is_held(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
+    return !may_be_own && find_holder(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
 }
 
 /* Waits for the lock and acquires it. Returns TRILITH_CONDITION_FAILED if the client is stopped. */

@@ -105,6 +105,17 @@ void client_set_on_waiting(struct trilith_client *client, void (*on_waiting)(con
     client->on_waiting = on_waiting;
 }
 
+void client_set_on_permanent_key(struct trilith_client *client, void (*on_permanent_key)(void))
+{
+    client->on_permanent_key = on_permanent_key;
+}
+
+void client_report_permanent_key(struct trilith_client *client)
+{
+    if (client->on_permanent_key != NULL) client->on_permanent_key();
+    client->on_permanent_key = NULL;
+}
+
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id)
 {
     client->checks_cluster = client->endpoints_count > 1;

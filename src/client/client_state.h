@@ -31,6 +31,7 @@ struct trilith_client {
     uint64_t attempt_ms; /* the timeout of one attempt; 0 if none */
     struct client_stop stop;
     void (*on_waiting)(const char *reason); /* NULL after its call, or after any response */
+    void (*on_permanent_key)(void);         /* NULL after its call */
     struct client_queue queue;
     bool checks_cluster;
     char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */

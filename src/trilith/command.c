@@ -551,6 +551,15 @@ bool command_set_option(struct command *command, int key, const char *text, size
     return command->error[0] == '\0';
 }
 
+bool command_check_next_word(struct command *command, int key, struct bytes word)
+{
+    if (key != OPTION_PREFIX && key != OPTION_START && key != OPTION_END) return true;
+    if (word.count < 2 || memcmp(word.data, "--", 2) != 0) return true;
+    const char *name = key == OPTION_PREFIX ? "prefix" : key == OPTION_START ? "start" : "end";
+    return command_refuse(
+        command, "the value of --%s is missing; write --%s=VALUE if it begins with --", name, name);
+}
+
 /* ---- the whole command ---- */
 
 /* An option without a meaning for the verb is refused, because the user expects an effect or has

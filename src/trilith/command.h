@@ -9,6 +9,8 @@
 #include "common/cli.h"
 #include "load/load.h"
 
+#include "trilith/base/buf.h"
+
 /* The argp keys of the options. Every verb accepts the options up to OPTION_TIMEOUT. */
 enum {
     OPTION_HELP = 'h',
@@ -146,6 +148,9 @@ bool command_add_word(struct command *command, char *word);
 /* Stores an option other than --help, --usage and --version. `text` is NULL for a flag. Otherwise
  * it has `count` bytes and is followed by a NUL. */
 bool command_set_option(struct command *command, int key, const char *text, size_t count);
+/* Checks a value that follows its option as a separate word. Refuses a bound of a range that looks
+ * like another option, because the command would affect the wrong keys. */
+bool command_check_next_word(struct command *command, int key, struct bytes word);
 /* Checks that the command is complete, and that its parts fit each other. */
 bool command_check(struct command *command);
 /* Returns whether the verb has arguments other than its action. */

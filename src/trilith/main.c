@@ -1,5 +1,6 @@
 /* main.c - trilith, the command line: splits the arguments of the process, and runs the verb. */
 
+#include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,6 +10,7 @@
 #include "command.h"
 #include "version.h"
 
+#include "trilith/base/assert.h"
 #include "trilith/base/hints.h"
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
@@ -61,20 +63,45 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         parse->is_after_verb = command->verb != NULL;
     } else if (key == ARGP_KEY_INIT) {
         state->err_stream = NULL; /* After a wrong option, argp then returns instead of exiting. */
+        state->child_inputs[0] = command;
     } else if (key == ARGP_KEY_ARG) {
         is_ok = parse_word(state, command, text);
     } else if (key == ARGP_KEY_END) {
         is_ok = parse->info_option != 0 ? check_info_option(parse) : command_check(command);
     } else if (key <= OPTION_COUNT) { /* The other keys of argp itself are higher. */
-        is_ok = command_set_option(command, key, text, text != NULL ? strlen(text) : 0);
+        bool is_next_word = text != NULL && text == state->argv[state->next - 1];
+        is_ok = (!is_next_word || command_check_next_word(command, key, bytes_of(text))) &&
+                command_set_option(command, key, text, text != NULL ? strlen(text) : 0);
     } else {
         return ARGP_ERR_UNKNOWN;
     }
     return is_ok ? 0 : EINVAL;
 }
 
-static const struct argp argp = {
-    .options = command_options, .parser = parse_option, .args_doc = "VERB [ARGUMENT...]"};
+/* The options of etcdctl that argp would otherwise read as abbreviations. A key is the row's
+ * number, counted from 1. */
+static const struct argp_option etcdctl_options[] = {
+    {"rev", 1, "VALUE", OPTION_HIDDEN | OPTION_ARG_OPTIONAL, NULL, 0},
+    {"cert", 2, "VALUE", OPTION_HIDDEN | OPTION_ARG_OPTIONAL, NULL, 0},
+    {"key", 3, "VALUE", OPTION_HIDDEN | OPTION_ARG_OPTIONAL, NULL, 0},
+    {0},
+};
+
+static error_t refuse_etcdctl_option(int key, char *text, struct argp_state *state)
+{
+    (void)text;
+    if (key < 1 || (size_t)key >= TL_COUNT_OF(etcdctl_options)) return ARGP_ERR_UNKNOWN;
+    (void)command_refuse(state->input, "unrecognized option '--%s'", etcdctl_options[key - 1].name);
+    return EINVAL;
+}
+
+static const struct argp etcdctl_argp = {.options = etcdctl_options,
+                                         .parser = refuse_etcdctl_option};
+static const struct argp_child children[] = {{.argp = &etcdctl_argp}, {.argp = NULL}};
+static const struct argp argp = {.options = command_options,
+                                 .parser = parse_option,
+                                 .args_doc = "VERB [ARGUMENT...]",
+                                 .children = children};
 
 static int print_information(const struct parse *parse)
 {
@@ -89,14 +116,15 @@ static int print_information(const struct parse *parse)
     return TRILITH_OK;
 }
 
-/* Returns the hint for the first option that has one, or NULL. The error may be at another word,
- * because argp reads etcdctl's --rev and --cert as abbreviations of flags. */
+/* Returns the hint for the first option that has one, or NULL. */
 static const char *find_option_hint(const struct command *command, int argc, char **argv)
 {
     bool has_prefix = (command->given & BIT(OPTION_PREFIX)) != 0 && !command_has_arguments(command);
     for (int i = 1; i < argc && strcmp(argv[i], "--") != 0; i++) {
         if (argv[i][0] != '-' || (has_prefix && strstr(argv[i], "--prefix") == argv[i])) continue;
-        const char *hint = hint_find("trilith", argv[i]);
+        /* A number after an option may be its value, as in --by -1. */
+        bool is_number = isdigit((unsigned char)argv[i][1]) && argv[i - 1][0] != '-';
+        const char *hint = hint_find("trilith", is_number ? HINT_NEGATIVE_NUMBER : argv[i]);
         if (hint == NULL && command->verb != NULL) hint = hint_find(command->verb->name, argv[i]);
         if (hint != NULL) return hint;
     }

@@ -8,7 +8,8 @@
 #ifndef TL_HINTS_H
 #define TL_HINTS_H
 
-#define HINT_EXTRA_ARGUMENT "..." /* the word that stands for one argument too many */
+#define HINT_EXTRA_ARGUMENT "..."      /* the word that stands for one argument too many */
+#define HINT_NEGATIVE_NUMBER "-NUMBER" /* the word that stands for any negative number */
 
 /* Returns the static hint for a word, or NULL. `scope` is the program or the verb that the word
  * follows. The value in "--option=value" is ignored. */

@@ -51,6 +51,11 @@ const struct failure *exchange_parse_query(struct exchange *exchange, struct que
         for (size_t i = 0; i < params_count; i++) {
             text_printf(&message, "%s%s", i > 0 ? ", " : "", params[i].name);
         }
+        bool asks_for_range =
+            text_is(wrong, "prefix") || text_is(wrong, "recursive") || text_is(wrong, "recurse");
+        if (asks_for_range && exchange->family == FAMILY_KV) {
+            text_add_string(&message, "; for all keys with a prefix, use /v1/kv?prefix=PREFIX");
+        }
     }
     return end_message(exchange, &message);
 }

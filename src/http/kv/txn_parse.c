@@ -370,7 +370,10 @@ static bool parse_lists(struct parse *parse, struct list *lists, size_t lists_co
         struct json_string name = json_reader_name(&parse->reader);
         size_t i = 0;
         while (i < lists_count && !json_string_is(name, lists[i].name)) i++;
-        if (i == lists_count) return refuse_field(parse, name.raw, " is unknown");
+        if (i == lists_count) {
+            return refuse_field(parse, name.raw,
+                                " is unknown; a transaction has if, then and else");
+        }
         if (!parse_list(parse, &lists[i])) return false;
     }
     return true;

@@ -100,8 +100,12 @@ static bool request(struct log_source *source, struct log_member *member, const 
     trilith_response_clear(response);
     if (trilith_request(member->client, method, path, NULL, 0, NULL, false, response) == TRILITH_OK)
         return true;
-    if (response->http_status == 0) member->groups = member->led_groups = 0;
-    return fail(source, member, response->message);
+    if (response->http_status != 0) return fail(source, member, response->message);
+
+    /* Without a response, the client's message names the endpoint already. */
+    member->groups = member->led_groups = 0;
+    (void)snprintf(source->error, sizeof source->error, "%s", response->message);
+    return false;
 }
 
 static bool parse_page(struct bytes body, raft_group group, raft_index from, uint32_t limit,

@@ -134,7 +134,7 @@ static bool write_target(struct archive_reader *reader, FILE *out)
 static bool run_on_target(struct archive_reader *reader, int (*verb)(struct cli *cli),
                           struct cli *cli)
 {
-    static char name[] = "archive.backup";
+    static char name[] = "the downloaded backup"; /* Messages show this file name. */
     char path[PATH_MAX];
     (void)snprintf(path, sizeof path, "%s/%s", reader->dir, name);
     FILE *out = fopen(path, "wbxe");

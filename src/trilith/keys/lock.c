@@ -13,6 +13,7 @@
 #include "lock_guard.h"
 
 #include "trilith/base/assert.h"
+#include "trilith/client/client_waiting.h"
 
 #define TTL_S_DEFAULT 10u
 #define PAUSE_MS 100u
@@ -74,6 +75,12 @@ static bool is_stopped(void *context)
 {
     const struct holder *holder = context;
     return guard_has_ended(&guard) || trilith_lock_clock_ms() >= holder->wait_until_ms;
+}
+
+static void on_permanent_key(void)
+{
+    (void)fprintf(stderr, "trilith: lock: waiting until the key is deleted; it holds data without "
+                          "a TTL or lease, and a lock needs a key of its own\n");
 }
 
 /* Waits for the lock and returns an exit code. Reports any error, unless a signal ended the
@@ -188,6 +195,7 @@ int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
 
     catch_signals();
     trilith_client_set_stop(cli->client, is_stopped, &holder);
+    client_set_on_permanent_key(cli->client, on_permanent_key);
     int code = acquire(&holder);
     if (code == TRILITH_OK) hold(&holder);
     trilith_client_set_stop(cli->client, NULL, NULL);

@@ -190,9 +190,11 @@ static bool read_option(struct reader *reader, struct bytes word)
     }
 
     if (equals == NULL) skip_space(reader);
-    if (literal_first_word(rest_of(reader)).count == 0) {
+    struct bytes next = literal_first_word(rest_of(reader));
+    if (next.count == 0) {
         return command_refuse(command, "the value of --%s is missing", option->name);
     }
+    if (equals == NULL && !command_check_next_word(command, option->key, next)) return false;
 
     bool is_key =
         option->key == OPTION_PREFIX || option->key == OPTION_START || option->key == OPTION_END;

@@ -145,7 +145,8 @@ def test_verify_replays_without_a_cluster(site):
     archiver.stop()
     site.node.kill()
 
-    assert b"has 3 keys" in finish(site.start("verify"))
+    report = finish(site.start("verify"))
+    assert b"has 3 keys" in report and b"from the downloaded backup" in report
     assert b"has 2 keys" in finish(site.start("verify", *until(point)))
     for path, code in ((site.segments()[-1], 1), (backup, 0)):
         with replaced({path: flip(path.read_bytes(), 50)}):

@@ -59,6 +59,7 @@ def run(name, *words, **more):
 def test_h_prints_the_help(name):
     done = run(name, "-h", check=True)
     assert done.stdout.startswith("Usage: ") and done.stdout == run(name, "--help").stdout
+    assert not re.search(r"(?m)^ +$", done.stdout)
 
 
 def examples_of(text):
@@ -115,6 +116,11 @@ def test_help_of_the_server_begins_with_examples_and_essential_options(tmp_path)
         ("trilith lease grant 60", "--ttl"),
         ("trilith lease keep-alive 1", "lease keep"),
         ("trilithd --name a --initial-cluster=a=http://a:2380", "--view"),
+        ("trilith put n -25", "put -- KEY"),
+        ("trilith lease list", "lease show"),
+        ("trilith txn -i", "JSON"),
+        ("trilith restore f --data-dir d", "new cluster"),
+        ("trilith incr --by -1", None),
         ("trilith del --prefix a --ttl 1", None),
         ("trilith put -- a b --user", None),
         ("trilithd --initial", None),
@@ -125,6 +131,19 @@ def test_habit_from_etcd_gets_a_hint(line, hint):
     assert done.returncode == 2 and done.stdout == "" and "--help" in done.stderr, done
     hints = "".join(re.findall("hint: .*", done.stderr))
     assert hint in hints if hint else not hints, done
+
+
+@pytest.mark.parametrize("line", ["get k --rev=4", "--cert a --key b status", "status --key b"])
+def test_option_of_etcdctl_is_not_an_abbreviation(line):
+    option = re.search(r"--\w+", line)[0]
+    assert f"unrecognized option '{option}'\ntrilith: hint" in offline(*line.split(), code=2)
+
+
+def test_option_is_not_taken_as_the_bound_of_a_range(node):
+    online(node, "put", "--", "--x", "v")
+    for option in "--prefix", "--start", "--end":
+        assert f"{option}=VALUE" in offline("del", option, "--x", code=2)
+    assert "--x" in online(node, "scan", "--prefix=--x")
 
 
 def test_hints_name_only_valid_commands_and_options(tmp_path):

@@ -68,6 +68,16 @@ def test_waiter_gets_the_lock_when_the_holder_ends(cluster):
     holder.end(128 + signal.SIGTERM)
     waiter.end(0)
     assert all(map(is_gone, pids))
+    assert "without a TTL" not in str(waiter.errors + quitter.errors)
+
+
+def test_waiter_says_that_the_key_never_expires(cluster):
+    cluster.run("put", "data", "v")
+    waiter = cluster.start("lock", "data", "--", "true")
+    waiter.until(lambda: waiter.errors, "the message")
+    cluster.run("del", "data")
+    waiter.end(0, "without a TTL or lease")
+    assert len(waiter.errors) == 1
 
 
 def test_command_ends_with_a_killed_holder(cluster):

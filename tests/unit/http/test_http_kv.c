@@ -589,6 +589,8 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
          "Idempotency-Key"},
         {"PUT", "/v1/kv/k", "Trilith-Causal-Token: 1.5.x\r\n", "v", 400, "Trilith-Causal-Token"},
         {"POST", "/v1/kv/k", "", "v", 400, "use PUT"},
+        {"GET", "/v1/kv/shop/?recursive=true", "", NULL, 400, "/v1/kv?prefix=PREFIX"},
+        {"GET", "/v1/kv/shop/?prefix=true", "", NULL, 400, "/v1/kv?prefix=PREFIX"},
         {"POST", "/v1/kv/k?op=square", "", "v", 400, "op must"},
         {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400, "by must"},
         {"POST", "/v1/kv/k?op=incr&by=9223372036854775808", "", NULL, 400, "by must"},

@@ -212,7 +212,7 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
         const char *message;
     } cases[] = {
         {"[]", WHOLE},
-        {"{\"wh\\\"n\":[]}", "wh??n is unknown"},
+        {"{\"wh\\\"n\":[]}", "wh??n is unknown; a transaction has if, then and else"},
         {"{\"then\":[],\"then\":[]}", "then is repeated"},
         {"{\"then\":{}}", "then must be an array"},
         {"{\"then\":[1]}", "then[0]: the element must be an object"},
