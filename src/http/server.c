@@ -50,8 +50,7 @@ static void on_turn(uv_prepare_t *watch)
     /* These two come last, to send all output of the turn. */
     bool has_frames = http2_on_turn(server);
     http_socket_send_responses(server);
-    bool has_paused = !h2o_linklist_is_empty(&server->paused_small) ||
-                      !h2o_linklist_is_empty(&server->paused_large);
+    bool has_paused = exchanges_are_paused(server);
     maybe_closed(server); /* closing may have waited for the hash of a password */
     if (has_ticks || has_logins || has_frames || has_paused || http1_has_work(server)) return;
     int err = uv_idle_stop(&server->busy);
@@ -201,6 +200,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     server->opened_ns = http_now_ns();
     h2o_linklist_init_anchor(&server->paused_small);
     h2o_linklist_init_anchor(&server->paused_large);
+    h2o_linklist_init_anchor(&server->paused_pieces);
     h2o_linklist_init_anchor(&server->awaiting);
     h2o_linklist_init_anchor(&server->sleeping);
     h2o_linklist_init_anchor(&server->streams);

@@ -349,8 +349,12 @@ void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume)
     bool is_small =
         (exchange->used_bytes <= HTTP_SMALL_BYTES || exchange->family == FAMILY_METRICS) &&
         !exchange->protocol->has_next(exchange);
-    h2o_linklist_insert(is_small ? &server->paused_small : &server->paused_large,
-                        &exchange->paused);
+
+    /* A response in pieces holds little memory, so there may be thousands. A complete response that
+     * waited among them would be cut off too. */
+    h2o_linklist_t *others =
+        exchange->next_piece != NULL ? &server->paused_pieces : &server->paused_large;
+    h2o_linklist_insert(is_small ? &server->paused_small : others, &exchange->paused);
     http_server_stay_awake(server);
     check(exchange);
 }
@@ -368,6 +372,13 @@ static void resume(struct http_server *server, h2o_linklist_t *paused, size_t tu
     }
 }
 
+bool exchanges_are_paused(struct http_server *server)
+{
+    return !h2o_linklist_is_empty(&server->paused_small) ||
+           !h2o_linklist_is_empty(&server->paused_large) ||
+           !h2o_linklist_is_empty(&server->paused_pieces);
+}
+
 /* Continues paused exchanges until the turn's limit is reached, so that any number of them does not
  * delay other work of the loop. Exchanges that have used few bytes come first, so that a small
  * response does not wait for many large ones; half of the turn is reserved for the large ones. */
@@ -378,8 +389,10 @@ bool exchanges_resume(struct http_server *server)
     resume_awaiting(server);
     resume(server, &server->paused_small, HTTP_TURN_BYTES / 2);
     bool has_ticks = streams_tick(server);
+    server->prefers_pieces = !server->prefers_pieces;
+    if (server->prefers_pieces) resume(server, &server->paused_pieces, HTTP_TURN_BYTES);
     resume(server, &server->paused_large, HTTP_TURN_BYTES);
+    if (!server->prefers_pieces) resume(server, &server->paused_pieces, HTTP_TURN_BYTES);
     resume(server, &server->paused_small, HTTP_TURN_BYTES);
-    return has_ticks || !h2o_linklist_is_empty(&server->paused_small) ||
-           !h2o_linklist_is_empty(&server->paused_large);
+    return has_ticks || exchanges_are_paused(server);
 }

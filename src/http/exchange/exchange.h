@@ -256,14 +256,16 @@ struct http_server {
     uv_prepare_t turn_watch; /* the callback before each poll that resumes paused exchanges */
     uv_idle_t busy;    /* an idle handle that keeps the loop from sleeping while it is active */
     size_t turn_bytes; /* the part of HTTP_TURN_BYTES that this turn has used */
-    h2o_linklist_t paused_small; /* paused exchanges with priority; see exchange_pause() */
-    h2o_linklist_t paused_large; /* the other paused exchanges */
-    h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
-    uv_timer_t awaiting_timer;   /* the timer for the oldest deadline in `awaiting` */
-    h2o_linklist_t sleeping;     /* exchanges that are in exchange_sleep() */
-    uv_timer_t sleep_timer;      /* the timer of exchanges_wake_later() */
-    h2o_linklist_t streams;      /* streamed responses, sorted by the time of their next tick */
-    uv_timer_t stream_timer;     /* the timer for the first tick in `streams` */
+    h2o_linklist_t paused_small;  /* paused exchanges with priority; see exchange_pause() */
+    h2o_linklist_t paused_pieces; /* paused exchanges that produce a response piece by piece */
+    bool prefers_pieces;          /* true if these precede paused_large in this turn */
+    h2o_linklist_t paused_large;  /* the other paused exchanges */
+    h2o_linklist_t awaiting;      /* exchanges that wait for the cluster to form, oldest first */
+    uv_timer_t awaiting_timer;    /* the timer for the oldest deadline in `awaiting` */
+    h2o_linklist_t sleeping;      /* exchanges that are in exchange_sleep() */
+    uv_timer_t sleep_timer;       /* the timer of exchanges_wake_later() */
+    h2o_linklist_t streams;       /* streamed responses, sorted by the time of their next tick */
+    uv_timer_t stream_timer;      /* the timer for the first tick in `streams` */
     struct token_cache tokens;
     struct logins *logins; /* owned; NULL until the first password arrives */
     struct audit_limit audit[AUDIT_KINDS_COUNT];
@@ -774,6 +776,7 @@ void exchanges_wake_later(struct http_server *server);
 /* Begins a turn with a new budget, and continues waiting exchanges. Returns whether paused
  * exchanges are left for the next turn. */
 bool exchanges_resume(struct http_server *server);
+bool exchanges_are_paused(struct http_server *server);
 
 /* These functions start and end operations of the node. Handlers use them only for
  * EXCHANGE_HANDLING. The first call of exchange_deadline() starts the request's timeout. */

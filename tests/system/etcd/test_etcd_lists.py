@@ -5,6 +5,7 @@ import http.client
 import json
 import random
 import signal
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -224,6 +225,36 @@ def test_lists_take_turns_if_their_batches_exceed_the_memory(new_cluster):
         for call in calls:
             check_pods(merged(call), keys, value)
     finish(node)
+
+
+def test_a_large_value_does_not_wait_for_each_of_many_lists(new_cluster):
+    """A response that took turns with each list would soon count as that of a slow client."""
+    [node] = new_cluster(1).nodes
+    create_pods(node, 500)
+    assert node.put("large", bytes(MIB)).status == 201
+    received = []
+
+    def discard(sock):
+        buffer = bytearray(MIB)
+        with contextlib.suppress(OSError):
+            while count := sock.recv_into(buffer):
+                received.append(count)
+
+    def listed_bytes_during_get():
+        before = len(received)
+        assert len(other.must("range", key=b"large")["kvs"][0]["value"]) == MIB
+        return sum(received[before:])
+
+    with ThreadPoolExecutor(8) as pool, contextlib.ExitStack() as stack, Grpc(node) as other:
+        clients = [stack.enter_context(Grpc(node, window=0)) for _ in range(8)]
+        for call in [begin(client) for client in clients for _ in range(20)]:
+            allow(call)
+        for client in clients:
+            pool.submit(discard, client.sock)
+            stack.callback(client.sock.shutdown, socket.SHUT_RDWR)
+        wait_for(lambda: sum(received) > 100 * MIB, 30, "the lists", node)
+        amounts = [listed_bytes_during_get() for _ in range(3)]
+    assert min(amounts) < 30 * MIB, amounts
 
 
 def test_unread_lists_starve_neither_small_requests_nor_other_lists(new_cluster):

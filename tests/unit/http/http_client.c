@@ -92,7 +92,8 @@ struct uv_loop_s *server_loop(void)
 
 struct exchange *server_paused(void)
 {
-    h2o_linklist_t *lists[] = {&server->paused_small, &server->paused_large};
+    h2o_linklist_t *lists[] = {&server->paused_small, &server->paused_large,
+                               &server->paused_pieces};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         if (h2o_linklist_is_empty(lists[i])) continue;
         return TL_CONTAINER_OF(lists[i]->next, struct exchange, paused);
