@@ -2,7 +2,7 @@
  * (the timestamps that leaders assign to log entries) independently of the server's code.
  *
  * Real time is the time of a correct monotonic clock: virtual time plus the time spent suspended.
- * These invariants of docs/testing/simulator.md are checked:
+ * These invariants are checked:
  *
  *   41  the same Idempotency-Key does not take effect twice within its promised time
  *   42  while a node leads, log time rises at most twice as fast as real time

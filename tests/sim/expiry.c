@@ -1,6 +1,5 @@
 /* expiry.c - checks the lease clock, the replicated clock by which keys and leases expire. Its
- * readings in the committed log are compared with simulated real time, for these invariants of
- * docs/testing/simulator.md:
+ * readings in the committed log are compared with simulated real time, for these invariants:
  *
  *   97  Nothing expires less than its TTL after the request that set or renewed it was sent.
  *   98  The clock rises by no more than the time for which the group had a leader. A moment counts

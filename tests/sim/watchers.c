@@ -2,7 +2,7 @@
  *
  * A watcher keeps its positions when its watch ends, and resumes from them on another node. If its
  * events were compacted, and sometimes at random, it restarts with another range. These invariants
- * of docs/testing/simulator.md are checked:
+ * are checked:
  *
  *   93  a watch receives the model's events of each group once, in order, and in whole revisions
  *   94  its position never decreases, and never passes an event that it has not received

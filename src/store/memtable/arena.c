@@ -3,7 +3,7 @@
  * Chunks come from mmap and not from malloc: glibc raises its mmap threshold when the first chunk
  * is freed, serves later chunks from the heap, and small allocations between them keep the heap
  * from shrinking. A fresh page costs a fault, which takes longer than copying into the page:
- * without reuse it was most of the time to apply a value of 1 MiB (docs/performance.md). So large
+ * without reuse it was most of the time to apply a value of 1 MiB. So large
  * pieces are recycled, too.
  *
  * Invariants:
