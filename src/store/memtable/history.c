@@ -220,6 +220,7 @@ static bool free_block(struct history_pool *pool)
         drop_oldest(history);
     }
     struct history_block *block = pool->dropped_blocks;
+    TL_ASSERT(block != NULL);
     pool->dropped_blocks = block->next;
     pool->bytes -= block->events->capacity;
     pool->events_count -= block->events_count;
