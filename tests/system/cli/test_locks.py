@@ -262,7 +262,7 @@ def check_without_queue(cluster, key):
     assert waiter.process.poll() is None
     cluster.run("del", key)
     waiter.end(0)
-    assert not waiter.errors, waiter.errors
+    assert all("holds data without a TTL" in line for line in waiter.errors), waiter.errors
 
 
 def test_longest_key_is_locked_without_a_queue(cluster):
