@@ -344,14 +344,11 @@ void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume)
     exchange->on_resume = on_resume;
     server->exchanges_waiting_count++;
 
-    /* A scrape that waited among large responses would be cut off as a slow client, just when the
-     * metrics are needed. */
     bool is_small =
-        (exchange->used_bytes <= HTTP_SMALL_BYTES || exchange->family == FAMILY_METRICS) &&
-        !exchange->protocol->has_next(exchange);
+        exchange->used_bytes <= HTTP_SMALL_BYTES && !exchange->protocol->has_next(exchange);
 
     /* A response in pieces holds little memory, so there may be thousands. A complete response that
-     * waited among them would be cut off too. */
+     * waited among them would be cut off as that of a slow client. */
     h2o_linklist_t *others =
         exchange->next_piece != NULL ? &server->paused_pieces : &server->paused_large;
     h2o_linklist_insert(is_small ? &server->paused_small : others, &exchange->paused);

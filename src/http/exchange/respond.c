@@ -176,9 +176,13 @@ void respond_on_sent(struct exchange *exchange)
 {
     exchange_on_resume next = exchange->next_piece != NULL ? exchange->next_piece : send_piece;
     exchange->is_piece_unsent = false;
+
+    /* A scrape that waited among other exchanges would be cut off as a slow client, just when the
+     * metrics are needed. */
+    bool is_urgent = exchange->family == FAMILY_METRICS && !exchange->protocol->has_next(exchange);
     if (exchange->stream != NULL) {
         stream_on_sent(exchange);
-    } else if (http_turn_has_budget(exchange->server)) {
+    } else if (is_urgent || http_turn_has_budget(exchange->server)) {
         next(exchange);
     } else {
         exchange_pause(exchange, next);
