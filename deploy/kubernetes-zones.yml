@@ -133,7 +133,7 @@ items:
                         - "60"
                         - sh
                         - -c
-                        - while trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
+                        - while timeout 10 trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
                 # The probes need neither TLS nor a token. Only readiness depends on a quorum, because a
                 # restart does not help a node that has none.
                 startupProbe:

@@ -132,7 +132,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           # A rollout waits only for readiness, but the previous pod may still be copying the
-          # history of changes from this pod.
+          # history of changes from this pod. A check may hang if the other pods are gone.
           lifecycle:
             preStop:
               exec:
@@ -141,7 +141,7 @@ spec:
                   - "60"
                   - sh
                   - -c
-                  - while trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
+                  - while timeout 10 trilith -o table members can-stop $TRILITH_ADDRESS | grep 'still copying'; do :; done
           # There is no limit for the CPU, because a throttled leader misses its heartbeats.
           resources:
             requests: {cpu: 500m, memory: 1Gi}
