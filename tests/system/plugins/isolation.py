@@ -110,7 +110,7 @@ class Parent:
         if has_private_network([item]):
             pytest.skip("namespaces are not permitted")
 
-    def pytest_runtest_protocol(self, item):
+    def pytest_runtest_protocol(self, item, nextitem):
         if not self.launcher(item.path):
             return None
         if item.nodeid not in self.reports:
@@ -121,6 +121,10 @@ class Parent:
         for report in self.reports[item.nodeid]:
             item.ihook.pytest_runtest_logreport(report=report)
         item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+
+        # The last local test has left open what it shares with this test, such as their folder.
+        # pytest 8 refuses to begin a test of another folder before that is closed.
+        item.session._setupstate.teardown_exact(nextitem)
         return True
 
     def child_command(self, path, items, reports_path):
