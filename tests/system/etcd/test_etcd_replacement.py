@@ -83,12 +83,15 @@ class Site(Cluster):
     def start_member(self, member, listen="--listen-client-urls https://$HOST:2379"):
         peers = ",".join(f"{host}=http://{host}:2380" for host in HOSTS)
         member.port = int(listen.rsplit(":", 1)[1])
+        # A member that lags refuses a new token of the default kind, which ends the watches of
+        # etcdctl (etcd's issue 18437). Every member can verify a signed token at once.
         self.start(
             member,
             f"etcd --name $HOST {listen} --advertise-client-urls https://$HOST:2379 "
             "--listen-peer-urls http://$HOST:2380 --initial-advertise-peer-urls http://$HOST:2380 "
             f"--initial-cluster {peers} --cert-file server.pem --key-file server.key "
-            "--trusted-ca-file etcd-ca.pem --client-cert-auth --bcrypt-cost 4",
+            "--trusted-ca-file etcd-ca.pem --client-cert-auth --bcrypt-cost 4 "
+            "--auth-token jwt,sign-method=HS256,priv-key=server.key,ttl=1h",
         )
 
     def start_etcd(self):
