@@ -105,10 +105,15 @@ def transfers(cluster):
     transactions and returns their total number."""
     tellers = [Teller(cluster, i) for i in range(4)]
 
-    def done(more=0):
-        wanted = sum(t.operations for t in tellers) + more
-        wait_for(lambda: sum(t.operations for t in tellers) >= wanted, 30, "transactions")
+    def total():
         return sum(t.operations for t in tellers)
+
+    def done(more=0):
+        # Only a standstill fails, because the rate depends on the machine.
+        wanted = total() + more
+        while (count := total()) < wanted:
+            wait_for(lambda: total() > count, 30, "a transaction")
+        return count
 
     for teller in tellers:
         teller.start()
