@@ -6,10 +6,11 @@ A planted bug is a patch in this directory. The text before the diff describes t
 command must exit with 1, which is how the simulator and the unit tests report a failure. A command may also be
 `make TARGET`, which must fail, or `pytest ARGUMENTS` for a system test.
 
-Every run first checks that all patches still apply.
+Every run first checks that all patches still apply and compile.
 """
 
 import argparse
+import json
 import pathlib
 import re
 import shlex
@@ -96,6 +97,22 @@ def plant(tree, patch):
         apply(tree, patch, "--reverse")
 
 
+def check_patches(tree, patches):
+    """Exits unless each patch applies, and the C files that it changes still compile."""
+    require(tree, "make", "-s", "compile-commands")
+    entries = json.loads(pathlib.Path(tree, "compile_commands.json").read_text())
+    commands = {entry["file"]: entry["arguments"] for entry in entries}
+    for patch in patches:
+        detectors_of(patch)
+        apply(tree, patch)
+        for name in re.findall(r"^\+\+\+ b/(\S+\.c)\b", patch.read_text(), re.MULTILINE):
+            done = run(tree, *commands[str(pathlib.Path(tree, name).resolve())], "-fsyntax-only")
+            if done.returncode != 0:
+                sys.exit(f"{done.stdout[-4000:]}planted: {name} does not compile with {patch.name}")
+        apply(tree, patch, "--reverse")
+    print(f"planted: all {len(patches)} patches apply and compile", flush=True)
+
+
 def sample_of(patches, count):
     """The Git commit seeds the choice of bugs to plant, so the choice varies between commits but can be repeated."""
     commit = run(HERE, "sh", "-c", "git rev-parse HEAD 2>/dev/null || echo 0").stdout
@@ -118,15 +135,12 @@ def main():
     )
     options = parser.parse_args()
     patches = sorted(HERE.glob("*.patch"))
-    for patch in patches:
-        detectors_of(patch)
-        apply(options.tree, patch, "--dry-run")
-    print(f"planted: all {len(patches)} patches apply", flush=True)
     chosen = [HERE / f"{name}.patch" for name in options.names] or patches
     if options.sample is not None:
         chosen = sample_of(chosen, min(options.sample, len(chosen)))
     if not pathlib.Path(options.tree, "Makefile").exists():
         require(options.tree, "./configure", "CFLAGS=-O1", f"--with-h2o={options.with_h2o}")
+    check_patches(options.tree, patches)
     missed = [patch.stem for patch in chosen if not plant(options.tree, patch)]
     if missed:
         sys.exit(
