@@ -257,7 +257,7 @@ static void io_ask(void *context, const char *peer_address, struct buf *frame)
 static void io_set_timer(void *context, uint64_t deadline_ns)
 {
     struct site *site = context;
-    site->timer_ns = deadline_ns;
+    site->timer_ns = deadline_ns - TL_MIN(deadline_ns, site->ticked_ns);
 }
 
 static void io_prefetch(void *context, struct node_prefetch_job *job)
@@ -451,6 +451,8 @@ static void disconnect(struct cluster *cluster, uint32_t a, uint32_t b, bool is_
     if (!cluster->is_connected[a][b]) return;
     cluster->is_connected[a][b] = false;
     cluster->is_connected[b][a] = false;
+    cluster->sites[a].needs_turn = true;
+    cluster->sites[b].needs_turn = true;
     for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class ++) {
         struct site *one = &cluster->sites[a];
         struct site *other = &cluster->sites[b];
@@ -550,6 +552,8 @@ static bool connect_all(struct cluster *cluster)
             has_worked = true;
             cluster->is_connected[a][b] = true;
             cluster->is_connected[b][a] = true;
+            cluster->sites[a].needs_turn = true;
+            cluster->sites[b].needs_turn = true;
             for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class ++) {
                 node_on_peer_up(cluster->sites[a].node, cluster->sites[b].id,
                                 (enum peer_class) class, cluster->sites[b].formats);
@@ -592,7 +596,9 @@ static bool deliver_all(struct cluster *cluster)
         struct bytes payload;
         enum frame_type type;
         payload_frame_check(packet.frame, &payload, &type);
+        cluster->sites[packet.to].needs_turn = true;
         if (packet.is_ask) {
+            cluster->sites[packet.from].needs_turn = true;
             deliver_ask(cluster, &packet, payload);
         } else if (cluster->is_connected[packet.from][packet.to]) {
             enum tl_err err = node_on_frame(cluster->sites[packet.to].node,
@@ -711,12 +717,21 @@ static bool work(struct site *site)
         run_snapshot(site);
         has_worked = true;
     }
+    site->needs_turn |= has_worked;
     return has_worked;
 }
 
 /* ---- running the cluster in virtual time ---- */
 
-bool cluster_step(struct cluster *cluster)
+/* Gives every node a turn in the next step, because a test may have called any of them. */
+static void wake_all(struct cluster *cluster)
+{
+    for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) cluster->sites[i].needs_turn = true;
+}
+
+/* Executes the work that is due, and returns false if there was none. As in the server, a node gets
+ * a turn only after an input or at its timer, so a deadline that the timer omits is missed. */
+static bool step(struct cluster *cluster)
 {
     bool has_worked = connect_all(cluster);
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
@@ -726,10 +741,18 @@ bool cluster_step(struct cluster *cluster)
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
         struct site *site = &cluster->sites[i];
         if (site->node == NULL) continue;
-        has_worked |= site->timer_ns <= cluster->now_ns && site->failures_count == 0;
-        node_turn(site->node);
+        bool is_due = site->timer_ns <= cluster->now_ns && site->failures_count == 0;
+        has_worked |= is_due;
+        if (is_due || site->needs_turn) node_turn(site->node);
+        site->needs_turn = false;
     }
     return has_worked;
+}
+
+bool cluster_step(struct cluster *cluster)
+{
+    wake_all(cluster);
+    return step(cluster);
 }
 
 static uint64_t next_timer(const struct cluster *cluster, uint64_t end_ns)
@@ -748,9 +771,10 @@ bool cluster_run(struct cluster *cluster, uint64_t span_ns, bool (*is_done)(void
                  void *context)
 {
     uint64_t end_ns = cluster->now_ns + span_ns;
+    wake_all(cluster);
     while (true) {
         uint32_t steps_count = 0;
-        while (cluster_step(cluster)) {
+        while (step(cluster)) {
             if (is_done != NULL && is_done(context)) return true;
             /* Each step advances the virtual clock, so that an endless loop is detected. */
             cluster->now_ns += 1000;

@@ -44,7 +44,8 @@ struct site {
     raft_id id;
     uint32_t peers_count; /* the number of peers in the node's last set_peers() call */
     raft_id peers[RAFT_MEMBERS_MAX];
-    uint64_t timer_ns;
+    uint64_t timer_ns; /* the node's next deadline, on the cluster's clock */
+    bool needs_turn;   /* whether the node has had an input since its last turn */
 
     struct node_log_batch *batches[256];
     uint32_t batches_count;
