@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "src/node/host/state.h"
 
 TestSuite(node_tentative, .timeout = 600);
 
@@ -339,6 +340,30 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
                      (unsigned long long)status.state.revision);
         cluster_destroy(cluster);
     }
+}
+
+static bool is_sending(void *context)
+{
+    return ((struct site *)context)->node->outbox.stage == OUTBOX_SENT;
+}
+
+Test(node_tentative, write_is_sent_again_after_its_request_has_failed)
+{
+    struct cluster *cluster = form(CLUSTER_NODES);
+    struct site *site = isolate(cluster);
+    keep(site, "a", "1", KV_CREATED);
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, WAIT_NS, is_sending, site));
+
+    cluster_isolate(cluster, site->place);
+    cluster_pass(cluster, 2 * WAIT_NS);
+    cr_assert_not(is_sending(site));
+    expect_everywhere(cluster, "a", "-");
+
+    heal(site);
+    expect_everywhere(cluster, "a", "1");
+    expect_counts(site, 1, 0);
+    cluster_destroy(cluster);
 }
 
 /* Lets the leader apply a put that a node accepted without a quorum, kills that node, and deletes
