@@ -11,6 +11,7 @@ import re
 import subprocess
 import textwrap
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -116,10 +117,19 @@ class Group:
 
 
 def at_once(scenario, cases):
-    """Runs the scenario for all cases concurrently, because it mostly waits for timers."""
+    """Runs the scenario for all cases concurrently, because it mostly waits for timers.
+
+    Each case is a group and the scenario's other arguments. Every failure is reported.
+    """
     with ThreadPoolExecutor(len(cases)) as pool:
-        for future in [pool.submit(scenario, *case) for case in cases]:
-            future.result()
+        futures = [pool.submit(scenario, *case) for case in cases]
+    failures = [
+        f"{group.name} {arguments}:\n{''.join(traceback.format_exception(future.exception()))}"
+        for (group, *arguments), future in zip(cases, futures)
+        if future.exception() is not None
+    ]
+    if failures:
+        pytest.fail("\n".join(failures), pytrace=False)
 
 
 def test_a_second_machine_may_end_when_the_new_one_is_ready(new_cluster):
