@@ -14,6 +14,7 @@ from lib.bench import Load as Bench, fill
 from lib.cluster import wait_for
 from lib.limits import at_least, at_most
 from lib.load import Caller
+from lib.scale import view_of
 
 pytestmark = [pytest.mark.timing("default"), pytest.mark.private_network]
 
@@ -107,10 +108,17 @@ def wait_tidy(cluster):
 
 
 def settle(cluster, count):
-    response = cluster.nodes[0].request(
-        "PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), timeout=TIMEOUT
-    )
-    assert response.status == 200, response
+    """Reshards, and waits for the end. A request waits only for a minute, so it is repeated as long
+    as the placement changes."""
+    node = cluster.nodes[0]
+    body = json.dumps({"shard-count": count})
+    while True:
+        epoch = view_of(node)["placement_epoch"]
+        response = node.request("PUT", f"{PATH}/reshard", body, timeout=TIMEOUT)
+        if response.status == 200:
+            return
+        assert response.json() == {"message": "Still under way"}, response
+        assert view_of(node)["placement_epoch"] > epoch, "no replica has moved for a minute"
 
 
 def test_nothing_is_lost_while_shards_change_and_nodes_are_killed(new_cluster, settings, seed):
