@@ -142,6 +142,7 @@ check-sim-second: trilith-sim
 # With this many seeds, the simulator fails if one of its counters is still zero.
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000
+	./trilith-sim --seed 1 --seeds 100 --profile rollback
 	./trilith-sim --seed 1 --seeds 200 --profile lasting
 	./trilith-sim --seed 1 --seeds 200 --profile exchange
 	./trilith-sim --seed 1 --seeds 200 --profile contention

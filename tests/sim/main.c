@@ -18,8 +18,10 @@
 #include "sim.h"
 
 #define REPEAT_EVERY 20u
-/* A batch of at least this many seeds must raise every event counter above zero. */
+/* A batch of at least this many seeds must raise each of SIM_COUNTERS above zero. */
 #define COVERAGE_SEEDS_MIN 2000u
+/* A batch of the profile "rollback" with at least this many must raise SIM_ROLLBACK_COUNTERS. */
+#define ROLLBACK_COVERAGE_SEEDS_MIN 100u
 
 struct arguments {
     struct sim_options options;
@@ -105,19 +107,26 @@ static bool is_repeatable(const struct sim_options *options, const struct sim_re
     return false;
 }
 
-static bool print_counters(const struct sim_counters *sum, bool has_zones, bool must_cover)
+/* Prints the counters of a batch. Returns false if a counter that the batch must raise is 0. */
+static bool print_counters(const struct sim_counters *sum, const struct arguments *arguments)
 {
+    const struct sim_options *options = &arguments->options;
+    bool must_cover = options->profile == NULL && arguments->seeds_count >= COVERAGE_SEEDS_MIN;
     bool is_covered = true;
 #define SIM_COUNTER_PRINT(name)                          \
     printf("%-20s %12" PRIu64 "\n", #name, (sum)->name); \
-    is_covered = is_covered && (sum)->name > 0;
+    is_covered = is_covered && (!must_cover || (sum)->name > 0);
     SIM_COUNTERS(SIM_COUNTER_PRINT)
-    if (has_zones) {
+    if (has_profile(options, "zones")) {
         SIM_ZONES_COUNTERS(SIM_COUNTER_PRINT)
     }
+    if (has_profile(options, "rollback")) {
+        must_cover = arguments->seeds_count >= ROLLBACK_COVERAGE_SEEDS_MIN;
+        SIM_ROLLBACK_COUNTERS(SIM_COUNTER_PRINT)
+    }
 #undef SIM_COUNTER_PRINT
-    if (must_cover && !is_covered) printf("a counter is 0: this batch has not tested everything\n");
-    return is_covered || !must_cover;
+    if (!is_covered) printf("a counter is 0: this batch has not tested everything\n");
+    return is_covered;
 }
 
 int main(int argc, char **argv)
@@ -147,8 +156,7 @@ int main(int argc, char **argv)
         }
         if (is_repeated && !is_repeatable(&options, &result)) return 1;
     }
-    bool must_cover = options.profile == NULL && arguments.seeds_count >= COVERAGE_SEEDS_MIN;
-    bool is_covered = print_counters(&sum, has_profile(&options, "zones"), must_cover);
+    bool is_covered = print_counters(&sum, &arguments);
     printf("%" PRIu64 " seeds from %" PRIu64 ": no violation\n", arguments.seeds_count,
            arguments.options.seed);
     return is_covered ? 0 : 1;

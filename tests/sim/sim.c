@@ -253,6 +253,7 @@ void sim_counters_add(struct sim_counters *sum, const struct sim_counters *added
 {
 #define SIM_COUNTER_ADD(name) sum->name += added->name;
     SIM_COUNTERS(SIM_COUNTER_ADD)
+    SIM_ROLLBACK_COUNTERS(SIM_COUNTER_ADD)
     SIM_ZONES_COUNTERS(SIM_COUNTER_ADD)
 #undef SIM_COUNTER_ADD
 }

@@ -124,7 +124,6 @@
     X(rollbacks)                \
     X(rollbacks_of_leaders)     \
     X(rollbacks_refused)        \
-    X(rollback_messages)        \
     X(transfers_asked)          \
     X(transfers_done)           \
     X(drains_complete)          \
@@ -227,6 +226,10 @@
     X(at_destroy_before_commit) \
     X(at_destroy_after_commit)
 
+/* The event counters that only a batch of the profile "rollback" is sure to raise. An old copy of a
+ * disk is usually refused before its node has sent a Raft message. */
+#define SIM_ROLLBACK_COUNTERS(X) X(rollback_messages)
+
 /* The event counters for simulations of large clusters with zones, which run only on request. */
 #define SIM_ZONES_COUNTERS(X) \
     X(zones_lost)             \
@@ -247,6 +250,7 @@
 struct sim_counters {
 #define SIM_COUNTER_FIELD(name) uint64_t name;
     SIM_COUNTERS(SIM_COUNTER_FIELD)
+    SIM_ROLLBACK_COUNTERS(SIM_COUNTER_FIELD)
     SIM_ZONES_COUNTERS(SIM_COUNTER_FIELD)
 #undef SIM_COUNTER_FIELD
 };
