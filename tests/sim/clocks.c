@@ -205,7 +205,7 @@ bool clocks_draw_repeat(struct sim *sim, struct client *client)
     TL_ASSERT(err == TL_OK);
     /* Every third repeat with a nonce is the equal write of a copy of the client. */
     if (client->command.nonce != 0 && client->ops_count % 3 == 0) {
-        client->command.nonce += UINT64_C(1) << 32; /* The next few belong to other writes. */
+        client->command.nonce += UINT64_C(1) << 32; /* Later writes use the next nonces. */
     }
     client->read_keys[0] = past->key;
     client->command.causal_token_us = client->causal_token_us;

@@ -109,16 +109,17 @@ def wait_tidy(cluster):
 
 def settle(cluster, count):
     """Reshards, and waits for the end. A request waits only for a minute, so it is repeated as long
-    as the placement changes."""
+    as the placement changes, for at most ten minutes."""
     node = cluster.nodes[0]
     body = json.dumps({"shard-count": count})
-    while True:
+    for _ in range(10):
         epoch = view_of(node)["placement_epoch"]
         response = node.request("PUT", f"{PATH}/reshard", body, timeout=TIMEOUT)
         if response.status == 200:
             return
         assert response.json() == {"message": "Still under way"}, response
         assert view_of(node)["placement_epoch"] > epoch, "no replica has moved for a minute"
+    pytest.fail("the placement still changes after ten minutes")
 
 
 def test_nothing_is_lost_while_shards_change_and_nodes_are_killed(new_cluster, settings, seed):
