@@ -509,7 +509,7 @@ struct link {
      * NULL. */
     struct peer_connection *predecessor;
     uv_timer_t backoff;
-    uint32_t backoff_ms; /* the delay before the next connection attempt */
+    uint32_t backoff_ms; /* the delay before the next connection attempt or probe */
     bool is_refusal_reported;
 };
 

@@ -21,7 +21,9 @@
  * But if a new connection is then refused, the peer's machine is up and its process has ended. The
  * node thus learns of a crash hundreds of milliseconds before an election timeout would expire. The
  * connecting side sees the refusal when it reconnects. The accepting side never reconnects, so
- * after a loss it opens one test connection (a "probe") for this purpose.
+ * after a loss it opens a test connection (a "probe") for this purpose. The kernel may close the
+ * listening socket of a dead process after its connections, so a probe that is not refused is
+ * repeated, with delays that double up to PUMP_BACKOFF_MAX_MS.
  */
 
 #include "net_internal.h"
@@ -100,16 +102,19 @@ static void on_backoff(uv_timer_t *timer)
     link_try(link);
 }
 
-static void link_try_later(struct link *link)
+/* Calls on_end() after the link's delay, and doubles the next delay. */
+static void link_back_off(struct link *link, uv_timer_cb on_end)
 {
-    if (!link_is_wanted(link)) {
-        return;
-    }
     uv_update_time(link->peer->transport->loop);
-    int rc = uv_timer_start(&link->backoff, on_backoff, link->backoff_ms, 0);
+    int rc = uv_timer_start(&link->backoff, on_end, link->backoff_ms, 0);
     TL_ASSERT(rc == 0);
     link->backoff_ms =
         TL_MIN(link->backoff_ms * 2, PUMP_BACKOFF_MAX_MS * transport_scale(link->peer->transport));
+}
+
+static void link_try_later(struct link *link)
+{
+    if (link_is_wanted(link)) link_back_off(link, on_backoff);
 }
 
 struct peer *peer_create(struct transport *transport, const struct member *member)
@@ -288,6 +293,12 @@ static void peer_probe(struct peer *peer)
     }
 }
 
+static void on_probe_backoff(uv_timer_t *timer)
+{
+    struct link *link = TL_CAST(link, timer->data, LINK_MAGIC);
+    if (link->connection == NULL && !link->is_refusal_reported) peer_probe(link->peer);
+}
+
 /* Handles a refused attempt to connect: tells the node that the peer's process has ended. This is
  * reported separately for each of the peer's three connections, at most once per loss. */
 static void peer_on_refused(struct peer *peer)
@@ -315,6 +326,7 @@ static void link_on_lost(struct link *link, const struct peer_connection *connec
     pump_wake(peer->transport->pump);
 
     if (!peer->is_connector) {
+        link->backoff_ms = PUMP_BACKOFF_MIN_MS;
         peer_probe(peer);
         return;
     }
@@ -350,8 +362,11 @@ void peer_on_probe_end(struct peer *peer, enum connection_end how)
 {
     TL_ASSERT(peer->probe != NULL);
     peer->probe = NULL;
+    struct link *link = &peer->links[PEER_CLASS_RAFT];
     if (how == END_REFUSED) {
         peer_on_refused(peer);
+    } else if (link->backoff_ms < PUMP_BACKOFF_MAX_MS) {
+        link_back_off(link, on_probe_backoff);
     }
     peer_check(peer);
 }

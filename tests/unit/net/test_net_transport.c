@@ -1089,19 +1089,51 @@ Test(net_transport, accepting_side_learns_that_a_peer_is_gone)
     check_end_is_reported(&low, high);
 }
 
-/* A lost connection does not mean that the peer is dead if its port still accepts connections. */
-Test(net_transport, lost_connection_is_not_called_gone)
+static bool has_raft_link(void *pump)
 {
+    return pump_node(pump)->up_counts[PEER_CLASS_RAFT] > 0;
+}
+
+static bool has_raft_refusal(void *pump)
+{
+    return pump_node(pump)->refused_counts[PEER_CLASS_RAFT] > 0;
+}
+
+/* Acts as a peer that connects to `high`, disconnects, and accepts `probes_count` probes. Returns
+ * the peer's listening socket. */
+static int disconnect_and_accept_probes(uint32_t probes_count)
+{
+    int listener = world_listen(&ports[0]);
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
     say_hello(fd, 9, 1, 2, PEER_CLASS_RAFT);
-    world_run_for(20);
-    cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1);
+    cr_assert(world_run(has_raft_link, high, 10000));
     (void)close(fd);
-    world_run_for(200);
+
+    for (uint32_t i = 0; i < probes_count; i++) {
+        fd = accept_within(listener, 10000);
+        cr_assert_geq(fd, 0, "probe %u is missing", i + 1);
+        (void)close(fd);
+    }
+    return listener;
+}
+
+/* A lost connection does not mean that the peer is dead if its port still accepts connections. */
+Test(net_transport, lost_connection_is_not_called_gone)
+{
+    int listener = disconnect_and_accept_probes(5);
+    cr_assert_eq(accept_within(listener, 2 * PUMP_BACKOFF_MAX_MS), -1, "the probes do not end");
     cr_assert_eq(pump_node(high)->down_counts[PEER_CLASS_RAFT], 1);
     cr_assert_eq(pump_node(high)->refused_counts[PEER_CLASS_RAFT], 0);
+    (void)close(listener);
+}
+
+/* The kernel closes the sockets of a killed process one after another. */
+Test(net_transport, peer_is_gone_when_its_port_closes_after_the_first_probe)
+{
+    (void)close(disconnect_and_accept_probes(1));
+    cr_assert(world_run(has_raft_refusal, high, 10000));
 }
 
 Test(net_transport, restarted_peer_is_found_again_within_the_back_off)
