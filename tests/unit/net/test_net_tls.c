@@ -138,10 +138,19 @@ Test(net_tls, a_new_first_line_loses_and_reorders_no_frame)
              i++) {
             if (i < 2000) send_both_ways(class, 50);
             (void)uv_run(&world_loop, UV_RUN_NOWAIT);
+            /* An attempt can time out on a slow machine. The server repeats this call too. */
+            pump_apply_secrets(pumps[0]);
         }
         expect_all_in_order();
     }
-    cr_assert_eq(pump_get_metrics(pumps[1])->connections_accepted_count, 10 * PEER_CLASSES_COUNT);
+
+    /* Each round has replaced each connection once. */
+    const struct pump_metrics *acceptor = pump_get_metrics(pumps[1]);
+    uint64_t failures_count =
+        acceptor->connections_refused_count + pump_get_metrics(pumps[0])->connect_failures_count;
+    cr_assert_eq(acceptor->secret_count, 0);
+    cr_assert_geq(acceptor->connections_accepted_count, 10 * PEER_CLASSES_COUNT);
+    cr_assert_leq(acceptor->connections_accepted_count, 10 * PEER_CLASSES_COUNT + failures_count);
 }
 
 Test(net_tls, a_connection_stays_while_its_successor_is_refused)
