@@ -240,8 +240,8 @@ def test_a_dead_spare_does_not_delay_a_replacement(new_sharded):
                 lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes),
                 "the death",
             )
-        cluster.wait_ready()
-        expect(0, "", [survivor], "members", "pause-replacement", "--for", "0")
+        # The membership group may still be electing a leader, which readiness does not show.
+        wait_output([survivor], ["members", "pause-replacement", "--for", "0"], 0)
         check_survives(cluster, second)
 
 
