@@ -357,6 +357,11 @@ Test(net_names, bootstrap_questions_that_wait_for_one_name_become_one)
     cr_assert_eq(names_count(PEER), 1);
 }
 
+static bool has_refusals(void *context)
+{
+    return pump_node(low)->bootstrap_refusals_count == *(uint32_t *)context;
+}
+
 static bool has_replies(void *context)
 {
     return pump_node(low)->bootstrap_replies_count == *(uint32_t *)context;
@@ -418,14 +423,12 @@ Test(net_names, endpoints_are_bounded)
         node->io.ask(node->io.context, address, frame);
     }
     pump_wake(low);
-    world_run_for(500);
-    cr_assert_eq(node->bootstrap_refusals_count, 200, "each gets a reply");
+    cr_assert(world_run(has_refusals, &(uint32_t){200}, 10000), "each gets a reply");
     ask("say"); /* Send a bootstrap request while the peer's host name does not resolve. */
-    world_run_for(100);
+    cr_assert(world_run(has_refusals, &(uint32_t){201}, 10000));
     names_set(PEER, "127.0.0.1");
     ask("say");
-    world_run_for(100);
-    cr_assert_eq(node->bootstrap_replies_count, 1);
+    cr_assert(world_run(has_replies, &(uint32_t){1}, 10000));
 }
 
 /* ---- opening listening sockets ---- */
