@@ -56,15 +56,16 @@ void *mmap(void *address, size_t bytes, int protection, int flags, int fd, off_t
         return MAP_FAILED;
     if (address != NULL) return real_mmap(address, bytes, protection, flags, fd, offset);
 
-    /* Reserve one more page, and return the addresses before and after the aligned part. */
+    /* Reserve one more page, and return the addresses before and after the aligned part. That part
+     * is as high as possible, so that successive maps are adjacent, as those of the kernel are. */
     size_t reserved_bytes = bytes + -bytes % getauxval(AT_PAGESZ) + page_bytes();
     char *reserved = real_mmap(NULL, reserved_bytes, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (reserved == MAP_FAILED) return MAP_FAILED;
-    size_t before = -(uintptr_t)reserved % page_bytes(), after = page_bytes() - before;
+    size_t after = (uintptr_t)reserved % page_bytes(), before = page_bytes() - after;
     char *map = real_mmap(reserved + before, bytes, protection, flags | MAP_FIXED, fd, offset);
     if (map == MAP_FAILED) before = reserved_bytes - after;
-    if (before > 0) (void)munmap(reserved, before);
-    (void)munmap(reserved + reserved_bytes - after, after);
+    (void)munmap(reserved, before);
+    if (after > 0) (void)munmap(reserved + reserved_bytes - after, after);
     return map;
 }
 
