@@ -21,5 +21,5 @@ tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/te
     tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
     tests/unit/base/test_std_streams.c
 tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_base_LDADD = libbase.a $(CRITERION_LIBS)
+tests_unit_test_base_LDADD = libbase.a $(UNIT_LIBS)
 endif

@@ -38,5 +38,5 @@ tests_unit_test_client_SOURCES = tests/lib/net_names.c tests/unit/client/test_cl
 tests_unit_test_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/src/client \
     $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_client_LDADD = libtrilith.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(XXHASH_LIBS) $(OPENSSL_LIBS) $(CRITERION_LIBS) -lpthread
+    $(XXHASH_LIBS) $(OPENSSL_LIBS) $(UNIT_LIBS) -lpthread
 endif

@@ -112,12 +112,12 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_http_LDADD = libhttp.a libnet.a libstore.a libwire.a libsecurity.a libbase.a \
-    $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+    $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_http2_memory
 tests_unit_test_http2_memory_SOURCES = tests/unit/http/test_http2_memory.c
 tests_unit_test_http2_memory_CPPFLAGS = $(tests_unit_test_http_CPPFLAGS)
-tests_unit_test_http2_memory_LDADD = libbase.a $(CRITERION_LIBS)
+tests_unit_test_http2_memory_LDADD = libbase.a $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_etcd_message
 tests_unit_test_etcd_message_SOURCES = tests/unit/http/test_etcd_message.c tests/fuzz/fuzz_etcd.c \

@@ -15,5 +15,5 @@ tests_unit_test_kv_SOURCES = tests/unit/kv/kv_fixture.c tests/unit/kv/test_kv_mo
     src/store/memtable/history.c \
     src/store/table/table_sums.c
 tests_unit_test_kv_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) $(JANSSON_CFLAGS)
-tests_unit_test_kv_LDADD = libkv.a libwire.a libbase.a $(CRITERION_LIBS) $(JANSSON_LIBS)
+tests_unit_test_kv_LDADD = libkv.a libwire.a libbase.a $(UNIT_LIBS) $(JANSSON_LIBS)
 endif

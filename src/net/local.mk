@@ -18,5 +18,5 @@ tests_unit_test_net_SOURCES = $(key_files_sources) tests/unit/net/main.c tests/u
     tests/unit/net/test_net_bootstrap.c tests/unit/net/test_net_turn.c tests/lib/net_names.h tests/unit/net/net_world.h
 tests_unit_test_net_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_net_LDADD = libnet.a libstore.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) $(UV_LIBS) $(XXHASH_LIBS) \
-    $(CRITERION_LIBS) -lpthread
+    $(UNIT_LIBS) -lpthread
 endif

@@ -81,7 +81,7 @@ tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(CRITERION_CFLAGS)
 tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) \
-    $(LMDB_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+    $(LMDB_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 
 # All sequences of four failures, returns, joins, removals and restarts, of three that overlap, and of six without removals.
 check-healing: tests/unit/test_node

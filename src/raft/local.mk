@@ -16,7 +16,7 @@ tests_unit_test_raft_SOURCES = tests/unit/raft/raft_cluster.c tests/unit/raft/te
     tests/unit/raft/raft_cluster.h
 tests_unit_test_raft_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
     -DTL_SOURCE_DIR='"$(srcdir)"'
-tests_unit_test_raft_LDADD = libraft.a libwire.a libbase.a $(CRITERION_LIBS)
+tests_unit_test_raft_LDADD = libraft.a libwire.a libbase.a $(UNIT_LIBS)
 
 # Writes what the scenarios come to into the source tree: read the diff.
 scenario-rewrite: tests/unit/test_raft$(EXEEXT)

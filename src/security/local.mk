@@ -15,5 +15,5 @@ check_PROGRAMS += tests/unit/test_security
 tests_unit_test_security_SOURCES = $(key_files_sources) tests/fuzz/fuzz_security.c \
     tests/fuzz/fuzz.h tests/unit/security/test_secret.c tests/unit/security/test_tls.c
 tests_unit_test_security_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_security_LDADD = libsecurity.a libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+tests_unit_test_security_LDADD = libsecurity.a libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 endif

@@ -73,7 +73,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/unit/store/log_store_fixture.h
 tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) $(LMDB_CFLAGS) \
     $(CRITERION_CFLAGS)
-tests_unit_test_log_store_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
+tests_unit_test_log_store_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
 tests_unit_test_log_store_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
 
 check_PROGRAMS += tests/unit/test_memtable
@@ -86,7 +86,7 @@ tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_memtable_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
+tests_unit_test_memtable_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
 tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS) -Wl,--wrap=lmdb_env_create_file
 
 check_PROGRAMS += tests/unit/test_prefetch
@@ -105,7 +105,7 @@ tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_snapshot_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_snapshot_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
+tests_unit_test_snapshot_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
 tests_unit_test_snapshot_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
 
 check_PROGRAMS += tests/unit/test_store_durable
@@ -118,5 +118,5 @@ tests_unit_test_store_durable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/li
     $(CRITERION_CFLAGS)
 # sync_trace.c overrides functions of the C library, and defines open() without a prototype.
 tests_unit_test_store_durable_CFLAGS = $(AM_CFLAGS) -Wno-missing-prototypes -Wno-pedantic
-tests_unit_test_store_durable_LDADD = $(STORE_LIBS) $(CRITERION_LIBS) -ldl
+tests_unit_test_store_durable_LDADD = $(STORE_LIBS) $(UNIT_LIBS) -ldl
 endif

@@ -102,7 +102,7 @@ tests_unit_test_backup_file_SOURCES = src/trilith/backup/backup_file.c \
 tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
-    $(CRITERION_LIBS)
+    $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_archive
 tests_unit_test_archive_SOURCES = $(archive_file_sources) src/trilith/backup/backup_file.c \
     src/trilith/backup/replay.c src/trilith/backup/replay_taint.c src/trilith/common/progress.c \
@@ -112,7 +112,7 @@ tests_unit_test_archive_SOURCES = $(archive_file_sources) src/trilith/backup/bac
 tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_archive_LDADD = libkv.a $(STORE_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS) \
-    $(CRITERION_LIBS)
+    $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_restore_intents
 tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \
     src/trilith/backup/restore_intents.h src/trilith/common/text.c src/trilith/common/text.h \
@@ -120,14 +120,14 @@ tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \
 tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
 tests_unit_test_restore_intents_LDADD = libkv.a $(STORE_LIBS) \
-    $(XXHASH_LIBS) $(CRITERION_LIBS)
+    $(XXHASH_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \
     src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
     src/trilith/common/text.c src/trilith/common/text.h tests/unit/trilith/test_endpoints.c \
     tests/unit/trilith/test_spelling.c
 tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
-tests_unit_test_command_words_LDADD = libbase.a $(CRITERION_LIBS)
+tests_unit_test_command_words_LDADD = libbase.a $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith/common/items.c \
     src/trilith/common/output.c src/trilith/common/text.c tests/unit/trilith/test_import_row.c \
@@ -137,14 +137,14 @@ tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(OPENSSL_LIBS) $(CRITERION_LIBS)
+    $(OPENSSL_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_literal
 tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_literal_sources)
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
-tests_unit_test_literal_LDADD = libbase.a $(CRITERION_LIBS) $(UNISTRING_LIBS) -lm
+tests_unit_test_literal_LDADD = libbase.a $(UNIT_LIBS) $(UNISTRING_LIBS) -lm
 check_PROGRAMS += tests/unit/test_output_file
 tests_unit_test_output_file_SOURCES = src/trilith/common/output_file.c \
     src/trilith/common/output_file.h tests/unit/trilith/test_output_file.c
 tests_unit_test_output_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
-tests_unit_test_output_file_LDADD = libbase.a $(CRITERION_LIBS)
+tests_unit_test_output_file_LDADD = libbase.a $(UNIT_LIBS)
 endif

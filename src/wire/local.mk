@@ -34,5 +34,5 @@ tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/wire/test_comma
     tests/fuzz/fuzz_wire.h tests/unit/wire/wire_samples.h
 tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
     -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_wire_LDADD = libwire.a libbase.a $(CRITERION_LIBS)
+tests_unit_test_wire_LDADD = libwire.a libbase.a $(UNIT_LIBS)
 endif

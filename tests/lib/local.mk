@@ -13,3 +13,17 @@ SYS_FAULT_WRAPS = -Wl,--wrap=open -Wl,--wrap=pwrite -Wl,--wrap=pread -Wl,--wrap=
     -Wl,--wrap=fstat -Wl,--wrap=statx -Wl,--wrap=rename -Wl,--wrap=unlink -Wl,--wrap=mkdir \
     -Wl,--wrap=ftruncate -Wl,--wrap=flock -Wl,--wrap=statfs -Wl,--wrap=access -Wl,--wrap=opendir \
     -Wl,--wrap=getrandom -Wl,--wrap=fcntl
+
+if HAVE_CRITERION
+check_LIBRARIES += libunit.a
+libunit_a_SOURCES = tests/lib/unit.c tests/lib/unit.h
+libunit_a_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
+# The libraries of every program that includes unit.h.
+UNIT_LIBS = libunit.a $(CRITERION_LIBS)
+
+check_PROGRAMS += tests/unit/test_unit
+tests_unit_test_unit_SOURCES = tests/unit/lib/test_unit.c
+tests_unit_test_unit_CPPFLAGS = $(libunit_a_CPPFLAGS)
+tests_unit_test_unit_LDADD = $(UNIT_LIBS)
+tests_unit_test_unit_LDFLAGS = -Wl,--wrap=criterion_send_assert
+endif

@@ -3,7 +3,6 @@
 #include "net_names.h"
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <dlfcn.h>
 #include <netdb.h>
 #include <pthread.h>
@@ -11,6 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+
+#include "tests/lib/unit.h"
 
 #define NAMES_MAX 8u
 

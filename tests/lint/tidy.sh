@@ -3,7 +3,7 @@
 #
 # Checks: layering of includes, calls into higher folders, sizes of folders, files, functions and lines, banned
 # calls, nonstandard terms, head comment and thread line of headers, unfinished marks, skipped tests,
-# commented-out assertions, imports of system tests, and crash points that are not counted or documented.
+# commented-out assertions, includes of Criterion, imports of system tests, and crash points that are not counted or documented.
 set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
@@ -113,6 +113,9 @@ errors=$(
         /[^a-z_](strcpy|strcat|sprintf|gets|atoi|alloca|strtok|rand)\(/ { report("banned function") }
         /^ *(\/\/|\/\*) *(cr_(assert|expect)|TL_ASSERT)/ { report("commented-out assertion") }
         /(\.disabled|cr_skip)/ { report("skipped test") }
+        /^#include <criterion\/(criterion|assert|new\/)/ && FILENAME != "tests/lib/unit.h" {
+            report("include \"tests/lib/unit.h\" instead")
+        }
         # Comments and blank lines do not count toward the length of a function.
         /^\{/ { in_function = 1; code_lines = -1 }
         !/^ *($|\/\*|\*( |\/|$))/ { code_lines++ }

@@ -56,5 +56,5 @@ tests_unit_test_mem_disk_SOURCES = tests/unit/sim/test_mem_disk.c tests/lib/full
 tests_unit_test_mem_disk_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/tests/lib \
     $(CRITERION_CFLAGS)
 tests_unit_test_mem_disk_LDADD = libsim.a libsimlog.a libsim.a libwire.a libsecurity.a libbase.a \
-    $(OPENSSL_LIBS) $(XXHASH_LIBS) $(LMDB_LIBS) $(CRITERION_LIBS)
+    $(OPENSSL_LIBS) $(XXHASH_LIBS) $(LMDB_LIBS) $(UNIT_LIBS)
 endif

@@ -1,7 +1,6 @@
 /* Tests that valid network addresses are accepted and invalid addresses are refused. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/base/address.h"
 
 Test(address, host_and_port_are_taken_apart)

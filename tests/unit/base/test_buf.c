@@ -1,8 +1,8 @@
 /* Tests that buffers count their references, and that an extra release aborts the process. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/buf.h"
 
 Test(buf, compare_is_memcmp_order_with_shorter_first)

@@ -1,9 +1,9 @@
 /* Tests that the binary decoder returns the values that were written, and never reads past its
  * input. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/codec.h"
 
 Test(codec, integers_are_read_back)

@@ -1,10 +1,10 @@
 /* Tests of crash points, the named places at which a test can crash the process. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <string.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/crash_point.h"
 
 static const char *last_name = "";

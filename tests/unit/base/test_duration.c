@@ -1,7 +1,6 @@
 /* Tests of durations that are written with a unit. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
 

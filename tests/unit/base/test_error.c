@@ -1,7 +1,6 @@
 /* Tests of the formatting of error messages. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/base/error.h"
 
 Test(error, fault_can_stand_in_quotes)

@@ -1,9 +1,9 @@
 /* Tests of fault injection commands. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <string.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/fault_command.h"
 
 static bool parse(char *line, struct fault_command *out_command)

@@ -1,9 +1,9 @@
 /* Tests that hashing in parts equals hashing the concatenation, and that digests ignore the order
  * of items. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/hash.h"
 
 static void assert_parts_hash_as_whole(size_t total, size_t cut)

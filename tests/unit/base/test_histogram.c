@@ -1,7 +1,6 @@
 /* Tests that histogram quantiles are accurate to 25% and that bucket bounds increase. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/base/histogram.h"
 
 Test(histogram, bounds_rise_and_hold_their_values)

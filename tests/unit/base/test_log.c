@@ -1,12 +1,12 @@
 /* Tests of the log lines that a program writes when an assertion fails. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/log.h"
 
 /* Forks a child that fails an assertion, and captures its standard error. */

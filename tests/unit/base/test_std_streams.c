@@ -1,10 +1,10 @@
 /* Tests of a program that starts with its standard streams closed. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/std_streams.h"
 
 /* Runs `body` with closed standard streams, in a child process because Criterion needs them. */

@@ -2,10 +2,11 @@
 
 #include "scene.h"
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
+
+#include "tests/lib/unit.h"
 
 void *serve(void *context)
 {

@@ -1,6 +1,5 @@
 /* Runs the cases of clients/cases.json, which the client libraries of all languages share. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,6 +8,7 @@
 #include "client_internal.h"
 #include "scene.h"
 #include "tests/lib/net_names.h"
+#include "tests/lib/unit.h"
 
 static json_t *cases;
 

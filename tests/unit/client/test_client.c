@@ -1,7 +1,6 @@
 /* Tests of the C client's URL paths, result classification and retries, with scripted servers. */
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -14,6 +13,7 @@
 #include "client_state.h"
 #include "scene.h"
 #include "tests/lib/net_names.h"
+#include "tests/lib/unit.h"
 #include "trilith/client/client_credentials.h"
 
 Test(client, scan_path_has_what_is_asked_for_and_no_more)

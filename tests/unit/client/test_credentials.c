@@ -1,11 +1,11 @@
 /* Tests of client credentials: token files, the precedence of settings, and URL schemes. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/client/client_credentials.h"
 
 #define DIGITS "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"

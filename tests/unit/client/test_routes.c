@@ -1,9 +1,9 @@
 /* Tests of how the client routes requests to tablet leaders, and when it avoids a leader. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "client_internal.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/tablet.h"
 
 static struct client_routes routes;

@@ -3,7 +3,6 @@
 #include "http_client.h"
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -13,6 +12,7 @@
 #include <unistd.h>
 
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 #define WAIT_MS 3000u
 /* How long the server may take to close: the request timeout plus a margin for slow machines. */

@@ -1,10 +1,10 @@
 /* Tests of the encodings of etcd messages and of the sorting of result rows. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "src/http/etcd/sorter.h"
 #include "tests/fuzz/fuzz.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 static h2o_mem_pool_t pool;

@@ -1,12 +1,12 @@
 /* HTTP/2 tests that need the fake node or server internals. The other HTTP/2 tests are in
  * tests/system/api/test_http2.py. */
 
-#include <criterion/criterion.h>
 #include <netinet/tcp.h>
 #include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/protocol/http2.h"
+#include "tests/lib/unit.h"
 
 #define FRAME_HEAD_BYTES 9u
 #define TURNS_MAX 100000

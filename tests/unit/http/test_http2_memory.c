@@ -1,7 +1,8 @@
 /* Tests of the allocator for nghttp2: its per-session accounting and its free lists. */
 
-#include <criterion/criterion.h>
 #include <malloc.h>
+
+#include "tests/lib/unit.h"
 
 /* The allocator's source is compiled here with its free lists enabled, so that sanitizer builds
  * test them too. */

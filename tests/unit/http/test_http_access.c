@@ -1,6 +1,5 @@
 /* Tests of access control: the rights that routes require, stored tokens, and browser requests. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -8,6 +7,7 @@
 #include "http_client.h"
 #include "src/http/router/router.h"
 #include "tests/lib/key_files.h"
+#include "tests/lib/unit.h"
 
 #define DIGITS "00000000000000000000000000000000000000000000000000000000000000"
 

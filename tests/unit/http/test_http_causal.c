@@ -1,8 +1,7 @@
 /* Tests of how /key-value-store and /kvs represent times and values. */
 
-#include <criterion/criterion.h>
-
 #include "src/http/compat/causal.h"
+#include "tests/lib/unit.h"
 
 static uint64_t time_of(const char *text)
 {

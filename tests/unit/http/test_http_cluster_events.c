@@ -1,9 +1,8 @@
 /* Tests that the ring buffer of cluster events keeps rare kinds of events, and that merging removes
  * duplicates. */
 
-#include <criterion/criterion.h>
-
 #include "src/http/overview/cluster_events.h"
+#include "tests/lib/unit.h"
 
 static struct cluster_event_ring rings[3];
 static struct buf *replies[3];

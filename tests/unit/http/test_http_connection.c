@@ -1,7 +1,6 @@
 /* Tests of the limits on the server memory that one client can occupy, and of their effect on other
  * clients. */
 
-#include <criterion/criterion.h>
 #include <poll.h>
 #include <stdio.h>
 #include <sys/socket.h>
@@ -9,6 +8,7 @@
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 #define MIB (1024u * 1024u)
 #define UPLOADS_MAX 8u

@@ -1,9 +1,8 @@
 /* Tests that the errors of the etcd API tell a client whether its call may have had an effect. The
  * tests send JSON requests, and script errors that a real cluster rarely produces. */
 
-#include <criterion/criterion.h>
-
 #include "http_client.h"
+#include "tests/lib/unit.h"
 
 #define PUT "{\"key\":\"YQ==\"}"
 #define PUT_WITH_PREVIOUS "{\"key\":\"YQ==\",\"prev_kv\":true}"

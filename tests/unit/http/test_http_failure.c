@@ -1,9 +1,9 @@
 /* Tests that each internal error maps to the documented HTTP status, error code and outcome. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
 #include "src/http/syntax/failure.h"
+#include "tests/lib/unit.h"
 
 Test(http_failure, errors_have_their_status_and_only_unknown_ones_may_have_happened)
 {

@@ -1,9 +1,9 @@
 /* Tests that the HTTP fault injection endpoints are off by default and validate their input. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 
 #include "http_client.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_faults, .init = server_begin_with_faults, .fini = server_end);
 TestSuite(http_faults_off, .init = server_begin, .fini = server_end);

@@ -1,6 +1,5 @@
 /* Tests that the server refuses requests that a proxy could interpret differently. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,6 +12,7 @@
 #include "http_client.h"
 #include "src/http/protocol/chunks.h"
 #include "src/http/protocol/head.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 #define PUT "PUT /v1/kv/k HTTP/1.1\r\n"

@@ -1,10 +1,10 @@
 /* Tests that the JSON validator accepts only valid JSON, however deeply it is nested. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <stdlib.h>
 
 #include "src/http/syntax/json.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 Test(http_json, json_is_any_one_text)

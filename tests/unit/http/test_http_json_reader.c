@@ -1,11 +1,11 @@
 /* Tests that the streaming JSON reader returns the same values as the jansson library. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <stdlib.h>
 
 #include "src/http/syntax/json.h"
 #include "src/http/syntax/json_reader.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 #define DEPTH_MAX 4u

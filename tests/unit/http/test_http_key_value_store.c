@@ -1,12 +1,12 @@
 /* Tests of the exact statuses and bodies of /key-value-store/{key} and /key-value-store-shard. */
 
-#include <criterion/criterion.h>
 #include <unistd.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 #define KEY "/key-value-store/k"
 #define SHARD "/key-value-store-shard/"

@@ -1,10 +1,10 @@
 /* Tests of /key-value-store-view: its messages, its statuses, and the requests that it passes to
  * the node. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "http_client.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_view, .init = server_begin, .fini = server_end);
 

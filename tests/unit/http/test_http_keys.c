@@ -1,9 +1,9 @@
 /* Tests of the list API /keys/{key}: its statuses, its messages and the order of its checks. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "http_client.h"
+#include "tests/lib/unit.h"
 
 #define JSON "Content-Type: application/json\r\n"
 

@@ -1,6 +1,5 @@
 /* Tests of /v1/kv/{key}: the requests that it passes to the node, and its HTTP responses. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -8,6 +7,7 @@
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 TestSuite(http_kv, .init = server_begin, .fini = server_end);

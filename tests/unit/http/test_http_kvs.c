@@ -1,13 +1,13 @@
 /* Tests of the exact statuses and bodies of /kvs, and that malicious input does not reach the
  * node. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 #define TIME "1256953732000417"
 #define TIME_US 1256953732000417u

@@ -1,10 +1,10 @@
 /* Tests of the HTTP endpoint that transfers leadership. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <unistd.h>
 
 #include "http_client.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_leader, .init = server_begin, .fini = server_end);
 

@@ -1,10 +1,10 @@
 /* Tests of /v1/log: the returned log entries, their limits, and hash chain verification. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <unistd.h>
 
 #include "http_client.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/log_page.h"
 #include "trilith/wire/txn.h"

@@ -1,11 +1,11 @@
 /* Tests that merging the scan pages of tablets gives the same rows as a sorted list, for any page
  * size and order of arrival. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "src/http/kv/merge.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 #define ROWS_MAX 400u

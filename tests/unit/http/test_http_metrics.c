@@ -1,11 +1,11 @@
 /* Tests of the rules behind the metrics of expiry and of the process, and of the metrics port. */
 
-#include <criterion/criterion.h>
 #include <sys/prctl.h>
 #include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/status/metrics.h"
+#include "tests/lib/unit.h"
 
 #define DAY_S INT64_C(86400)
 #define NOBODY 65534

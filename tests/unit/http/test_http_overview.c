@@ -1,11 +1,11 @@
 /* Tests of the cluster overview: ring buffers, caching, malicious and silent peers, and event
  * messages. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 
 #include "http_client.h"
 #include "src/http/overview/overview.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_overview, .init = server_begin_with_faults, .fini = server_end);
 

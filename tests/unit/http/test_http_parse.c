@@ -1,11 +1,11 @@
 /* Tests that client input is parsed as documented, and that malformed input is refused. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
 
 #include "src/http/syntax/parse.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 static struct bytes decoded(const char *source, uint8_t *buffer)

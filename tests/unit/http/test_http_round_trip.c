@@ -1,10 +1,10 @@
 /* Tests that every value that the API stores can be read and written back. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 #define JSON_TYPE "Content-Type: application/json\r\n"
 #define APPEND_IN_TXN                                               \

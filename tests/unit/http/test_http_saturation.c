@@ -1,8 +1,7 @@
 /* Tests of the rule that says when the disk is the limit. */
 
-#include <criterion/criterion.h>
-
 #include "src/http/exchange/saturation.h"
+#include "tests/lib/unit.h"
 
 /* Adds periods with these shares of waits, and returns whether the disk is then saturated. */
 static bool pass(struct saturation *saturation, int count, int log_percent, int flush_percent)

@@ -1,10 +1,10 @@
 /* Tests of range scans with GET /v1/kv: query parameters and the format of the rows. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "http_client.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_scan, .init = server_begin, .fini = server_end, .timeout = 600);
 

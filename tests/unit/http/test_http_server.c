@@ -1,6 +1,5 @@
 /* Tests of the HTTP server's status pages, metrics, connection handling and shutdown. */
 
-#include <criterion/criterion.h>
 #include <fcntl.h>
 #include <jansson.h>
 #include <netinet/in.h>
@@ -13,6 +12,7 @@
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/log.h"
 
 TestSuite(http_server, .init = server_begin, .fini = server_end);

@@ -1,10 +1,10 @@
 /* Tests of how GET /v1/cluster, /v1/status, /admin/status and /metrics report shards. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_shard_status, .init = server_begin, .fini = server_end, .timeout = 600);
 

@@ -1,13 +1,13 @@
 /* Tests of all HTTP APIs in a sharded cluster. The local node has the odd-numbered tablets, and
  * other nodes have the even-numbered tablets. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 #define SHARD "/key-value-store-shard/"
 #define TAGGED "{t}" /* a hash tag; all keys with this prefix are in the same tablet */

@@ -1,10 +1,10 @@
 /* Tests that response text is formatted as documented, whatever the buffer's initial capacity. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <time.h>
 
 #include "src/http/syntax/text.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 static h2o_mem_pool_t pool;

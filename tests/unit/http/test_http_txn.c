@@ -1,6 +1,5 @@
 /* Tests of POST /v1/txn: the requests that it passes to the node, its responses, and its errors. */
 
-#include <criterion/criterion.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,6 +8,7 @@
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "trilith/wire/txn.h"
 

@@ -1,10 +1,10 @@
 /* Tests of the dashboard's static files, which are served at / and /ui/. */
 
-#include <criterion/criterion.h>
 #include <regex.h>
 
 #include "http_client.h"
 #include "src/http/protocol/protocol.h"
+#include "tests/lib/unit.h"
 
 TestSuite(http_ui, .init = server_begin, .fini = server_end);
 

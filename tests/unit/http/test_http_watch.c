@@ -1,11 +1,11 @@
 /* Tests of the HTTP requests for watches, expiring keys, leases and range deletions. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/kv/watch_lines.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/tablet.h"
 
 TestSuite(http_watch, .init = server_begin, .fini = server_end, .timeout = 600);

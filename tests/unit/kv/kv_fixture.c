@@ -2,9 +2,9 @@
 
 #include "kv_fixture.h"
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/store/view.h"
 #include "trilith/wire/formats.h"

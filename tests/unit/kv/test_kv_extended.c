@@ -1,9 +1,9 @@
 /* Tests of the state machine's extended commands, which the etcd API uses. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/txn.h"
 
 static struct kv_fixture fixture;

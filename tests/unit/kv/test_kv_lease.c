@@ -1,10 +1,10 @@
 /* Tests of the state machine's key expiry, leases, range deletions and change events. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/tablet.h"
 #include "trilith/wire/txn.h"
 

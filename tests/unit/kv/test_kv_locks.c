@@ -1,9 +1,8 @@
 /* Tests of how one tablet's state machine takes part in cross-tablet transactions and in
  * checkpoints. */
 
-#include <criterion/criterion.h>
-
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 
 /* One second of a TTL in microseconds. TTLs are extended by 1/64 in case a clock runs fast. */
 #define SECOND_US UINT64_C(1015625)

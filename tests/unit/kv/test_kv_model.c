@@ -5,12 +5,12 @@
  * must have the same bytes.
  */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <jansson.h>
 #include <stdlib.h>
 
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "trilith/wire/txn.h"
 

@@ -1,9 +1,8 @@
 /* Tests that a request with an idempotency key takes effect at most once, and of when its stored
  * result may be evicted. */
 
-#include <criterion/criterion.h>
-
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/restore.h"
 
 #define SECOND_US 1000000u

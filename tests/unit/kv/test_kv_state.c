@@ -1,10 +1,10 @@
 /* Tests of the effect of each state machine command on its row. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdlib.h>
 
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/formats.h"
 

@@ -1,11 +1,11 @@
 /* Tests that a transaction is atomic, and that its operations read the state from before the
  * transaction. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "kv_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/txn.h"
 
 static struct kv_fixture fixture;

@@ -1,12 +1,13 @@
 /* main.c - runs the tests of the network layer. On a machine without an IPv6 loopback address, the
  * suite net_ipv6 is reported as skipped. */
 
-#include <criterion/criterion.h>
 #include <criterion/options.h>
 #include <netinet/in.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <unistd.h>
+
+#include "tests/lib/unit.h"
 
 #define EXIT_SKIPPED 77
 

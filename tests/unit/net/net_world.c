@@ -3,7 +3,6 @@
 #include "net_world.h"
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
@@ -12,6 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/crash.h"
 #include "trilith/store/table.h"

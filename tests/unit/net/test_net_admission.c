@@ -1,10 +1,10 @@
 /* Tests of the admission of unauthenticated connections: queueing, time limits and eviction. */
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <unistd.h>
 #include <uv.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/net/admission.h"
 
 #define ENTRIES_COUNT 5u

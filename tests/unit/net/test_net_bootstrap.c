@@ -1,10 +1,10 @@
 /* Tests of the requests with which a node asks other addresses for their cluster. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "net_world.h"
+#include "tests/lib/unit.h"
 
 static struct pump *sender;
 static struct pump *receiver;

@@ -1,11 +1,11 @@
 /* Tests that peers refuse a second process with a running node's identity, but accept a restarted
  * node. */
 
-#include <criterion/criterion.h>
 #include <unistd.h>
 
 #include "net_world.h"
 #include "src/net/net_internal.h"
+#include "tests/lib/unit.h"
 
 /* The two test nodes. `low` has the smaller store id, so it opens the connections. */
 static struct pump *low;

@@ -2,9 +2,8 @@
  * fixed, whichever node has broken it. Disk delays and event loop pauses must last for the
  * requested time. */
 
-#include <criterion/criterion.h>
-
 #include "net_world.h"
+#include "tests/lib/unit.h"
 #include "trilith/net/faults.h"
 #include "trilith/net/inquiries.h"
 #include "trilith/wire/genesis.h"

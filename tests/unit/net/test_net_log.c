@@ -1,11 +1,11 @@
 /* Tests that a blocked stderr stalls neither the node nor its shutdown, and that log lines are
  * dropped only as a whole. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/log.h"
 #include "trilith/net/log_relay.h"
 

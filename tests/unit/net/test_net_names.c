@@ -2,7 +2,6 @@
  * addresses. */
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <sys/socket.h>
@@ -10,6 +9,7 @@
 
 #include "tests/lib/net_names.h"
 #include "net_world.h"
+#include "tests/lib/unit.h"
 #include "trilith/net/listener.h"
 
 #define PEER "peer.test"

@@ -1,9 +1,9 @@
 /* Tests that threads created by thread_start() do not receive signals sent to the process. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
 #include "src/net/net_internal.h"
+#include "tests/lib/unit.h"
 
 static void *read_mask(void *context)
 {

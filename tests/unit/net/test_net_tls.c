@@ -1,10 +1,9 @@
 /* Tests of TLS between peers: frame sizes, mismatched secrets, and the replacement of
  * connections. */
 
-#include <criterion/criterion.h>
-
 #include "net_world.h"
 #include "tests/lib/key_files.h"
+#include "tests/lib/unit.h"
 
 /* The two test nodes. Node 0 has the smaller store id, so it opens the connections. */
 static struct pump *pumps[2];

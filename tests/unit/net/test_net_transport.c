@@ -2,7 +2,6 @@
  * that a peer is up or down. */
 
 #include <arpa/inet.h>
-#include <criterion/criterion.h>
 #include <netinet/tcp.h>
 #include <pthread.h>
 #include <stdlib.h>
@@ -10,6 +9,7 @@
 
 #include "net_world.h"
 #include "src/net/net_internal.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/frame_parts.h"
 
 /* The two test nodes. `low` has the smaller store id, so it opens the connections. */

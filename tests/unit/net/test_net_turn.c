@@ -1,12 +1,12 @@
 /* Tests of the event loop and the disk threads: the node runs only after an event, and each disk
  * job completes once and in order, even at shutdown. */
 
-#include <criterion/criterion.h>
 #include <time.h>
 #include <unistd.h>
 
 #include "net_world.h"
 #include "src/net/net_internal.h"
+#include "tests/lib/unit.h"
 
 static struct pump *pump;
 static struct node *node;

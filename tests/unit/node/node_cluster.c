@@ -2,11 +2,11 @@
 
 #include "node_cluster.h"
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "src/node/snapshot/snapshot.h"
+#include "tests/lib/unit.h"
 
 #define CLOCK_START_US 1700000000000000ull
 #define MAP_BYTES ((size_t)64 * 1024 * 1024)

@@ -1,9 +1,8 @@
 /* Tests how a cluster member's health state is derived from the kind and duration of its
  * failures. */
 
-#include <criterion/criterion.h>
-
 #include "src/node/rules/health.h"
+#include "tests/lib/unit.h"
 
 #define SECOND_NS 1000000000ull
 #define AFTER_S 600u

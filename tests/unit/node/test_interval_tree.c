@@ -1,8 +1,7 @@
 /* Tests that compare the interval tree with a plain list of intervals. */
 
-#include <criterion/criterion.h>
-
 #include "src/node/rules/interval_tree.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 #define COUNT 200u

@@ -1,8 +1,7 @@
 /* Tests that log entry timestamps advance at a bounded rate, even if the wall clock jumps. */
 
-#include <criterion/criterion.h>
-
 #include "src/node/rules/log_time.h"
+#include "tests/lib/unit.h"
 #include "trilith/kv/kv_state.h"
 #include "trilith/base/prng.h"
 

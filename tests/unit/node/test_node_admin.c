@@ -1,8 +1,7 @@
 /* Tests that administrative requests have reserved slots, so that client load cannot block them. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 #define WAIT_NS (60 * CLUSTER_S)
 

@@ -1,9 +1,8 @@
 /* Tests that nodes keep the entries that a log archive lacks, and the limits of that. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 #define MIB (1024u * 1024u)
 

@@ -1,8 +1,7 @@
 /* Tests of the backfill, by which a restarted node gets its history from its peers. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 #include "trilith/store/history.h"
 #include "trilith/wire/formats.h"
 

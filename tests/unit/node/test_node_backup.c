@@ -1,10 +1,10 @@
 /* Tests of the tablet snapshots that a backup takes at a cluster-wide checkpoint. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/replica/replica.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/snapshot_chunk.h"
 

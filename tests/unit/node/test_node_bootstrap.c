@@ -1,10 +1,10 @@
 /* Tests that nodes with empty data directories form exactly one cluster. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_bootstrap, .timeout = 600);
 

@@ -1,8 +1,7 @@
 /* Tests of the automatic defragmentation of tables that consist mostly of free pages. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 #define AFTER_NS (100 * CLUSTER_S)
 #define VALUE_BYTES 60000u

@@ -1,9 +1,8 @@
 /* Tests that new nodes get the votes of dead nodes, and of what follows a demotion. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_demote, .timeout = 600);
 

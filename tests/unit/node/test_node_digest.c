@@ -1,11 +1,11 @@
 /* Tests of how state digests detect a diverged replica. One node is made to diverge by storing
  * wrong timestamps in its rows. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_digest, .timeout = 600);
 

@@ -1,9 +1,8 @@
 /* Tests that a node ignores a peer's messages until it has checked that the peer's disk has not
  * lost any acknowledged entries. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/frame.h"
 
 #define INCARNATION 777u /* the id of a made-up run of a peer's process */

@@ -1,9 +1,8 @@
 /* Tests of drained members, and of the mark for slow log commits. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *cluster;
 

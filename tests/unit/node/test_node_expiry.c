@@ -1,11 +1,11 @@
 /* Tests of key expiry and of the clock that measures TTLs, for cases that the simulator (tests/sim)
  * cannot observe. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
 #include "src/node/requests/requests.h"
+#include "tests/lib/unit.h"
 
 static struct buf *timed_entry(enum command_type type, uint64_t ttl_s)
 {

@@ -1,11 +1,11 @@
 /* Tests of fetches, with which a node reads from a Raft group of which it has no replica. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
 #include "src/node/host/state.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_fetch, .timeout = 600);
 

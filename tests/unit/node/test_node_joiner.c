@@ -1,9 +1,9 @@
 /* Tests that a cluster admits a joining node only after it has connected to that node's address. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 #define JOINER 3u
 #define STRANGERS 100u

@@ -1,9 +1,9 @@
 /* Tests of leadership transfers on request, at shutdown, and when the leader's disk hangs. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 /* ---- requested leadership transfers ---- */
 

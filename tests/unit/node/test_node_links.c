@@ -1,8 +1,7 @@
 /* Tests of how a node sends and receives messages over slow links. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_links, .timeout = 600);
 

@@ -1,9 +1,8 @@
 /* Tests that cross-tablet transactions, and requests that wait for their locks, make progress. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/requests/requests.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_locks, .timeout = 600);
 

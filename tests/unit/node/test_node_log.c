@@ -1,9 +1,9 @@
 /* Tests of queries that read and verify a node's Raft log. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_log, .timeout = 600);
 

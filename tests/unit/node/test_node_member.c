@@ -1,9 +1,9 @@
 /* Tests of adding members, removing members, and members that return with empty disks. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 /* ---- expected states of a cluster ---- */
 

@@ -1,10 +1,10 @@
 /* Tests of clients that write faster than the tables can be flushed. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/requests/requests.h"
+#include "tests/lib/unit.h"
 
 #define CLIENTS_COUNT 40u
 #define STEP_NS (50 * CLUSTER_MS) /* the least time between two puts of a client */

@@ -1,10 +1,9 @@
 /* Tests of how often the nodes of a large cluster send status reports, heartbeats and bootstrap
  * requests. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_pace, .timeout = 600);
 

@@ -1,9 +1,9 @@
 /* Tests of the conditions under which a node serves a read. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_read, .timeout = 600);
 

@@ -1,10 +1,10 @@
 /* Tests of when a node reports that it is ready and has caught up. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_readiness, .timeout = 600);
 

@@ -1,8 +1,7 @@
 /* Tests of flushes that build a new table, because LMDB cannot split a page. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 #define FLUSH_NS (31 * CLUSTER_S) /* more than the highest age of a memtable */
 

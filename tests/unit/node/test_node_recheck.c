@@ -1,6 +1,5 @@
 /* Tests of the causes in markers, and of the return of suspect tables to service. */
 
-#include <criterion/criterion.h>
 #include <limits.h>
 #include <lmdb.h>
 #include <stdio.h>
@@ -8,6 +7,7 @@
 
 #include "lmdb_fault.h"
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 #include "trilith/store/table.h"
 
 #define FLUSH_NS (40 * CLUSTER_S) /* a time in which every memtable is flushed */

@@ -1,9 +1,8 @@
 /* Tests of the cluster's limit on idempotency records when the members configure different
  * limits. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 #define FEW 3u
 #define MANY 100u

@@ -1,8 +1,7 @@
 /* Tests of format upgrades, restores, backup snapshots, and the repair and rewriting of tables. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct node_group_status status_of(struct site *site)
 {

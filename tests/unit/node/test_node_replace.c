@@ -1,10 +1,9 @@
 /* Tests of the automatic replacement of dead members, and of failure detection in large
  * clusters. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_replace, .timeout = 600);
 

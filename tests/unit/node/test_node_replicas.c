@@ -1,11 +1,11 @@
 /* Tests that nodes create and destroy replicas when a tablet (a partition of the keys) is assigned
  * to other nodes. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/frame.h"
 
 struct node_group *__real_node_find_group(const struct node *node, raft_group group);

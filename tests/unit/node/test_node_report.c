@@ -1,9 +1,9 @@
 /* Tests of members' status reports, failure detection, and waiting for membership changes. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_report, .timeout = 600);
 

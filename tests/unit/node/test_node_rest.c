@@ -1,9 +1,8 @@
 /* Tests of what a cluster writes while it only keeps leases and expiring keys alive. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
 #include "src/node/requests/requests.h"
+#include "tests/lib/unit.h"
 
 #define LEASES_MAX 1200u
 #define TTL_S 10u

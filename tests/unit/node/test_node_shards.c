@@ -1,10 +1,10 @@
 /* Tests of changing the shards and members of a sharded cluster. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_shards, .timeout = 600);
 

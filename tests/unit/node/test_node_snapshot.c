@@ -1,6 +1,5 @@
 /* Tests of snapshot transfers to a follower that needs log entries that have been deleted. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
@@ -8,6 +7,7 @@
 #include "lmdb_fault.h"
 #include "node_cluster.h"
 #include "src/node/snapshot/snapshot.h"
+#include "tests/lib/unit.h"
 
 #define ROWS_COUNT 300u
 

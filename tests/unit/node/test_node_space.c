@@ -1,10 +1,10 @@
 /* Tests of a leader with a full disk: refused writes, leadership transfers and error codes. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/txn.h"
 
 #define MIB (1024ull * 1024)

@@ -1,10 +1,10 @@
 /* Tests of a node's storage under restarts, full memtables and disk failures. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_store, .timeout = 600);
 

@@ -1,11 +1,11 @@
 /* Tests of tentative writes, which /key-value-store and /kvs accept without a quorum and commit
  * later. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 #include "src/node/host/state.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_tentative, .timeout = 600);
 

@@ -1,9 +1,8 @@
 /* Tests of log entry timestamps under wrong clocks, and of the validation of causal tokens, with
  * which a client passes on the latest timestamp that it has seen. */
 
-#include <criterion/criterion.h>
-
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 #define HOUR_US (3600ll * 1000000)
 #define DAY_US (24 * HOUR_US)

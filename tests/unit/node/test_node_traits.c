@@ -1,11 +1,11 @@
 /* Tests of forming and joining clusters that have zones and non-voting members. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/formats.h"
 
 TestSuite(node_traits, .timeout = 600);

@@ -1,11 +1,11 @@
 /* Tests of watches: resource limits, shutdown, and resuming from a revision older than the event
  * history. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 struct tally {
     uint32_t messages_count;

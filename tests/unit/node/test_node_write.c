@@ -1,11 +1,11 @@
 /* Tests that every write completes exactly once, and with the correct outcome. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
+#include "tests/lib/unit.h"
 
 TestSuite(node_write, .timeout = 600);
 

@@ -1,10 +1,10 @@
 /* Tests of membership changes and of the Raft configurations derived from them, with crashes at any
  * point. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/node/placement_change.h"
 #include "trilith/node/placement_plan.h"
 #include "trilith/base/prng.h"

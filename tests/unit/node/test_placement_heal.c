@@ -6,11 +6,11 @@
  * HEAL_NO_REMOVALS.
  */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <xxhash.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/node/placement_change.h"
 #include "trilith/node/placement_heal.h"
 #include "trilith/wire/formats.h"

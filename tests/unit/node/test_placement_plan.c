@@ -1,9 +1,9 @@
 /* Tests of the planner that assigns members to shards and replicas to members. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <time.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/node/placement_change.h"
 #include "trilith/node/placement_plan.h"
 #include "trilith/base/prng.h"

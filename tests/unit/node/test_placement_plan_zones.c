@@ -1,9 +1,9 @@
 /* Tests of replica placement with zones and in large clusters: spreading over zones, choosing the
  * voters of the metadata Raft group, and replacing members. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "trilith/node/placement_change.h"
 #include "trilith/node/placement_heal.h"

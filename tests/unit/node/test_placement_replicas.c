@@ -5,10 +5,10 @@
  * configuration is never lost. Any voter may lead, even with an outdated placement (the assignment
  * of replicas to nodes), and a restart may return a node to an earlier placement. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/hash.h"
 #include "trilith/node/placement_change.h"
 #include "trilith/node/placement_plan.h"

@@ -1,8 +1,7 @@
 /* Tests of how a snapshot's sending rate adapts to the latency of log commits. */
 
-#include <criterion/criterion.h>
-
 #include "src/node/rules/send_rate.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/assert.h"
 
 #define INTERVAL SEND_RATE_ADJUST_NS

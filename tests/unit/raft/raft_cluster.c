@@ -3,10 +3,11 @@
 
 #include "raft_cluster.h"
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdlib.h>
+
+#include "tests/lib/unit.h"
 
 #define CONF_TEXT_BYTES 1024u /* the buffer size for the largest Raft configuration as text */
 

@@ -1,8 +1,8 @@
 /* Tests that compare the quorums of simple and joint Raft configurations with plain counting. */
 
-#include <criterion/criterion.h>
 #include <string.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "trilith/raft/raft.h"
 

@@ -1,10 +1,10 @@
 /* Tests of the results of Raft configuration changes, and of their effect on running elections and
  * pending commits. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 #define NODES 7u
 #define WALKS 10u

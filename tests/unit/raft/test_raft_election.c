@@ -1,11 +1,11 @@
 /* Tests of Raft elections. Comments name the public test suites and bug reports that describe the
  * same cases. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <signal.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

@@ -1,10 +1,10 @@
 /* Tests of Raft over slow links: messages in transit are neither lost nor sent twice, a partly
  * received message counts as a heartbeat, and late entries from a failed leader are kept. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 #define KIB 1024u
 

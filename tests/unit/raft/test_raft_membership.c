@@ -1,10 +1,10 @@
 /* Tests of Raft configuration changes, leadership transfers, slow disks and snapshots. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

@@ -1,11 +1,11 @@
 /* Tests of the rules in the Raft paper, "In Search of an Understandable Consensus Algorithm
  * (Extended Version)". */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <string.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

@@ -4,12 +4,12 @@
  * Unlike the simulator in tests/sim, these tests run only the Raft code, so they take only
  * seconds. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 #define SEEDS_COUNT 25u
 #define STEPS_COUNT 4000u

@@ -1,9 +1,9 @@
 /* Tests of the rounds in which a Raft leader confirms its leadership for linearizable reads. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

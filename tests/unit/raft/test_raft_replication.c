@@ -1,12 +1,12 @@
 /* Tests of Raft's log replication. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

@@ -1,9 +1,9 @@
 /* Regression tests for Raft nodes that restart during an exchange of messages. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

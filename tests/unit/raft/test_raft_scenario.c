@@ -35,12 +35,12 @@
  *     status [N] · log N · progress N · reads N · confs
  */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 #define WORDS_MAX 20u
 

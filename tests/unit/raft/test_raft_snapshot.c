@@ -1,9 +1,9 @@
 /* Tests of a Raft node's state after it installs a snapshot or restarts. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

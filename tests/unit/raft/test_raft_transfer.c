@@ -1,10 +1,10 @@
 /* Tests of leadership transfers during configuration changes, and of TIMEOUT_NOW messages to nodes
  * that may not lead. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 
 #include "raft_cluster.h"
+#include "tests/lib/unit.h"
 
 static struct cluster *c;
 

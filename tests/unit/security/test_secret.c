@@ -1,12 +1,12 @@
 /* Tests of the cluster's secret file: its syntax, key derivation and reloading. */
 
-#include <criterion/criterion.h>
 #include <openssl/pem.h>
 #include <stdio.h>
 #include <time.h>
 
 #include "src/security/authority.h"
 #include "tests/lib/key_files.h"
+#include "tests/lib/unit.h"
 
 static struct secrets secrets;
 static char message[SECRET_MESSAGE_BYTES];

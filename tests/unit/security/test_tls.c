@@ -1,11 +1,11 @@
 /* Tests of peer and client TLS sessions over in-memory connections. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "src/security/tls_internal.h"
 #include "tests/fuzz/fuzz.h"
 #include "tests/lib/key_files.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 static struct key_files near_files;

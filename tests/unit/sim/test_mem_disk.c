@@ -1,12 +1,12 @@
 /* Tests that the simulator's in-memory disks handle snapshots as the real storage interface
  * specifies. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
 #include "../../sim/mem_disk.h"
 #include "full_table.h"
 #include "log_entries.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/crash_point.h"
 #include "trilith/store/snapshot.h"
 

@@ -2,8 +2,9 @@
 
 #include "log_store_fixture.h"
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
+
+#include "tests/lib/unit.h"
 
 #define MODELS_MAX 8u
 

@@ -1,7 +1,6 @@
 /* Tests of the commit delay, with a model of the log writer, its disk and its clients. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/base/assert.h"
 #include "trilith/store/commit_delay.h"
 

@@ -1,6 +1,5 @@
 /* Tests of the data directory: locking, the identity file, and directories that are refused. */
 
-#include <criterion/criterion.h>
 #include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
@@ -16,6 +15,7 @@
 #include <unistd.h>
 
 #include "sys_fault.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/base/hash.h"

@@ -1,7 +1,6 @@
 /* Tests of the structural check of a table's LMDB file, and of lookups in a damaged file. Comparing
  * cached pages with the disk is tested in tests/system/storage/test_disk_damage.py. */
 
-#include <criterion/criterion.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <unistd.h>
@@ -9,6 +8,7 @@
 #include "full_table.h"
 #include "src/store/env/lmdb_page.h"
 #include "src/store/env/lmdb_walk.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/file_check.h"
 

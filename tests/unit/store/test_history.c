@@ -1,8 +1,8 @@
 /* Tests of the event history in memory, and of flushing it to a table and loading it again. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "src/store/table/table_internal.h"
 #include "trilith/store/table.h"

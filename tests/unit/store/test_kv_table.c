@@ -1,10 +1,10 @@
 /* Tests of each guarantee that kv_table.h documents. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdlib.h>
 
 #include "rows.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/kv_table.h"
 

@@ -1,6 +1,5 @@
 /* Tests of the guarantees of log_store.h for commits, recovery, reads and retention. */
 
-#include <criterion/criterion.h>
 #include <dirent.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -11,6 +10,7 @@
 
 #include "log_store_fixture.h"
 #include "sys_fault.h"
+#include "tests/lib/unit.h"
 
 TestSuite(log_store, .init = fixture_setup, .fini = fixture_teardown, .timeout = 600);
 

@@ -1,7 +1,6 @@
 /* Tests that a damaged log entry is reported, and is neither returned nor taken for the end of the
  * log. */
 
-#include <criterion/criterion.h>
 #include <fcntl.h>
 #include <lmdb.h>
 #include <stdio.h>
@@ -12,6 +11,7 @@
 #include "log_store_fixture.h"
 #include "src/store/env/lmdb_page.h"
 #include "src/store/env/lmdb_walk.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/codec.h"
 
 #define ENTRIES_COUNT 60u

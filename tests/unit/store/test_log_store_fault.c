@@ -3,7 +3,6 @@
  * Round n of a test makes the n-th call fail, until a round has fewer than n calls. New calls are
  * therefore covered automatically. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <lmdb.h>
 #include <stdio.h>
@@ -11,6 +10,7 @@
 #include "lmdb_fault.h"
 #include "log_store_fixture.h"
 #include "sys_fault.h"
+#include "tests/lib/unit.h"
 
 TestSuite(log_store_fault, .init = fixture_setup, .fini = fixture_teardown, .timeout = 600);
 

@@ -1,7 +1,6 @@
 /* Tests of the log store: installing a snapshot, keeping entries during a snapshot transfer,
  * creating and destroying replicas, and read-only inspection. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -10,6 +9,7 @@
 
 #include "lmdb_fault.h"
 #include "log_store_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/crash_point.h"
 
 TestSuite(log_store_install, .init = fixture_setup, .fini = fixture_teardown, .timeout = 600);

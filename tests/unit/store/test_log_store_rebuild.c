@@ -1,11 +1,11 @@
 /* Tests that rebuilding a log either keeps the vote and all needed entries, or leaves the old file
  * in place. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "log_store_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/store/log_rebuild.h"
 
 #define PAGE_BYTES 4096u

@@ -1,12 +1,12 @@
 /* Tests of the shared tail, which stores the newest entries of all groups together. The tail must
  * affect only the cost of commits. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <lmdb.h>
 
 #include "lmdb_fault.h"
 #include "log_store_fixture.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 
 #define GROUPS_COUNT 4u

@@ -1,12 +1,12 @@
 /* Compares a table with a sorted map, for keys that share long prefixes and end near the boundaries
  * of segments. Also tests snapshots, verification and salvage of such a table. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "src/store/env/lmdb_walk.h"
 #include "src/store/table/table_internal.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/salvage.h"

@@ -1,11 +1,11 @@
 /* Tests of each guarantee that memtable.h documents. */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/store/memtable.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/prng.h"

@@ -1,12 +1,12 @@
 /* Tests of the outbox, which stores writes accepted without a quorum in memory and in the log's
  * file. */
 
-#include <criterion/criterion.h>
 #include <lmdb.h>
 #include <signal.h>
 #include <stdio.h>
 
 #include "log_store_fixture.h"
+#include "tests/lib/unit.h"
 
 TestSuite(outbox, .init = fixture_setup, .fini = fixture_teardown, .timeout = 600);
 

@@ -1,6 +1,5 @@
 /* Tests of tables whose pages are larger than 4 KiB, as earlier versions have created them. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <sys/mman.h>
 #include <unistd.h>
@@ -9,6 +8,7 @@
 #include "rows.h"
 #include "src/store/env/lmdb_page.h"
 #include "src/store/table/table_internal.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/view.h"
 

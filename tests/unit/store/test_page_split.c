@@ -1,12 +1,12 @@
 /* Tests of tables whose pages LMDB fails to split: runs of tiny keys beside runs of long keys. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "lmdb_fault.h"
 #include "src/store/table/table_builder.h"
 #include "src/store/table/table_internal.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
 #include "trilith/wire/formats.h"

@@ -1,13 +1,13 @@
 /* Tests that prefetching and read-ahead request each page before it is read. madvise() is replaced
  * by a function that records the requested pages. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "rows.h"
 #include "src/store/table/table_internal.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/scan.h"

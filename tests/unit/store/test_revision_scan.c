@@ -1,10 +1,10 @@
 /* Tests that a scan at a past revision returns the rows of that revision, while writes and flushes
  * continue. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "rows.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/history.h"

@@ -1,13 +1,13 @@
 /* Tests of the building blocks for salvaging damaged data: sets of key ranges, and a B-tree walk
  * over unreadable pages. tests/system/backups/test_salvage.py tests whole data directories. */
 
-#include <criterion/criterion.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
 #include "full_table.h"
 #include "src/store/env/lmdb_page.h"
 #include "src/store/env/lmdb_walk.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/key_ranges.h"
 

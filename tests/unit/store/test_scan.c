@@ -1,11 +1,11 @@
 /* Tests that compare scans over the memtables and the table with a sorted array. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "rows.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/scan.h"

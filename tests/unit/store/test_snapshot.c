@@ -1,6 +1,5 @@
 /* Tests of each guarantee that snapshot.h documents. */
 
-#include <criterion/criterion.h>
 #include <dirent.h>
 #include <errno.h>
 #include <lmdb.h>
@@ -15,6 +14,7 @@
 #include "src/store/env/lmdb_env.h"
 #include "src/store/table/table_internal.h"
 #include "sys_fault.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/crash_point.h"
 #include "trilith/store/snapshot.h"

@@ -1,7 +1,6 @@
 /* Tests of which stored data would survive a power cut, using the disk model of sync_trace.h.
  * Everything that a successful call has written or opened must be durable when the call returns. */
 
-#include <criterion/criterion.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <lmdb.h>
@@ -13,6 +12,7 @@
 #include "log_store_fixture.h"
 #include "rows.h"
 #include "sync_trace.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/store/snapshot.h"

@@ -1,6 +1,5 @@
 /* Tests of each guarantee that table.h documents. */
 
-#include <criterion/criterion.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -17,6 +16,7 @@
 #include "rows.h"
 #include "src/store/table/table_internal.h"
 #include "sys_fault.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/table.h"

@@ -1,6 +1,5 @@
 /* Tests of verifying, inspecting and deleting a whole table. */
 
-#include <criterion/criterion.h>
 #include <lmdb.h>
 #include <signal.h>
 #include <stdio.h>
@@ -8,6 +7,7 @@
 #include <unistd.h>
 
 #include "full_table.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 
 static const struct full_table content = {

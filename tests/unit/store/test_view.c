@@ -5,7 +5,6 @@
  * only on the log index that it has reached.
  */
 
-#include <criterion/criterion.h>
 #include <inttypes.h>
 #include <lmdb.h>
 #include <signal.h>
@@ -13,6 +12,7 @@
 #include <stdlib.h>
 
 #include "rows.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/view.h"
 

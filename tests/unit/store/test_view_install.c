@@ -1,12 +1,12 @@
 /* Tests of views_install(), which switches readers to the table of an installed snapshot. */
 
-#include <criterion/criterion.h>
 #include <lmdb.h>
 #include <signal.h>
 #include <stdio.h>
 #include <sys/stat.h>
 
 #include "rows.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/kv_table.h"
 

@@ -1,11 +1,11 @@
 /* Tests that the backup reader refuses damaged and modified files. */
 
-#include <criterion/criterion.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "backup/backup_file.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/formats.h"
 #include "rows.h"
 

@@ -1,12 +1,12 @@
 /* Tests of names and manifests, and of the decisions about a destination's files. */
 
-#include <criterion/criterion.h>
 #include <ctype.h>
 #include <jansson.h>
 #include <openssl/evp.h>
 
 #include "archive/plan.h"
 #include "archive/retention.h"
+#include "tests/lib/unit.h"
 
 #define HOUR 3600u
 #define DAY (24u * HOUR)

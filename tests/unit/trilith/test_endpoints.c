@@ -1,8 +1,7 @@
 /* Tests of parsing the server addresses that a user gives to the command-line client. */
 
-#include <criterion/criterion.h>
-
 #include "common/endpoints.h"
+#include "tests/lib/unit.h"
 
 static void expect_list(const char *list, bool has_ca, const char *wanted)
 {

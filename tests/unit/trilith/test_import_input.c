@@ -1,10 +1,10 @@
 /* Tests of reading the import command's three input formats, including damaged and truncated
  * input. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "export/import_input.h"
+#include "tests/lib/unit.h"
 
 /* Sample JSON output of etcdctl 3.4.23. */
 static const char etcd[] =

@@ -1,10 +1,10 @@
 /* Tests of parsing exported rows and turning them into import transactions. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "export/import_row.h"
+#include "tests/lib/unit.h"
 
 static enum import_kind parse(const char *line, size_t line_bytes, struct import_row *out_row)
 {

@@ -1,9 +1,9 @@
 /* Tests of parsing, printing and storing Python-style literals. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "literal/literal.h"
+#include "tests/lib/unit.h"
 
 /* Converts a Python-style literal to the given output format. Returns a static string, or NULL if
  * the literal is invalid. */

@@ -1,8 +1,7 @@
 /* Tests of journals, and of the rules that judge states by them. */
 
-#include <criterion/criterion.h>
-
 #include "moment/moment.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/conf_entry.h"
 
 enum { PAYER = 1, PAYEE = 2, HOME = 3, ALL = (2 << TABLETS_COUNT) - 2 };

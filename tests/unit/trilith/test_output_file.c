@@ -1,6 +1,5 @@
 /* Tests of output files: permissions, temporary names, and which existing files may be replaced. */
 
-#include <criterion/criterion.h>
 #include <criterion/redirect.h>
 #include <fcntl.h>
 #include <glob.h>
@@ -12,6 +11,7 @@
 #include <unistd.h>
 
 #include "common/output_file.h"
+#include "tests/lib/unit.h"
 
 static char directory[] = "/tmp/trilith-output-XXXXXX";
 

@@ -1,10 +1,10 @@
 /* Tests of segments, and of their replay on a backup. */
 
-#include <criterion/criterion.h>
 #include <sys/stat.h>
 
 #include "archive/recovery.h"
 #include "common/text.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/formats.h"

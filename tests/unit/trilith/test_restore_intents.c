@@ -1,11 +1,11 @@
 /* Tests of how a restore resolves the transactions that were unfinished when the backup was
  * taken. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "backup/restore_intents.h"
 #include "rows.h"
+#include "tests/lib/unit.h"
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/lease.h"
 

@@ -1,8 +1,7 @@
 /* Tests of the suggestions for misspelled words. */
 
-#include <criterion/criterion.h>
-
 #include "common/spelling.h"
+#include "tests/lib/unit.h"
 
 static const char *suggest(const char *typed)
 {

@@ -1,6 +1,5 @@
 /* Tests of reading cgroup memory limits, and of the restart delay after repeated failures. */
 
-#include <criterion/criterion.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
@@ -10,6 +9,7 @@
 
 #include "backoff.h"
 #include "machine.h"
+#include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/store/data_dir.h"
 

@@ -1,12 +1,12 @@
 /* Tests of the server's options: precedence of their sources, valid ranges and error messages. */
 
 #include <argp.h>
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "options_internal.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/variables.h"
 
 #define ARGUMENTS_MAX 16

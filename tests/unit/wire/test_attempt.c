@@ -1,7 +1,6 @@
 /* Tests of the encodings of the commands, votes and stored items of cross-tablet transactions. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static bool accepts_command(struct bytes payload)

@@ -1,9 +1,9 @@
 /* Tests of encoding and decoding commands and their results. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static bool accepts_command(struct bytes source)

@@ -1,8 +1,8 @@
 /* Tests of the encoding and validation of Raft configuration entries. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/wire/formats.h"
 #include "wire_samples.h"
 

@@ -1,8 +1,8 @@
 /* Tests that damage to any byte of a log entry, or to the hash chain, is detected. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static const struct hash128 zero_hash = {0, 0};

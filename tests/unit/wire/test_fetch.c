@@ -1,7 +1,6 @@
 /* Tests of the encoding and validation of read requests between nodes, and of their replies. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/wire/lease.h"
 #include "wire_samples.h"
 

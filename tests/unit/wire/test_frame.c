@@ -1,9 +1,9 @@
 /* Tests of the frames between peers: garbage is detected in the first header, and damage by the
  * payload's checksum. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static struct bytes payload_of(const struct buf *frame)

@@ -1,8 +1,8 @@
 /* Tests that large frames are reassembled from their parts, and that invalid parts are refused. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/wire/frame_parts.h"
 #include "wire_samples.h"
 

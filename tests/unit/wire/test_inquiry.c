@@ -1,8 +1,7 @@
 /* Tests of the encoding and validation of queries between nodes (inquiries) and of cluster
  * events. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/wire/inquiry.h"
 #include "wire_samples.h"
 

@@ -1,8 +1,8 @@
 /* Tests of the encoding and validation of the placement, which assigns replicas to members. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/log.h"
 #include "trilith/wire/formats.h"
 #include "wire_samples.h"

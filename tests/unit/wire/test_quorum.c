@@ -1,7 +1,6 @@
 /* Tests of quorum_judge(), against a search through all sets of failures. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/wire/quorum.h"
 
 #define SETS_COUNT 32u /* the subsets of five members */

@@ -1,9 +1,9 @@
 /* Tests of the encoding and validation of Raft messages. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static bool accepts_raft_message(struct bytes source)

@@ -1,9 +1,9 @@
 /* Tests of decoding rows, idempotency records, eviction queue items and Raft group states, and of
  * detecting their damage. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static bool accepts_row(struct bytes source)

@@ -1,8 +1,7 @@
 /* Tests of the stored backup schedule, and of the rules by which a node claims a scheduled
  * backup. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/base/log.h"
 #include "trilith/wire/schedule.h"
 

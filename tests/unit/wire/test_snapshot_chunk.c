@@ -1,8 +1,8 @@
 /* Tests of the encoding of snapshot chunks, as specified in section 10 of src/wire/FORMAT.md. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 
+#include "tests/lib/unit.h"
 #include "wire_samples.h"
 
 static bool accepts_info(struct bytes source)

@@ -1,9 +1,9 @@
 /* Tests that a key maps to the same tablet (a partition with its own Raft group) on every node and
  * in every version. */
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/wire/tablet.h"
 
 static raft_group tablet_of(const char *key)

@@ -1,8 +1,7 @@
 /* Tests of the encoding of access tokens, and of their permission checks against a reference
  * model. */
 
-#include <criterion/criterion.h>
-
+#include "tests/lib/unit.h"
 #include "trilith/wire/token.h"
 
 static struct token token_of(enum right right, struct bytes prefix)

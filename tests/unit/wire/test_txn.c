@@ -1,9 +1,9 @@
 /* Tests of encoding and decoding transactions and their results. */
 
-#include <criterion/criterion.h>
 #include <signal.h>
 #include <stdlib.h>
 
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "wire_samples.h"
 

@@ -1,9 +1,9 @@
 /* Runs the fuzz target of the wire decoders on mutated samples and on random bytes. */
 
-#include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "../../fuzz/fuzz_wire.h"
+#include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "wire_samples.h"
 

@@ -4,9 +4,10 @@
 
 #include "trilith/wire/inquiry.h"
 
-#include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
+
+#include "tests/lib/unit.h"
 
 #define TIME_US 1700000000000000u
 #define FIELD(text) {(const uint8_t *)(text), sizeof(text) - 1}

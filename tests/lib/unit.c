@@ -1,0 +1,65 @@
+/* unit.c - reports failed assertions, and adapts the process that Criterion starts for a test. */
+
+#include "unit.h"
+
+#include <signal.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+char *unit_message(const char *format, ...)
+{
+    char *text = NULL;
+    va_list args;
+    va_start(args, format);
+    if (vasprintf(&text, format, args) < 0) abort();
+    va_end(args);
+    return text;
+}
+
+void unit_fail(const char *file, unsigned line, const char *expression, char *message,
+               const char *value_format, ...)
+{
+    char *values = NULL;
+    va_list args;
+    va_start(args, value_format);
+    if (value_format != NULL && vasprintf(&values, value_format, args) < 0) abort();
+    va_end(args);
+
+    char *text = values == NULL
+                     ? unit_message("%s is false.%s", expression, message)
+                     : unit_message("%s is false for %s.%s", expression, values, message);
+    criterion_send_assert(
+        &(struct criterion_assert_stats){.file = file, .line = line, .message = text});
+    free(text);
+    free(values);
+    free(message);
+}
+
+/* Criterion initializes libgit2 in each test's process, and libgit2 then parses all CA
+ * certificates. These functions replace those of libgit2, which only the assertions of
+ * <criterion/new/assert.h> need. */
+int git_libgit2_init(void);
+int git_libgit2_init(void)
+{
+    return 1;
+}
+
+int git_libgit2_shutdown(void);
+int git_libgit2_shutdown(void)
+{
+    return 0;
+}
+
+/* Ends the process after a sanitizer's report. Leaks are found after the test has passed, when
+ * Criterion ignores an exit code but still notices a signal. No test expects this signal. */
+static void raise_trap(void)
+{
+    (void)raise(SIGTRAP);
+}
+
+__attribute__((weak)) void __sanitizer_set_death_callback(void (*callback)(void));
+
+__attribute__((constructor)) static void trap_after_reports(void)
+{
+    if (__sanitizer_set_death_callback != NULL) __sanitizer_set_death_callback(raise_trap);
+}
