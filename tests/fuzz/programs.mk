@@ -1,12 +1,12 @@
-# Builds the fuzz targets in the directory fuzz.build. `make fuzz` reads this file after the generated Makefile.
+# Builds the fuzz targets in the directory fuzz.build. run.py lets make read this file after the generated Makefile.
 #
-# The targets have object files of their own, because libFuzzer needs clang and instrumented code, whatever the
-# configuration of the build is.
-FUZZ_CC = clang
+# fuzz_NAME has object files of its own, because libFuzzer needs clang and instrumented code, whatever the configuration
+# of the build is. replay_NAME shares the object files from tests/, and links the libraries of the build for the rest.
+FUZZ_CC ?= clang
 fuzz_flags = -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -fprofile-instr-generate -fcoverage-mapping
 fuzz_objects = $(patsubst %.c,fuzz.build/%.o,$(filter %.c,$(1)))
 fuzz_programs = $(patsubst $(srcdir)/tests/fuzz/%.c,fuzz.build/%,$(wildcard $(srcdir)/tests/fuzz/fuzz_*.c))
-.DEFAULT_GOAL = fuzz-programs
+replay_programs = $(subst /fuzz_,/replay_,$(fuzz_programs))
 fuzz-programs: $(fuzz_programs)
 
 # Only the code with the inner loops is optimized, because instrumented code takes long to optimize.
@@ -41,20 +41,33 @@ wraps_fuzz_connection.o = -Wl,--wrap=admission_accept,--wrap=gettimeofday,--wrap
 wraps_guarded_parser.o = -Wl,--wrap=phr_decode_chunked,--wrap=phr_parse_request
 wraps_guarded_pool.o = -Wl,--wrap=h2o_mem_alloc_pool
 wraps_zero_hash.o = -Wl,--wrap=hash_bytes,--wrap=hash_checksum,--wrap=hash_parts
+$(fuzz_programs) $(replay_programs):
+	$(AM_V_CCLD)$(FUZZ_CC) $(fuzz_flags) $(foreach file,$(^F),$(wraps_$(file))) -o $@ $(filter %.o,$^) \
+	    $(filter %.a,$^) -Wl,--as-needed $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) \
+	    $(CURL_LIBS) $(OPENSSL_LIBS) $(UNISTRING_LIBS) $(LIBS)
 $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(libbase_a_SOURCES))
-	$(AM_V_CCLD)$(FUZZ_CC) $(fuzz_flags) $(foreach file,$(^F),$(wraps_$(file))) -o $@ $^ -Wl,--as-needed \
-	    $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(CURL_LIBS) $(OPENSSL_LIBS) \
-	    $(UNISTRING_LIBS)
+# The command line and the server have functions of the same names, so no program links both.
+cli_replays = fuzz.build/replay_backup fuzz.build/replay_client
+$(cli_replays): libcli.a libtrilith.a
+$(filter-out $(cli_replays),$(replay_programs)): libhttp.a libnet.a
+$(replay_programs): fuzz.build/replay_%: fuzz.build/tests/fuzz/fuzz_%.o libstore.a libwire.a libsecurity.a libbase.a
 
-syntax_sources = $(addprefix src/http/syntax/,failure.c json.c json_reader.c parse.c text.c) tests/fuzz/guarded_pool.c
+# The test code that both programs of a target link.
+both_programs = $(1:%=fuzz.build/fuzz_%) $(1:%=fuzz.build/replay_%)
+$(call both_programs,api connection): $(call fuzz_objects,tests/fuzz/fake_server.c tests/unit/http/fake_node.c)
+$(call both_programs,api connection etcd http): fuzz.build/tests/fuzz/guarded_pool.o
+$(call both_programs,api connection security): $(call fuzz_objects,$(key_files_sources))
+$(call both_programs,backup wire): fuzz.build/tests/fuzz/zero_hash.o
+
+# The instrumented code of each target.
+syntax_sources = $(addprefix src/http/syntax/,failure.c json.c json_reader.c parse.c text.c)
 server_sources = $(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SOURCES) \
-    $(libsecurity_a_SOURCES) $(key_files_sources) src/net/admission.c src/net/listener.c \
-    src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c \
-    tests/fuzz/fake_server.c tests/fuzz/guarded_pool.c tests/unit/http/fake_node.c
+    $(libsecurity_a_SOURCES) src/net/admission.c src/net/listener.c \
+    src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c
 fuzz.build/fuzz_api: $(call fuzz_objects,$(server_sources))
 fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/trilith/backup/backup_file.c \
     $(addprefix src/trilith/,common/text.c moment/journal.c moment/moment.c) \
-    src/store/table/key_ranges.c src/store/table/table_sums.c tests/fuzz/zero_hash.c)
+    src/store/table/key_ranges.c src/store/table/table_sums.c)
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) \
     $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \
     $(libtrilith_a_SOURCES))
@@ -62,5 +75,5 @@ fuzz.build/fuzz_connection: $(call fuzz_objects,$(server_sources) tests/fuzz/gua
 fuzz.build/fuzz_etcd: $(call fuzz_objects,$(etcd_message_sources) $(nodist_libhttp_a_SOURCES) $(syntax_sources))
 fuzz.build/fuzz_http: $(call fuzz_objects,$(libwire_a_SOURCES) $(syntax_sources) \
     $(addprefix src/http/,kv/txn_parse.c protocol/chunks.c protocol/head.c))
-fuzz.build/fuzz_security: $(call fuzz_objects,$(libsecurity_a_SOURCES) $(key_files_sources))
-fuzz.build/fuzz_wire: $(call fuzz_objects,$(libwire_a_SOURCES) tests/fuzz/zero_hash.c)
+fuzz.build/fuzz_security: $(call fuzz_objects,$(libsecurity_a_SOURCES))
+fuzz.build/fuzz_wire: $(call fuzz_objects,$(libwire_a_SOURCES))

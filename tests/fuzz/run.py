@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""Runs fuzz targets, and prints the line coverage of their parsers. The current directory is the
-build directory.
+"""Builds and runs fuzz targets. The current directory is the build directory.
 
 Each target starts from the inputs in tests/fuzz/corpus/NAME.txt. A line of that file is one input:
 either "hex " and hexadecimal digits, or text with Python's backslash escapes. Empty lines and lines
@@ -17,7 +16,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-CORPUS = Path(__file__).resolve().parent / "corpus"
+HERE = Path(__file__).resolve().parent
+CORPUS = HERE / "corpus"
 BUILD = Path("fuzz.build")
 SHORT_RUN_INPUTS = 2000
 # The source files for which each target's coverage is reported, as patterns below src or the root of h2o.
@@ -74,10 +74,17 @@ def print_coverage(name, program):
         )
 
 
-def run(name, seconds):
+def build(programs):
+    """Builds the programs, and exits if that fails."""
+    jobs = len(os.sched_getaffinity(0))
+    make = ["make", "-s", f"-j{jobs}", "-f", "Makefile", "-f", HERE / "programs.mk"]
+    if subprocess.run([*make, *programs], stdout=subprocess.DEVNULL).returncode != 0:
+        sys.exit("failed: the build of the fuzz targets")
+
+
+def run(name, program, seconds):
     """Runs a target for the given time, or briefly with a fixed seed. Returns whether the target
     found no bug."""
-    program = BUILD / f"fuzz_{name}"
     log = Path(f"{program}.log")
     command = [program, "-max_len=8192", "-timeout=60", f"-artifact_prefix={program}-"]
     if seconds:
@@ -112,10 +119,16 @@ def run(name, seconds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
+    mode = parser.add_mutually_exclusive_group(required=True)
+    mode.add_argument(
+        "--replay",
+        action="store_true",
+        help="pass the corpus and some mutations to the libraries of this build",
+    )
+    mode.add_argument(
         "--seconds",
         type=int,
-        help="the time for each target (default: a short run without coverage)",
+        help="fuzz each target for this time, and print the line coverage of its parser",
     )
     parser.add_argument(
         "names", nargs="*", metavar="NAME", help=f"{', '.join(PARSERS)} (default: all)"
@@ -123,7 +136,10 @@ def main():
     arguments = parser.parse_args()
     for name in set(arguments.names) - set(PARSERS):
         parser.error(f"there is no target {name}; the targets are {', '.join(PARSERS)}")
-    failed = [name for name in arguments.names or PARSERS if not run(name, arguments.seconds)]
+    prefix = "replay" if arguments.replay else "fuzz"
+    programs = {name: BUILD / f"{prefix}_{name}" for name in arguments.names or PARSERS}
+    build(programs.values())
+    failed = [name for name in programs if not run(name, programs[name], arguments.seconds)]
     sys.exit(f"failed: {' '.join(failed)}" if failed else 0)
 
 
