@@ -102,8 +102,9 @@ Test(node_expiry, renewals_have_request_slots_of_their_own)
         struct buf *entry = timed_entry(i < NODE_REQUESTS_MAX ? COMMAND_PUT : COMMAND_TOUCH, 60);
         cr_assert_eq(write_op_start(&write_ops[i], site, entry, 5 * CLUSTER_S), TL_OK);
     }
-    cr_assert_eq(write_op_start(&write_ops[count], site, timed_entry(COMMAND_TOUCH, 60), CLUSTER_S),
-                 TL_ERR_FULL);
+    struct buf *refused = timed_entry(COMMAND_TOUCH, 60);
+    cr_assert_eq(write_op_start(&write_ops[count], site, refused, CLUSTER_S), TL_ERR_FULL);
+    buf_release(refused);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, write_op_is_done, &write_ops[count - 1]));
     cr_assert_eq(write_ops[count - 1].err, TL_OK);
     cluster_destroy(cluster);
