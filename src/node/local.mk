@@ -49,7 +49,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_rebuild.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
-    tests/unit/node/test_log_time.c \
+    tests/unit/node/placement_pool.c tests/unit/node/test_log_time.c \
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_backup.c \
     tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
@@ -77,7 +77,8 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_placement_replicas.c tests/unit/node/test_send_rate.c \
     tests/lib/lmdb_fault.h tests/lib/tmpdir.h tests/unit/node/node_cluster.h
 tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data_dir_free_bytes \
-    -Wl,--wrap=data_dir_total_bytes -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply
+    -Wl,--wrap=data_dir_total_bytes -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply \
+    -Wl,--wrap=malloc -Wl,--wrap=free
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(CRITERION_CFLAGS)
 tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) \

@@ -4,7 +4,10 @@
 
 #include <signal.h>
 #include <stdarg.h>
+#include <stdint.h>
 #include <stdio.h>
+#include <sys/mman.h>
+#include <unistd.h>
 
 char *unit_message(const char *format, ...)
 {
@@ -57,9 +60,34 @@ static void raise_trap(void)
     (void)raise(SIGTRAP);
 }
 
+/* The leak check reads the static arrays of all tests. This function maps their pages at once,
+ * which is cheaper than thousands of page faults. */
+static void map_static_data(void)
+{
+#ifdef MADV_POPULATE_READ
+    extern char edata, end;
+    uintptr_t first = (uintptr_t)&edata & ~((uintptr_t)getpagesize() - 1);
+    (void)madvise((void *)first, (uintptr_t)&end - first, MADV_POPULATE_READ);
+#endif
+}
+
+/* These options let AddressSanitizer reuse pages, instead of getting new ones from the kernel. A
+ * test program may define other options. */
+__attribute__((weak)) const char *unit_asan_options =
+    "quarantine_size_mb=32:allocator_release_to_os_interval_ms=-1:"
+    "clear_shadow_mmap_threshold=4000000";
+
+const char *__asan_default_options(void);
+__attribute__((no_sanitize_address)) const char *__asan_default_options(void)
+{
+    return unit_asan_options;
+}
+
 __attribute__((weak)) void __sanitizer_set_death_callback(void (*callback)(void));
 
-__attribute__((constructor)) static void trap_after_reports(void)
+__attribute__((constructor)) static void prepare_sanitizers(void)
 {
-    if (__sanitizer_set_death_callback != NULL) __sanitizer_set_death_callback(raise_trap);
+    if (__sanitizer_set_death_callback == NULL) return;
+    __sanitizer_set_death_callback(raise_trap);
+    (void)atexit(map_static_data);
 }

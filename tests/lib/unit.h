@@ -19,6 +19,14 @@
 #pragma clang diagnostic ignored "-Wc23-extensions"
 #endif
 
+/* Selects the size of a costly test. The build without sanitizers checks the logic at the full
+ * size. A sanitizer is several times slower, and needs fewer repetitions of the same code. */
+#ifdef TL_SMALL_MAPS
+#define UNIT_SIZE(full, sanitized) (sanitized)
+#else
+#define UNIT_SIZE(full, sanitized) (full)
+#endif
+
 /* Returns a formatted text, which the caller owns. */
 __attribute__((format(printf, 1, 2))) char *unit_message(const char *format, ...);
 

@@ -393,9 +393,14 @@ static void check_pages(const struct scan_case *scan, bool is_reverse)
 Test(http_shards, tablets_send_at_most_twice_the_rows_of_a_scan)
 {
     static const struct scan_case cases[] = {
-        {"k", 2000, 10, 0, 100},     {"k", 4000, 256, 0, 1000},     {"k", 2000, 256, 500, 1000},
-        {"k", 1000, 10000, 0, 1000}, {"k", 200, 40000, 0, 100},     {"k", 30, 600000, 0, 1000},
-        {TAGGED, 1000, 256, 0, 100}, {TAGGED, 100, 40000, 0, 1000},
+        {"k", 2000, 10, 0, 100},
+        {"k", 4000, 256, 0, 1000},
+        {"k", 2000, 256, 500, 1000},
+        {"k", UNIT_SIZE(1000, 300), 10000, 0, 1000},
+        {"k", UNIT_SIZE(200, 80), 40000, 0, 100},
+        {"k", UNIT_SIZE(30, 8), 600000, 0, 1000},
+        {TAGGED, 1000, 256, 0, 100},
+        {TAGGED, 100, 40000, 0, 1000},
     };
     static char value[600001];
     for (const struct scan_case *scan = cases; scan < cases + TL_COUNT_OF(cases); scan++) {

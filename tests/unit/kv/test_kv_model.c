@@ -14,7 +14,7 @@
 #include "trilith/base/prng.h"
 #include "trilith/wire/txn.h"
 
-#define SEEDS_COUNT 20u
+#define SEEDS_COUNT UNIT_SIZE(20u, 4u)
 #define COMMANDS_COUNT 1500u
 #define KEYS_COUNT 6u
 #define IDEMPOTENCY_KEYS_COUNT 24u

@@ -42,11 +42,8 @@ struct node_group *__real_node_find_group(const struct node *node, raft_group gr
 struct node_group *__wrap_node_find_group(const struct node *node, raft_group group);
 struct node_group *__wrap_node_find_group(const struct node *node, raft_group group)
 {
-    for (uint32_t i = 0; cluster_now != NULL && i < CLUSTER_SITES_MAX; i++) {
-        const struct site *site = &cluster_now->sites[i];
-        bool is_hidden = site->lacks_data_group && group == NODE_DATA_GROUP;
-        if (site->node == node && is_hidden) return NULL;
-    }
+    const struct site *site = node->io.context;
+    if (group == NODE_DATA_GROUP && site->node == node && site->lacks_data_group) return NULL;
     return __real_node_find_group(node, group);
 }
 
@@ -236,6 +233,7 @@ static void io_set_peers(void *context, const struct store_id *cluster_id,
     cr_assert_not_null(members);
     cr_assert_geq(members_count, 1);
     cr_assert_leq(members_count, RAFT_MEMBERS_MAX);
+    site->cluster->has_stale_links = true;
     site->peers_count = members_count;
     for (uint32_t i = 0; i < members_count; i++) {
         site->peers[i] = store_id_raft(&members[i].store_id);
@@ -381,6 +379,14 @@ void cluster_compact_early(struct cluster *cluster)
     }
 }
 
+void cluster_beat_slowly(struct cluster *cluster)
+{
+    for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
+        cluster->sites[i].options.heartbeat_interval_ns *= UNIT_SIZE(1, 4);
+        cluster->sites[i].options.election_timeout_ns *= UNIT_SIZE(1, 2);
+    }
+}
+
 void site_join(struct site *site, const struct site *through)
 {
     site->options.seeds = &site->cluster->addresses[site->place];
@@ -505,6 +511,7 @@ void cluster_isolate(struct cluster *cluster, uint32_t a)
 void cluster_heal(struct cluster *cluster)
 {
     memset(cluster->is_cut, 0, sizeof cluster->is_cut);
+    cluster->has_stale_links = true;
 }
 
 void cluster_flap(struct cluster *cluster, uint32_t a, uint32_t b, enum peer_class class)
@@ -531,24 +538,20 @@ static bool know_each_other(const struct site *a, const struct site *b)
     return knows(a, b->id) && knows(b, a->id);
 }
 
-static bool may_connect(const struct cluster *cluster, uint32_t a, uint32_t b)
-{
-    const struct site *one = &cluster->sites[a];
-    const struct site *other = &cluster->sites[b];
-    if (a == b || cluster->is_cut[a][b] || cluster->is_connected[a][b]) return false;
-    return one->node != NULL && other->node != NULL && know_each_other(one, other);
-}
-
+/* Connects the running nodes that know each other, and disconnects those that no longer do. */
 static bool connect_all(struct cluster *cluster)
 {
+    if (!cluster->has_stale_links) return false;
+    cluster->has_stale_links = false;
+
     bool has_worked = false;
     for (uint32_t a = 0; a < CLUSTER_SITES_MAX; a++) {
+        if (cluster->sites[a].node == NULL) continue;
         for (uint32_t b = 0; b < CLUSTER_SITES_MAX; b++) {
-            if (cluster->is_connected[a][b] &&
-                !know_each_other(&cluster->sites[a], &cluster->sites[b])) {
-                disconnect(cluster, a, b, false);
-            }
-            if (!may_connect(cluster, a, b)) continue;
+            if (a == b || cluster->sites[b].node == NULL) continue;
+            bool are_known = know_each_other(&cluster->sites[a], &cluster->sites[b]);
+            if (!are_known) disconnect(cluster, a, b, false);
+            if (!are_known || cluster->is_cut[a][b] || cluster->is_connected[a][b]) continue;
             has_worked = true;
             cluster->is_connected[a][b] = true;
             cluster->is_connected[b][a] = true;
@@ -727,6 +730,7 @@ static bool work(struct site *site)
 static void wake_all(struct cluster *cluster)
 {
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) cluster->sites[i].needs_turn = true;
+    cluster->has_stale_links = true;
 }
 
 /* Executes the work that is due, and returns false if there was none. As in the server, a node gets

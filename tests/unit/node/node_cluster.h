@@ -125,6 +125,7 @@ struct cluster {
     struct site sites[CLUSTER_SITES_MAX];
     bool is_cut[CLUSTER_SITES_MAX][CLUSTER_SITES_MAX];
     bool is_connected[CLUSTER_SITES_MAX][CLUSTER_SITES_MAX];
+    bool has_stale_links; /* whether the next step has to update is_connected */
     struct packet packets[CLUSTER_QUEUE_MAX];
     uint32_t packets_first;
     uint32_t packets_count;
@@ -136,6 +137,9 @@ void cluster_destroy(struct cluster *cluster);
 
 /* Makes all nodes compact their logs so early that a node that was down needs a snapshot. */
 void cluster_compact_early(struct cluster *cluster);
+/* Makes heartbeats rarer under sanitizers, for tests that wait for minutes of virtual time. Call it
+ * before the nodes start. */
+void cluster_beat_slowly(struct cluster *cluster);
 /* Configures a node that is not an initial member to join through the node `through` at startup. */
 void site_join(struct site *site, const struct site *through);
 /* Configures a node to wait at startup until an operator adds it to the cluster. */

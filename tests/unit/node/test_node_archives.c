@@ -12,6 +12,7 @@ static struct site *first, *second;
 static void create(uint32_t count)
 {
     cluster = cluster_create(count);
+    cluster_beat_slowly(cluster);
     cluster_compact_early(cluster);
     first = &cluster->sites[0];
     second = &cluster->sites[1];

@@ -9,10 +9,11 @@ TestSuite(node_demote, .timeout = 600);
 #define MINUTE_NS (60 * CLUSTER_S)
 #define MARGIN_NS (12 * CLUSTER_S) /* the time to notice a failure and to change the voters */
 
-/* Creates a cluster with the default times, in which node i is in the zone zones[i], if any. */
+/* Creates a cluster with the default waits, in which node i is in the zone zones[i], if any. */
 static struct cluster *create(uint32_t nodes_count, uint16_t shards_count, const char *zones)
 {
     struct cluster *cluster = cluster_create(nodes_count);
+    cluster_beat_slowly(cluster);
     for (uint32_t i = 0; i < nodes_count; i++)
         cluster->sites[i].options.shards_count = shards_count;
     for (uint32_t i = 0; zones[i] != '\0'; i++) cluster->sites[i].options.zone[0] = zones[i];

@@ -15,6 +15,7 @@ TestSuite(node_replace, .timeout = 600);
 static struct cluster *form(uint32_t nodes_count, uint16_t shards_count)
 {
     struct cluster *cluster = cluster_create(nodes_count);
+    cluster_beat_slowly(cluster);
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
         if (i < nodes_count) cluster->sites[i].options.shards_count = shards_count;
         cluster->sites[i].options.replace_after_ns = AFTER_NS;

@@ -429,6 +429,7 @@ static void enumerate(const char *zones, const char *joining_zones)
         char first[NODES_MAX + 1] = {0};
         memcpy(first, zones, nodes_count);
         uint32_t events_count = nodes_count == 3 ? 4 : nodes_count <= 5 ? 3 : 2;
+        events_count = UNIT_SIZE(events_count, events_count - 1);
         if (events != NULL) events_count = (uint32_t)strtoul(events, NULL, 10);
         for (uint16_t shards_count = 1; shards_count <= TL_MIN(nodes_count / 2, 3u);
              shards_count++) {

@@ -15,7 +15,7 @@ static const char letters[] = "?abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV
 /* The maximum size of a sharded cluster in which all members vote. */
 #define VOTERS_MAX (RAFT_MEMBERS_MAX - 1)
 
-#define SEQUENCES_COUNT 300u
+#define SEQUENCES_COUNT UNIT_SIZE(300u, 60u)
 
 static struct placement placement;
 static bool is_dead[MEMBERS_LAST + 1];

@@ -407,7 +407,7 @@ static bool change_randomly(struct prng *prng, uint32_t number, char zone)
 Test(placement_zones, every_plan_survives_the_loss_of_a_zone_if_possible)
 {
     const uint32_t steps_count = 25;
-    for (seed = 1; seed <= 300; seed++) {
+    for (seed = 1; seed <= UNIT_SIZE(300, 60); seed++) {
         struct prng prng;
         prng_init(&prng, seed);
         char zones[NUMBERS_MAX];

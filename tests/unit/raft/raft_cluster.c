@@ -490,7 +490,7 @@ void cluster_turn(struct cluster *cluster, raft_id id)
         queue_snapshots(cluster, node, output);
         struct raft_log_read reads[RAFT_PEERS_MAX];
         uint32_t reads_count = output->log_reads_count;
-        memcpy(reads, output->log_reads, sizeof reads);
+        memcpy(reads, output->log_reads, reads_count * sizeof reads[0]);
         apply(cluster, node, node->output.applicable);
         for (uint32_t i = 0; i < reads_count; i++) {
             node->log_read = reads[i];

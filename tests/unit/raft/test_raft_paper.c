@@ -236,7 +236,7 @@ Test(raft_paper, candidate_falls_back_when_a_leader_of_its_term_or_later_speaks)
 static void check_timeout_spread(enum raft_role role)
 {
     bool was_seen[10] = {false};
-    for (uint64_t seed = 1; seed <= 200; seed++) {
+    for (uint64_t seed = 1; seed <= UNIT_SIZE(200, 60); seed++) {
         c = cluster_create(3, 0);
         c->seed = seed;
         cluster_start_all(c);

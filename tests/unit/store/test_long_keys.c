@@ -19,7 +19,7 @@
 #define KEYS_COUNT 150u
 #define ITEMS_MAX (2 * KEYS_COUNT + 2) /* rows, their index items, a lease and its deadline */
 #define LEASE_ID 7u
-#define SEEDS_COUNT 4u
+#define SEEDS_COUNT UNIT_SIZE(4u, 1u)
 
 static const struct bytes none;
 static char dir[TMPDIR_PATH_BYTES_MAX], copy_dir[TMPDIR_PATH_BYTES_MAX];
@@ -424,7 +424,7 @@ static void flip(long offset)
 Test(long_keys, damage_is_reported_in_the_ranges_of_stubs)
 {
     begin(2);
-    for (uint32_t i = 0; i < 6 * PARTS_COUNT; i++) {
+    for (uint32_t i = 0; i < UNIT_SIZE(6, 2) * PARTS_COUNT; i++) {
         struct bytes key = none, value;
         while (!env_key_is_segmented(key))
             key = buf_bytes(items[prng_below(&prng, state.rows_count)].key);

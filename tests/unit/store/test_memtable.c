@@ -387,12 +387,8 @@ Test(memtable, pages_count_large_values_by_their_overflow_pages)
     cr_assert(memtable_pages(memtable) >= 1000 && memtable_pages(memtable) < 1100);
 }
 
-/* AddressSanitizer keeps up to 256 MiB of freed memory by default, which would count as in use. */
-const char *__asan_default_options(void);
-const char *__asan_default_options(void)
-{
-    return "quarantine_size_mb=1";
-}
+/* AddressSanitizer keeps freed memory for a while, which would count as in use. */
+const char *unit_asan_options = "quarantine_size_mb=1";
 
 static size_t resident_bytes(void)
 {

@@ -212,7 +212,7 @@ Test(page_split, every_failed_call_of_lmdb_fails_the_rebuild)
 {
     put_tiny_then_segmented();
     freeze();
-    for (uint32_t n = 1;; n++) {
+    for (uint32_t n = 1;; n += UNIT_SIZE(1, n < 50 ? 1 : 7)) {
         lmdb_fault_arm(n, MDB_PANIC, LMDB_FAULT_WITHOUT_EFFECT);
         enum tl_err err = rebuild(NULL);
         if (!lmdb_fault_disarm()) break;

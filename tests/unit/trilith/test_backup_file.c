@@ -199,7 +199,7 @@ Test(backup_file, the_merge_refuses_chunks_that_have_changed)
 {
     struct image image = make_image();
     char order[64];
-    for (size_t i = BACKUP_HEAD_BYTES; i < image.count - BACKUP_HASH_BYTES; i++) {
+    for (size_t i = BACKUP_HEAD_BYTES; i < image.count - BACKUP_HASH_BYTES; i += UNIT_SIZE(1, 3)) {
         struct image changed = image;
         changed.data[i] ^= 1;
         cr_assert_eq(read_twice(&image, &changed, head.groups, order), TL_ERR_INVALID, "%zu", i);
@@ -218,7 +218,7 @@ Test(backup_file, the_merge_refuses_chunks_that_have_changed)
 Test(backup_file, every_flipped_bit_is_found)
 {
     struct image image = make_image();
-    for (size_t bit = 0; bit < 8 * image.count; bit++) {
+    for (size_t bit = 0; bit < 8 * image.count; bit += UNIT_SIZE(1, 7)) {
         image.data[bit / 8] ^= (uint8_t)(1u << bit % 8);
         if (read_image(&image) == TL_OK) cr_assert_fail("bit %zu", bit);
         image.data[bit / 8] ^= (uint8_t)(1u << bit % 8);

@@ -7,7 +7,7 @@
 #include "trilith/base/prng.h"
 #include "wire_samples.h"
 
-#define ROUNDS_COUNT 5000u
+#define ROUNDS_COUNT UNIT_SIZE(5000u, 2000u)
 #define NOISE_BYTES_MAX 300u
 #define CHANGES_MAX 4u
 
