@@ -23,9 +23,9 @@
  * one large folio (ext4 since Linux 6.16). Each later write and flush of a page visits all blocks
  * of its folio, so these writes are small. */
 #define FILL_BYTES (16u * 1024u)
-/* The limit of the prefill on a container's own file system, which only trials and tests use. They
- * create many nodes on one disk, and each full prefill would stall the flushes of the others. */
-#define OVERLAY_FILL_BYTES_MAX ((size_t)8 << 20)
+/* The limit of the prefill in memory and on a container's own file system, which only trials and
+ * tests use. They create many nodes at once, and each full prefill would stall the others. */
+#define TRIAL_FILL_BYTES_MAX ((size_t)8 << 20)
 
 /* The options and temporary paths for the creation of a data file. */
 struct creation {
@@ -121,8 +121,9 @@ static int fill_fd(int fd, size_t bytes)
         return errno;
     }
     struct statfs system;
-    if (fstatfs(fd, &system) == 0 && system.f_type == OVERLAYFS_SUPER_MAGIC)
-        bytes = TL_MIN(bytes, OVERLAY_FILL_BYTES_MAX);
+    if (fstatfs(fd, &system) == 0 &&
+        (system.f_type == OVERLAYFS_SUPER_MAGIC || system.f_type == TMPFS_MAGIC))
+        bytes = TL_MIN(bytes, TRIAL_FILL_BYTES_MAX);
     for (size_t at = (size_t)status.st_size; at < bytes; at += sizeof zeros) {
         int error = lmdb_env_write_at(fd, bytes_make(zeros, TL_MIN(sizeof zeros, bytes - at)), at);
         if (error != 0) return error;
