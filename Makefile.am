@@ -13,7 +13,8 @@ dist_man_MANS =
 bashcompletiondir = $(datadir)/bash-completion/completions
 dist_bashcompletion_DATA =
 ARFLAGS = cr
-CLEANFILES =
+CLEANFILES = werror.stamp
+install_packages = $(srcdir)/scripts/install-packages --no-tests python3 openssl
 
 # A directory is distributed with all its files. debian and docker are listed by file, because a package build leaves
 # its output in the first, and docker/secure/private has secrets.
@@ -34,7 +35,7 @@ EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/
 EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \
     tests/fuzz/fake_server.c tests/fuzz/fake_server.h tests/fuzz/fuzz_connection.c tests/fuzz/guarded_parser.c \
     tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
-EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
+EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/runner tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
 EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
@@ -50,9 +51,7 @@ copyright.h2o:
 CLEANFILES += copyright.h2o
 endif
 
-AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
-    LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
-    export LSAN_OPTIONS;
+AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir;
 lint_tests = tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/targets.py \
     tests/lint/tidy.sh
 TESTS = $(lint_tests) $(check_PROGRAMS)
@@ -88,10 +87,6 @@ include bench/local.mk
 
 help:
 	@cat $(srcdir)/scripts/make-help.txt
-	@echo 'Names for `make system`:'
-	@basename -s .py $(srcdir)/tests/system/*/test_*.py | cut -c 6- | sort | xargs | fold -s -w 78 | sed 's/^/  /'
-	@echo 'Names for long-NAME:'
-	@echo $(LONG_TESTS) | fold -s -w 78 | sed 's/^/  /'
 .PHONY: help
 
 # The prerequisites are the generated files that sources include.
@@ -108,79 +103,25 @@ deb:
 	$(srcdir)/scripts/build-deb deb.build deb
 .PHONY: deb
 
-# ---- tests; the system tests are in tests/system/local.mk ----
+# ---- tests; scripts/test runs all others ----
 # Unlike `make check`, this target builds nothing. A test that exits with 77 was skipped.
 lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
-shellcheck:
-	srcdir='$(srcdir)' $(srcdir)/tests/lint/shellcheck.sh
 analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
 	@srcdir='$(srcdir)' $(srcdir)/tests/lint/analyze.sh -std=c11 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(CPPFLAGS)
-.PHONY: analyze shellcheck
-check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench tests/system/sync_shim.so
-	tests/unit/test_view_threads
-	$(run_system)basic*.py
-check-sim-sample: trilith-sim
-	./trilith-sim --seed 1001 --seeds 20
-# The two batches take equally long with `make -j2`.
-check-sim: check-sim-first check-sim-second
-check-sim-first: trilith-sim
-	./trilith-sim --seed 1 --seeds 120
-	./trilith-sim --seed 1 --seeds 8 --profile transactions
-	./trilith-sim --seed 1 --seeds 6 --profile contention
-	./trilith-sim --seed 1 --seeds 3 --profile zones
-check-sim-second: trilith-sim
-	./trilith-sim --seed 121 --seeds 100
-	for profile in watches expiry restarts; do \
-	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
-	./trilith-sim --seed 1 --seeds 10 --profile learners
-	./trilith-sim --seed 1 --seeds 8 --profile keys
-	./trilith-sim --seed 1 --seeds 9 --profile lasting
-	./trilith-sim --seed 1 --seeds 3 --profile exchange
-# With this many seeds, the simulator fails if one of its counters is still zero.
-check-sim-long: trilith-sim
-	./trilith-sim --seed 1 --seeds 2000
-	./trilith-sim --seed 1 --seeds 100 --profile rollback
-	./trilith-sim --seed 1 --seeds 200 --profile lasting
-	./trilith-sim --seed 1 --seeds 200 --profile exchange
-	./trilith-sim --seed 1 --seeds 200 --profile contention
-# Three seeds have every kind of outage, and the fourth has random faults too.
-check-sim-large: trilith-sim
-	./trilith-sim --seed 1 --seeds 4 --profile zones --nodes 128
-# FUZZ has the names of fuzz targets; by default all targets run, one after another.
-FUZZ_SECONDS = 300
-fuzz:
-	$(MAKE) -f Makefile -f $(srcdir)/tests/fuzz/programs.mk
-check-fuzz: fuzz
-	$(srcdir)/tests/fuzz/run.py $(FUZZ)
-fuzz-long: fuzz
-	$(srcdir)/tests/fuzz/run.py --seconds $(FUZZ_SECONDS) $(FUZZ)
-.PHONY: fuzz fuzz-long
-# The bugs are planted in a copy of the sources. PLANTED has the arguments of tests/planted/run.py.
-check-planted:
-	$(MAKE) -s distdir distdir=planted.build
-	$(srcdir)/tests/planted/run.py --with-h2o='$(H2O_DIR)' planted.build $(PLANTED)
-# MODEL has the names of instances or broken variants; by default the small instances and all variants are checked.
-check-model:
-	$(srcdir)/tests/model/check.py $(MODEL)
-check-model-long:
-	$(srcdir)/tests/model/check.py --large
 coverage:
 	$(srcdir)/scripts/install-packages
 	$(install_packages) clang libclang-rt-dev llvm
 	UNIT='$(UNIT)' TIER='$(TIER)' NAME='$(NAME)' $(srcdir)/scripts/coverage coverage.build --with-h2o='$(H2O_DIR)'
-.PHONY: coverage
-# This target makes a build of its own, and fails if the coverage is below tests/sim/coverage.min.
-sim-coverage:
-	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build --with-h2o='$(H2O_DIR)'
-.PHONY: check-fuzz check-model check-model-long check-planted check-sim check-sim-first check-sim-large \
-    check-sim-long check-sim-sample check-sim-second check-threads lint sim-coverage
+check-fresh:
+	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh
+.PHONY: analyze check-fresh coverage lint
 
 clean-local:
-	rm -rf arm64 deb deb.build fresh-logs fuzz.build go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
-	    unprivileged-logs
+	rm -rf arm64 deb deb.build fresh-logs fuzz.build go-cache kubernetes npm-* planted-* release seaweedfs \
+	    sim-coverage.build unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
-	rm -rf analyze.stamps coverage.build first-tier-logs old-* tmpdir.*
+	rm -rf analyze.stamps coverage.build old-* tmpdir.*

@@ -355,7 +355,7 @@ def main():
         with open(TABLE, "w") as file:
             file.write(format_table(tools, rows))
     elif deviations := compare(tools, rows):
-        advice = "cost: if the change is intended, run: make check-cost OPTIONS=--rewrite"
+        advice = "cost: if the change is intended, run: scripts/test cost -- --rewrite"
         sys.exit("\n".join([*deviations, advice]))
 
 

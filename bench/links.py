@@ -117,7 +117,7 @@ class Trilith(Cluster):
     def make_nodes(self, count):
         nodes = [Node(self, PORT, HOST.format(i + 1)) for i in range(count)]
         for i, node in enumerate(nodes):
-            node.wrapper = ["setpriv", "--pdeathsig", "KILL", *self.network.inside(i)]
+            node.wrapper = self.network.inside(i)
             node.program = os.path.join(self.build, "trilithd")
         return nodes
 

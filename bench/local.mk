@@ -10,11 +10,8 @@ EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/clien
     bench/compare_kubernetes.py bench/shard_throughput.py bench/timing.py bench/watch.py bench/README.md \
     bench/compare_history.py bench/rest.py
 
-# $(run_bench)NAME.py runs a program of this folder.
-run_bench = $(system_test_environment) $(srcdir)/bench/
-
 # ---- counted costs ----
-# This program needs the headers of Valgrind, so only check-cost builds it.
+# This program needs the headers of Valgrind, so only `scripts/test cost` builds it.
 EXTRA_PROGRAMS = bench/lockstep
 CLEANFILES += bench/lockstep
 bench_lockstep_SOURCES = bench/lockstep.c
@@ -22,31 +19,8 @@ bench_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
 bench_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
 bench_lockstep_LDADD = $(trilithd_LDADD)
 
-check-cost:
-	$(install_packages) valgrind
-	$(MAKE) bench/lockstep
-	$(run_bench)cost.py $(OPTIONS)
-.PHONY: check-cost
-
-# ---- times and rates ----
-bench-cold: trilithd trilith trilith-bench
-	$(install_packages) fio e2fsprogs mount
-	$(run_bench)cold.py $(OPTIONS)
-check-timing: $(system_test_needs)
-	$(run_bench)timing.py $(OPTIONS)
-long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
-long-links: trilithd
-	$(run_bench)links.py $(OPTIONS)
-.PHONY: bench-cold check-timing long-links
-
-# ---- the writes of a cluster at rest ----
-bench-rest: trilithd
-	$(install_packages) e2fsprogs mount python3-aiohttp python3-xxhash
-	$(run_bench)rest.py $(OPTIONS)
-.PHONY: bench-rest
-
 # ---- the pictures of the dashboard in docs/ ----
 screenshots: trilithd trilith trilith-bench
 	$(install_packages) chromium chromium-driver fonts-inter pngquant
-	$(system_test_environment) $(srcdir)/scripts/screenshots.py
+	builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1 $(srcdir)/scripts/screenshots.py
 .PHONY: screenshots

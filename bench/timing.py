@@ -3,12 +3,12 @@
 
 A system test asserts what must hold on any machine. It passes its measurements to at_most() and
 at_least() of tests/system/lib/limits.py, which print a figure that is beyond its limit but do not
-fail the test. `make check-timing` runs this file on a quiet machine: it runs the tests of MEASURING
-one after the other, collects their figures, and prints a table with a verdict for each.
+fail the test. `scripts/test bench-timing` runs this file on a quiet machine: it runs the tests that
+have such figures one after the other, and prints a table with a verdict for each figure. The sizes
+are those of tests/runner/suites.py.
 """
 
 import argparse
-import glob
 import json
 import os
 import re
@@ -17,59 +17,30 @@ import sys
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib.cluster import ROOT
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/runner"))
+from lib.cluster import BUILD
 from lib.limits import FIGURES
-
-# These names in MEASURING are programs in this folder. Any other NAME is test_NAME.py, for pytest.
-PROGRAMS = ("links", "scale_cost")
-
-# The tests to measure, with arguments that make them run long enough for meaningful percentiles.
-MEASURING = (
-    ("basic_failures", "-k", "restarted_follower"),
-    ("benchmark", "--tier", "3"),
-    ("failover", "--set", "tries=20"),
-    ("handover", "--set", "tries=20"),
-    ("hostile", "--set", "seconds=10"),
-    ("security_hostile", "-k", "floods or unread_responses"),
-    ("loop_latency", "--set", "seconds=20"),
-    ("large_restart", "--set", "rows=1000000"),
-    ("snapshot", "--set", "rows=400000", "--set", "kills=0"),
-    ("slow_flush", "--tier", "all", "--set", "seconds=30"),
-    ("log_verify", "--set", "entries=200000", "--set", "log_retain=1GiB"),
-    ("log_archive", "--tier", "3", "-k", "speed"),
-    ("compat_causal", "-k", "not strict", "--set", "rounds=5", "--set", "seconds=2"),
-    ("dns_names",),
-    ("compat_kvs", "-k", "not strict"),
-    ("compat_key_value_store", "-k", "not strict"),
-    ("shards",),
-    ("resharding_older_apis",),
-    ("resharding", "--set=kills=15"),
-    ("resharding", "--tier=3"),
-    ("space",),
-    ("upgrade",),
-    ("scale", "-k", "lost_zone", "--set=shards=24", "--set=spares=0")
-    + ("--set=idle=30", "--set=replace_after=10"),
-    ("scale_cost",),
-    ("distant_zones", "--tier=3"),
-    ("links", "--rates", "20,100", "--delays", "0,1"),
-)
+from suites import ROOT, STEPS, SYSTEM_FILES, pytest
 
 
-def command_for(test):
-    if test in PROGRAMS:
-        return [f"{ROOT}/bench/{test}.py"]
-    [path] = glob.glob(f"{glob.escape(ROOT)}/tests/system/*/test_{test}.py")
-    return ["/usr/bin/python3", "-m", "pytest", "--measure", path]
+def measuring_commands():
+    """Yields the name and the shell command of each run that reports figures."""
+    for name, path in SYSTEM_FILES.items():
+        if re.search(r"\bat_(most|least)\(", (ROOT / path).read_text()):
+            large = STEPS.get(f"large-{name}")
+            yield name, f"{large.command if large else pytest(name)} --tier 1,2,3 --measure"
+    for name in ("archive", "scale", "links"):
+        yield name, STEPS[f"bench-{name}"].command
 
 
-def measure(test, arguments, path):
-    """Runs a system test that records its measurements in the file `path`. Returns an error
+def measure(test, command, path):
+    """Runs a command that records its measurements in the file `path`. Returns an error
     description, or None."""
-    command = [*command_for(test), *arguments]
     began = time.monotonic()
     done = subprocess.run(
-        command,
-        env={**os.environ, FIGURES: path},
+        ["bash", "-ec", command],
+        cwd=ROOT,
+        env={**os.environ, "builddir": BUILD, FIGURES: path},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -81,7 +52,7 @@ def measure(test, arguments, path):
     if done.returncode == 0:
         return None
     print(done.stdout[-4000:])
-    return f"{' '.join(command)} ended with {done.returncode}"
+    return f"{command} ended with {done.returncode}"
 
 
 def print_table(figures):
@@ -101,11 +72,11 @@ def main():
         help="fail only if a test fails, not for a figure beyond its limit",
     )
     args = parser.parse_args()
-    path = os.path.abspath("figures.jsonl")
+    path = os.path.join(BUILD, "figures.jsonl")
     open(path, "w").close()
     failed = [
-        measure(test, arguments, path)
-        for test, *arguments in MEASURING
+        measure(test, command, path)
+        for test, command in measuring_commands()
         if args.only is None or test in args.only
     ]
     failed = [text for text in failed if text is not None]

@@ -50,19 +50,15 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - make check-arm64
-          - make check-healing
-          - make check-long -k
-          - make check-model-long
-          - make check-planted
-          - make check-random-long
-          - make check-sim-large
-          - make check-sim-long
-          - make check-soak
-          - make check-workers
-          - make coverage
-          - make fuzz-long
-          - make sim-coverage
+          - scripts/test --long
+          - scripts/test arm64
+          - scripts/test search-128-nodes
+          - scripts/test search-fuzz
+          - scripts/test search-healing
+          - scripts/test search-model
+          - scripts/test search-random
+          - scripts/test search-sim
+          - make -C build coverage
     steps:
       - uses: actions/checkout@v5
         with:
@@ -75,14 +71,14 @@ jobs:
           sudo apt-get update -qq
           sudo apt-get install -y -qq debian-archive-keyring debootstrap
       # scripts/check-fresh deletes its system, and saves only build/test-logs.
-      - name: Run the target on a new Debian 12
+      - name: Run the command on a new Debian 12
         run: |
           MIRROR=$(docker run --rm debian:12-slim awk '/^URIs:/ { print $2; exit }' /etc/apt/sources.list.d/debian.sources)
           MIRROR=$MIRROR RELEASE=12 scripts/check-fresh '
-              scripts/install-packages --all && scripts/build build && cd build || exit
+              scripts/install-packages --all && scripts/build build || exit
               ${{ matrix.command }} && exit
-              mkdir -p test-logs
-              cp fuzz.build/fuzz_*-* fuzz.build/*.log test-logs 2>/dev/null
+              mkdir -p build/test-logs
+              cp build/fuzz.build/{fuzz_*-*,*.log} build/test-logs 2>/dev/null
               exit 1'
       - uses: actions/upload-artifact@v6
         if: failure()

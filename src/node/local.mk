@@ -83,11 +83,4 @@ tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top
     $(CRITERION_CFLAGS)
 tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) \
     $(LMDB_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
-
-# All sequences of four failures, returns, joins, removals and restarts, of three that overlap, and of six without removals.
-check-healing: tests/unit/test_node
-	HEAL_EVENTS=4 tests/unit/test_node --filter 'placement_heal/*'
-	HEAL_EVENTS=3 HEAL_OVERLAPS=1 tests/unit/test_node --filter 'placement_heal/*'
-	HEAL_EVENTS=6 HEAL_NO_REMOVALS=1 tests/unit/test_node --filter 'placement_heal/*'
 endif
-.PHONY: check-healing

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Checks the targets of make against `make help`, the documents, the workflows and the system tests.
+"""Checks the targets of make and the steps of scripts/test against the places that name them.
 
 The variable builddir names a configured build directory, by default the current one.
 """
 
+import fnmatch
 import glob
 import os
 import re
@@ -11,18 +12,21 @@ import subprocess
 import sys
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
+sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.join(ROOT, "tests", "runner"))
+from suites import STEPS, SUITES, SYSTEM_FILES, UNIT_TESTS
+
 PAGES = (
     "*.md",
     "bench/*.md",
     "docs/**/*.md",
     "examples/*.md",
-    "scripts/test",
+    "bench/*.py",
+    "tests/runner/*.py",
     "tests/system/**/*.py",
     "tests/system/**/*.sh",
 )
 MAKEFILES = ("Makefile.am", "bench/*.mk", "src/*/*.mk", "tests/*/*.mk")
-# Targets that only other targets use, and help itself.
-INTERNAL = {"check-sim-first", "check-sim-second", "help"}
 
 
 def files(patterns):
@@ -50,10 +54,7 @@ def make(*arguments):
 
 
 def check_help(targets):
-    text = make("help")
-    table, _, long = re.split(r"Names for .+:", text)
-    listed = set(re.findall(r"(?m)^  ([a-z0-9-]+) ", table))
-    listed |= {f"long-{name}" for name in long.split()}
+    listed = set(re.findall(r"(?m)^  ([a-z0-9-]+) ", make("help")))
     phony = re.findall(
         r"(?m)^\.PHONY:(.*)", "\n".join(files(MAKEFILES).values()).replace("\\\n", " ")
     )
@@ -62,20 +63,22 @@ def check_help(targets):
         f"make help lists {name}, which is not a target" for name in sorted(listed - targets)
     )
     yield from (
-        f"scripts/make-help.txt lacks the target {name}" for name in sorted(own - listed - INTERNAL)
+        f"scripts/make-help.txt lacks the target {name}" for name in sorted(own - listed - {"help"})
     )
 
 
 def check_pages(targets):
     for page, text in files(PAGES).items():
         commands = re.findall(
-            r"(?m)(?:[`$]|^   |=\S*|step \S+) ?make(?: -C \S+| -[a-z]\w*)* ([a-z][\w-]*)(?=[` \n])",
+            r"(?m)(?:[`$]|^   |=\S*) ?make(?: -C \S+| -[a-z]\w*)* ([a-z][\w-]*)(?=[` \n])",
             text,
         )
-        names = re.findall(r"`((?:check|long)-[\w-]+)`", text)
+        names = re.findall(r"`(check-[\w-]+)`", text)
         for name in sorted(set(commands + names) - targets):
-            if not name.endswith("-NAME"):
-                yield f"{page}: make has no target {name}"
+            yield f"{page}: make has no target {name}"
+        for name in re.findall(r"(?m)(?:`|^    )scripts/test(?: --\w+)* '?([a-z][\w*-]*)", text):
+            if not fnmatch.filter(STEPS, name):
+                yield f"{page}: scripts/test has no step {name}"
 
 
 def check_workflows(targets):
@@ -86,22 +89,32 @@ def check_workflows(targets):
             yield f"{workflow}: make has no target {name}"
 
 
-def check_long_tests(database):
-    names = re.search(r"(?m)^LONG_TESTS = (.*)", database)[1].split()
-    table = dict(
-        re.findall(
-            r"(?m)^long-(\w+): OPTIONS = (.*)", files(["tests/system/local.mk"]).popitem()[1]
-        )
-    )
-    for name in sorted(set(names) ^ set(table)):
-        yield f"long-{name} must be both in LONG_TESTS and in the table of options"
-    for name, options in table.items():
-        text = "".join(files([f"tests/system/*/test_{name}.py"]).values())
-        for option in sorted(set(re.findall(r"--[\w-]+", options)) - {"--set", "--tier"}):
-            yield f"long-{name}: expected --set or --tier, not {option}"
-        for setting in re.findall(r"--set (\w+)=", options):
+def check_unit_tests(database):
+    programs = re.findall(r"(?m)^tests/unit/test_(\w+):", database)
+    for name in sorted(set(programs) - set(UNIT_TESTS)):
+        yield f"tests/runner/suites.py does not find the program tests/unit/test_{name}"
+
+
+def check_steps():
+    for step in (step for steps in SUITES.values() for step in steps):
+        if STEPS[step.name] != step:
+            yield f"two steps have the name {step.name}"
+        for name in set(step.after) - set(STEPS):
+            yield f"{step.name}: there is no step {name}"
+
+        text = "".join(files(re.findall(r"tests/system/\S+\.py", step.command)).values())
+        for setting in re.findall(r"--set (\w+)=", step.command):
             if f"\n    {setting} = " not in text:
-                yield f"long-{name}: test_{name}.py has no setting {setting}"
+                yield f"{step.name}: its file has no setting {setting}"
+
+    fourth_tier = " ".join(
+        s.command for s in STEPS.values() if re.search(r"--tier \S*4", s.command)
+    )
+    for path, text in files(map(str, SYSTEM_FILES.values())).items():
+        if re.search(r"mark\.tier\((?!\d\))", text):
+            yield f"{path}: a tier must be a digit, because the steps are found by that text"
+        if "mark.tier(4)" in text and path not in fourth_tier:
+            yield f"{path} has tests of tier 4, but no step of tests/runner/suites.py runs them"
 
 
 def main():
@@ -111,7 +124,8 @@ def main():
         *check_help(targets),
         *check_pages(targets),
         *check_workflows(targets),
-        *check_long_tests(database),
+        *check_steps(),
+        *check_unit_tests(database),
     ]
     sys.exit("\n".join(errors) or 0)
 

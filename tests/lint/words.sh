@@ -8,7 +8,7 @@ allowed='Socket address does not answer'
 
 search() { # Arguments: the options and the pattern for grep.
     find src include tests bench -type f ! -name words.sh ! -path '*/corpus/*' |
-        grep -E '(\.([ch]|css|html|m?js|md|mk|patch|pml|proto|py|sh|txt)|/run|/Dockerfile)$' | sort |
+        grep -E '(\.([ch]|css|html|m?js|md|mk|patch|pml|proto|py|sh|txt)|/Dockerfile)$' | sort |
         LC_ALL=C xargs grep -HnE "$@"
 }
 

@@ -4,13 +4,14 @@
 A planted bug is a patch in this directory. The text before the diff describes the bug, and has one or more lines
 "Detected-by: COMMAND". The first word of the command is a program that make can build. With the patch applied, the
 command must exit with 1, which is how the simulator and the unit tests report a failure. A command may also be
-`make TARGET`, which must fail, or `pytest ARGUMENTS` for a system test.
+`pytest ARGUMENTS` for a system test, or bench/cost.py.
 
-Every run first checks that all patches still apply and compile.
+The copy is in the build directory, which the variable builddir names; the default is build.
 """
 
 import argparse
 import json
+import os
 import pathlib
 import re
 import shlex
@@ -19,7 +20,8 @@ import sys
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
-PYTEST = ("/usr/bin/python3", "-B", "-m", "pytest", "-x", "-p", "no:cacheprovider", "--tier", "2")
+PYTEST = ("/usr/bin/python3", "-B", "-m", "pytest", "-x", "-p", "no:cacheprovider", "--tier=all")
+BUILD = pathlib.Path(os.environ.get("builddir", HERE.parents[1] / "build")).resolve()
 TIMEOUT_S = 3600
 
 
@@ -27,6 +29,7 @@ def run(tree, *command):
     return subprocess.run(
         command,
         cwd=tree,
+        env={**os.environ, "builddir": tree, "srcdir": tree},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -54,6 +57,11 @@ def apply(tree, patch, *options):
     )
 
 
+def changed_files(patch):
+    """Returns the C files that a patch changes."""
+    return re.findall(r"^\+\+\+ b/(\S+\.c)\b", patch.read_text(), re.MULTILINE)
+
+
 def detectors_of(patch):
     commands = [
         shlex.split(line)
@@ -65,20 +73,14 @@ def detectors_of(patch):
 
 
 def detects(tree, name, program, *arguments):
-    make, is_target = ("make", "-s", "-j2"), program == "make"
-    if program == "pytest":
-        require(tree, *make, "trilithd", "trilith")
-        command = ["env", f"builddir={pathlib.Path(tree).resolve()}", *PYTEST]
-    elif is_target:
-        command = make
-    else:
-        require(tree, *make, program)
-        command = [f"./{program}"]
+    targets = {"pytest": ("trilithd", "trilith"), "bench/cost.py": ("bench/lockstep",)}
+    require(tree, "make", "-s", "-j2", *targets.get(program, [program]))
+    command = PYTEST if program == "pytest" else [f"./{program}"]
 
     began = time.monotonic()
     done = run(tree, *command, *arguments)
     finding = re.search(r"^(seed \d+: .*|(\[FAIL\]|FAILED) \S+)", done.stdout, re.MULTILINE)
-    is_detected = done.returncode == (2 if is_target else 1) and finding is not None
+    is_detected = done.returncode == 1 and finding is not None
     verdict = (
         finding[0][:110]
         if is_detected
@@ -105,7 +107,7 @@ def check_patches(tree, patches):
     for patch in patches:
         detectors_of(patch)
         apply(tree, patch)
-        for name in re.findall(r"^\+\+\+ b/(\S+\.c)\b", patch.read_text(), re.MULTILINE):
+        for name in changed_files(patch):
             done = run(tree, *commands[str(pathlib.Path(tree, name).resolve())], "-fsyntax-only")
             if done.returncode != 0:
                 sys.exit(f"{done.stdout[-4000:]}planted: {name} does not compile with {patch.name}")
@@ -113,39 +115,55 @@ def check_patches(tree, patches):
     print(f"planted: all {len(patches)} patches apply and compile", flush=True)
 
 
-def sample_of(patches, count):
-    """The Git commit seeds the choice of bugs to plant, so the choice varies between commits but can be repeated."""
-    commit = run(HERE, "sh", "-c", "git rev-parse HEAD 2>/dev/null || echo 0").stdout
-    return [
-        patches[(int(commit, 16) + i * len(patches) // count) % len(patches)] for i in range(count)
-    ]
+def kind_of(patch):
+    """Returns the kind of the most demanding test that detects a bug."""
+    programs = {command[0] for command in detectors_of(patch)} - {"trilith-sim"}
+    if not programs:
+        return "sim"
+    return "unit" if all(name.startswith("tests/unit/") for name in programs) else "system"
+
+
+def copy_sources(name):
+    """Returns a new directory with the files of the source archive, configured for a build."""
+    tree = BUILD / f"planted-{name}"
+    require(BUILD, "make", "-s", "distdir", f"distdir={tree.name}")
+    h2o = re.search(r"(?m)^H2O_DIR = (.*)", (BUILD / "Makefile").read_text())[1]
+    require(tree, "./configure", "CFLAGS=-O1 -pipe", f"--with-h2o={h2o}")
+
+    # Optimizing the unit tests takes longer than running them.
+    (tree / "GNUmakefile").write_text("include Makefile\ntests/unit/%.o: CFLAGS = -O0 -pipe\n")
+    return tree
 
 
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument(
-        "tree", help="a copy of the sources from `make distdir`, which is changed and built in"
-    )
     parser.add_argument("names", nargs="*", help="the bugs to plant, without .patch (default: all)")
-    parser.add_argument("--sample", type=int, metavar="COUNT", help="plant only this many bugs")
     parser.add_argument(
-        "--with-h2o", default="system", metavar="DIR", help="the option of configure"
+        "--detector", choices=("sim", "unit", "system"), help="only the bugs that such tests detect"
+    )
+    parser.add_argument(
+        "--check", action="store_true", help="only check that the patches apply and compile"
     )
     options = parser.parse_args()
-    patches = sorted(HERE.glob("*.patch"))
-    chosen = [HERE / f"{name}.patch" for name in options.names] or patches
-    if options.sample is not None:
-        chosen = sample_of(chosen, min(options.sample, len(chosen)))
-    if not pathlib.Path(options.tree, "Makefile").exists():
-        require(options.tree, "./configure", "CFLAGS=-O1", f"--with-h2o={options.with_h2o}")
-    check_patches(options.tree, patches)
-    missed = [patch.stem for patch in chosen if not plant(options.tree, patch)]
-    if missed:
-        sys.exit(
-            f"planted: not detected; to repeat: make check-planted PLANTED='{' '.join(missed)}'"
-        )
+
+    patches = [HERE / f"{name}.patch" for name in options.names] or sorted(HERE.glob("*.patch"))
+    for patch in patches:
+        if not patch.exists():
+            parser.error(f"{patch} does not exist")
+    patches = [patch for patch in patches if options.detector in (None, kind_of(patch))]
+    if not patches:
+        parser.error("none of these bugs has such a detector")
+    if options.check:
+        return check_patches(copy_sources("check"), patches)
+
+    # If consecutive patches change the same file, its original is not compiled in between.
+    patches.sort(key=changed_files)
+    tree = copy_sources(options.detector or "all")
+    if missed := [patch.stem for patch in patches if not plant(tree, patch)]:
+        sys.exit(f"planted: not detected; to repeat: tests/planted/run.py {' '.join(missed)}")
+    print(f"planted: all {len(patches)} bugs are detected")
 
 
 if __name__ == "__main__":

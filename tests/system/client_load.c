@@ -25,10 +25,11 @@ static uint64_t clock_ms(void)
     return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
 }
 
+/* Returns whether the input has ended. The short wait leaves CPU time for other tests. */
 static bool is_over(void)
 {
     struct pollfd input = {.fd = 0, .events = POLLIN};
-    return poll(&input, 1, 0) != 0;
+    return poll(&input, 1, 1) != 0;
 }
 
 static bool fail(const char *what, uint64_t round, const struct trilith_response *response)

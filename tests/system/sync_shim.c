@@ -15,7 +15,7 @@
  *
  * TL_SHIM_HANGS=1 is a disk that hangs for up to a second every few seconds, for all processes of
  * the machine at once, as the disks of shared machines do. Any system test can be run with it:
- * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system NAME=export
+ * LD_PRELOAD=$PWD/build/tests/system/sync_shim.so TL_SHIM_HANGS=1 pytest -k export
  *
  * TL_SHIM_PAGE_FULL=1 fails every flush of a table as if LMDB could not split a page, so that each
  * flush builds a new table. `page_full` fails the commits of the log in that way.

@@ -24,6 +24,7 @@ import pytest
 
 from lib.cluster import ROOT, Response, Cluster, Node, free_ports, wait_for
 from lib.needs import optional_module
+from lib.server_process import EXIT_DIR
 
 jsonschema, yaml = optional_module("jsonschema"), optional_module("yaml")
 
@@ -1524,6 +1525,7 @@ class Nodes(Cluster):
         for node in (joining, unformed):
             # List two peers that do not exist, so that the node cannot form a cluster.
             node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"
+        joining.allow_exit(EXIT_DIR)  # The test adds and removes this node.
         small.env = {
             "TRILITH_IDEMPOTENCY_RECORDS": "1",
             "TRILITH_LOG_RETAIN": "0",

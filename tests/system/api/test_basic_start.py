@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from lib.cluster import free_ports, program, wait_for
+from lib.server_process import EXIT_DIR, ServerProcess
 from lib.shim import stopping_at
 
 pytestmark = pytest.mark.tier(1)
@@ -29,7 +30,7 @@ class Server:
     def start(self, *options, wrapper=(), **popen_options):
         command = [*wrapper, program("trilithd"), "--address", self.address]
         command += ["--data-dir", self.directory, *options]
-        self.processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, **popen_options))
+        self.processes.append(ServerProcess(command, **popen_options))
         return self.processes[-1]
 
     def start_and_write(self, **popen_options):
@@ -48,6 +49,7 @@ class Server:
         """Returns the exit code and the log of a process that ends by itself."""
         process = self.start("--start-timeout", timeout, wrapper=wrapper, stderr=subprocess.PIPE)
         _, log = process.communicate(timeout=TIMEOUT)
+        process.allow_exit(process.returncode)  # The caller checks the code.
         return process.returncode, log.decode()
 
     def trilith(self, *words, **options):
@@ -115,7 +117,7 @@ def test_a_second_process_of_a_node_is_refused(server):
 def test_a_directory_with_other_files_is_refused(server):
     server.directory.mkdir()
     (server.directory / "thesis.doc").touch()
-    assert server.start().wait(TIMEOUT) == 3
+    server.start().wait_exit(EXIT_DIR, timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize("offset", [0, 10000], ids=["http", "peer"])
@@ -170,7 +172,7 @@ def test_a_port_that_is_taken_during_the_start_leaves_nothing(server):
 
     with socket.create_server(("127.0.0.1", server.port)):
         process.send_signal(signal.SIGCONT)
-        assert process.wait(TIMEOUT) == 1
+        process.wait_exit(1, timeout=TIMEOUT)
     assert os.listdir(server.directory) == []
 
 

@@ -17,6 +17,7 @@ import time
 import pytest
 
 from lib.cluster import Cluster, program, wait_for
+from lib.old_version import build_old
 from lib.shim import Clock, read_clocks
 
 pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("memory")]
@@ -321,12 +322,11 @@ def test_requests_take_effect_once_under_random_faults(settings):
 
 
 @pytest.mark.tier(3)
+@pytest.mark.needs("history")
 def test_log_time_continues_after_an_upgrade_with_entries_of_tomorrow(new_cluster, settings):
-    if not settings.old:
-        pytest.skip("--set old=DIRECTORY must name the build of another version")
     cluster = new_cluster(3, start=False)
     for node in cluster.nodes:
-        node.program = os.path.join(settings.old, "trilithd")
+        node.program = os.path.join(settings.old or build_old(), "trilithd")
     clocks = start_with_clocks(cluster, settings.shim, [DAY] * 3)
     wait_for(lambda: is_written(cluster.nodes[0], "old"), 10, "a write")
 

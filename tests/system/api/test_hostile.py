@@ -4,7 +4,7 @@ Each attack lasts for Settings.seconds, and until the other clients have their r
 exits, nothing that was acknowledged is lost, and a node's anonymous memory grows by no more than
 --client-memory and what malloc() keeps. How long others wait is compared with a control run, in
 which the same attack goes on against another cluster: the attackers take CPU time from everything
-on this machine. Only `make check-timing` enforces that limit.
+on this machine. Only `scripts/test bench-timing` enforces that limit.
 """
 
 import asyncio
@@ -45,8 +45,8 @@ from lib.load import Caller
 from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_nodes
 
 pytestmark = [
-    pytest.mark.alone,
     pytest.mark.needs("py:hpack"),
+    pytest.mark.slow,
     pytest.mark.usefixtures("many_files"),
 ]
 
@@ -423,7 +423,9 @@ class TestOpenCluster:
     @pytest.fixture(scope="class")
     def cluster(self, seed):
         """A cluster under a load, whose history is checked after the attacks."""
-        with small_cluster() as cluster, Load(cluster, clients=2, sharers=2, seed=seed) as load:
+        with small_cluster() as cluster, Load(
+            cluster, clients=2, sharers=2, seed=seed, pause=0.005
+        ) as load:
             yield cluster
             load.stop()
             cluster.wait_ready()
@@ -597,6 +599,7 @@ def test_floods_of_frames_cause_no_long_turn_and_no_election(cluster, node, sett
         time.sleep(settings.seconds)
 
 
+@pytest.mark.alone
 def test_unfinished_requests_do_not_disturb_a_client_with_a_token(cluster, node, settings):
     """The unfinished requests come alone at first, and then with header blocks and floods."""
     attacks = unfinished_requests_of(cluster)
@@ -619,6 +622,7 @@ def test_unfinished_requests_do_not_disturb_a_client_with_a_token(cluster, node,
     )
 
 
+@pytest.mark.alone
 def test_2000_clients_with_tokens_connect_at_once(cluster, node):
     async def request():
         """Sends a request on a new TLS connection. Reconnects if this process stalled the handshake

@@ -365,7 +365,7 @@ def test_a_bank_keeps_its_sums_under_faults(cluster, settings, seed):
 # ---- measuring throughput ----
 
 
-@pytest.mark.tier(3)
+@pytest.mark.tier(4)
 def test_throughput_of_transfers_and_checkpoints(new_cluster, settings):
     cluster, seconds = new_cluster(6, SHARDS), settings.seconds
     cluster.wait_preferred_leaders()

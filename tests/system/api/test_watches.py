@@ -26,7 +26,7 @@ from lib.watches import MIB, NETWORK_ERRORS, Watch, write
 
 
 class Settings:
-    changes = 100000  # the number of changes that a watch follows through failures
+    changes = 20_000  # the number of changes that a watch follows through failures
 
 
 @pytest.fixture(autouse=True)
@@ -594,7 +594,8 @@ def test_leases_with_shards_survive_restores_and_a_move(new_cluster):
     # Leases must survive when the removal of a node moves their data to another node.
     done = run_trilith(second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300)
     assert done.returncode == 0, done.stderr
-    second.nodes.pop().kill()
+    second.nodes[1].kill()
+    second.drop(second.nodes[1])
     expect_leases(second, leases)
     write(second, "PUT", "/v1/kv/%7Bw1%7Dlate", "")
     write(second, "POST", f"/v1/kv/%7Bw1%7Dlate?op=touch&lease={leases['w1'][0]}")

@@ -1,8 +1,9 @@
 """Tests trilith backup, verify and restore with real clusters. test_documents.py runs the
 procedures of docs/operations/backup.md.
 
-`make long-backup` runs the first test as a benchmark. It prints the rates of both directions, the
-peak memory of the command line, and the rate of transactions before and during the backup.
+`scripts/test --verbose large-backup -- --measure` runs the first test as a benchmark.
+It prints the rates of both directions, the peak memory of the command line, and the rate of
+transactions before and during the backup.
 """
 
 import contextlib

@@ -29,7 +29,7 @@ from lib.package_machine import Container, Machine
 from lib.transactions import Bank
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("default"),
     pytest.mark.needs("docker", "promtool"),
 ]

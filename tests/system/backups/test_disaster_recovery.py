@@ -178,7 +178,7 @@ def test_a_lost_majority_loses_no_archived_write():
         archiver = begin_archive(site)
         assert survivor.put("early", "1").status == 201 and survivor.get("early").status == 200
         shell(site, survivor, stop)
-        survivor.wait(120)
+        survivor.wait_exit(0, timeout=120)
         put_all(site.cluster, {f"late/{number}": "1" for number in range(99)})
         assert site.node.put("last", "1").status == 201
         wait_entry(site, "last")
@@ -273,7 +273,7 @@ def test_a_lost_shard_lists_the_torn_transfers(seed):
         for node in survivors:
             shell(site, node, stop[0])
         for node in survivors:
-            node.wait(120)
+            node.wait_exit(0, timeout=120)
         surviving_keys = set()
         for node, name in zip(survivors, ("db1.backup", "db2.backup", "db3.backup")):
             shell(site, node, save[0].replace("db1.backup", name))

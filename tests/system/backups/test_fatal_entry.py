@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import re
+import signal
 import subprocess
 
 import pytest
@@ -17,6 +18,7 @@ from lib import transcripts
 from lib.backups import expect, flush, restore_target
 from lib.cluster import BUILD, ROOT, Cluster, program, wait_for
 from lib.damage import NO_RESPONSE, put_all
+from lib.server_process import ABORTED, EXIT_STORAGE
 from lib.transactions import increments, tablet_of
 
 POISONED = f"{BUILD}/tests/system/poisoned"
@@ -69,6 +71,7 @@ def poisoned(count, *options, env=None):
     with Cluster(count, ["--start-timeout", "0s", *options], env=env, start=False) as cluster:
         for node in cluster.nodes:
             node.program = program("tests/system/poisoned/trilithd")
+            node.allow_exit(0, ABORTED, -signal.SIGSEGV, EXIT_STORAGE)
             node.start()
         cluster.wait_ready()
         put_all(cluster, dict.fromkeys(ROWS, "old"))

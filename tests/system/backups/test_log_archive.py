@@ -182,7 +182,7 @@ def test_a_shard_is_archived_while_another_has_no_quorum():
 # ---- speed ----
 
 
-@pytest.mark.tier(3)
+@pytest.mark.tier(4)
 @pytest.mark.parametrize("options", [(), ("--shards", "1")], ids=["plain", "sharded"])
 def test_speed_of_archiving_and_replay(settings, options):
     """Compares the rate of puts with and without the archiver, and the time of a replay with that

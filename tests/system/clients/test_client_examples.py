@@ -44,6 +44,7 @@ ACCOUNTS, BALANCE = ("ann", "bob", "cy", "dee", "eve"), 100
 
 class Settings:
     rounds = 1  # the rounds of a killed leader, a paused leader and a reshard
+    increments = 1000  # the increments that are sent through a proxy that loses responses
 
 
 @pytest.fixture(scope="module", params=LIBRARIES)
@@ -300,10 +301,10 @@ class LossyProxy:
             )
 
 
-def test_increments_count_once_although_responses_are_lost(command, cluster, seed):
+def test_increments_count_once_although_responses_are_lost(command, cluster, settings, seed):
     """Checks that each increment takes effect once and returns its own value, although one response
     in twenty is lost."""
-    count = 10000
+    count = settings.increments
 
     async def run_client():
         async with await asyncio.start_server(proxy.serve, "127.0.0.1", 0) as server:

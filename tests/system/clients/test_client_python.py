@@ -74,7 +74,7 @@ def test_interface_works_on_a_secured_cluster(tmp_path, name):
     run_with_cluster(tmp_path, name)
 
 
-@pytest.mark.tier(3)
+@pytest.mark.tier(4)
 @pytest.mark.needs("py:celery", "py:gunicorn")
 def test_library_works_in_workers_of_gunicorn_and_celery(tmp_path):
     run_with_cluster(tmp_path, "test_processes.Workers")

@@ -11,7 +11,7 @@ import pytest
 
 from lib.cluster import BUILD, ROOT, Cluster
 
-pytestmark = [pytest.mark.alone, pytest.mark.needs("cc", "nm", "readelf")]
+pytestmark = [pytest.mark.needs("cc", "nm", "readelf")]
 
 
 def output(*command, **variables):

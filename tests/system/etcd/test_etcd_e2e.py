@@ -23,7 +23,7 @@ CHOSEN = re.compile(r"TestCtlV3(Put|Get|Del|Txn|Watch|Lease|Lock|Elect|Compact|M
 LEFT_OUT = re.compile(r"GetFormat|TLS|RevokedCRL")
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("default"),
     pytest.mark.private_network,
     pytest.mark.needs("curl", "etcdctl", "/usr/bin/go", f"{GOPATH}/src/go.etcd.io/etcd"),

@@ -507,6 +507,7 @@ def count_ended_calls(metrics):
     )
 
 
+@pytest.mark.alone
 def test_unread_ranges_do_not_fragment_the_heap():
     """The memory limit is high, so that the effect exceeds what malloc() retains anyway."""
     with Cluster(1, ["--client-memory", "256MiB"]) as cluster, contextlib.ExitStack() as stack:

@@ -77,8 +77,7 @@ class Site(Cluster):
 
     def start(self, server, command):
         script = f"HOST={server.host}; exec {command} "
-        with open(server.log, "ab") as log:
-            server.process = subprocess.Popen(["bash", "-c", script], stderr=log, **self.shell)
+        server.spawn(["bash", "-c", script], **self.shell)
 
     def start_member(self, member, listen="--listen-client-urls https://$HOST:2379"):
         peers = ",".join(f"{host}=http://{host}:2380" for host in HOSTS)

@@ -378,10 +378,7 @@ def check_etcd3(node, modules):
             assert script.stdout.readline() == "restart\n"
             command = node.process.args
             node.kill()
-            with open(node.log, "ab") as log:
-                node.process = subprocess.Popen(
-                    command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
-                )
+            node.spawn(command, env=environment)
             wait_for(lambda: is_healthy(node), PATIENCE, "the restart", node)
             with Grpcio(node) as client:
                 put(client, b"watched", b"after")

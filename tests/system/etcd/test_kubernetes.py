@@ -22,7 +22,7 @@ from lib.programs import restart_in_turn
 from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, wait_live
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("default"),
     pytest.mark.needs("etcd", "openssl"),
 ]

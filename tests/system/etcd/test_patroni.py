@@ -26,7 +26,7 @@ from lib.programs import Programs, restart_in_turn
 from lib.secured import TIMEOUT, add_token, expect, read, replace
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("default"),
     pytest.mark.needs("/usr/bin/patroni"),
 ]

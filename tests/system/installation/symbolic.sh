@@ -1,9 +1,9 @@
 #!/bin/sh
 # symbolic.sh - runs scripts/quickstart with a system libh2o that is linked with -Bsymbolic-functions, as Ubuntu's is.
 #
-# It installs that library in /usr/local, so run it only with `make check-symbolic`, which provides a temporary system.
+# It installs that library in /usr/local, so run it only with `scripts/test symbolic`, which provides a temporary system.
 set -eu
-[ -e /run/host-network ] || { echo "symbolic.sh: run this test with make check-symbolic" >&2; exit 2; }
+[ -e /run/host-network ] || { echo "symbolic.sh: run this test with scripts/test symbolic" >&2; exit 2; }
 scripts/install-packages --no-tests
 h2o=$(scripts/build-h2o)
 sudo cc -shared -o /usr/local/lib/libh2o.so.0.13 -Wl,-soname,libh2o.so.0.13,-Bsymbolic-functions \

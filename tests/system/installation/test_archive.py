@@ -48,7 +48,9 @@ test -f "$1/../share/man/man1/trilith-backup.1"
 
 
 class Settings:
-    image = "debian:trixie-slim"  # the Docker image in which `make check-archive` runs the programs
+    image = (
+        "debian:trixie-slim"  # the Docker image in which `scripts/test archive` runs the programs
+    )
 
 
 def run(*command, **options):
@@ -97,7 +99,7 @@ def test_the_unpacked_programs_work(top, tmp_path):
     assert run(*shell, f"{top}/bin", str(free_ports(1)[0]), cwd=tmp_path) == "granite"
 
 
-@pytest.mark.tier(3)
+@pytest.mark.tier(4)
 @pytest.mark.timing("default")
 @pytest.mark.needs("docker")
 def test_the_programs_work_in_a_minimal_container(archive, settings):

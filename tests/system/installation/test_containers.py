@@ -20,7 +20,7 @@ import pytest
 
 from lib.cluster import ROOT, Node, base_directory, trusting, wait_for
 
-pytestmark = [pytest.mark.tier(3), pytest.mark.timing("default"), pytest.mark.needs("docker")]
+pytestmark = [pytest.mark.tier(4), pytest.mark.timing("default"), pytest.mark.needs("docker")]
 
 LAB = os.path.join(ROOT, "docker", "partition")
 # A separate Compose project keeps the test away from the volumes of a user's cluster.

@@ -30,6 +30,7 @@ import pytest
 from lib import transcripts
 from lib.cluster import BUILD, ROOT, base_directory, wait_for
 from lib.namespaces import run
+from lib.server_process import ServerProcess
 
 pytestmark = [pytest.mark.private_network, pytest.mark.slow]
 
@@ -67,17 +68,9 @@ class Nodes:
         restore."""
         peers = ["--join", self.addresses[0]] if joins else ["--view", ",".join(self.addresses)]
         for i in which:
-            with open(f"{self.directory}/{i + 1}.log", "ab") as log:
-                self.processes[i] = subprocess.Popen(
-                    [
-                        *["trilithd", "--address", self.addresses[i]],
-                        *peers,
-                        *["--data-dir", f"{self.directory}/{i + 1}"],
-                        *self.options,
-                    ],
-                    stderr=log,
-                    stdin=subprocess.DEVNULL,
-                )
+            command = ["trilithd", "--address", self.addresses[i], *peers]
+            command += ["--data-dir", f"{self.directory}/{i + 1}", *self.options]
+            self.processes[i] = ServerProcess(command, f"{self.directory}/{i + 1}.log")
         for i in which:
             wait_for(lambda i=i: self.is_ready(i), 60, f"{self.addresses[i]} to be ready")
 

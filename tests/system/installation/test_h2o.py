@@ -5,7 +5,7 @@
 - scripts/build-h2o rejects files with other checksums, and says what to do if the mirror no longer
   has the version.
 
-`make check-symbolic` runs scripts/quickstart on a system that has such a library.
+`scripts/test symbolic` runs scripts/quickstart on a system that has such a library.
 """
 
 import os
@@ -18,7 +18,7 @@ import pytest
 
 from lib.cluster import ROOT, h2o_directory, program
 
-pytestmark = [pytest.mark.alone, pytest.mark.needs("apt-get", "cc", "readelf")]
+pytestmark = [pytest.mark.needs("apt-get", "cc", "readelf")]
 
 DT_FLAGS, DF_SYMBOLIC = 30, 2
 

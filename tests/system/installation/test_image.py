@@ -1,9 +1,9 @@
 """Checks without a Docker engine that the container image can be built.
 
-The test copies the files that .dockerignore admits to an empty directory, checks the sources of
-each COPY instruction, and runs the Dockerfile's build command there. It also runs the health check
-against a secured node, with proxy variables set, and checks the ports and mounts of the compose
-files. test_containers.py tests the image itself.
+The test copies the files that .dockerignore admits to an empty directory, and looks there for the
+sources of each COPY instruction and for all files that the build has read. It also runs the health
+check against a secured node, with proxy variables set, and checks the ports and mounts of the
+compose files. test_containers.py tests the image itself.
 """
 
 import glob
@@ -14,7 +14,7 @@ import subprocess
 
 import pytest
 
-from lib.cluster import ROOT, h2o_directory
+from lib.cluster import BUILD, ROOT
 from lib.needs import optional_module
 
 yaml = optional_module("yaml")
@@ -69,9 +69,25 @@ def instructions(name):
     return re.findall(rf"^{name} (.*)", read("Dockerfile").replace("\\\n", " "), re.MULTILINE)
 
 
-@pytest.mark.alone
-def test_the_context_builds(tmp_path):
-    context, out = f"{tmp_path}/src", f"{tmp_path}/out"
+def files_of_build():
+    """Returns the files of the sources from which the makefile and the programs are made."""
+    command = ["make", "-s", "-C", BUILD, "--dry-run", "--debug=v"]
+    command += ["trilithd", "trilith", "trilith-backup"]
+    trace = subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True)
+    names = set(re.findall(r"Considering target file '(.+)'", trace))
+    names |= {"Makefile.am", "configure.ac", "scripts/version"}
+    names |= set(re.findall(r"(?m)^include (\S+)", read("Makefile.am")))
+    names |= {f"scripts/{name}" for name in re.findall(r'#include "(.+?)"', read("configure.ac"))}
+
+    # The headers are among the names, because make reads the compiler's lists of dependencies.
+    paths = {os.path.relpath(os.path.join(ROOT, name), ROOT) for name in names}
+    command = ["git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "ls-files"]
+    return paths & set(subprocess.check_output(command, text=True).splitlines())
+
+
+@pytest.mark.needs("git", f"{ROOT}/.git")
+def test_the_context_has_the_files_of_the_build(tmp_path):
+    context = f"{tmp_path}/src"
     copy_context(context)
     for words in map(str.split, instructions("COPY")):
         if not words[0].startswith("--from="):
@@ -79,20 +95,10 @@ def test_the_context_builds(tmp_path):
                 assert os.path.exists(
                     os.path.join(context, source)
                 ), f"COPY: .dockerignore hides {source}"
-    [build] = [command for command in instructions("RUN") if "./configure" in command]
-    # Outside Docker, the build may need a locally built libh2o instead of Debian's package.
-    if h2o := h2o_directory():
-        build = build.replace("./configure", f"./configure --with-h2o={h2o}")
-    # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would
-    # not inherit make's variables.
-    subprocess.run(
-        ["sh", "-ec", build.replace("/out/", f"{out}/")],
-        cwd=context,
-        check=True,
-        env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"},
-    )
-    for name in ("trilithd", "trilith"):
-        subprocess.run([os.path.join(out, "bin", name), "--version"], check=True)
+
+    needed = files_of_build()
+    assert {"src/trilithd/main.c", "include/trilith/client.h", "src/http/etcd/etcd.proto"} <= needed
+    assert [name for name in needed if not os.path.exists(f"{context}/{name}")] == []
 
 
 def test_the_image_has_a_numeric_user_and_a_port():

@@ -31,7 +31,7 @@ from lib.package import (
 from lib.package_machine import Machine
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("default"),
     pytest.mark.needs("docker", "git"),
 ]

@@ -12,6 +12,7 @@ import time
 import pytest
 
 from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
+from lib.server_process import EXIT_STORAGE
 
 
 @pytest.fixture(scope="module")
@@ -152,7 +153,8 @@ def test_a_node_pauses_after_storage_failures(new_cluster):
     node = cluster.nodes[0]
     node.wrapper = ["prlimit", "--fsize=100000"]
     for _ in range(3):
-        assert node.start().wait() == 4 and "event=start_paused" not in node.log_text()
+        node.start().wait_exit(EXIT_STORAGE)
+        assert "event=start_paused" not in node.log_text()
     node.wrapper = []
     node.start()
     wait_for(lambda: "event=start_paused" in node.log_text(), 20, "the pause", node)
@@ -163,7 +165,7 @@ def test_a_node_pauses_after_storage_failures(new_cluster):
         node.put("a", "1")
     except OSError:
         pass
-    assert node.wait() == 4
+    node.wait_exit(EXIT_STORAGE)
     node.start()
     wait_for(lambda: "storage_failures=4 " in node.log_text(), 20, "the longer pause", node)
     assert node.kill(signal.SIGTERM) == 0 and "storage-failures" not in os.listdir(node.dir)

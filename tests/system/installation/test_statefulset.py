@@ -20,7 +20,7 @@ from lib.needs import succeeds
 from lib.secured import expect
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("default"),
     pytest.mark.needs("docker", "openssl"),
 ]

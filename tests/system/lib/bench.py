@@ -40,9 +40,10 @@ def run_bench(cluster, *arguments):
 
 
 class Load:
-    """A trilith-bench process that writes to the nodes until it is stopped."""
+    """A trilith-bench process that writes to the nodes until it is stopped. `rate` is in
+    writes a second, and 0 means no limit."""
 
-    def __init__(self, nodes, rows, seconds=600):
+    def __init__(self, nodes, rows, rate=0, seconds=600):
         self.process = subprocess.Popen(
             [
                 program("trilith-bench"),
@@ -56,6 +57,7 @@ class Load:
                 "32",
                 "--seconds",
                 str(seconds),
+                *(["--rate", str(rate)] if rate else []),
             ],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

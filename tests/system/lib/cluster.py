@@ -1,9 +1,11 @@
 """A cluster of real trilithd processes on loopback, for the system tests.
 
 It ends every process that it starts, by pid, and uses free ports of 127.0.0.1. The data is in a
-private directory, which is removed unless TRILITH_TEST_KEEP is set.
+private directory, which is removed unless TRILITH_TEST_KEEP is set. A node that ends by itself
+fails the test, unless the test names the exit code with wait_exit() or allow_exit().
 """
 
+import functools
 import glob
 import hmac
 import http.client
@@ -22,6 +24,8 @@ import tempfile
 import threading
 import time
 from urllib.parse import quote
+
+from lib.server_process import EXIT_DIR, ServerProcess, check_exits
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
 BUILD = os.path.abspath(
@@ -44,6 +48,14 @@ def program(name):
     if not os.path.exists(path):
         raise FileNotFoundError(f"{path} is not built; run scripts/build build, or set builddir")
     return path
+
+
+@functools.cache
+def is_sanitized():
+    """Returns whether the programs were built with a sanitizer."""
+    with open(program("trilithd"), "rb") as file:
+        code = file.read()
+    return b"__asan_init" in code or b"__tsan_init" in code
 
 
 def h2o_directory():
@@ -235,6 +247,7 @@ class Node:
         self.log = os.path.join(cluster.dir, f"{name}.log")
         self.program = program("trilithd")
         self.process = None
+        self.allowed_codes = set()  # the exit codes of allow_exit()
         self.env = {}  # additional environment variables for each start of the node
         self.wrapper = []  # a command prefix that execs trilithd, for example in a namespace
         self.join = None  # the node to name in --join, or None to start with --view
@@ -242,19 +255,20 @@ class Node:
         self.patience = 90 if os.environ.get(TIMING) == "long" else 0
 
     def start(self, options=(), env=None, view=None):
-        assert self.process is None or self.process.poll() is not None
         where = (
             ["--join", self.join.address] if self.join else ["--view", view or self.cluster.view]
         )
         command = [*self.wrapper, self.program, "--address", self.address, *where]
         command += ["--data-dir", self.dir, *self.cluster.options, *options]
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                command,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                env={**os.environ, **self.cluster.env, **self.env, **(env or {})},
-            )
+        return self.spawn(
+            command, env={**os.environ, **self.cluster.env, **self.env, **(env or {})}
+        )
+
+    def spawn(self, command, **options):
+        """Starts the node with this command and these options of Popen, and returns the node."""
+        assert not self.running
+        self.process = ServerProcess(command, self.log, **options)
+        self.process.allow_exit(*self.allowed_codes)
         return self
 
     def kill(self, sig=signal.SIGKILL):
@@ -265,6 +279,18 @@ class Node:
 
     def wait(self, timeout=30):
         return self.process.wait(timeout) if self.process else None
+
+    def wait_exit(self, *codes, timeout=30):
+        """Waits for the end of the node, which must have one of these exit codes."""
+        __tracebackhide__ = True
+        return self.process.wait_exit(*codes, timeout=timeout)
+
+    def allow_exit(self, *codes):
+        """Declares that the current and all later processes of the node may end with these exit
+        codes."""
+        self.allowed_codes.update(codes)
+        if self.process:
+            self.process.allow_exit(*codes)
 
     def pause(self):
         self.process.send_signal(signal.SIGSTOP)
@@ -458,13 +484,15 @@ class Cluster:
         without starting it."""
         node.empty()
         node.join = join
+        node.allowed_codes.discard(EXIT_DIR)
         self.removed.remove(node)
         self.nodes.append(node)
         return node
 
     def drop(self, node):
-        """Records that a node has left the cluster. The node gets no more requests, but is still
-        stopped during cleanup."""
+        """Records that a node has left the cluster. The node gets no more requests, and may exit
+        as a removed node does."""
+        node.allow_exit(EXIT_DIR)
         self.nodes.remove(node)
         self.removed.append(node)
 
@@ -516,9 +544,23 @@ class Cluster:
                 raise
         return self
 
+    def stop(self):
+        """Ends all nodes. A sanitizer finds leaks only in a process that exits normally."""
+        running = [node for node in self.nodes + self.removed if node.running]
+        try:
+            if is_sanitized():
+                for node in running:
+                    node.resume()
+                    node.process.terminate()
+                for node in running:
+                    node.wait(120)
+        finally:
+            for node in running:
+                node.kill()
+
     def __exit__(self, kind, value, trace):
-        for node in self.nodes + self.removed:
-            node.kill()
+        __tracebackhide__ = True
+        self.stop()
         if kind is not None and kind is not KeyboardInterrupt:
             for node in self.nodes + self.removed:
                 if os.path.exists(node.log):
@@ -526,8 +568,12 @@ class Cluster:
                     print("".join(open(node.log, errors="replace").readlines()[-30:]))
             # Flush, so that the nodes' logs appear before the failed test's traceback.
             sys.stdout.flush()
-        if "TRILITH_TEST_KEEP" not in os.environ:
-            shutil.rmtree(self.dir, ignore_errors=True)
+        try:
+            if kind is not KeyboardInterrupt:
+                check_exits({node.log for node in self.nodes + self.removed})
+        finally:
+            if "TRILITH_TEST_KEEP" not in os.environ:
+                shutil.rmtree(self.dir, ignore_errors=True)
 
     def wait_ready(self, nodes=None, timeout=60):
         """Waits until the nodes are ready. Fails at once if a node exits, because the others may be
@@ -619,7 +665,7 @@ def wait_for(condition, timeout, what, *nodes):
     machine, or at once if one of the `nodes` exits."""
     __tracebackhide__ = True  # pytest then shows the caller as the place of the failure.
     timeout *= 3
-    deadline = time.monotonic() + timeout
+    began = time.monotonic()
     while True:
         if condition():
             return
@@ -628,6 +674,7 @@ def wait_for(condition, timeout, what, *nodes):
                 f"{node.address} ended with {node.process.returncode}:\n"
                 + "\n".join(node.log_text().splitlines()[-10:])
             )
-        if time.monotonic() > deadline:
+        if (waited := time.monotonic() - began) > timeout:
             raise AssertionError(f"waited {timeout} s for {what}")
-        time.sleep(0.02)
+        # A long wait polls less often, because many conditions start a process or ask every node.
+        time.sleep(min(max(0.02, waited / 30), 0.2))

@@ -1,7 +1,6 @@
 """Runs the installed etcd, with which the tests of etcd's API confirm their expectations."""
 
 import contextlib
-import subprocess
 
 from lib.cluster import Node, free_ports, wait_for
 from lib.etcdctl import client_environment
@@ -24,10 +23,7 @@ def running_etcd(cluster, *options, more_urls=()):
     command += ["--listen-client-urls", ",".join([client_url, *more_urls])]
     command += ["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]
     command += ["--initial-cluster", f"default={peer_url}", *options]
-    with open(etcd.log, "wb") as log:
-        etcd.process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=client_environment()
-        )
+    etcd.spawn(command, env=client_environment())
     try:
         wait_for(lambda: is_healthy(etcd), 30, "etcd", etcd)
         yield etcd

@@ -6,7 +6,7 @@ import os
 import ssl
 import struct
 
-from lib.cluster import Cluster, wait_for
+from lib.cluster import Cluster, is_sanitized, wait_for
 from lib.needs import optional_module
 from lib.secured import MIB, connect, stop
 
@@ -195,5 +195,4 @@ def finish(node):
 
 def check_growth(node, before, name, growth_max=CLIENT_MEMORY + MALLOC_KEEPS):
     growth = node.rss_anon() - before
-    is_sanitized = b"__asan_init" in open(node.program, "rb").read()
-    assert is_sanitized or growth <= growth_max, f"{name}: the memory grew by {growth // MIB} MiB"
+    assert is_sanitized() or growth <= growth_max, f"{name}: the memory grew by {growth // MIB} MiB"

@@ -1,7 +1,7 @@
 """Measurements and limits that depend on the machine: times, rates and elections under load.
 
-at_most() and at_least() print a figure that is beyond its limit, but do not fail the test. `make check-timing` collects
-the figures and fails if one is beyond its limit.
+at_most() and at_least() print a figure that is beyond its limit, but do not fail the test.
+`scripts/test bench-timing` collects the figures and fails if one is beyond its limit.
 """
 
 import json

@@ -10,9 +10,9 @@ import re
 import shutil
 import subprocess
 
-from lib.cluster import BUILD, ROOT, program
+from lib.cluster import BUILD, program
 from lib.memory import Cgroup
-from lib.old_version import REVISION
+from lib.old_version import REVISION, has_history
 
 MEMORY_DIRECTORY = "/dev/shm"
 BLKIO = "/sys/fs/cgroup/blkio"  # the I/O controller of cgroups in version 1
@@ -122,18 +122,7 @@ def check_npm():
 
 
 def check_history():
-    if succeeds(
-        "git",
-        "-c",
-        f"safe.directory={ROOT}",
-        "-C",
-        ROOT,
-        "cat-file",
-        "-e",
-        f"{REVISION}^{{commit}}",
-    ):
-        return None
-    return f"the git history lacks the commit {REVISION}"
+    return None if has_history() else f"the git history lacks the commit {REVISION}"
 
 
 CHECKS = {

@@ -1,6 +1,7 @@
 """Builds an old version, replaces the programs of a cluster's nodes, and compares their state."""
 
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -17,6 +18,13 @@ def run(*command, **more):
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **more)
     if done.returncode != 0:
         raise AssertionError(f"{' '.join(command)}: {done.stdout.decode(errors='replace')[-2000:]}")
+
+
+def has_history():
+    """Returns whether the sources are a Git checkout that has the previous version."""
+    git = ["git", "-c", f"safe.directory={cluster.ROOT}", "-C", cluster.ROOT]
+    command = [*git, "cat-file", "-e", f"{REVISION}^{{commit}}"]
+    return bool(shutil.which("git")) and not subprocess.call(command, stderr=subprocess.DEVNULL)
 
 
 def build_old(revision=REVISION):
@@ -38,7 +46,7 @@ def build_old(revision=REVISION):
     h2o = cluster.h2o_directory()
     flags = [f"--with-h2o={h2o}"] if h2o else []
     run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
-    run("make", "-s", "-j2", cwd=build)
+    run("make", "-s", "-j2", "trilithd", "trilith", cwd=build)
     return build
 
 
@@ -97,3 +105,9 @@ def wait_equal(c):
         return len(states) == len({state[0] for state in states})
 
     wait_for(is_equal, 30, "equal replicas")
+
+
+if __name__ == "__main__":
+    # Without the commit, the tests that need the old version are skipped.
+    if has_history():
+        build_old()

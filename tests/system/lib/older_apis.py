@@ -3,7 +3,6 @@
 import http.client
 import json
 import os
-import subprocess
 import time
 import uuid
 from urllib.parse import urlencode
@@ -38,20 +37,13 @@ class KvsMember(Node):
     has_view = True
 
     def start(self, env=None):
-        assert not self.running
         os.makedirs(self.dir, exist_ok=True)
         variables = {"ip_port": self.address, "K": str(K), **self.cluster.env, **(env or {})}
         if self.has_view:
             variables["VIEW"] = self.cluster.view
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                [os.path.abspath(self.program)],
-                cwd=self.dir,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                env={**os.environ, **variables},
-            )
-        return self
+        return self.spawn(
+            [os.path.abspath(self.program)], cwd=self.dir, env={**os.environ, **variables}
+        )
 
     def ask_once(self, method, path, headers=None, **fields):
         """Sends a /kvs request, and returns the status and the parsed JSON. A PUT has its fields in
@@ -108,22 +100,12 @@ class Member(Node):
         self.i = i
 
     def start(self):
-        assert not self.running
         os.makedirs(self.dir, exist_ok=True)
         variables = {self.cluster.address_variable: self.address, **self.cluster.env}
         if self.has_view:
             variables["VIEW"] = self.cluster.view
-        command = ["setpriv", "--pdeathsig", "KILL", *self.cluster.network.inside(self.i)]
-        command.append(os.path.abspath(self.program))
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                command,
-                cwd=self.dir,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                env={**os.environ, **variables},
-            )
-        return self
+        command = [*self.cluster.network.inside(self.i), os.path.abspath(self.program)]
+        return self.spawn(command, cwd=self.dir, env={**os.environ, **variables})
 
     def ask(self, method, path, body=None, timeout=10):
         """Sends a JSON request. Returns the status and the parsed response, or (None, {}) if the

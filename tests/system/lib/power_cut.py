@@ -6,6 +6,7 @@ import time
 
 from lib import disk
 from lib.cluster import Cluster, program
+from lib.server_process import EXIT_DIR, EXIT_STORAGE
 
 OPTIONS = ("--log-retain", "4MiB")
 
@@ -28,7 +29,6 @@ class PowerCluster(Cluster):
         name = os.path.join(self.dir, f"{node.port}.disk")
         self.disks[node] = disk.Disk(name + ".img", name)
         node.dir = os.path.join(name, "data")
-        node.wrapper = ["setpriv", "--pdeathsig", "KILL"]
 
     def add_on_disk(self, join):
         node = self.add(join)
@@ -40,6 +40,9 @@ class PowerCluster(Cluster):
         nodes stay down."""
         self.cuts += 1
         for node in nodes:
+            # The node may notice the failure of its disk before it is killed, also while it starts.
+            if node.running:
+                node.process.allow_exit(EXIT_DIR, EXIT_STORAGE)
             self.disks[node].cut()
         for node in nodes:
             node.process.kill()
@@ -78,8 +81,7 @@ class PowerCluster(Cluster):
                 raise Loss(f"{node.address}: {r.stdout}{r.stderr}")
 
     def __exit__(self, kind, value, trace):
-        for node in self.nodes + self.removed:
-            node.kill()
+        self.stop()
         for d in self.disks.values():
             if "TRILITH_TEST_KEEP" in os.environ:
                 d.unmount()

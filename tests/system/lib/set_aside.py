@@ -7,6 +7,7 @@ import re
 import signal
 
 from lib.lmdb_pages import pages_with
+from lib.server_process import EXIT_STORAGE
 
 KEYS = 40
 MARKER = b"flipped-by-the-test"
@@ -65,7 +66,7 @@ def fail_by_check(node):
         node.request("GET", "/v1/log/verify?group=1")
     except OSError:
         pass
-    assert node.wait() == 4
+    node.wait_exit(EXIT_STORAGE)
     assert os.path.exists(path_of(node, "damaged"))
     # Destroy an LMDB table, so that the node cannot rebuild its damaged log from its tables.
     overwrite_head(*glob.glob(path_of(node, "kv.0.*", "data.mdb")))

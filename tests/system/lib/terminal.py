@@ -5,7 +5,6 @@ import os
 import pty
 import re
 import select
-import subprocess
 import termios
 import time
 
@@ -87,15 +86,13 @@ class NodeTerminal:
         self.fd, child = pty.openpty()
         command = [node.program, "--address", node.address, "--view", node.cluster.view]
         command += ["--data-dir", node.dir, *ENABLED]
-        with open(node.log, "ab") as log:
-            node.process = subprocess.Popen(
-                command,
-                stdin=child,
-                stdout=child,
-                stderr=log,
-                start_new_session=True,
-                env={**os.environ, **node.cluster.env},
-            )
+        node.spawn(
+            command,
+            stdin=child,
+            stdout=child,
+            start_new_session=True,
+            env={**os.environ, **node.cluster.env},
+        )
         os.close(child)
 
     def type(self, line, expected):

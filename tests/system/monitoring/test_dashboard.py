@@ -24,6 +24,7 @@ import pytest
 from lib.browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.needs import obstacle, succeeds
+from lib.server_process import KILLED
 
 pytestmark = [pytest.mark.needs("browser", "curl"), pytest.mark.slow]
 
@@ -664,7 +665,7 @@ def test_a_killed_leader_and_the_election_are_shown(browser, cluster):
     browser.show("faults")
     browser.press(f'[value="Kill {victim.address}"]')
     browser.click("#yes")
-    victim.wait()
+    victim.wait_exit(KILLED)
     browser.show("overview")
     browser.wait_summary(
         "warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node"

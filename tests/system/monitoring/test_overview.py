@@ -11,6 +11,7 @@ import pytest
 
 from lib.cluster import cpu_us, run_trilith, wait_for, wait_output
 from lib.secured import add_token, bearer
+from lib.server_process import KILLED
 
 ENABLED = ["--enable-fault-injection"]
 PATHS = ["/v1/overview", "/v1/overview/history?group=1", "/v1/events"]
@@ -125,7 +126,7 @@ def test_a_follower_shows_the_traffic_and_failures_of_all_nodes(new_cluster):
 
     life = overview(via)[old.address]["report"]["incarnation"]
     assert fault(via, old, "fail-process").status == 200
-    assert old.wait() == -9
+    old.wait_exit(KILLED)
     expect_error(fault(via, old, "fail-process"), 503, "node_unreachable")
     lost = overview(via)[old.address]
     assert not lost["reachable"], lost
@@ -453,7 +454,7 @@ def measure(cluster, polled, seconds):
     return used
 
 
-@pytest.mark.tier(3)
+@pytest.mark.tier(4)
 @pytest.mark.parametrize(
     "count, options, is_secured",
     [(3, [], False), (6, ["--shards", "2"], True)],

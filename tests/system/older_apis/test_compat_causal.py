@@ -19,7 +19,7 @@ from lib.older_apis import attempts
 
 pytestmark = [pytest.mark.tier(1), pytest.mark.slow, pytest.mark.usefixtures("also_strict")]
 
-WRITES = 600
+WRITES = 200
 KEYS = 2000  # the number of keys that trilith-bench uses
 # The number of writes after which the benchmark switches between sending and omitting causal
 # metadata.

@@ -21,6 +21,7 @@ from lib.cluster import is_strict, wait_for
 from lib.limits import at_most
 from lib.namespaces import Network
 from lib.older_apis import DIALECTS, Member, Store, await_view, have_leader
+from lib.server_process import EXIT_DIR
 
 pytestmark = [pytest.mark.private_network, pytest.mark.usefixtures("also_strict")]
 
@@ -154,7 +155,7 @@ def add_and_delete(store, client):
     store.drop(joiner)
     store.view = view
     assert [n.view() for n in store.nodes] == [view] * 3
-    assert joiner.wait() == 3
+    joiner.wait_exit(EXIT_DIR)
     status, response = change_view(first, "DELETE", joiner.address)
     assert (status, response["error"]) == (
         404,

@@ -23,6 +23,7 @@ from lib.cluster import run_trilith, wait_for
 from lib.limits import at_most
 from lib.namespaces import Network, run
 from lib.older_apis import UNAVAILABLE, FormMember, Store
+from lib.server_process import EXIT_DIR
 
 pytestmark = [pytest.mark.private_network, pytest.mark.timing("default")]
 
@@ -318,7 +319,7 @@ def test_removed_member_sends_its_writes(store):
         60,
         "the removal",
     )
-    assert gone.wait() == 3
+    gone.wait_exit(EXIT_DIR)
     for i in range(KEYS):
         assert read(store.rest[0], f"key{i}") == i
     store.drop(gone)

@@ -1,29 +1,30 @@
 """Prepares the environment of each test as its markers say, and cleans up after each file."""
 
-import contextlib
 import os
-import shutil
 import signal
 import subprocess
 import tempfile
-from pathlib import Path
 
 import pytest
 
-from lib import needs
+from lib import needs, reaper
 from lib.cluster import BUILD, ROOT, TIMING, release_ports
+from lib.server_process import check_exits
 from plugins.selection import marker_value, needs_of
 
 LONG_ELECTION_TIMEOUT = "1s"
 MEMORY_GIB = 6  # the free space in /dev/shm that the data of all concurrent tests needs
 CHOSEN_DIRECTORY = os.environ.get("TRILITH_TEST_DIR")
+KEEPS_DATA = "TRILITH_TEST_KEEP" in os.environ
 OWNER = "TRILITH_TEST_OWNER"  # the variable with the UID:GID of the user who called sudo
 WORKSPACE = pytest.StashKey()
 
 
 def pytest_addoption(parser):
     parser.addoption(
-        "--measure", action="store_true", help="use the default election timeout and a real disk"
+        "--measure",
+        action="store_true",
+        help="print figures; use the default election timeout and a real disk",
     )
 
 
@@ -39,15 +40,6 @@ def pytest_configure():
         signal.signal(number, signal.default_int_handler)
 
 
-def kill_processes_of(directory):
-    """Kills the processes that a failed test has left. They are known by their environment, which
-    names the test's private directory."""
-    for path in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if f"\0TRILITH_TEST_DIR={directory}\0".encode() in (path / "environ").read_bytes():
-                os.kill(int(path.name), signal.SIGKILL)
-
-
 class Workspace:
     """The data directories of a file's tests, and the state of the process before those tests."""
 
@@ -60,6 +52,7 @@ class Workspace:
             path = tempfile.mkdtemp(prefix="trilith-", dir=os.path.abspath(parent))
             os.chmod(path, 0o755)  # Some tests start programs as another user.
             self.directories[parent] = path
+            reaper.watch_directory(path, KEEPS_DATA)
         return self.directories[parent]
 
     def close(self):
@@ -68,11 +61,9 @@ class Workspace:
         os.chdir(self.working_directory)
 
         for path in self.directories.values():
-            kill_processes_of(path)
-            if "TRILITH_TEST_KEEP" in os.environ:
+            reaper.clean_directory(path, KEEPS_DATA)
+            if KEEPS_DATA:
                 print(f"kept: {path}")
-            else:
-                shutil.rmtree(path, ignore_errors=True)
         release_ports()
 
         # A test that ran under sudo must leave no file that the user cannot delete.
@@ -116,6 +107,19 @@ def pytest_runtest_setup(item):
     set_variable("TRILITH_ALLOW_ANY_FS", "disk" not in test_needs and "yes")
     set_variable("TRILITH_ELECTION_TIMEOUT", is_long and LONG_ELECTION_TIMEOUT)
     os.environ.update({TIMING: timing, "PYTHONDONTWRITEBYTECODE": "1"})
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call():
+    """Fails the test during which a node has ended, also if several tests share the cluster."""
+    __tracebackhide__ = True
+    check_exits()
+
+
+@pytest.hookimpl(specname="pytest_runtest_teardown", trylast=True)
+def pytest_check_exits_after_teardown():
+    __tracebackhide__ = True
+    check_exits()
 
 
 def close_workspace(config):

@@ -10,6 +10,7 @@ import functools
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -17,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from lib import needs
+from lib import needs, reaper
 from lib.namespaces import hide_installation, run
 from plugins.environment import OWNER
 from plugins.selection import needs_of, tier_of
@@ -176,6 +177,7 @@ def supervise(command, output):
     process = subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, preexec_fn=os.setpgrp
     )
+    reaper.watch_process(process.pid, signal.SIGTERM)
     try:
         return process.wait()
     finally:

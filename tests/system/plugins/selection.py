@@ -4,6 +4,8 @@ import os
 
 import pytest
 
+TIERS = {1, 2, 3, 4}
+
 
 def marker_value(item, name, default):
     """Returns the argument of the most specific marker: that of a parameter, test or file."""
@@ -13,8 +15,8 @@ def marker_value(item, name, default):
 
 def tier_of(item):
     tier = marker_value(item, "tier", 2)
-    if tier not in (1, 2, 3):
-        raise pytest.UsageError(f"{item.nodeid}: the tier is {tier!r}, but must be 1, 2 or 3")
+    if tier not in TIERS:
+        raise pytest.UsageError(f"{item.nodeid}: the tier is {tier!r}, but must be 1, 2, 3 or 4")
     return tier
 
 
@@ -26,15 +28,15 @@ def needs_of(item):
 
 
 def tiers(text):
-    numbers = {1, 2, 3} if text == "all" else set(map(int, text.split(",")))
-    if not numbers <= {1, 2, 3}:
+    numbers = TIERS if text == "all" else set(map(int, text.split(",")))
+    if not numbers <= TIERS:
         raise ValueError(text)
     return numbers
 
 
 def pytest_addoption(parser):
     parser.addoption(
-        "--tier", type=tiers, default={1, 2}, help="1, 2, 3, a list, or all (default: 1,2)"
+        "--tier", type=tiers, default={1, 2}, help="1 to 4, a list, or all (default: 1,2)"
     )
 
 

@@ -1,4 +1,4 @@
-"""Checks a cluster of native nodes and of arm64 nodes under qemu. `make check-arm64` runs it."""
+"""Checks a cluster of native nodes and of arm64 nodes under qemu. `scripts/test arm64` runs it."""
 
 import os
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from lib.cluster import program, run_trilith, wait_for
 from lib.load import Load
 
-pytestmark = pytest.mark.tier(3)
+pytestmark = pytest.mark.tier(4)
 
 EM_AARCH64 = b"\xb7\0"
 
@@ -21,7 +21,7 @@ def machine_of(path):
 def programs():
     """The native trilithd and that for arm64."""
     if "ARM64_BUILD" not in os.environ:
-        pytest.skip("needs the build of `make check-arm64`")
+        pytest.skip("needs the build of `scripts/test arm64`")
     native, arm64 = program("trilithd"), f"{os.environ['ARM64_BUILD']}/trilithd"
     assert machine_of(native) != machine_of(arm64) == EM_AARCH64
     return native, arm64

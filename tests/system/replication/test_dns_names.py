@@ -198,7 +198,7 @@ def test_the_error_for_a_forbidden_port_names_the_option(new_cluster):
     cluster = new_cluster(1, start=False)
     (node,) = cluster.nodes
     node.address, node.wrapper = "127.0.0.1:1", ["setpriv", "--bounding-set=-net_bind_service"]
-    assert node.start(view=node.address).wait() == 2
+    node.start(view=node.address).wait_exit(2)
     assert "Permission denied" in node.log_text()
     assert "see --address" in node.log_text()
     assert not os.path.exists(node.dir)

@@ -11,12 +11,13 @@ import pytest
 from lib.cluster import wait_for
 from lib.linear import Load
 from lib.membership import trilith, wait_for_writes, waits_for
+from lib.server_process import EXIT_STORAGE
 
 pytestmark = pytest.mark.slow
 
 # The pause in seconds between a client's operations. It saves CPU time in the cases that mostly
 # wait for a node's replacement.
-PAUSE = 0.02
+PAUSE = 0.1
 
 
 def store_of(node):
@@ -69,7 +70,7 @@ def test_an_emptied_node_rejoins_under_load(cluster, seed):
                     # The node may record its failure in the directory before the deletion is
                     # complete.
                     shutil.rmtree(node.dir, ignore_errors=True)
-                    assert node.wait(30) == 4
+                    node.wait_exit(EXIT_STORAGE)
                     shutil.rmtree(node.dir, ignore_errors=True)
                     assert "was deleted while it was in use" in node.log_text()
                 else:

@@ -11,6 +11,7 @@ import pytest
 
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.limits import at_most
+from lib.server_process import KILLED
 from lib.terminal import ENABLED, NodeTerminal
 
 pytestmark = pytest.mark.timing("default")
@@ -165,7 +166,7 @@ def test_a_paused_or_crashed_leader_is_replaced(cluster):
     cluster.wait_equal()
     old = cluster.leader()
     assert fault(old, "failProcess") == "The process died\n"
-    assert old.wait() == -signal.SIGKILL
+    old.wait_exit(KILLED)
     rest = [n for n in cluster.nodes if n is not old]
     wait_for(lambda: any(leads(cluster, n) for n in rest), 20, "another leader")
     old.start()
@@ -199,7 +200,7 @@ def test_the_terminal_of_a_node_accepts_commands(cluster):
     typed = NodeTerminal(node)
     cluster.wait_ready()
     os.write(typed.fd, b"failProcess\n")
-    assert node.wait() == -signal.SIGKILL
+    node.wait_exit(KILLED)
     os.close(typed.fd)
     node.start()
     cluster.wait_ready()

@@ -12,9 +12,10 @@ import pytest
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_least, at_most
+from lib.server_process import EXIT_STORAGE
 from lib.shim import start_with_shims
 
-pytestmark = [pytest.mark.timing("default"), pytest.mark.alone]
+pytestmark = [pytest.mark.slow, pytest.mark.timing("default")]
 
 INTERVAL = 0.005  # seconds between two writes of the open-loop load
 WORKERS = 24
@@ -438,10 +439,10 @@ def test_a_node_exits_if_a_flush_never_ends(cluster):
     with OpenLoop(cluster, [n for n in cluster.nodes if n is not node]) as load:
         start = time.monotonic()
         shim.set("hold", 1)
-        code = node.wait(60)
+        node.wait_exit(EXIT_STORAGE, timeout=60)
         elapsed = time.monotonic() - start
     shim.set("hold", 0)
-    assert code == 4 and elapsed > 20 and "a log commit has not ended" in node.log_text(), elapsed
+    assert elapsed > 20 and "a log commit has not ended" in node.log_text(), elapsed
     load.check("a follower's flushes hang for good")
     node.start()
     cluster.wait_ready()

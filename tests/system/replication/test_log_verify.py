@@ -16,6 +16,7 @@ import pytest
 from lib.bench import fill
 from lib.cluster import Cluster, Fake, program, wait_for
 from lib.limits import at_most
+from lib.server_process import EXIT_STORAGE
 
 
 class Settings:
@@ -210,7 +211,7 @@ def test_the_index_of_a_flipped_byte_is_reported(cluster):
     named = rf"event=({events}) .*group=1 index={index}\b"
     wait_for(lambda: re.search(named, victim.log_text()[logged:]), 10, "the node to name the entry")
     if group["table"]["index"] < index:
-        assert victim.wait() == 4
+        victim.wait_exit(EXIT_STORAGE)
     victim.kill()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
     assert code == 5 and f"{victim.address} does not respond" in out, out

@@ -13,6 +13,7 @@ import pytest
 from lib.cluster import program, wait_for
 from lib.linear import Load
 from lib.membership import trilith, wait_for_writes, waits_for
+from lib.server_process import EXIT_DIR
 
 pytestmark = pytest.mark.slow
 
@@ -89,10 +90,9 @@ def remove(cluster, node, killer):
     with killer.lock:
         cluster.drop(node)
     cluster.wait_members(rest)
-    wait_for(lambda: not node.running, 30, f"{node.address} to end")
-    assert node.process.returncode == 3
+    node.wait_exit(EXIT_DIR, timeout=90)
     node.start()  # A removed node must exit again when it is restarted.
-    assert node.wait(30) == 3
+    node.wait_exit(EXIT_DIR)
     assert "was removed from its cluster" in node.log_text()
 
 
@@ -169,7 +169,7 @@ def test_a_refused_change_has_a_reason(cluster):
     r = change(cluster, "DELETE", f"/{c.address}")
     assert r.status == 404 and r.json()["error"]["code"] == "unknown_member"
     c.start()
-    assert c.wait(30) == 3
+    c.wait_exit(EXIT_DIR)
     # With only two voters, there is no quorum to replace an emptied node. The node must report this
     # and must not form a new cluster.
     b.kill()
@@ -198,7 +198,7 @@ def test_an_old_copy_of_a_directory_is_refused(cluster):
     node.empty()
     os.rename(node.dir + ".copy", node.dir)
     node.start()
-    assert node.wait(30) == 3
+    node.wait_exit(EXIT_DIR)
     assert "an old copy" in node.log_text()
     node.empty()
     node.start()
@@ -223,7 +223,8 @@ def test_the_clone_of_a_running_node_is_refused(cluster):
     cluster.wait_ready()
     listen, clone.address = clone.address, original.address
     clone.start(["--listen", listen, "--peer-listen", f"{clone.host}:{clone.port + 10000}"])
-    assert clone.wait(30) == 3 and "the data directory is a clone" in clone.log_text()
+    clone.wait_exit(EXIT_DIR)
+    assert "the data directory is a clone" in clone.log_text()
     for node in rest:
         assert "reason=second_process_of_store" in node.log_text()
         assert "old_copy_refused" not in node.log_text()

@@ -15,6 +15,7 @@ from lib.limits import at_least
 class Settings:
     rows = 100_000  # the number of rows in the snapshot
     kills = 4  # the number of kills during a transfer
+    rate = 1000  # the writes a second during a transfer, or 0 for as many as possible
 
 
 @pytest.fixture(scope="module")
@@ -84,7 +85,7 @@ def test_a_follower_catches_up_under_load(cluster, settings):
     away, rows = cluster.followers()[0], settings.rows
     compact_past(cluster, away, rows)
     leader = cluster.leader()
-    with Load([leader], rows):
+    with Load([leader], rows, settings.rate):
         time.sleep(2)
         before = speed(leader, 4)
         p99_before = p99_of(leader)
@@ -127,7 +128,7 @@ def test_a_transfer_survives_kills_of_receiver_and_sender(cluster, settings, see
     compact_past(cluster, away, rows)
     away.start()
     killed = {"receiver": 0, "sender": 0}
-    with Load([n for n in cluster.nodes if n is not away], rows):
+    with Load([n for n in cluster.nodes if n is not away], rows, settings.rate):
         for i in range(settings.kills):
             leader = cluster.leader(30)
             least = chance.random() * 0.6

@@ -31,6 +31,7 @@ from lib.old_version import (
     wait_equal,
 )
 from lib.secured import add_token, ask, bearer
+from lib.server_process import EXIT_DIR
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
 
@@ -259,7 +260,7 @@ def check_finished(c, versions):
     for node, how in zip(c.nodes, (signal.SIGTERM, signal.SIGKILL)):
         node.kill(how)
         node.program = versions["old"]
-        assert node.start().wait() == 3, node.log_text()[-1000:]
+        node.start().wait_exit(EXIT_DIR)
         node.program = versions["new"]
         node.start()
         c.wait_ready()

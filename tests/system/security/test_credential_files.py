@@ -29,6 +29,7 @@ from lib.secured import (
     stop,
     wait_logged,
 )
+from lib.server_process import ABORTED
 from lib.terminal import NodeTerminal
 
 pytestmark = pytest.mark.needs("openssl")
@@ -36,7 +37,7 @@ pytestmark = pytest.mark.needs("openssl")
 
 def fails_to_start(node, options, text, env=None, code=2):
     since = len(node.log_text()) if os.path.exists(node.log) else 0
-    assert node.start(options, env).wait(TIMEOUT) == code, options
+    node.start(options, env).wait_exit(code, timeout=TIMEOUT)
     assert text in node.log_text()[since:], options
 
 
@@ -188,6 +189,7 @@ def test_a_secured_node_does_not_expose_its_memory(new_cluster):
     node.process.send_signal(signal.SIGABRT)
     # The aborted node must not dump core, which waitid() would report as CLD_DUMPED.
     assert os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_KILLED
+    node.wait_exit(ABORTED)
 
 
 def test_only_a_valid_certificate_replaces_the_current_one(new_cluster):

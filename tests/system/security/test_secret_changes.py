@@ -183,7 +183,7 @@ def test_no_write_fails_while_the_secret_is_replaced(new_cluster, count, options
 def test_no_write_fails_while_an_open_cluster_is_closed(new_cluster, count, options):
     cluster = new_cluster(count, options=options)
     keys = Keys(os.path.join(cluster.dir, "keys"))
-    with Load(cluster, clients=2) as load:
+    with Load(cluster, clients=2, pause=0.01) as load:
         for node in cluster.nodes:
             stop(node)
             set_lines(node, "open", keys)
@@ -209,7 +209,7 @@ def test_a_rotation_survives_a_crash_of_the_leader(new_cluster):
     cluster = new_cluster(3, secured=True, start=False)
     old, new = start_for_rotation(cluster)
     change_secrets(cluster, old, new)
-    with Load(cluster, clients=2) as load:
+    with Load(cluster, clients=2, pause=0.01) as load:
         victim, others = cluster.leader(), cluster.followers()
         victim.pause()
         for node in cluster.nodes:

@@ -50,7 +50,7 @@ class Zones(Cluster):
         for i in range(count):
             zone, number = divmod(i, count // len(ZONES))
             nodes.append(Node(self, 8081 + number, self.network.hosts[zone]))
-            nodes[-1].wrapper = ["setpriv", "--pdeathsig", "KILL", *self.network.inside(zone)]
+            nodes[-1].wrapper = self.network.inside(zone)
             nodes[-1].env["TRILITH_ZONE"] = ZONES[zone]
         return nodes
 

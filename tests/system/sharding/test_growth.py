@@ -7,7 +7,6 @@ alone.
 
 import json
 import os
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -24,15 +23,11 @@ class ScriptedNode(Node):
             self.cluster.address_variable: self.address,
             **({"VIEW": self.cluster.view} if has_view else {}),
         }
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                [os.path.abspath(self.program)],
-                cwd=self.dir,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                env={**os.environ, **variables, **self.cluster.env},
-            )
-        return self
+        return self.spawn(
+            [os.path.abspath(self.program)],
+            cwd=self.dir,
+            env={**os.environ, **variables, **self.cluster.env},
+        )
 
 
 class Scripted(Cluster):
@@ -178,6 +173,7 @@ def test_a_shard_keeps_a_member():
         spare = cluster.add(other).start()
         cluster.wait_ready([spare])
         assert delete(two)[0] == 200
+        cluster.drop(two)
         _, document = ask(other, "GET", f"{SHARD}/shard-id-members/1")
         assert document["shard-id-members"] == [spare.address]
         expect_keys(spare)

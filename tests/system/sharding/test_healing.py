@@ -30,6 +30,7 @@ from lib.scale import (
     wait_view,
     write_probes,
 )
+from lib.server_process import EXIT_STORAGE
 from lib.shim import Shim
 
 REPLACE_AFTER_S = 5
@@ -257,6 +258,7 @@ def restarting_on_full_disk(node, image):
     # of staying down.
     node.env["TRILITH_START_TIMEOUT"] = "1s"
     image.leave(MIB)
+    node.allow_exit(EXIT_STORAGE)
     image.fill_up()
 
     def supervise():

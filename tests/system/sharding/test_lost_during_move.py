@@ -83,7 +83,7 @@ def test_the_tools_name_leaving_voters_that_must_return(new_cluster):
     assert f"{lost[0].address} (its removal is not finished)" in done.stdout, done
 
     for node in lost:
-        node.start()
+        cluster.drop(node.start())
     wait_for(lambda: len(view_of(asked)["members"]) == 4, 120, "the end of the removals")
     wait_output([asked], ["status"], 0, "Can lose 1 more node.", absent=["must return"])
     for key in KEYS:

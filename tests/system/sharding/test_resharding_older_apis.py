@@ -12,6 +12,7 @@ from lib.cluster import wait_for
 from lib.limits import at_most
 from lib.namespaces import Network
 from lib.older_apis import DIALECTS, SUCCESS, Store, await_view, waits
+from lib.server_process import EXIT_DIR
 
 pytestmark = [pytest.mark.timing("default"), pytest.mark.private_network, pytest.mark.slow]
 
@@ -204,7 +205,7 @@ def replace_dead(store, dialect):
         "DELETE", "/key-value-store-view", {"socket-address": leaving.address}, timeout=TIMEOUT
     )
     assert (status, response) == (200, {"message": "Replica deleted successfully from the view"})
-    assert leaving.wait() == 3
+    leaving.wait_exit(EXIT_DIR)
     store.drop(leaving)
     assert Shards(store, dialect, 2).sizes() == [2, 4]
     dead.kill()
@@ -301,7 +302,7 @@ def test_partitions_keep_all_keys_while_nodes_are_added_and_removed(network):
             expect_partitions(store, partitions_count)
         for node, partitions_count in ((first, 3), (third, 3), (store.nodes[5], 2)):
             removed.append(remove(store, node, partitions_count))
-            assert node.wait() == 3
+            node.wait_exit(EXIT_DIR)
         for i, key in enumerate(store.values):
             store.expect(store.nodes[i % 4], key)
     print(

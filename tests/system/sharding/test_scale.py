@@ -1,7 +1,7 @@
 """Tests large clusters, zones, the replacement of dead members, and members that do not vote.
 
 The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may
-be lost or repeated. `make check-scale` runs the test of zones with 72 nodes.
+be lost or repeated. `scripts/test large-scale` runs the test of zones with 72 nodes.
 """
 
 import json
@@ -30,6 +30,7 @@ from lib.scale import (
     write_probes,
     zone_of,
 )
+from lib.server_process import EXIT_DIR
 
 
 class Settings:
@@ -325,7 +326,7 @@ def test_a_cluster_grows_and_shrinks_under_load(new_cluster, settings):
         for node in added:
             expect(0, "", [first], "members", "remove", node.address, timeout=600)
             cluster.drop(node)
-            assert node.wait(180) == 3, node.log_text()[-2000:]
+            node.wait_exit(EXIT_DIR, timeout=180)
         check_spread(cluster, reshard(cluster, 2))
         say(f"growth: back to 6 nodes in {time.monotonic() - began:.0f} s")
 

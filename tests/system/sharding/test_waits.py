@@ -9,6 +9,7 @@ import pytest
 
 from lib.cluster import Fake, program, run_on_terminal, run_trilith, wait_for, wait_output
 from lib.old_version import build_old, expect
+from lib.server_process import EXIT_DIR
 
 MEMBERS = "/v1/cluster/members"
 REMOVED = "may be turned off"
@@ -51,6 +52,7 @@ def test_two_nodes_of_a_shard_are_turned_off_right_after_their_removal(new_clust
     for node in leaving:
         wait_for(lambda: view(node)["can_lose"] == 1, 30, "all replicas to catch up")
         command = [program("trilith"), "-e", node.address, "members", "remove", node.address]
+        cluster.drop(node)
         done, shown = run_on_terminal(command, timeout=300)
         node.kill()
         assert done.returncode == 0 and REMOVED in done.stdout.decode(), (done, shown)
@@ -71,6 +73,7 @@ def test_two_nodes_remove_themselves_at_once(new_cluster, background):
         assert a.request("DELETE", f"{MEMBERS}/{a.address}?{query}").status == 400
 
     def leave(node):
+        node.allow_exit(EXIT_DIR)
         response = delete(node, node)
         node.kill()
         return response
@@ -138,7 +141,7 @@ def test_an_addition_succeeds_when_the_node_is_ready(new_cluster):
 
     # A node that has responded to its own removal still exits.
     assert delete(third, third).status == 200
-    assert third.wait() == 3
+    third.wait_exit(EXIT_DIR)
 
 
 def test_a_voter_that_is_not_ready_does_not_count_as_added(new_cluster):
@@ -204,4 +207,5 @@ def test_the_commands_wait_for_the_previous_version(new_cluster):
     expect(0, "is ready", rest, "members", "add", gone.address)
     assert delete(gone, gone).status == 400
     expect(0, REMOVED, [gone], "members", "remove", gone.address)
+    cluster.drop(gone)
     assert any(gone.address not in roles(node) for node in rest)

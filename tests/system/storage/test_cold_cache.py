@@ -22,9 +22,9 @@ from lib.cluster import Cluster, program, wait_for
 from lib.memory import evict, loop_faults, read_bytes, stop_all, table_files, wait_logs_verified
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.timing("default"),
     pytest.mark.needs("disk", "/proc/self/io"),
-    pytest.mark.alone,
 ]
 
 TAGS, ROWS_PER_TAG = 400, 100

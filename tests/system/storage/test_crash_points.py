@@ -25,10 +25,11 @@ import pytest
 
 from lib.cluster import ROOT, Cluster, program, wait_for
 from lib.load import Load
+from lib.server_process import EXIT_DIR, KILLED
 from lib.shards import TABLETS, TABLET_REPLICAS, replicas
 from lib.shim import failing_splits
 
-pytestmark = [pytest.mark.tier(3), pytest.mark.timing("default"), pytest.mark.slow]
+pytestmark = [pytest.mark.tier(4), pytest.mark.timing("default"), pytest.mark.slow]
 
 SOURCE = os.path.join(ROOT, "src")
 JSON = {"Content-Type": "application/json"}
@@ -122,6 +123,7 @@ class Run:
         self.armed[node] = (role, point)
         node.deaths = node.log_text().count(death_line(point)) if os.path.exists(node.log) else 0
         node.start(env={"TL_CRASH_POINT": point, **(env or {})})
+        node.process.allow_exit(KILLED)
 
     def has_died(self, node):
         """Returns whether the node has died, and checks that it died at its crash point."""
@@ -322,8 +324,7 @@ def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
     else:
         cluster.drop(joiner)
         missed = run.restart_dead_during(lambda: remove(cluster, joiner))
-        wait_for(lambda: not joiner.running, 30, f"{joiner.address} to end")
-        assert joiner.process.returncode == 3
+        joiner.wait_exit(EXIT_DIR, timeout=90)
         # Empty the removed node's directory, because the next new node may get the same port and
         # path.
         joiner.empty()

@@ -29,6 +29,7 @@ from lib.damage import (
 )
 from lib.lmdb_pages import PAGE_BYTES
 from lib.load import Client, Load
+from lib.server_process import EXIT_STORAGE
 
 pytestmark = pytest.mark.needs("loop")
 
@@ -215,9 +216,7 @@ def recover(cluster, counts):
     def is_clean():
         for node in cluster.nodes:
             if not node.running:
-                assert (
-                    node.process.returncode == 4
-                ), f"{node.address} ended with {node.process.returncode}"
+                node.wait_exit(EXIT_STORAGE)
                 counts["restarts after exit code 4"] += 1
                 node.start()
         if not all(node.ready() for node in cluster.nodes):
@@ -269,12 +268,14 @@ def test_random_damage_loses_no_write(settings, seed, chance):
     counts = collections.Counter()
     options = ("--log-retain", "4MiB", "--start-timeout", "2s")
     with cluster_on_disks(3, chance, *options) as (cluster, rows):
+        for node in cluster.nodes:
+            node.allow_exit(EXIT_STORAGE)
         loads = []
         for number in range(settings.rounds):
             load, steps = Load(cluster, 0), []
             # Keys are named after their client, so fresh client numbers keep the test's rounds
             # independent.
-            load.clients = [Client(cluster, 2 * number + i, seed) for i in range(2)]
+            load.clients = [Client(cluster, 2 * number + i, seed, 0.005) for i in range(2)]
             loads.append(load)
             try:
                 with load:

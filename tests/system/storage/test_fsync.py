@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from lib.cluster import Cluster, wait_for
+from lib.server_process import EXIT_STORAGE
 from lib.shim import start_with_shims
 
 
@@ -74,7 +75,7 @@ def test_a_failed_flush_ends_only_its_node(cluster):
         leader.put("failed", "x", timeout=3)
     except OSError:
         pass
-    assert leader.wait() == 4
+    leader.wait_exit(EXIT_STORAGE)
     assert "event=storage_failed" in leader.log_text()
     leader.shim.set("fail", 0)
     rest = [n for n in cluster.nodes if n is not leader]

@@ -127,9 +127,13 @@ def restart(cluster, path):
 
 
 def variants():
-    """Yields each case without and with shards. The second tier has time for only one of them."""
+    """Yields each case without and with shards. Each takes a minute, so most run on request."""
+    tiers = {
+        ("few_keys", "plain"): pytest.mark.tier(2),
+        ("scattered", "shards"): pytest.mark.tier(3),
+    }
     for name, kind in itertools.product(CASES, ("plain", "shards")):
-        tier = pytest.mark.tier(2 if (name, kind) == ("few_keys", "plain") else 3)
+        tier = tiers.get((name, kind), pytest.mark.tier(4))
         yield pytest.param(name, kind == "shards", id=f"{name}-{kind}", marks=tier)
 
 

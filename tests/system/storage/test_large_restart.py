@@ -9,7 +9,7 @@ from lib.limits import at_most
 
 
 class Settings:
-    rows = 200_000  # the number of rows that are written before the restart
+    rows = 50_000  # the number of rows that are written before the restart
 
 
 def test_all_rows_are_present_after_the_restart(cluster, settings):

@@ -13,6 +13,7 @@ import pytest
 
 from lib.cluster import program, wait_for
 from lib.lmdb_pages import PAGE_BYTES, pages_with
+from lib.server_process import EXIT_STORAGE
 
 KEYS = 150
 MARKER = b"flipped-by-the-test"
@@ -166,7 +167,8 @@ def survives(node):
             return True
     except OSError:
         pass
-    assert node.wait() == 4 and os.path.exists(os.path.join(node.dir, "damaged"))
+    node.wait_exit(EXIT_STORAGE)
+    assert os.path.exists(os.path.join(node.dir, "damaged"))
     return False
 
 

@@ -1,5 +1,5 @@
 """Checks that backups, defrags and snapshots take as long as a slow volume needs, and that they end
-cleanly when they pin too much space. `make check-volumes` runs the full sizes."""
+cleanly when they pin too much space. `scripts/test --long` runs the full sizes."""
 
 import contextlib
 import json

@@ -13,6 +13,7 @@ from lib.backups import back_up_directory, expect, flush, kill_all, rows_of_file
 from lib.cluster import run_trilith, wait_for
 from lib.load import Load
 from lib.needs import optional_module
+from lib.server_process import EXIT_STORAGE
 from lib.shards import TABLETS
 from lib.shim import Shim, failing_splits
 from lib.watches import write
@@ -191,6 +192,8 @@ def test_a_restart_rebuilds_a_log_whose_split_failed(new_cluster, options):
     rows = Rows(cluster, False)
     rows.put([b"before"], 10)
 
+    for node in cluster.nodes:
+        node.process.allow_exit(EXIT_STORAGE)
     shim.set("page_full", 1)
     with Load(cluster, clients=2, seed=1):
         wait_for(

@@ -27,6 +27,7 @@ from lib import linear
 from lib.cluster import program, wait_for
 from lib.load import Client, read_key
 from lib.power_cut import OPTIONS, Loss, PowerCluster
+from lib.server_process import EXIT_DIR, EXIT_STORAGE, KILLED
 from lib.shards import replicas
 from lib.shim import Shim
 
@@ -476,6 +477,8 @@ def test_a_missing_flush_is_detected(seed, number):
         "TL_SHIM_PLANT": str(number),
     }
     with PowerCluster(3, env=env) as cluster:
+        for node in cluster.nodes:
+            node.allow_exit(EXIT_DIR, EXIT_STORAGE)  # The node itself may detect the loss.
         cluster.start_all(cluster.nodes)
         cluster.wait_started()
         load = Load(cluster, seed)
@@ -516,7 +519,7 @@ def test_a_page_in_the_cache_does_not_count_as_durable():
         responses = []
         writer = threading.Thread(target=lambda: responses.append(leader.put("key", "1")))
         writer.start()
-        assert follower.wait(10) == -signal.SIGKILL
+        follower.wait_exit(KILLED, timeout=10)
         shim.set("lose", 0)
         before = shim.get("commits")
         follower.start(env=shim.env)

@@ -10,6 +10,7 @@ import signal
 from lib.backups import TABLE, change, flush, kill_all
 from lib.cluster import Cluster, program, wait_for
 from lib.damage import NO_RESPONSE, data_groups, flip, put_all, read_tree, table_dirs, wait_equal
+from lib.server_process import EXIT_STORAGE
 from lib.shim import Shim
 
 UNKNOWN, ITEM, CHECK, ERROR, CRASH = range(5)  # the lengths of a table's marker
@@ -159,7 +160,8 @@ def test_a_table_returns_after_recurring_crashes():
                 node.start()
                 wait_for(lambda: not node.running or node.ready(), 30, "the return to service")
             begin_flush(node, 1)
-            assert node.wait(120) == 4 and markers(node) == [CRASH]
+            node.wait_exit(EXIT_STORAGE, timeout=120)
+            assert markers(node) == [CRASH]
         shim.set("put_crashes", 0)
         wait_log(node.start(), "event=start_paused")
         check_serves(cluster)
@@ -171,7 +173,9 @@ def test_crashes_outside_lmdb_mark_nothing_but_delay_the_start(new_cluster):
     node.wrapper = ["prlimit", "--core=0"]
     for number in (signal.SIGABRT, signal.SIGSEGV, signal.SIGFPE):
         cluster.wait_ready([node.start()])
-        assert node.kill(number) == -number and not markers(node)
+        node.process.send_signal(number)
+        node.wait_exit(-number)
+        assert not markers(node)
     wait_log(node.start(), "event=start_paused")
 
 
@@ -184,7 +188,8 @@ def test_group_0_returns_after_an_error():
         node.start()  # The election adds an entry to group 0.
         wait_for(lambda: not node.running or node.ready(), 30, "the start")
         begin_flush(node, 0)
-        assert node.wait(120) == 4 and len(markers(node)) == 2 and ERROR in markers(node)
+        node.wait_exit(EXIT_STORAGE, timeout=120)
+        assert len(markers(node)) == 2 and ERROR in markers(node)
         shim.set("put_errors", 0)
         node.start()
         check_serves(cluster)
@@ -202,7 +207,8 @@ def test_a_table_whose_check_crashes_does_not_return():
         node.kill()
         change(node.dir, TABLE, flag_duplicates)
         for cause in (CRASH, CHECK):
-            assert node.start().wait(120) == 4 and markers(node) == [cause]
+            node.start().wait_exit(EXIT_STORAGE, timeout=120)
+            assert markers(node) == [cause]
         wait_log(node.start(), "cause=check")
         check_refuses(node)
 

@@ -26,6 +26,7 @@ from lib.damage import (
     wait_equal,
 )
 from lib.load import Caller, Load
+from lib.server_process import EXIT_STORAGE
 
 SCAN_ROWS = 20
 UNAVAILABLE = (None, 429, 503, 504)
@@ -148,7 +149,7 @@ def verified_load(cluster, rows, seed):
     Afterwards checks all responses and rows."""
     reader, own = (Prober(cluster, rows, number, seed) for number in (100, 101))
     reader.wrong = own.wrong
-    with Load(cluster, 2, seed) as load:
+    with Load(cluster, 2, seed, pause=0.005) as load:
         reader.start()
         try:
             yield own
@@ -221,7 +222,7 @@ def restart_until_healthy(cluster, node, what):
     def is_healthy():
         if not node.running:
             assert not restarts, f"{what}: the node has ended again, with {node.process.returncode}"
-            restarts.append(node.process.returncode)
+            restarts.append(node.wait_exit(EXIT_STORAGE))
             node.start()
         return run_trilith(cluster.nodes, "--timeout", "1", "scrub").returncode == 0
 

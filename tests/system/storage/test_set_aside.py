@@ -9,6 +9,7 @@ import shutil
 import pytest
 
 from lib.cluster import wait_for
+from lib.server_process import EXIT_STORAGE
 from lib.set_aside import check_keys, fail_by_check, fill, heals, overwrite_head, path_of, read
 
 pytestmark = pytest.mark.slow
@@ -18,7 +19,7 @@ def fails_in_place(node, reason):
     """Starts a node with a damaged log, and checks that it exits with code 4 and leaves its data in
     place instead of rejoining empty."""
     identity, logged = read(path_of(node, "identity")), len(node.log_text())
-    assert node.start().wait() == 4
+    node.start().wait_exit(EXIT_STORAGE)
     assert re.search(
         f"event=damaged_store_kept .*{reason}", node.log_text()[logged:]
     ), node.log_text()[logged:]
@@ -77,7 +78,8 @@ def test_damage_everywhere_forms_no_cluster(cluster):
     for node in cluster.nodes:
         node.start()
     for node in cluster.nodes:
-        assert node.wait() == 4 and not os.path.exists(path_of(node, "set-aside"))
+        node.wait_exit(EXIT_STORAGE)
+        assert not os.path.exists(path_of(node, "set-aside"))
 
     # Empty nodes must not form a new cluster while any of them still has damaged data in its folder
     # set-aside.

@@ -29,7 +29,7 @@ KEYS = 200
 
 
 class Settings:
-    seconds = 15  # the duration of the load
+    seconds = 8  # the duration of the load
 
 
 class Memory(threading.Thread):

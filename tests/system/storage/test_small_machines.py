@@ -16,7 +16,7 @@ import pytest
 from lib.cluster import program, run_trilith, wait_for
 from lib.memory import limited_cluster
 
-pytestmark = [pytest.mark.needs("cgroups", "disk"), pytest.mark.alone]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("cgroups", "disk")]
 
 MIB, GIB = 1 << 20, 1 << 30
 SMALL_ADDRESS_SPACE = ["prlimit", f"--as={512 * GIB}"]
@@ -118,7 +118,9 @@ def unfinished_requests(node, count):
 
 @pytest.mark.usefixtures("many_files")
 @pytest.mark.parametrize(
-    "limit, options", [(128 * MIB, []), (256 * MIB, ["--shards", "1"])], ids=["plain", "shards"]
+    "limit, options",
+    [(128 * MIB, []), pytest.param(256 * MIB, ["--shards", "1"], marks=pytest.mark.tier(3))],
+    ids=["plain", "shards"],
 )
 def test_nodes_survive_loads_with_little_memory(settings, limit, options):
     peak, seconds = 0, str(settings.seconds)

@@ -13,6 +13,7 @@ from lib.cluster import program, run_trilith, wait_for
 from lib.damage import data_groups, flip, scrub_node, wait_equal
 from lib.disk import MIB, cluster_on_images
 from lib.limits import at_most
+from lib.server_process import EXIT_STORAGE
 
 VALUE = os.urandom(MIB // 2)
 
@@ -353,7 +354,7 @@ def test_a_follower_without_a_free_block_exits(disks):
     while follower.running and time.monotonic() < deadline:
         assert leader.put(f"more{number}", VALUE).status in (200, 201)
         number += 1
-    assert follower.wait() == 4
+    follower.wait_exit(EXIT_STORAGE)
     text = follower.log_text()
     assert "No space left" in text or "no free block left" in text, text[-2000:]
     image.release()

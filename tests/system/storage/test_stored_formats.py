@@ -25,6 +25,7 @@ import pytest
 from lib.cluster import ROOT, Cluster, Node, run_trilith
 from lib.etcd_api import Gateway, add_user
 from lib.secured import add_token, ask, bearer, expect
+from lib.server_process import EXIT_DIR
 
 pytestmark = [
     pytest.mark.tier(1),
@@ -313,7 +314,7 @@ def test_data_that_is_too_old_is_refused_and_unchanged(tmp_path):
     with Cluster(1) as empty, FixedCluster("single", start=False) as cluster:
         output = os.path.join(cluster.dir, "output")
         cluster.node.dir = data
-        assert cluster.node.start().wait() == 3
+        cluster.node.start().wait_exit(EXIT_DIR)
         assert "format 5, which is too old" in cluster.node.log_text()
 
         for words in (
@@ -338,7 +339,7 @@ def test_a_cluster_that_was_formed_in_too_old_a_format_moves_by_a_backup(tmp_pat
     unpack("too-old", tmp_path)
     with FixedCluster("single", start=False) as cluster:
         cluster.node.dir = str(tmp_path / "marked" / "data")
-        assert cluster.node.start().wait() == 3
+        cluster.node.start().wait_exit(EXIT_DIR)
         assert "formed in format 5, which is too old" in cluster.node.log_text()
 
     with FixedCluster("single") as cluster:

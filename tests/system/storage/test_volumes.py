@@ -1,4 +1,4 @@
-"""Puts clusters with aged tables on limited disks under a long load (`make check-volumes`).
+"""Puts clusters with aged tables on limited disks under a long load (`scripts/test bench-volumes`).
 
 A backup and the exchange of a member happen during the load. The nodes have their default options.
 No request may fail, and only the exchange may change a leader. Unlike most system tests, these need
@@ -21,7 +21,7 @@ from lib import volumes
 from lib.cluster import BUILD, Cluster, base_directory, program, run_trilith
 
 pytestmark = [
-    pytest.mark.tier(3),
+    pytest.mark.tier(4),
     pytest.mark.timing("strict"),
     pytest.mark.needs("loop", "io_limits"),
     pytest.mark.own_process,

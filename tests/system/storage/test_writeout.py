@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from lib.server_process import EXIT_STORAGE
 from lib.shim import start_with_shims
 
 KEYS = [f"k{number:04}" for number in range(600)]
@@ -42,7 +43,8 @@ def test_a_failed_write_back_ends_the_node_and_loses_nothing(node):
     """The kernel reports such an error once, so the flush's own sync would succeed."""
     node.shim.set("fail_writeout", 1)
     put_all(node, KEYS[:2], "b" * 300)
-    assert node.kill(signal.SIGTERM) == 4
+    node.process.terminate()
+    node.wait_exit(EXIT_STORAGE)
     assert node.shim.get("fail_writeout") == 0
     assert "Input/output error" in node.log_text()
 

@@ -2,8 +2,8 @@
  * removals and restarts.
  *
  * The test has its own model of the groups' voters, and finds the best tolerance by brute force.
- * `make check-healing` runs longer sequences, through the variables HEAL_EVENTS, HEAL_OVERLAPS and
- * HEAL_NO_REMOVALS.
+ * `scripts/test 'healing-*'` runs longer sequences, through the variables HEAL_EVENTS,
+ * HEAL_OVERLAPS and HEAL_NO_REMOVALS.
  */
 
 #include <stdio.h>

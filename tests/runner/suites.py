@@ -1,0 +1,314 @@
+"""All steps of the tests, with their sizes. Within a suite, the steps start in this order.
+
+Unit tests are found in the makefiles, and system tests of the tiers 1 to 3 by their markers.
+"""
+
+import re
+
+from step import HALF, IDLE, QUARTER, ROOT, WHOLE, Step
+
+PYTEST = '/usr/bin/python3 -m pytest -q --results="$RESULTS"'
+BUILD = "tests/runner/build.sh"
+SYSTEM_FILES = {
+    path.stem.removeprefix("test_"): path.relative_to(ROOT)
+    for path in sorted(ROOT.glob("tests/system/*/test_*.py"))
+}
+MAKEFILES = "".join(path.read_text() for path in sorted(ROOT.glob("[st]*/*/local.mk")))
+UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
+
+
+def pytest(names, options="", **settings):
+    """Returns the command that runs the files test_NAME.py, with values for their settings."""
+    paths = [str(SYSTEM_FILES[name]) for name in names.split()]
+    values = [f"--set {name}={value}" for name, value in settings.items()]
+    return " ".join(filter(None, [PYTEST, *paths, options, *values]))
+
+
+def large(name, options="", share=QUARTER, after=("build",), **settings):
+    """Returns a step that repeats system tests of the first two tiers with larger sizes."""
+    return Step(f"large-{name}", pytest(name, options, **settings), share, after)
+
+
+def third_tier(first, shares):
+    """Returns a step for each file that has tests of the third tier, beginning with the names in
+    `first`. `shares` has the files that need more than a quarter of the machine."""
+    steps = []
+    for name in dict.fromkeys([*first, *SYSTEM_FILES]):
+        text = (ROOT / SYSTEM_FILES[name]).read_text()
+        if "mark.tier(3)" in text:
+            after = ("build-old",) if "build_old" in text else ("build",)
+            command = pytest(name, "--tier 3")
+            steps.append(Step(f"long-{name}", command, shares.get(name, QUARTER), after))
+    return steps
+
+
+def unit_tests(prefix, directory):
+    # Criterion starts a session for each test, and Linux divides the CPU time equally among
+    # sessions (see "autogroup" in sched(7)). So unit tests cannot run in idle time.
+    return [
+        Step(
+            f"{prefix}-{name}",
+            f"cd {directory}; tests/unit/test_{name}",
+            HALF,
+            (f"build-{prefix}",),
+        )
+        for name in UNIT_TESTS
+    ]
+
+
+def simulator(name, first=1, **seeds):
+    """Returns a step that simulates a number of seeds of each profile."""
+    commands = [
+        f"./trilith-sim --seed {first} --seeds {count}"
+        + f" --profile {profile}" * (profile != "mixed")
+        for profile, count in seeds.items()
+    ]
+    return Step(name, "; ".join(["cd build", *commands]), IDLE)
+
+
+def page_size(kib):
+    """Returns a step that tests the store with imitated memory pages of this size."""
+    names = "log_store memtable prefetch snapshot store_durable view_threads"
+    command = (
+        f"cd build; export LD_PRELOAD=$PWD/tests/lib/page_shim.so PAGE_SHIM_BYTES={kib << 10}; "
+        f"for name in {names}; do tests/unit/test_$name; done; ./trilith-random --queue --seed 2; "
+        f"./trilith-random --queue --seed 2 --old-pages {min(kib, 32) << 10}"
+    )
+    return Step(f"pages-{kib}k", command, WHOLE, ("build-unit",))
+
+
+def healing(name, variables):
+    """Returns a step that tries all short sequences of failures, joins and removals of nodes."""
+    command = f"{variables} build/tests/unit/test_node --filter 'placement_heal/*'"
+    return Step(name, command, HALF, ("build-unit",))
+
+
+def if_installed(name, check=None):
+    """Returns the beginning of a command that is skipped if a program is missing."""
+    skip = f"echo 'test: skipped: not installed: {name}'; exit 77"
+    return f"{check or f'type {name}'} || {{ {skip}; }}; "
+
+
+def install(packages):
+    return f"scripts/install-packages --no-tests {packages}; "
+
+
+def from_conda(directory, program, packages):
+    """Returns the beginning of a command that needs programs that Debian lacks."""
+    create = f'micromamba create -qy -p "$PWD/build/{directory}" --override-channels -c conda-forge'
+    return f"[ -x build/{directory}/bin/{program} ] || {create} {packages}; "
+
+
+FIRST = [
+    Step("build", f"{BUILD} optimized", after=()),
+    Step("build-unit", f"{BUILD} unit build"),
+    *(
+        Step(f"lint-{name.partition('.')[0]}", f"tests/lint/{name}", IDLE)
+        for name in ("constants.py", "format.sh", "links.py", "targets.py", "tidy.sh")
+    ),
+    simulator("sim-sample", first=1001, mixed=20),
+    # The sample includes a seed in which LMDB fails to split a page of 4 KiB.
+    Step("random-sample", "cd build; ./trilith-random --seed 1001 --seeds 12", IDLE),
+    # This compiles the test files once. Otherwise each of pytest's workers would.
+    Step("build-pytest", "/usr/bin/python3 -m pytest -q --collect-only --tier all", HALF),
+    *unit_tests("unit", "build"),
+    Step("first-tier", f"{PYTEST} --tier 1 -n auto", after=("build-pytest",)),
+]
+
+BASIC_FILES = "basic basic_commands basic_failures basic_start"
+ASAN_FILES = (
+    f"{BASIC_FILES} command_line crash_points etcd_users exits faults security_hostile shell"
+)
+SECOND = [
+    Step("build-old", "cd tests/system; /usr/bin/python3 -B -m lib.old_version", IDLE),
+    Step("build-asan", f"{BUILD} asan", IDLE),
+    Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
+    Step(
+        "second-tier",
+        f"{PYTEST} --tier 2 -n auto -m 'not alone'",
+        after=("build-pytest", "build-old"),
+    ),
+    Step("alone", f"{PYTEST} --tier 2 -m alone"),
+    Step(
+        "asan-system",
+        "builddir=build-asan "
+        + pytest(ASAN_FILES, "--tier 1,2,4 -n auto -k 'not a_thousand_right_logins'"),
+        after=("build-asan",),
+    ),
+    Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py"),
+    Step(
+        "make-check",
+        "SYSTEM_TESTS=manual make -s -C build check "
+        "TESTS='tests/unit/test_base tests/system/first_tier.sh'",
+        HALF,
+        ("build-unit",),
+    ),
+    *unit_tests("asan-unit", "build-asan"),
+    Step("fuzz-corpus", "cd build-asan; ../tests/fuzz/run.py --replay", HALF, ("build-asan-unit",)),
+    simulator("sim-mixed", mixed=220),
+    simulator("sim-tablets", transactions=8, contention=6, zones=3, lasting=9, exchange=3),
+    simulator("sim-group", watches=30, expiry=30, restarts=30, learners=10, keys=8),
+    Step("analyze", if_installed("clang-19") + "make -s -C build analyze", IDLE),
+    Step(
+        "asan-random",
+        "cd build-asan; ./trilith-random --seed 1001 --seeds 12",
+        IDLE,
+        ("build-asan",),
+    ),
+    Step("old-pages", "cd build; ./trilith-random --queue --seed 2 --old-pages 32768", IDLE),
+    Step("model", "tests/model/check.py", IDLE),
+    Step("patches", "tests/planted/run.py --check", IDLE),
+    Step("shellcheck", if_installed("shellcheck") + "tests/lint/shellcheck.sh", IDLE),
+    # Each year's release of black formats some lines differently.
+    Step(
+        "black",
+        if_installed("black 23", "black --version | grep '^black, 23'")
+        + "black --check --config pyproject.toml bench clients examples scripts tests",
+        IDLE,
+    ),
+]
+
+LONG = [
+    Step("build-tsan", f"{BUILD} tsan", IDLE),
+    Step("planted-sim", "tests/planted/run.py --detector sim", IDLE),
+    # With this many seeds, the simulator fails if one of its counters is still zero.
+    simulator("sim-counters", mixed=2000),
+    simulator("sim-profiles", rollback=100, lasting=30, exchange=20, contention=30),
+    Step(
+        "sim-coverage",
+        "tests/sim/coverage.py . build/sim-coverage.build "
+        "--with-h2o=$(scripts/build-h2o --if-needed)",
+        IDLE,
+    ),
+    Step("planted-unit", "tests/planted/run.py --detector unit", QUARTER),
+    Step("planted-system", "tests/planted/run.py --detector system", QUARTER),
+    *third_tier(
+        first=("client_soak", "exchange", "long_jobs", "healing"),
+        shares={},
+    ),
+    large("backup", "-k shapes", rows=300_000),
+    large("client_examples", "-k 'faults or increments'", rounds=3, increments=10_000),
+    large("clocks", seeds=10),
+    large("crash", rounds=50),
+    large("disk_damage", "-k random_damage", rounds=30),
+    large("failover", tries=20),
+    large("handover", tries=20, rounds=2),
+    large("hostile", "-k 'not 2000'", seconds=10),
+    large("large_restart", rows=1_000_000),
+    large("log_archive", rounds=3, restores=20),
+    large("log_verify", entries=200_000, log_retain="1GiB"),
+    large("long_keys", "-k memory", watches=100_000),
+    large("members", rounds=5),
+    large("power_cut", "-k random_cuts", cuts=100),
+    large("repair", "-k flipped", flips=100),
+    large("slow_flush", seconds=60),
+    large("snapshot", rows=400_000, kills=6, rate=0),
+    large("tentative", rounds=10),
+    large("transactions", "-k bank", faults=20, backups=20),
+    large("undelete", "-k large_deletion", keys=50_000),
+    large("upgrade", "-k rolling", after=("build-old",), rounds=3),
+    large("watches", "-k arrive_once", changes=100_000),
+    Step(
+        "workers",
+        install("python3-celery python3-gunicorn") + pytest("client_python", "--tier 4"),
+        QUARTER,
+    ),
+    large("scale", "-k lost_zone", WHOLE, shards=24, spares=0, idle=30, replace_after=10),
+    Step("volume", pytest("volumes", "--tier 4 -k steady_volume-plain", minutes=3)),
+    Step("tsan-unit", "cd build-tsan; tests/unit/test_view_threads", HALF, ("build-tsan",)),
+    Step("tsan-system", "builddir=build-tsan " + pytest(BASIC_FILES), HALF, ("build-tsan",)),
+    healing("healing-4", "HEAL_EVENTS=4"),
+    healing("healing-overlaps", "HEAL_EVENTS=3 HEAL_OVERLAPS=1"),
+    page_size(16),
+    page_size(64),
+    Step("fuzz", "cd build; ../tests/fuzz/run.py --seconds 10", HALF),
+]
+
+FILES = "$PWD/build/release"  # the files to publish
+KUBERNETES = from_conda("kubernetes", "kube-apiserver", "kubernetes-{server,client}=1.34")
+KUBERNETES_BIN = "$PWD/build/kubernetes/bin"
+
+
+def debian(release):
+    """Returns the steps for a release of Debian. The packages that they test are published."""
+    variable, packages = f"RELEASE={release} ", f"{FILES}/debian-{release}"
+    backup = variable + pytest("backup_s3", "--tier 4", packages=packages)
+    commands = "'scripts/quickstart --once && scripts/test --expect-skips ^$'"
+    return [
+        Step(f"package-{release}", variable + pytest("package", "--tier 4", output=packages)),
+        Step(
+            f"backup-s3-{release}",
+            from_conda("seaweedfs", "weed", "seaweedfs") + backup,
+            after=("build", f"package-{release}"),
+        ),
+        Step(f"fresh-{release}", f"{variable}scripts/check-fresh {commands}", after=()),
+    ]
+
+
+RELEASE = [
+    # All unit tests are built, but only the tests that read files of the archive run.
+    Step(
+        "distcheck",
+        "SYSTEM_TESTS='completion manual one_key_space stored_formats' "
+        "make -s -j$(nproc) -C build distcheck CFLAGS='-O0 -Werror' "
+        "AM_MAKEFLAGS='TESTS=\"$(lint_tests) tests/unit/test_raft tests/system/first_tier.sh\"'; "
+        f"install -D -m 644 -t {FILES} build/trilith-*.tar.xz",
+    ),
+    Step("archive", f"scripts/build-archive build {FILES}; " + pytest("archive", "--tier 4")),
+    # Debian 13 has no h2o, so a release must remain buildable when Debian 12 has left the mirrors.
+    Step("h2o-sources", f"mkdir -p {FILES}; scripts/build-h2o --download {FILES}", after=()),
+    *debian(12),
+    *debian(13),
+    Step("symbolic", "scripts/check-fresh tests/system/installation/symbolic.sh", after=()),
+    Step("containers", pytest("containers", "--tier 4")),
+    Step("statefulset", KUBERNETES + pytest("statefulset", "--tier 4", bin=KUBERNETES_BIN)),
+    Step("kubernetes", KUBERNETES + pytest("kubernetes", "--tier 4", bin=KUBERNETES_BIN)),
+    Step("patroni", install("patroni python3-etcd postgresql") + pytest("patroni", "--tier 4")),
+    Step("etcd-e2e", install("golang-go golang-etcd-server-dev") + pytest("etcd_e2e", "--tier 4")),
+    Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4")),
+]
+
+MEASURE = "--tier 4 --measure -s"
+IN_MEMORY = "TRILITH_TEST_DIR=${TRILITH_TEST_DIR:-/dev/shm} "  # 72 nodes would saturate one disk.
+ON_REQUEST = [
+    Step("bench-archive", pytest("log_archive", MEASURE)),
+    Step("bench-cold", install("fio") + "bench/cold.py"),
+    Step("bench-dashboard", pytest("overview", MEASURE)),
+    Step("bench-kubernetes", f"{KUBERNETES}bench/compare_kubernetes.py --bin {KUBERNETES_BIN}"),
+    Step("bench-links", "bench/links.py --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd"),
+    Step("bench-rest", "bench/rest.py"),
+    Step("bench-scale", f"{IN_MEMORY}bench/scale_cost.py"),
+    Step("bench-timing", "bench/timing.py", after=("build-old",)),
+    Step("bench-transactions", pytest("transactions", MEASURE)),
+    # With -s, the workers of `-n` would lose their figures.
+    Step(
+        "bench-volumes",
+        "TRILITH_TEST_DIR=${TRILITH_TEST_DIR:-build} "
+        + pytest("volumes", "--tier 4 --measure --dist load"),
+    ),
+    Step("search-full-disks", pytest("full_disk", "--tier 4")),
+    Step("search-fuzz", "cd build; ../tests/fuzz/run.py --seconds 300"),
+    healing("search-healing", "HEAL_EVENTS=6 HEAL_NO_REMOVALS=1"),
+    Step("search-model", "tests/model/check.py --large", after=()),
+    Step("search-random", "cd build; ./trilith-random --seed $(date +%s)000 --seconds 3600"),
+    simulator(
+        "search-sim", "$(date +%s)000", mixed=1000, lasting=200, exchange=200, contention=200
+    ),
+    # Three seeds have every kind of outage, and the fourth has random faults too.
+    Step(
+        "search-128-nodes", "cd build; ./trilith-sim --seed 1 --seeds 4 --profile zones --nodes 128"
+    ),
+    # gVisor has its own loopback and discards file writes, so the programs are built first.
+    Step(
+        "gvisor", install("runsc") + "runsc --rootless --network=none do scripts/quickstart --once"
+    ),
+]
+
+SUITES = {
+    "first": FIRST,
+    "all": FIRST + SECOND,
+    "long": LONG,
+    "release": RELEASE,
+    "on request": ON_REQUEST,
+}
+STEPS = {step.name: step for steps in SUITES.values() for step in steps}
