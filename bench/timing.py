@@ -28,9 +28,11 @@ def measuring_commands():
     for name, path in SYSTEM_FILES.items():
         if re.search(r"\bat_(most|least)\(", (ROOT / path).read_text()):
             large = STEPS.get(f"large-{name}")
-            yield name, f"{large.command if large else pytest(name)} --tier 1,2,3 --measure"
-    for name in ("archive", "scale", "links"):
+            sizes = re.findall(r"--set \S+", large.command) if large else []
+            yield name, pytest(name, " ".join(["--tier 1,2,3 --measure", *sizes]))
+    for name in ("archive", "scale"):
         yield name, STEPS[f"bench-{name}"].command
+    yield "links", "bench/links.py --rates 20,100 --delays 0,1"
 
 
 def measure(test, command, path):

@@ -50,7 +50,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - scripts/test --long
+          - scripts/test --long --expect-skips npm
           - scripts/test arm64
           - scripts/test search-128-nodes
           - scripts/test search-fuzz

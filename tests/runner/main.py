@@ -3,8 +3,8 @@
 Without an option it runs the first tier, which needs no privileges. The other suites use sudo.
 
 STEP is a name or a shell pattern, and selects steps of the suite together with the builds that they
-need. Without the option of a suite, it can name any step. The arguments after `--` are appended to
-the commands of the selected steps.
+need. Without the option of a suite, it can name any step, but the result does not count for --all or
+--long. The arguments after `--` are appended to the last command of each selected step.
 
 The last line is "N passed, N failed, N skipped". The output of each step is in build/test-logs.
 """
@@ -26,7 +26,7 @@ import time
 
 from record import Record
 from report import Report, duration
-from step import IDLE, LOGS, ROOT, WHOLE, Job, Result
+from step import IDLE, LOGS, ROOT, WHOLE, Job, Result, reaper
 from suites import STEPS, SUITES
 
 COMMANDS = {
@@ -36,7 +36,10 @@ COMMANDS = {
     "release": "scripts/release --no-tag",
 }
 # The variables that could shorten a step, or hide its result.
-HIDDEN_VARIABLES = re.compile(r"(GNU)?MAKEFLAGS|PYTEST_ADDOPTS|CRITERION_TEST_PATTERN|UNIT_TESTS")
+HIDDEN_VARIABLES = re.compile(
+    r"(GNU)?MAKEFLAGS|PYTEST_ADDOPTS|CRITERION_\w+|\w+SAN_OPTIONS|HEAL_\w+|SCENARIO_REWRITE|"
+    r"TARGETS|UNIT_TESTS"
+)
 PROGRESS_SECONDS = 120
 MEMORY_DIRECTORY, MEMORY_BYTES_MIN = "/dev/shm", 4 << 30
 
@@ -145,8 +148,7 @@ class Scheduler:
         if step != STEPS[step.name]:  # With other arguments, the step is another test.
             return
         if result.verdict == "FAIL":
-            self.record.remove(step)
-            shutil.copy(job.log, job.log.with_suffix(".failed"))
+            self.record.add_failure(step, job.log)
         elif all(each.verdict == "ok" for each in (result, *tests)):
             self.record.add(step)
 
@@ -171,9 +173,9 @@ class Scheduler:
                 self.poll_jobs()
         finally:
             for job in self.jobs:
-                job.interrupt()
+                job.send_signal(signal.SIGINT)
             for job in self.jobs:
-                job.process.wait()
+                job.wait_or_kill()
 
 
 def prepare(stack, suite, steps):
@@ -201,6 +203,7 @@ def prepare(stack, suite, steps):
         if shutil.disk_usage(MEMORY_DIRECTORY).free >= MEMORY_BYTES_MIN:
             directory = tempfile.mkdtemp(prefix="trilith-", dir=MEMORY_DIRECTORY)
             stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            reaper.watch_directory(directory, is_kept=False)
             os.environ["UNIT_TEST_DIR"] = directory
 
 
@@ -226,7 +229,7 @@ def run(options, record):
     with contextlib.ExitStack() as stack:
         prepare(stack, options.suite, steps)
         Scheduler(steps, report, record, shown).run()
-    return report.finish()
+    return report.finish({step.name for step in options.steps})
 
 
 def main():

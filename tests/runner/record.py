@@ -1,7 +1,9 @@
 """Records which steps have passed, so that a run can be resumed and a release can rely on it."""
 
 import hashlib
+import shutil
 import subprocess
+import time
 
 from step import ROOT
 
@@ -41,8 +43,14 @@ class Record:
         if self.sources and self.sources == sources_id():
             self.directory.mkdir(parents=True, exist_ok=True)
             (self.directory / step.name).touch()
+        elif self.sources:
+            print(
+                f"     {step.name} is not recorded: the files of `git status` or HEAD have changed"
+            )
 
-    def remove(self, step):
-        """Revokes the earlier passes of a step that has failed, in all suites."""
+    def add_failure(self, step, log):
+        """Revokes the earlier passes of a step that has failed, in all suites, and keeps its log."""
         for path in self.directory.parent.glob(f"*/{step.name}"):
             path.unlink()
+        self.directory.mkdir(parents=True, exist_ok=True)
+        shutil.copy(log, self.directory / f"{step.name}.{time.strftime('%Y%m%dT%H%M%S')}.failed")

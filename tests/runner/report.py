@@ -36,6 +36,7 @@ class Report:
         self.expected_skips = expected_skips
         self.began = time.monotonic()
         self.steps, self.counted, self.failures = [], [], []
+        self.executed = set()  # the names of the steps in which something has passed
         self.files = collections.defaultdict(lambda: [0, 0])
 
     def add(self, step, tests=()):
@@ -45,6 +46,8 @@ class Report:
         # pytest itself can fail, although none of its tests has failed.
         if step.verdict == "FAIL" and all(test.verdict != "FAIL" for test in tests) or not tests:
             self.counted.append(step)
+        if any(each.verdict == "ok" for each in tests or [step]):
+            self.executed.add(step.name)
         for test in tests:
             cost = self.files[f"{test.name.partition('::')[0]} ({step.name})"]
             cost[0] += test.cpu_seconds
@@ -64,9 +67,9 @@ class Report:
         ending = [f"The output of {name} is in {log}", f"Again: {self.command} {name}\n"]
         return "\n".join([*(line[:600] for line in shown), *ending])
 
-    def finish(self):
+    def finish(self, selected):
         """Prints the costs, the failures, the skips and the closing line. Returns whether the run
-        has passed."""
+        has passed, for which not all steps with the names in `selected` may have been skipped."""
         costs = {each.name: (each.cpu_seconds, each.seconds) for each in self.steps}
         print_costliest("costliest steps", costs)
         print_costliest("costliest files", self.files)
@@ -89,4 +92,4 @@ class Report:
             f"The tests took {duration(time.monotonic() - self.began)} minutes, and {cpu} of CPU."
         )
         print(f"{counts['ok']} passed, {counts['FAIL']} failed, {counts['SKIP']} skipped")
-        return counts["ok"] > 0 and not counts["FAIL"]
+        return bool(self.executed & selected) and not counts["FAIL"]

@@ -7,13 +7,18 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import time
 from fractions import Fraction
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+sys.path.append(f"{ROOT}/tests/system")
+from lib import reaper
+
 LOGS = ROOT / "build/test-logs"
 EXIT_SKIPPED = 77
+STOP_SECONDS_MAX = 150  # the time that an interrupted step has for its cleanup
 
 # The shares of the machine that a step can claim. Steps run together while their shares fit.
 WHOLE, HALF, QUARTER = Fraction(1), Fraction(1, 2), Fraction(1, 4)
@@ -53,6 +58,22 @@ def lower_priority():
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
 
 
+def verdict_of(code, output):
+    """Returns the verdict and its reason for a command's exit code and output."""
+    if code == EXIT_SKIPPED:
+        reasons = re.findall(r"(?m)^\S+: skipped: (.+)", output)
+        return "SKIP", reasons[-1] if reasons else "no reason was given"
+    if code != 0:
+        return "FAIL", ""
+
+    # Criterion and Automake exit with 0 even if they have not run their tests.
+    if "Synthesis: Tested: 0 " in output:
+        return "FAIL", "the filter matches no test"
+    if names := re.findall(r"(?m)^SKIP: (\S+)$", output):
+        return "SKIP", f"make check has skipped {', '.join(names)}"
+    return "ok", ""
+
+
 class Job:
     """A running step, in a process group of its own."""
 
@@ -70,6 +91,7 @@ class Job:
                 stderr=log,
                 preexec_fn=self.prepare_child,
             )
+        reaper.watch_process(-self.process.pid, signal.SIGINT)
         self.output = self.log.open(errors="replace")
 
     def prepare_child(self):
@@ -77,9 +99,14 @@ class Job:
         if self.step.share == IDLE:
             lower_priority()
 
-    def interrupt(self):
+    def send_signal(self, number):
         with contextlib.suppress(OSError):
-            os.killpg(self.process.pid, signal.SIGINT)
+            os.killpg(self.process.pid, number)
+
+    def wait_or_kill(self):
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.process.wait(STOP_SECONDS_MAX)
+        self.send_signal(signal.SIGKILL)
 
     def poll(self):
         """Returns the result of the step, or None while the step is running."""
@@ -88,10 +115,7 @@ class Job:
             return None
         code = self.process.returncode = os.waitstatus_to_exitcode(status)
 
-        verdict, reason = "FAIL" if code else "ok", ""
-        if code == EXIT_SKIPPED:
-            reasons = re.findall(r"(?m)^\S+: skipped: (.+)", self.log.read_text(errors="replace"))
-            verdict, reason = "SKIP", reasons[-1] if reasons else "no reason was given"
+        verdict, reason = verdict_of(code, self.log.read_text(errors="replace"))
         seconds, cpu_seconds = time.monotonic() - self.began, usage.ru_utime + usage.ru_stime
         return Result(self.step.name, verdict, reason, seconds, cpu_seconds)
 

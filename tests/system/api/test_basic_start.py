@@ -65,8 +65,9 @@ def server(tmp_path):
     server = Server(tmp_path / "data")
     yield server
     for process in server.processes:
-        process.kill()
-        process.wait()
+        process.send_signal(signal.SIGCONT)
+        process.terminate()
+        process.wait(TIMEOUT)
 
 
 def wait_logged(log, event):

@@ -60,7 +60,7 @@ class Repository:
         }
         for name, text in {**VERSION_FILES, "configure.ac": "AC_INIT([trilith], [1.2.3])"}.items():
             self.write(name, text)
-        runner = glob.glob("tests/runner/*.py", root_dir=ROOT)
+        runner = glob.glob("tests/runner/*.py", root_dir=ROOT) + ["tests/system/lib/reaper.py"]
         for name in ("scripts/release", "scripts/test", "scripts/version", *runner):
             self.write(name, pathlib.Path(ROOT, name).read_text())
         self.write("tests/runner/suites.py", SUITES)
@@ -145,6 +145,8 @@ def test_failures_and_skips_are_counted(repository):
     script("test", 1, "2 passed, 1 failed", FAILING="unit", FAULT=f"{reporting('ok')}; exit 3")
 
     skip = {"FAILING": "unit", "FAULT": "echo 'unit: skipped: no disk'; exit 77"}
+    script("test unit", 1, "1 passed, 0 failed, 1 skipped", **skip)
+    script("test", 1, "matches no test", FAILING="unit", FAULT="echo 'Synthesis: Tested: 0 |'")
     script("test", 0, "Skipped: unit: no disk", "1 passed, 0 failed, 1 skipped", **skip)
     script("test --expect-skips npm", 1, "1 passed, 1 failed, 0 skipped", **skip)
 
@@ -181,7 +183,7 @@ def test_a_release_needs_all_tests_on_its_commit(repository):
     # Neither a part of a step nor a step with a skipped test counts.
     script("test --all", 0)
     script("test --long large-a -- -k part", 0)
-    script("test --long large-b", 0, FAILING="large-b", FAULT=reporting("SKIP"))
+    script("test --long large-b", 1, FAILING="large-b", FAULT=reporting("SKIP"))
     assert not script("release", 1, "--long` has not passed", "missing: large-a large-b")
 
     script("test --long", 0)
@@ -198,6 +200,8 @@ def test_a_trial_runs_the_chosen_steps_without_a_tag(repository):
     assert script("release --no-tag", 0) == ["build", "archive"]
     repository.commit()
     assert script("release --no-tag", 0) == ["build", "archive", "package", "backup"]
+    repository.commit()
+    script("release --no-tag", 1, "differs from the commit", FAILING="archive", FAULT=">fix.c")
 
 
 def test_a_release_resumes_after_a_failure(repository):
@@ -205,7 +209,7 @@ def test_a_release_resumes_after_a_failure(repository):
     repository.pass_tests()
     assert script("release", 1, "FAIL build", FAILING="build") == ["build"]
     script("release", 1, "this skip is not expected: package", FAILING="package", FAULT="exit 77")
-    calls = script("release", 0, "build.failed", "publish the tag v1.2.3")
+    calls = script("release", 0, "failed in an earlier run", "publish the tag v1.2.3")
     assert calls == ["build", "package", "backup"]
 
     assert repository.run("scripts/version") == "1.2.3"

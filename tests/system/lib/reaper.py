@@ -21,7 +21,7 @@ def start_time(pid):
     """Returns the start time of a process, which distinguishes it from a later process with the
     same id, or None if the process does not exist."""
     with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
+        return Path(f"/proc/{abs(pid)}/stat").read_text().rpartition(")")[2].split()[19]
     return None
 
 
@@ -56,7 +56,8 @@ def send(*record):
 
 
 def watch_process(pid, number=signal.SIGKILL):
-    """Arranges that the child gets the signal if it outlives this process."""
+    """Arranges that the child gets the signal if it outlives this process. A negative id stands
+    for the process group that the child leads."""
     send("process", pid, start_time(pid), number)
 
 

@@ -76,6 +76,8 @@ class ServerProcess(subprocess.Popen):
             return self.describe(f"ended unexpectedly with {self.returncode}")
         if SANITIZER_REPORT.search(self.log_text()):
             return self.describe("has a report of a sanitizer")
+        if "event=assertion_failed" in self.log_text() and ABORTED not in self.expected_codes:
+            return self.describe("has failed an assertion just before it was killed")
         return None
 
 

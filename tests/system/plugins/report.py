@@ -27,6 +27,12 @@ def pytest_configure(config):
         config.pluginmanager.register(ResultsFile(config.getoption("results")))
 
 
+def skip_reason(report):
+    if hasattr(report, "wasxfail"):
+        return "the test is marked as failing"
+    return report.longrepr[2].removeprefix("Skipped: ")
+
+
 class ResultsFile:
     """Writes a line for each test, with the fields of Result in tests/runner/step.py."""
 
@@ -46,8 +52,8 @@ class ResultsFile:
         }
         if any(report.failed for report in reports):
             result.update(verdict="FAIL")
-        elif reasons := [report.longrepr[2] for report in reports if report.skipped]:
-            result.update(verdict="SKIP", reason=reasons[0].removeprefix("Skipped: "))
+        elif reasons := [skip_reason(report) for report in reports if report.skipped]:
+            result.update(verdict="SKIP", reason=reasons[0])
         with open(self.path, "a") as file:
             print(json.dumps(result), file=file)
 

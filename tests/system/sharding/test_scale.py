@@ -335,6 +335,7 @@ def test_a_cluster_grows_and_shrinks_under_load(new_cluster, settings):
 
 
 @pytest.mark.tier(3)
+@pytest.mark.needs("history")
 def test_a_large_cluster_is_upgraded_gets_zones_and_grows(settings):
     old = os.path.join(settings.old or build_old(REVISION), "trilithd")
     with Cluster(15, ["--shards", "5"], start=False) as cluster:
