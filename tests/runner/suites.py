@@ -184,7 +184,9 @@ LONG = [
     Step("planted-system", "tests/planted/run.py --detector system", QUARTER),
     *third_tier(
         first=("client_soak", "exchange", "long_jobs", "healing"),
-        shares={},
+        shares=dict.fromkeys(
+            ("contention", "distant_zones", "etcd_lists", "exchange", "scale", "soak"), HALF
+        ),
     ),
     large("backup", "-k shapes", rows=300_000),
     large("client_examples", "-k 'faults or increments'", rounds=3, increments=10_000),

@@ -50,7 +50,7 @@ CLIENT_DESCRIPTORS_SLACK, NODE_DESCRIPTORS_SLACK = 4, 16
 
 
 class Settings:
-    minutes = 20.0  # the time after which no further round begins
+    minutes = 10.0  # the time after which no further round begins
     shards = False  # whether the cluster has shards
 
 

@@ -24,6 +24,10 @@ from lib.scale import PROBES, ZONES, view_of
 pytestmark = [pytest.mark.needs("curl"), pytest.mark.timing("default"), pytest.mark.slow]
 
 
+class Settings:
+    replace_after = "15s"  # the value of --replace-after while all machines are exchanged twice
+
+
 class Group:
     """An autoscaling group that follows the manual. Nodes are ended with SIGKILL."""
 
@@ -192,7 +196,7 @@ def test_dead_members_leave_the_list(new_cluster):
 
 @pytest.mark.tier(3)
 @pytest.mark.parametrize("has_hook", [True, False], ids=["hook", "no_hook"])
-def test_all_machines_are_exchanged_twice(new_cluster, has_hook):
+def test_all_machines_are_exchanged_twice(new_cluster, settings, has_hook):
     def scenario(group, launches_first):
         began = time.monotonic()
         with group.load():
@@ -206,4 +210,6 @@ def test_all_machines_are_exchanged_twice(new_cluster, has_hook):
         )
 
     cases = itertools.product((0, 2), (False, True), (False, True))
-    at_once(scenario, [[Group(new_cluster, n, zones), order] for n, zones, order in cases])
+    options = ["--replace-after", settings.replace_after]
+    groups = [[Group(new_cluster, n, zones, options), order] for n, zones, order in cases]
+    at_once(scenario, groups)

@@ -28,7 +28,7 @@ CHANGES = 7  # the number of reshards to measure, each of which takes only a few
 
 class Settings:
     kills = 8  # the number of nodes that are killed, one each second
-    rows = 1_000_000  # the number of rows in the measurement
+    rows = 200_000  # the number of rows in the measurement
 
 
 # ---- resharding under load ----

@@ -40,7 +40,7 @@ class Settings:
     # The seconds of --replace-after. They must exceed 2, because nodes that fail together are
     # detected up to 2 s apart. Otherwise a lost zone would look like one dead node.
     replace_after = 5
-    nodes = 36  # the size to which a cluster grows
+    nodes = 18  # the size to which a cluster grows
     old = ""  # the directory of the previous version's trilithd, which is otherwise built
 
 

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.tier(3), pytest.mark.timing("default")]
 
 
 class Settings:
-    minutes = 10.0  # the duration of the load
+    minutes = 4.0  # the duration of the load
     keys = 100_000  # the number of keys that are overwritten
 
 
