@@ -26,6 +26,7 @@ from lib.needs import BLKIO, MEMORY_DIRECTORY, check_memory
 # The limits of a common cloud volume.
 IOPS, MEGABYTES_PER_S = 3000, 125
 VOLUME_BYTES = 32 << 30  # The image is sparse.
+LOG_PREFILL_BYTES = 128 << 20  # the size of a new log on a disk
 
 
 class Counts(NamedTuple):
@@ -215,6 +216,9 @@ def start_aged(cluster, keys, value_bytes):
             for node in cluster.nodes:
                 node.kill()
         for node, target in zip(cluster.nodes, targets):
+            # A log in memory is hardly prefilled, so its copy would grow unlike a real log.
+            log = os.path.join(node.dir, "log", "data.mdb")
+            os.truncate(log, max(os.path.getsize(log), LOG_PREFILL_BYTES))
             shutil.copytree(node.dir, target, copy_function=copy_by_pages)
             shutil.rmtree(node.dir)
             node.dir = target
