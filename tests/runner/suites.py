@@ -119,8 +119,9 @@ BASIC_FILES = "basic basic_commands basic_failures basic_start"
 ASAN_FILES = (
     f"{BASIC_FILES} command_line crash_points etcd_users exits faults security_hostile shell"
 )
+BUILD_OLD = Step("build-old", "cd tests/system; /usr/bin/python3 -B -m lib.old_version", IDLE)
 SECOND = [
-    Step("build-old", "cd tests/system; /usr/bin/python3 -B -m lib.old_version", IDLE),
+    BUILD_OLD,
     Step("build-asan", f"{BUILD} asan", IDLE),
     Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
     Step(
@@ -169,6 +170,7 @@ SECOND = [
 ]
 
 LONG = [
+    BUILD_OLD,
     Step("build-tsan", f"{BUILD} tsan", IDLE),
     Step("planted-sim", "tests/planted/run.py --detector sim", IDLE),
     # With this many seeds, the simulator fails if one of its counters is still zero.
@@ -209,7 +211,7 @@ LONG = [
     large("snapshot", rows=400_000, kills=6, rate=0),
     large("tentative", rounds=10),
     large("transactions", "-k bank", faults=20, backups=20),
-    large("undelete", "-k large_deletion", keys=50_000),
+    large("undelete", "-k large_deletion", keys=30_000),
     large("upgrade", "-k rolling", after=("build-old",), rounds=3),
     large("watches", "-k arrive_once", changes=100_000),
     Step(

@@ -16,6 +16,7 @@ import os
 import re
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 SEEDS = 200
 SEEDS_PER_PROFILE = 12
@@ -39,7 +40,8 @@ def files_in(directory, folder, ending):
 def build(source, directory, options):
     os.makedirs(directory, exist_ok=True)
     if not os.path.exists(os.path.join(directory, "Makefile")):
-        flags = "CFLAGS=-g -O1 --coverage"
+        # With -pthread the counters would be atomic, which is several times slower.
+        flags = "CFLAGS=-O1 --coverage -fprofile-update=single"
         run([os.path.join(source, "configure"), "-q", flags, *options], directory)
     run(["make", "-s", "-j2", "trilith-sim"], directory)
     for folder in DIRECTORIES:
@@ -53,10 +55,14 @@ def profiles(source):
 
 
 def simulate(source, directory):
-    run(["./trilith-sim", "--seed", "1", "--seeds", str(SEEDS)], directory)
-    for name in profiles(source):
-        command = ["./trilith-sim", "--seed", "1", "--seeds", str(SEEDS_PER_PROFILE)]
-        run(command + ["--profile", name], directory)
+    def run_seeds(count, *options):
+        run(["./trilith-sim", "--seed", "1", "--seeds", str(count), *options], directory)
+        print(count, "seeds", *options)
+
+    # Each process adds its counters to the files under a lock.
+    runs = [(SEEDS,), *((SEEDS_PER_PROFILE, "--profile", name) for name in profiles(source))]
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        list(pool.map(lambda arguments: run_seeds(*arguments), runs))
 
 
 def uncounted(path):

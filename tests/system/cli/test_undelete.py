@@ -20,7 +20,9 @@ PAGE = os.path.join(ROOT, "docs", "operations", "undelete.md")
 
 
 class Settings:
-    keys = 2600  # the size of the large deletion; at least 2600
+    # The size of the large deletion, from 2,600 to 30,000. With more keys, one tablet exceeds the
+    # 1 MiB of history that survive a restart of all nodes.
+    keys = 2600
 
 
 @pytest.fixture(params=[[], ["--shards", "1"]], ids=["unsharded", "sharded"])
