@@ -47,7 +47,7 @@ from lib.memory import (
     wait_logs_verified,
 )
 from lib.needs import require
-from lib.slow_disk import slow_copy
+from lib.volumes import VOLUME_BYTES, Volume, copy_by_pages
 
 PARTS = ("disk", "gets", "check", "puts", "scan", "backup", "mixed")
 WARM_UP_S = 1  # the warm-up period that trilith-bench excludes from its results
@@ -317,8 +317,7 @@ def measure(cluster, part):
     before, faults = cluster.elections(), cluster.summed(loop_faults)
     read, start = cluster.summed(read_bytes), time.monotonic()
     if part == "mixed":
-        # The slow disk writes only about 1,000 pages a second. More puts would be refused, because
-        # the flushes could not keep up.
+        # With slow reads, the flushes might not keep up with more puts, which would be refused.
         puts = 32 if cluster.arguments.read_delay is None else 8
         figures = load(cluster, {"get": 64 - puts, "put": puts}, seconds or 300, with_scans=True)
     elif part == "check":
@@ -392,7 +391,7 @@ def main():
     if "disk" in parts:
         require("fio")
     if arguments.read_delay is not None:
-        require("loop")
+        require(*Volume.needs)
         enter()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     with ColdCluster(arguments) as cluster, contextlib.ExitStack() as stack:
@@ -401,8 +400,13 @@ def main():
         for node in cluster.nodes:
             node.wrapper = stack.enter_context(Cgroup(node.port, arguments.memory << 20)).wrapper
             if arguments.read_delay is not None:
-                source, node.dir = node.dir, os.path.join(cluster.dir, str(node.port))
-                stack.enter_context(slow_copy(source, node.dir, arguments.read_delay / 1000))
+                volume = stack.enter_context(
+                    Volume(cluster.dir, VOLUME_BYTES + 4096 * arguments.rows)
+                )
+                node.dir = shutil.copytree(
+                    node.dir, f"{volume.dir}/data", copy_function=copy_by_pages
+                )
+                volume.limit(0, 0, read_us=1000 * arguments.read_delay, write_us=0)
             stack.callback(node.kill)
         for part in parts:
             if part == "disk":

@@ -25,7 +25,7 @@ the machine than the rate does.
 With --disk, each node has a disk with limits of IOPS and bandwidth, which needs root. A second table
 then shows the I/O of a node, and the failed requests and new terms of all rounds.
   container         the limits are those of the process's cgroup on the machine's disk
-  volume            a loop device without a write cache, whose backing file has the limits
+  volume            a loop device without a write cache, with smooth limits and 0.7 ms of latency
 
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build
 directory).
@@ -52,7 +52,7 @@ import time
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib import volumes
+from lib import reaper, volumes
 from lib.cluster import ROOT, Cluster, Node, base_directory, cpu_us, free_ports, program, wait_for
 from lib.disk import enter as enter_private_mounts
 from lib.distance import DistantNetwork
@@ -87,7 +87,7 @@ class Machines:
     def __init__(self, round_trip_ms, disk_kind=None):
         self.disk_kind, self.cleanup = disk_kind, contextlib.ExitStack()
         if disk_kind:
-            require("loop", "io_limits")
+            require(*volumes.DISKS[disk_kind].needs)
             enter_private_mounts()
         self.election_timeout_ms = max(1000, 10 * round_trip_ms) if round_trip_ms else None
         self.hosts, self.wrappers = ["127.0.0.1"] * 3, [[]] * 3
@@ -212,6 +212,7 @@ class Other:
         self.processes.append(
             subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         )
+        reaper.watch_process(self.processes[-1].pid)
 
     def pids(self):
         return [p.pid for p in self.processes]
@@ -382,10 +383,10 @@ class DiskMeter:
         }
 
 
-def ask(sides, *arguments, at_follower=False, is_limited=False):
+def ask(sides, *arguments, at_follower=False, is_limited=False, settles=True):
     """Runs trilith-bench against each database, in alternating time slices if there are several.
-    Returns each database's results and its CPU time per response, including deferred work.
-    Requests may fail only if the disks are limited."""
+    Returns each database's results and its CPU time per response, including deferred work if
+    `settles` is true. Requests may fail only if the disks are limited."""
     bench = program("trilith-bench")
     commands = [
         [bench, *target_options(s, at_follower), "--family", s.family, *s.options, *arguments]
@@ -404,11 +405,12 @@ def ask(sides, *arguments, at_follower=False, is_limited=False):
         assert result["not_found"] == 0, (generator.args, result)
         if is_limited:
             meters[side].end_load()
+        if settles:
             side.settle()
+        if is_limited:
             result.update(meters[side].figures(result))
         else:
             assert result["failed"] == 0, (generator.args, result)
-            side.settle()
         result["cpu_us"] = (cpu_us(side.pids()) - cpu_before) / result["responses"]
         result["ops_per_s"] *= len(sides)
         results.append(result)
@@ -419,8 +421,8 @@ def print_load(load, results, round_trip_ms):
     """Prints the table for one load. `results` maps the name of each database to its results in all
     rounds."""
     print(
-        f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | CPU us | ratio "
-        f"| of each round |\n{'|---' * 9}|"
+        f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | max us | CPU us | ratio "
+        f"| of each round |\n{'|---' * 10}|"
     )
     first = None
     for name, rounds in results.items():
@@ -428,6 +430,7 @@ def print_load(load, results, round_trip_ms):
             statistics.median(r[f] for r in rounds)
             for f in ("ops_per_s", "cpu_us", "p50_us", "p99_us", "p999_us")
         )
+        times.append(max(r["max_us"] for r in rounds))
         latencies = (
             f"{us:.0f}"
             + (f" ({us / 1000 / round_trip_ms:.2f} round trips)" if round_trip_ms else "")
@@ -503,6 +506,12 @@ def main():
         help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose "
         "speed varies is the same for all; p99 then includes the waits for the next slice",
     )
+    parser.add_argument(
+        "--no-settle",
+        action="store_true",
+        help="do not wait for the flush of Trilith's tables after each load; use few --keys, "
+        "because that flush may then disturb another side, and be missing from the figures",
+    )
     parser.add_argument("--value-bytes", type=int, default=256, help="the size of values (256)")
     parser.add_argument(
         "--aged",
@@ -569,7 +578,7 @@ def main():
             else:
                 side.start()
                 for _ in range(args.fills):
-                    ask([side], *keys, "--fill")
+                    ask([side], *keys, "--fill", settles=not args.no_settle)
             for disk in side.disks:
                 disk.limit(args.iops or volumes.IOPS, args.bandwidth or volumes.MEGABYTES_PER_S)
         results = {load[0]: {name: [] for name in sides} for load in loads}
@@ -586,6 +595,7 @@ def main():
                         *options,
                         at_follower=load["follower"],
                         is_limited=bool(args.disk),
+                        settles=not args.no_settle,
                     )
                     for name, result in zip(asked, measured):
                         results[load[0]][name].append(result)

@@ -31,6 +31,12 @@ tests_system_client_service_SOURCES = tests/system/client_service.c
 tests_system_client_service_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
 tests_system_client_service_LDADD = $(tests_system_client_load_LDADD)
 
+# A sanitizer would slow the volume down. LDFLAGS enables it too, and follows a program's own flags.
+noinst_PROGRAMS += tests/system/volume_server
+tests_system_volume_server_SOURCES = tests/system/volume_server.c
+tests_system_volume_server_CFLAGS = $(AM_CFLAGS) -fno-sanitize=all
+tests_system_volume_server_LINK = $(CCLD) $(CFLAGS) $(LDFLAGS) -fno-sanitize=all -o $@
+
 # The objects of the server and of the command line, with a hook that makes certain entries fatal.
 poisoned_programs = tests/system/poisoned/trilithd tests/system/poisoned/trilith
 noinst_PROGRAMS += $(poisoned_programs)
@@ -42,7 +48,7 @@ tests_system_poisoned_trilith_LDADD = $(trilith_OBJECTS) $(trilith_LDADD)
 tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
 
 system_test_needs = trilithd trilith trilith-backup trilith-bench tests/system/client_load \
-    tests/system/clock_shim.so tests/system/sync_shim.so
+    tests/system/clock_shim.so tests/system/sync_shim.so tests/system/volume_server
 system_test_needs += $(poisoned_programs)
 system-test-needs: $(system_test_needs)
 .PHONY: system-test-needs

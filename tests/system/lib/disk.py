@@ -127,7 +127,7 @@ class Disk:
 class Image:
     """A separate ext4 file system on a loop device, whose free space a test can control."""
 
-    def __init__(self, base, number, size):
+    def __init__(self, base, number, size, mount=True):
         self.file = os.path.join(base, f"image{number}")
         self.dir = os.path.join(base, f"disk{number}")
         self.ballast = os.path.join(self.dir, "ballast")
@@ -135,7 +135,8 @@ class Image:
             f.truncate(size)
         subprocess.run(["mkfs.ext4", "-q", "-F", "-m", "0", self.file], check=True)
         os.mkdir(self.dir)
-        subprocess.run(["mount", "-o", "loop", self.file, self.dir], check=True)
+        if mount:
+            subprocess.run(["mount", "-o", "loop", self.file, self.dir], check=True)
 
     def free(self):
         status = os.statvfs(self.dir)

@@ -44,7 +44,7 @@ def has_user_namespaces():
 
 def wants_root(need):
     """Returns whether this need can be met only by running as root."""
-    return need in ("root", "loop", "cgroups", "io_limits") or (
+    return need in ("root", "loop", "cgroups", "io_limits", "volume") or (
         need == "namespaces" and not has_user_namespaces()
     )
 
@@ -81,9 +81,15 @@ def check_io_limits():
         os.access("/sys/fs/cgroup/cgroup.subtree_control", os.W_OK)
         and succeeds("grep", "-qw", "io", "/sys/fs/cgroup/cgroup.controllers")
     )
-    if has_controller and os.access("/sys/block", os.W_OK):
-        return None
-    return "a cgroup with an I/O limit is not permitted"
+    return None if has_controller else "a cgroup with an I/O limit is not permitted"
+
+
+def check_volume():
+    try:
+        os.close(os.open("/dev/fuse", os.O_RDWR))
+    except OSError:
+        return "/dev/fuse cannot be opened"
+    return None if os.access("/sys/block", os.W_OK) else "block devices cannot be configured"
 
 
 def check_disk():
@@ -140,6 +146,7 @@ CHECKS = {
     "tun": lambda: None
     if os.access("/dev/net/tun", os.R_OK | os.W_OK)
     else "/dev/net/tun cannot be opened",
+    "volume": check_volume,
 }
 
 

@@ -1,11 +1,6 @@
 """Disks with limits of IOPS and bandwidth, and aged tables, for tests and benchmarks.
 
-Both kinds of disks use the I/O controller of cgroups, version 1 or 2. It limits reads and writes
-separately, and grants them in slices of 100 ms. It does not charge the journal of ext4 to a node,
-and in version 1 neither the kernel's periodic writeback. Those are a small share, because a
-database flushes its own writes.
-
-The caller must be root in a private mount namespace: see the needs `loop` and `io_limits`.
+The caller must be root in a private mount namespace, and meet the `needs` of the kind of disk.
 """
 
 import contextlib
@@ -24,7 +19,7 @@ from lib.memory import stop_all, wait_logs_verified
 from lib.needs import BLKIO, MEMORY_DIRECTORY, check_memory
 
 # The limits of a common cloud volume.
-IOPS, MEGABYTES_PER_S = 3000, 125
+IOPS, MEGABYTES_PER_S, LATENCY_US, OPERATION_KIB = 3000, 125, 700, 256
 VOLUME_BYTES = 32 << 30  # The image is sparse.
 LOG_PREFILL_BYTES = 128 << 20  # the size of a new log on a disk
 
@@ -53,16 +48,16 @@ def device_of(path):
     return device.parent if (device / "partition").exists() else device
 
 
-class ContainerDisk:
-    """A directory `dir` on the disk of `base`, with the I/O limit of a container for processes that
-    start with the command prefix `wrapper`. The kernel counts their operations before it merges
-    adjacent ones, and counts cache flushes as writes.
+class LimitedDisk:
+    """A directory `dir` below `base`, whose limits apply to processes that start with the command
+    prefix `wrapper`.
 
     The disk is a context manager, which must outlive those processes. It has no limit at first."""
 
+    wrapper = ()
+
     def __init__(self, base):
         self.base = base
-        self.is_version_1 = os.path.isdir(BLKIO)
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
@@ -77,6 +72,21 @@ class ContainerDisk:
         self.dir = stack.enter_context(
             tempfile.TemporaryDirectory(prefix="trilith-disk-", dir=os.path.abspath(self.base))
         )
+
+
+class ContainerDisk(LimitedDisk):
+    """The disk of `base` with the I/O limit of a container.
+
+    The I/O controller of cgroups limits reads and writes separately, and grants them in slices of
+    100 ms. It counts operations before adjacent ones are merged, and counts cache flushes as writes.
+    It does not charge the journal of ext4 to a node, and in version 1 neither the kernel's periodic
+    writeback. Those are a small share, because a database flushes its own writes."""
+
+    needs = "loop", "io_limits"
+    is_version_1 = os.path.isdir(BLKIO)
+
+    def create(self, stack):
+        super().create(stack)
         top = Path(BLKIO if self.is_version_1 else "/sys/fs/cgroup")
         if not self.is_version_1:
             (top / "cgroup.subtree_control").write_text("+io")
@@ -87,12 +97,8 @@ class ContainerDisk:
 
         # Only a block device can be limited, and a directory in memory has none.
         if device_of(self.dir) is None:
-            self.mount_image(stack, 2 * VOLUME_BYTES)
+            self.dir = stack.enter_context(contextlib.closing(Image(self.dir, 0, VOLUME_BYTES))).dir
         self.limited_device = (device_of(self.dir) / "dev").read_text().strip()
-
-    def mount_image(self, stack, size):
-        """Moves `dir` to a new file system, whose image is in the present `dir`."""
-        self.dir = stack.enter_context(contextlib.closing(Image(self.dir, 0, size))).dir
 
     def limit(self, iops=IOPS, megabytes_per_s=MEGABYTES_PER_S):
         """Sets the limits. A limit of 0 is none."""
@@ -104,7 +110,7 @@ class ContainerDisk:
                     name, setting = "io.max", f"{direction[0]}{unit}={value or 'max'}"
                 (self.cgroup / name).write_text(f"{self.limited_device} {setting}")
 
-    def charged(self):
+    def counts(self):
         """Returns the Counts that the kernel has charged to the limits."""
 
         def fields(name):
@@ -120,28 +126,67 @@ class ContainerDisk:
             values = map(fields("io.stat").get, ("rios", "wios", "wbytes"))
         return Counts(*(int(value or 0) for value in values))
 
-    def counts(self):
-        """Returns the Counts of the disk so far."""
-        return self.charged()
 
+class Volume(LimitedDisk):
+    """A disk like a cloud volume: ext4 on a loop device without a write cache, whose image
+    tests/system/volume_server.c serves. Adjacent requests are merged before they count.
 
-class Volume(ContainerDisk):
-    """A disk like a cloud volume: a loop device with direct I/O and without a write cache, whose
-    backing file is limited. Adjacent writes are merged, and then wait in the device's queue. Since
-    Linux 5.14, a loop device charges each operation to the cgroup that has submitted it."""
+    The server is outside the cgroups of the nodes. So the image's pages do not count toward their
+    memory limits, and a node that waits for memory cannot block the server."""
+
+    needs = "loop", "volume"
+
+    def __init__(self, base, size=VOLUME_BYTES):
+        super().__init__(base)
+        self.size = size
 
     def create(self, stack):
         super().create(stack)
-        self.mount_image(stack, VOLUME_BYTES)
-        self.device = device_of(self.dir)
+        image = Image(self.dir, 0, self.size, mount=False)
+        self.start_server(stack, image.file)
+
+        # Only the mount of ext4 then holds the loop device, FUSE and the image, so the kernel
+        # releases them even if this process is killed.
+        try:
+            run("mount", "-t", "ext4", "-o", "loop,noinit_itable", image.file, image.dir)
+            stack.callback(image.close)
+        finally:
+            run("umount", "--lazy", "--no-canonicalize", image.file)
+        os.unlink(image.file)
+        self.dir, self.device = image.dir, device_of(image.dir)
+
+        # Requests overlap only with direct I/O.
         run("losetup", "--direct-io=on", f"/dev/{self.device.name}")
 
-        # The next user of the loop device would inherit this setting.
-        cache = self.device / "queue/write_cache"
-        stack.callback(cache.write_text, "write back")
-        cache.write_text("write through")
+        # The next user of the loop device would inherit these settings.
+        for name, value in ("write_cache", "write through"), ("max_sectors_kb", OPERATION_KIB):
+            setting = self.device / "queue" / name
+            stack.callback(setting.write_text, setting.read_text())
+            setting.write_text(str(value))
+        stack.callback(self.remove_limits)
+
+    def start_server(self, stack, path):
+        """Starts the server, and waits until it has mounted itself over the image. The server has
+        its own session, because it must survive Ctrl-C until ext4 is unmounted."""
+        command = [program("tests/system/volume_server"), path]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+        self.server = subprocess.Popen(command, start_new_session=True, **pipes)
+        stack.enter_context(self.server)
+        self.remove_limits()
+
+    def limit(
+        self, iops=IOPS, megabytes_per_s=MEGABYTES_PER_S, read_us=LATENCY_US, write_us=LATENCY_US
+    ):
+        """Sets the limits, which reads and writes share, and the latencies. A limit of 0 is none.
+        Requests that wait for the previous limits complete at once."""
+        self.server.stdin.write(b"%d %d %d %d\n" % (iops, megabytes_per_s * 1e6, read_us, write_us))
+        assert self.server.stdout.readline() == b"ok\n", "the server of the volume has ended"
+
+    def remove_limits(self):
+        self.limit(0, 0, 0, 0)
 
     def counts(self):
+        """Returns the Counts of the device so far."""
         fields = [int(field) for field in (self.device / "stat").read_text().split()]
         return Counts(fields[0], fields[4], fields[6] * 512)
 

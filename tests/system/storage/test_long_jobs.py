@@ -16,8 +16,8 @@ from lib.disk import MIB
 from lib.memory import Cgroup, evict, stop_all, table_files
 from lib.volumes import Volume, place, start_aged
 
-# An image in memory would count toward the memory limit of its node.
-pytestmark = pytest.mark.needs("disk", "loop", "io_limits", "cgroups")
+# The images of the third tier are too large for memory.
+pytestmark = pytest.mark.needs("disk", "cgroups", *Volume.needs)
 
 HOUR = 3600
 QUARTER = "have taken a quarter of the free space"
@@ -110,7 +110,7 @@ def test_jobs_succeed_on_a_slow_volume(tmp_path):
     keys = 110_000
     with aged_cluster(tmp_path, 3, keys, "--log-retain", "1MiB") as (cluster, members, joiner):
         for node in cluster.nodes:
-            node.disk.limit(500)
+            node.disk.limit(700)  # The puts leave about 500 for reads.
         with load(members, keys, "put", 25), load(members, keys, "get", 50):
             succeed(members, "backup", tmp_path / "saved")
             succeed(members, "verify", tmp_path / "saved")
@@ -167,7 +167,7 @@ def test_jobs_end_cleanly_with_little_free_space(tmp_path):
         print(f"free: {shutil.disk_usage(node.dir).free // MIB} of {free_bytes // MIB} MiB")
         assert node.request("GET", f"/v1/snapshots/{backup}/0").status == 507
 
-        joiner.disk.limit(0, 0)
+        joiner.disk.remove_limits()
         joiner.resume()
         cluster.wait_members(cluster.nodes)
         output = wait_output([node], ["status"], 0)

@@ -23,7 +23,6 @@ from lib.cluster import BUILD, Cluster, base_directory, program, run_trilith
 pytestmark = [
     pytest.mark.tier(4),
     pytest.mark.timing("strict"),
-    pytest.mark.needs("loop", "io_limits"),
     pytest.mark.own_process,
 ]
 
@@ -196,7 +195,13 @@ class Run:
 
 
 @pytest.mark.parametrize("layout", ["plain", "shards"])
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.needs(*volumes.DISKS[case.disk].needs))
+        for name, case in CASES.items()
+    ],
+)
 def test_a_backup_and_an_exchange_disturb_no_load(name, layout):
     with contextlib.ExitStack() as stack:
         run = Run(stack, f"{name}-{layout}", CASES[name], layout == "shards")
