@@ -208,7 +208,7 @@ static void result_from_record(const struct command *command, const struct recor
 }
 
 /* Returns whether another process has used the command's sequence number. A missing nonce proves
- * nothing, because a node drops the nonce until it knows that the upgrade is finished. */
+ * nothing, because nonces are optional. */
 static bool is_from_copy(const struct command *command, const struct record *record)
 {
     return command->sequence == record->sequence && command->nonce != 0 && record->nonce != 0 &&

@@ -27,7 +27,6 @@
  */
 
 #include "net_internal.h"
-#include "trilith/wire/formats.h"
 
 #include <stdlib.h>
 
@@ -381,8 +380,6 @@ const struct pump_peer_metrics *pump_get_peer_metrics(struct pump *pump, raft_id
 
 static void peer_send_ping(struct peer *peer, enum frame_type type, struct bytes payload)
 {
-    const struct peer_connection *connection = peer->links[PEER_CLASS_RAFT].connection;
-    if (connection != NULL && connection->formats < FORMATS_PINGS) return;
     /* A failure is counted, and needs no retry. */
     (void)transport_send(peer->transport, peer->id, PEER_CLASS_RAFT, LANE_URGENT,
                          frame_create(type, payload));

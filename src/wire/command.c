@@ -418,13 +418,6 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
-static bool has_nonce(const struct command *command)
-{
-    if (!command->has_records) return command->nonce != 0;
-    struct load_traits traits;
-    return load_check_items(command->value, &traits) == NULL && traits.has_nonces;
-}
-
 bool command_is_enabled(const struct command *command, uint64_t formats)
 {
     /* Only an unfinished upgrade pays for decoding the transaction. */
@@ -432,9 +425,6 @@ bool command_is_enabled(const struct command *command, uint64_t formats)
     if (formats == FORMATS_NONE) formats = FORMATS_OLDEST;
 
     uint32_t first_format = command_row(command->type)->first_format;
-    if (command->partners.count > 0 || command->is_first_try)
-        first_format = TL_MAX(first_format, FORMATS_PARTNERS);
-    if (has_nonce(command)) first_format = TL_MAX(first_format, FORMATS_NONCES);
     struct txn *txn = txn_of_command(command);
     if (txn != NULL) first_format = TL_MAX(first_format, txn_traits(txn).first_format);
     txn_destroy(txn);

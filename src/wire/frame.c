@@ -15,7 +15,6 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 
 #define HELLO_BYTES 56u
 #define HELLO_FORMAT 2u
-#define HELLO_VERSION_6 0x7fffu
 #define HELLO_VERSION_7 0xffffu
 #define HELLO_IS_NUMBER 0x8000u /* the bit that makes the other bits of the version a number */
 #define DISK_STATE_FORMAT_FIRST 1u
@@ -110,18 +109,16 @@ bool frame_payload_is_valid(const struct frame_header *header, struct bytes payl
     return payload.count == header->payload_bytes && hash_checksum(payload) == header->checksum;
 }
 
-/* Returns the field of a hello that announces a format version. The field counts down, because a
- * node of version 6 accepts no longer hello, and needs the lower 15 bits of version 7 to be set. */
+/* Returns the field of a hello that announces a format version. The field counts down. */
 static uint16_t hello_version_encode(uint32_t formats)
 {
-    if (formats >= 7) return (uint16_t)(HELLO_VERSION_7 - (formats - 7));
-    return formats == 6 ? HELLO_VERSION_6 : 0;
+    return formats >= 7 ? (uint16_t)(HELLO_VERSION_7 - (formats - 7)) : 0;
 }
 
 static uint32_t hello_version_decode(uint16_t version)
 {
     if ((version & HELLO_IS_NUMBER) != 0) return 7 + (HELLO_VERSION_7 - version);
-    return version == HELLO_VERSION_6 ? 6 : FORMATS_NONE;
+    return FORMATS_NONE;
 }
 
 struct buf *hello_encode(const struct hello *hello)
@@ -512,7 +509,7 @@ struct buf *report_encode(const struct report *report)
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |
                               (report->is_asking ? REPORT_FLAG_ASKING : 0) |
-                              (report->has_times ? REPORT_FLAG_TIMES : 0) |
+                              (report->down_count > 0 ? REPORT_FLAG_TIMES : 0) |
                               (report->write_rates.groups != 0 ? REPORT_FLAG_WRITE_RATES : 0) |
                               REPORT_FLAG_HEALTH));
     write_u16(frame, (uint16_t)report->down_count);
@@ -524,7 +521,7 @@ struct buf *report_encode(const struct report *report)
     }
     for (uint32_t i = 0; i < report->down_count; i++) {
         write_u64(frame, report->down[i]);
-        if (report->has_times) write_u32(frame, report->unhealthy_s[i]);
+        write_u32(frame, report->unhealthy_s[i]);
     }
 
     write_u64(frame, report->reached);
@@ -589,9 +586,9 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     uint32_t flags = read_u8(&reader);
     report.is_slow = (flags & REPORT_FLAG_SLOW) != 0;
     report.is_asking = (flags & REPORT_FLAG_ASKING) != 0;
-    report.has_times = (flags & REPORT_FLAG_TIMES) != 0;
     report.down_count = read_u16(&reader);
     if ((flags & ~REPORT_OPTIONAL_FLAGS) != REPORT_FLAG_HEALTH ||
+        ((flags & REPORT_FLAG_TIMES) != 0) != (report.down_count > 0) ||
         report.down_count > CLUSTER_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
@@ -608,7 +605,7 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     }
     for (uint32_t i = 0; i < report.down_count; i++) {
         report.down[i] = read_u64(&reader);
-        if (report.has_times) report.unhealthy_s[i] = read_u32(&reader);
+        report.unhealthy_s[i] = read_u32(&reader);
     }
 
     report.reached = read_u64(&reader);

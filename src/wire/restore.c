@@ -5,11 +5,10 @@
 #include "trilith/wire/command.h"
 
 /* A retry gets the result in the record, so the record must be one that a write can leave. */
-static bool check_record(struct bytes env_key, struct bytes value, struct load_traits *traits)
+static bool check_record(struct bytes env_key, struct bytes value)
 {
     struct record record;
     if (!env_key_is_valid(env_key, value) || record_decode(value, &record) != TL_OK) return false;
-    traits->has_nonces |= record.nonce != 0;
     const struct kv_result result = {.status = (enum kv_status)record.status,
                                      .flags = record.result_flags,
                                      .results = record.results};
@@ -28,7 +27,7 @@ static const char *check_item(struct bytes env_key, struct bytes row, struct loa
 
     if (env_key.data[0] == ENV_KEY_RECORD) {
         traits->has_records = true;
-        return check_record(env_key, row, traits) ? NULL : "an idempotency record is invalid";
+        return check_record(env_key, row) ? NULL : "an idempotency record is invalid";
     }
 
     if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row, a lease or a record";

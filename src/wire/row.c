@@ -34,7 +34,7 @@ _Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the he
 #define RECORD_AT_STATUS 1u
 #define RECORD_AT_RESULT_FLAGS 2u
 #define RECORD_AT_ZERO_3 3u
-#define RECORD_AT_NONCE_LOW 4u /* The nonce fills two gaps of format version 6. */
+#define RECORD_AT_NONCE_LOW 4u
 #define RECORD_AT_FINGERPRINT 8u
 #define RECORD_AT_POSITION 24u
 #define RECORD_AT_TIME 32u

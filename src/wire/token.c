@@ -167,12 +167,6 @@ static uint32_t flags_of(const struct token *token)
            (token->roles_count > 0 ? FLAG_ROLES : 0);
 }
 
-bool token_needs_users_format(struct bytes name, const struct token *token)
-{
-    return flags_of(token) >= FLAG_ANY_CERTIFICATE || !token_name_is_plain(name) ||
-           bytes_equal(name, bytes_of(TOKEN_ROOT_NAME));
-}
-
 struct buf *token_encode(const struct token *token)
 {
     TL_ASSERT(token->grants_count <= TOKEN_GRANTS_MAX);

@@ -565,8 +565,7 @@ static void maybe_add_idempotency_key(struct generator *gen, struct command *com
     } else {
         command->idempotency_key.low = any_size(1000);
         command->sequence = deviates(gen) ? any_number(0, SEQUENCE_MAX) : gen->model->steps_count;
-        if (command->sequence != 0 && gen->model->formats >= FORMATS_NONCES)
-            command->nonce = any_number(0, UINT64_MAX);
+        if (command->sequence != 0) command->nonce = any_number(0, UINT64_MAX);
     }
 }
 
@@ -580,10 +579,8 @@ static void send_command(struct generator *gen, enum command_type type)
         command.stamp_us = deviates(gen) ? any_number(0, gen->stamp_us) : gen->stamp_us;
         command.caller = any_caller(gen);
         command.is_admin = deviates(gen);
-        if (gen->model->formats >= FORMATS_PARTNERS) {
-            command.is_first_try = one_in(2);
-            if (!command.is_first_try) command.partners = any_partners(gen);
-        }
+        command.is_first_try = one_in(2);
+        if (!command.is_first_try) command.partners = any_partners(gen);
     }
     run_append(gen->run, &command);
     release_held(gen);

@@ -493,8 +493,7 @@ static void name_write(const struct sim *sim, struct client *client)
 
     /* Some writes have no nonce. Some come from a copy of the client, which does not know that the
      * previous sequence number is used. */
-    bool has_nonce = is_session && sim->models[NODE_DATA_GROUP].formats >= FORMATS_NONCES &&
-                     client->ops_count % 5 != 0;
+    bool has_nonce = is_session && client->ops_count % 5 != 0;
     command->nonce = has_nonce ? command->idempotency_key.high / 2 + client->ops_count : 0;
     if (has_nonce && client->ops_count % 7 == 0 && !sim->swarm.is_contended) command->sequence--;
 }

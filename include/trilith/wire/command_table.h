@@ -57,81 +57,81 @@ enum command_flag {
  * closed, its rows may change only in ways that affect neither decoding nor results. */
 /* clang-format off */
 #define COMMAND_TABLE(X)                                                                           \
-    X(COMMAND_PUT, 1, "put", CMD_CLASS_KEY, 6,                                                     \
+    X(COMMAND_PUT, 1, "put", CMD_CLASS_KEY, 7,                                                     \
       CMD_KEYED | CMD_IN_TXN | CMD_HAS_VALUE | CMD_SETS_EXPIRY)                                    \
-    X(COMMAND_DELETE, 2, "delete", CMD_CLASS_KEY, 6, CMD_KEYED | CMD_IN_TXN | CMD_PASSES_FULL)     \
+    X(COMMAND_DELETE, 2, "delete", CMD_CLASS_KEY, 7, CMD_KEYED | CMD_IN_TXN | CMD_PASSES_FULL)     \
                                                                                                    \
     /* Appends bytes, or an element if the current value is a JSON array. */                       \
-    X(COMMAND_APPEND, 3, "append", CMD_CLASS_KEY, 6,                                               \
+    X(COMMAND_APPEND, 3, "append", CMD_CLASS_KEY, 7,                                               \
       CMD_KEYED | CMD_IN_TXN | CMD_HAS_VALUE | CMD_SETS_EXPIRY)                                    \
                                                                                                    \
     /* Adds `by` to the integer in the key. */                                                     \
-    X(COMMAND_INCR, 4, "incr", CMD_CLASS_KEY, 6,                                                   \
+    X(COMMAND_INCR, 4, "incr", CMD_CLASS_KEY, 7,                                                   \
       CMD_KEYED | CMD_IN_TXN | CMD_HAS_OPERAND | CMD_SETS_EXPIRY)                                  \
                                                                                                    \
     /* Adds the JSON string `value` to the array of strings in the key, for the /keys API. */      \
-    X(COMMAND_LIST_APPEND, 5, "list_append", CMD_CLASS_KEY, 6, CMD_KEYED | CMD_HAS_VALUE)          \
+    X(COMMAND_LIST_APPEND, 5, "list_append", CMD_CLASS_KEY, 7, CMD_KEYED | CMD_HAS_VALUE)          \
                                                                                                    \
     /* Executes the transaction in `value` (txn.h). */                                             \
-    X(COMMAND_TXN, 6, "txn", CMD_CLASS_TXN, 6,                                                     \
+    X(COMMAND_TXN, 6, "txn", CMD_CLASS_TXN, 7,                                                     \
       CMD_KEYED | CMD_IN_TXN | CMD_HAS_TXN | CMD_PASSES_FULL)                                      \
                                                                                                    \
     /* Reads a key within a transaction. */                                                        \
-    X(COMMAND_GET, 7, "get", CMD_CLASS_NONE, 6, CMD_IN_TXN | CMD_SHARES_LOCK | CMD_PASSES_FULL)    \
+    X(COMMAND_GET, 7, "get", CMD_CLASS_NONE, 7, CMD_IN_TXN | CMD_SHARES_LOCK | CMD_PASSES_FULL)    \
                                                                                                    \
     /* Raises the group's format version to `by` (formats.h). */                                   \
-    X(COMMAND_MARK, 8, "mark", CMD_CLASS_GROUP, 6, CMD_PASSES_FULL | CMD_PASSES_HOLD)              \
+    X(COMMAND_MARK, 8, "mark", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL | CMD_PASSES_HOLD)              \
                                                                                                    \
     /* These two commands restore a backup (restore.h). They change nothing unless the group has   \
      * the revision condition_revision, which is that of a group that was never written. */        \
-    X(COMMAND_LOAD, 9, "load", CMD_CLASS_GROUP, 6, CMD_HAS_VALUE)                                  \
-    X(COMMAND_SEAL, 10, "seal", CMD_CLASS_GROUP, 6, CMD_HAS_VALUE | CMD_PASSES_FULL)               \
+    X(COMMAND_LOAD, 9, "load", CMD_CLASS_GROUP, 7, CMD_HAS_VALUE)                                  \
+    X(COMMAND_SEAL, 10, "seal", CMD_CLASS_GROUP, 7, CMD_HAS_VALUE | CMD_PASSES_FULL)               \
                                                                                                    \
     /* Gives an existing key a new ttl_s or lease, without a new revision. */                      \
-    X(COMMAND_TOUCH, 11, "touch", CMD_CLASS_KEY, 6,                                                \
+    X(COMMAND_TOUCH, 11, "touch", CMD_CLASS_KEY, 7,                                                \
       CMD_KEYED | CMD_SHARES_LOCK | CMD_RENEWAL | CMD_PASSES_FULL)                                 \
                                                                                                    \
     /* Creates a lease with ttl_s. If is_extended, `lease` may give its id. Otherwise `by` may be  \
      * the tablet of the lease's tag. */                                                           \
-    X(COMMAND_GRANT, 12, "grant", CMD_CLASS_LEASE, 6, CMD_KEYED)                                   \
+    X(COMMAND_GRANT, 12, "grant", CMD_CLASS_LEASE, 7, CMD_KEYED)                                   \
                                                                                                    \
     /* Restarts the time to live of `lease`. If that is 0, `value` has the ascending ids of up to  \
      * RENEW_LEASES_MAX leases as u64. */                                                          \
-    X(COMMAND_RENEW, 13, "renew", CMD_CLASS_LEASE, 6,                                              \
+    X(COMMAND_RENEW, 13, "renew", CMD_CLASS_LEASE, 7,                                              \
       CMD_KEYED | CMD_RENEWAL | CMD_PASSES_FULL | CMD_PASSES_HOLD)                                 \
                                                                                                    \
     /* Deletes `lease` and its keys. */                                                            \
-    X(COMMAND_REVOKE, 14, "revoke", CMD_CLASS_LEASE, 6,                                            \
+    X(COMMAND_REVOKE, 14, "revoke", CMD_CLASS_LEASE, 7,                                            \
       CMD_KEYED | CMD_READS_RANGE | CMD_PASSES_FULL)                                               \
                                                                                                    \
     /* Deletes the keys and leases whose deadlines have passed. */                                 \
-    X(COMMAND_TICK, 15, "tick", CMD_CLASS_GROUP, 6,                                                \
+    X(COMMAND_TICK, 15, "tick", CMD_CLASS_GROUP, 7,                                                \
       CMD_READS_RANGE | CMD_UNBLOCKS | CMD_PASSES_FULL)                                            \
                                                                                                    \
     /* Deletes a limited number of keys from the start of the range. */                            \
-    X(COMMAND_DELETE_RANGE, 16, "delete_range", CMD_CLASS_RANGE, 6,                                \
+    X(COMMAND_DELETE_RANGE, 16, "delete_range", CMD_CLASS_RANGE, 7,                                \
       CMD_KEYED | CMD_IN_TXN | CMD_READS_RANGE | CMD_PASSES_FULL)                                  \
                                                                                                    \
     /* Raises the group's compacted_revision to `by`. is_extended is always set. */                \
-    X(COMMAND_COMPACT, 17, "compact", CMD_CLASS_GROUP, 6, CMD_PASSES_FULL)                         \
+    X(COMMAND_COMPACT, 17, "compact", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL)                         \
                                                                                                    \
     /* The four steps of two-phase commit. A PREPARE or DECIDE must not be repeated, unless the    \
      * earlier copy was certainly not executed. */                                                 \
-    X(COMMAND_PREPARE, 18, "prepare", CMD_CLASS_ATTEMPT, 6,                                        \
+    X(COMMAND_PREPARE, 18, "prepare", CMD_CLASS_ATTEMPT, 7,                                        \
       CMD_HAS_STEP | CMD_HAS_TXN | CMD_PASSES_FULL)                                                \
-    X(COMMAND_DECIDE, 19, "decide", CMD_CLASS_ATTEMPT, 6,                                          \
+    X(COMMAND_DECIDE, 19, "decide", CMD_CLASS_ATTEMPT, 7,                                          \
       CMD_KEYED | CMD_HAS_STEP | CMD_HAS_TXN | CMD_URGENT | CMD_PASSES_FULL)                       \
-    X(COMMAND_FINISH, 20, "finish", CMD_CLASS_ATTEMPT, 6,                                          \
+    X(COMMAND_FINISH, 20, "finish", CMD_CLASS_ATTEMPT, 7,                                          \
       CMD_HAS_STEP | CMD_UNBLOCKS | CMD_CLEANUP)                                                   \
-    X(COMMAND_RESOLVE, 21, "resolve", CMD_CLASS_ATTEMPT, 6, CMD_HAS_STEP | CMD_CLEANUP)            \
+    X(COMMAND_RESOLVE, 21, "resolve", CMD_CLASS_ATTEMPT, 7, CMD_HAS_STEP | CMD_CLEANUP)            \
                                                                                                    \
     /* Deletes the commit records whose ids are in `value`. */                                     \
-    X(COMMAND_FORGET, 22, "forget", CMD_CLASS_ATTEMPT, 6, CMD_CLEANUP)                             \
+    X(COMMAND_FORGET, 22, "forget", CMD_CLASS_ATTEMPT, 7, CMD_CLEANUP)                             \
                                                                                                    \
     /* These two commands begin and end a hold. Like a PREPARE, a HOLD must not be repeated. */    \
-    X(COMMAND_HOLD, 23, "hold", CMD_CLASS_CHECKPOINT, 6,                                           \
+    X(COMMAND_HOLD, 23, "hold", CMD_CLASS_CHECKPOINT, 7,                                           \
       CMD_UNBLOCKS | CMD_URGENT | CMD_PASSES_FULL)                                                 \
-    X(COMMAND_RELEASE, 24, "release", CMD_CLASS_CHECKPOINT, 6, CMD_UNBLOCKS | CMD_CLEANUP)
+    X(COMMAND_RELEASE, 24, "release", CMD_CLASS_CHECKPOINT, 7, CMD_UNBLOCKS | CMD_CLEANUP)
 /* clang-format on */
 
 enum command_type {

@@ -11,20 +11,13 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. Versions 6 and 7 are closed. */
+/* These numbers are stored, and must not change. Version 7 is closed, and version 8 is open. */
 #define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
-#define FORMATS_OLDEST 6u /* the oldest version that this program reads */
-#define FORMATS_NEWEST 7u /* the version of a new cluster */
+#define FORMATS_OLDEST 7u /* the oldest version that this program reads */
+#define FORMATS_NEWEST 8u /* the version of a new cluster */
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
-#define FORMATS_DRAIN 7u /* the first version with drained members and reported log commit times */
-#define FORMATS_PINGS 7u /* the first version whose nodes reply to pings */
-#define FORMATS_WRITE_RATES 7u     /* the first version with write rates in reports */
-#define FORMATS_ARCHIVE_INDEXES 7u /* the first version with log indexes in schedules */
-#define FORMATS_PARTNERS 7u        /* the first version in which tokens share leases */
-#define FORMATS_USERS 7u           /* the first version with passwords, roles and blocked names */
-#define FORMATS_BACKFILL 7u /* the first version whose nodes send older events to each other */
-#define FORMATS_NONCES 7u   /* the first version with nonces in the writes of sessions */
+#define FORMATS_REDO 8u /* the first version with redo records and partial drains in the log */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -77,7 +77,7 @@ struct hello {
     bool is_refused;   /* true in a reply after which the sender closes the connection */
     bool is_successor; /* true if this connection replaces a live one without losing frames */
     /* The newest format version that the sender knows (formats.h), which also says what frames it
-     * understands. FORMATS_NONE in a refusal, and for a version below 6. */
+     * understands. FORMATS_NONE in a refusal, and for a version below 7. */
     uint32_t formats;
     uint16_t tag; /* the random number by which peers recognize the sending process */
     struct store_id cluster_id;
@@ -204,7 +204,7 @@ struct report_health {
 
 /* The rates of writes that a member's tables can take while their flushes are behind. */
 struct report_write_rates {
-    uint32_t groups; /* the data groups with a limit; any bit needs FORMATS_WRITE_RATES */
+    uint32_t groups; /* the data groups with a limit */
     /* For each of them, the bytes per second, which are not 0. An entry counts with 512 further
      * bytes. */
     uint32_t rates[1 + TABLETS_COUNT];
@@ -218,10 +218,8 @@ struct report {
     bool is_asking; /* true if the sender asks for reports at the full rate */
     uint32_t down_count;
     raft_id down[CLUSTER_MEMBERS_MAX]; /* the members that the sender sees as down */
-    /* For each of those members, how long it has been unhealthy, or 0 if the sender does not know.
-     * The times are encoded only if has_times is set, which needs FORMATS_DEMOTION. */
+    /* how long each of those members has been unhealthy, or 0 if the sender does not know */
     uint32_t unhealthy_s[CLUSTER_MEMBERS_MAX];
-    bool has_times;
     uint64_t placement_epoch; /* epoch of the placement that the sender has applied */
     uint64_t tentative_count; /* tentative writes that the sender has yet to send (outbox.h) */
     /* the tablets for which the sender reaches a leader that has a quorum; bit n is for group n */

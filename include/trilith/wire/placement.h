@@ -15,7 +15,6 @@
 
 #define PLACEMENT_KEY "placement"
 #define PLACEMENT_REMOVED_MAX 4096u
-#define FORMATS_DEMOTION 7u /* the first format version with is_demoted and voters_min */
 
 /* The stage of a store's membership. These numbers are stored. */
 enum member_role {

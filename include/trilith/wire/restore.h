@@ -16,7 +16,6 @@
 struct load_traits {
     bool is_timed;    /* true if an item is a lease or a row that expires */
     bool has_records; /* true if an item is an idempotency record */
-    bool has_nonces;  /* true if such a record has a nonce */
 };
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a

@@ -61,7 +61,7 @@ struct schedule {
     struct schedule_id id;
     struct backup_record last;
     struct backup_claim claim;
-    struct archive_position stored; /* only for an archive, and from FORMATS_ARCHIVE_INDEXES on */
+    struct archive_position stored; /* only for an archive */
 };
 
 /* All schedules of a cluster. Slot 0 has the unnamed schedule, and any other slot is free unless it

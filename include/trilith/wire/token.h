@@ -112,9 +112,6 @@ struct buf *token_encode(const struct token *token);
 /* Decodes the value of a token's row from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err token_decode(struct bytes value, struct token *out_token);
 
-/* Returns whether the token's row needs FORMATS_USERS. */
-bool token_needs_users_format(struct bytes name, const struct token *token);
-
 /* These functions encode and decode the row of a role, as those above do for a token. */
 struct buf *role_encode(const struct role *role);
 TL_MUST_CHECK enum tl_err role_decode(struct bytes value, struct role *out_role);

@@ -126,22 +126,10 @@ static void write_row(struct exchange *exchange, enum command_type type, enum ac
     exchange_write_group_once(exchange, 0, &command, on_written);
 }
 
-static bool has_users_format(const struct exchange *exchange)
-{
-    return node_formats(exchange->server->node) >= FORMATS_USERS;
-}
-
 void access_put(struct exchange *exchange, enum access_kind kind, struct bytes name,
                 struct bytes value)
 {
-    struct token token;
-    bool has_old_format = kind == ACCESS_TOKEN && token_decode(value, &token) == TL_OK &&
-                          !token_needs_users_format(name, &token);
-    if (has_old_format || has_users_format(exchange)) {
-        write_row(exchange, COMMAND_PUT, kind, name, value);
-    } else {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-    }
+    write_row(exchange, COMMAND_PUT, kind, name, value);
 }
 
 void access_delete(struct exchange *exchange, enum access_kind kind, struct bytes name)
@@ -169,9 +157,7 @@ void access_put_token(struct exchange *exchange, struct bytes name, const struct
 
 bool access_maybe_block(struct exchange *exchange, struct bytes name)
 {
-    if (!has_users_format(exchange) ||
-        token_cache_find_blocked(&exchange->server->tokens, name) != NULL)
-        return false;
+    if (token_cache_find_blocked(&exchange->server->tokens, name) != NULL) return false;
     exchange->access_change->has_next_write = true;
     access_put(exchange, ACCESS_BLOCKED, name, bytes_make(NULL, 0));
     return true;

@@ -83,7 +83,7 @@ void access_put_token(struct exchange *exchange, struct bytes name, const struct
 /* Deletes a token, after blocking its name if it belongs to a certificate. */
 void access_remove_token(struct exchange *exchange, const struct stored_token *stored);
 /* Blocks a name before another write, and calls `edit` again. Returns false and does nothing if the
- * name is blocked already, or if the cluster's format has no blocked names. */
+ * name is blocked already. */
 bool access_maybe_block(struct exchange *exchange, struct bytes name);
 
 /* ---- operation.c ---- */

@@ -208,9 +208,7 @@ static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_
     node_get_group_status(exchange->server->node, query->group, &group);
     node_get_status(exchange->server->node, &node);
     const struct group_state *state = &group.state;
-    /* An archiver of format 6 rejects a page without a time. */
-    bool omits_time = node.is_clock_in_doubt && node.formats >= FORMATS_ARCHIVE_INDEXES;
-    uint64_t time_ms = omits_time ? 0 : node.clock_ms + 1;
+    uint64_t time_ms = node.is_clock_in_doubt ? 0 : node.clock_ms + 1;
     exchange->raw_log_read->head = (struct log_page_head){.first = group.raft.first,
                                                           .commit = state->index,
                                                           .revision = state->revision,

@@ -20,7 +20,6 @@ struct schedule_change {
     uint64_t now_ms;     /* the cluster's clock at the last read */
     struct store_id cluster_id;
     uint32_t groups_count; /* the number of the cluster's groups */
-    uint32_t formats;      /* the cluster's format version */
     bool has_found;        /* true once a request to forget has found a row */
 };
 
@@ -109,7 +108,6 @@ static void on_read(struct exchange *exchange, enum tl_err err, struct view_read
     change->now_ms = status.clock_ms;
     change->cluster_id = status.cluster_id;
     change->groups_count = status.is_sharded ? 1 + TABLETS_COUNT : status.groups_count;
-    change->formats = status.formats;
     if (node_is_restoring(exchange->server->node)) {
         respond_refusal(exchange, REFUSAL_RESTORING);
     } else {
@@ -301,7 +299,7 @@ static void execute_archived(struct exchange *exchange, const struct schedules *
     if (schedule.claim.holder[0] != '\0') exchange->is_audited = false;
     if (change->record.time_ms != 0) schedule.last = change->record;
     /* A record without indexes removes the old ones, which its time would keep live for ever. */
-    if (change->formats >= FORMATS_ARCHIVE_INDEXES) schedule.stored = change->stored;
+    schedule.stored = change->stored;
     write_schedule(exchange, schedules, &schedule);
 }
 

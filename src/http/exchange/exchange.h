@@ -679,7 +679,7 @@ struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, st
 /* Returns whether the caller is an admin, the lease's owner, or a partner of the owner. */
 bool exchange_may_use_lease(const struct exchange *exchange, const struct lease *lease);
 /* Returns a new buf for command.partners, with which a write is repeated after KV_NOT_OWNER.
- * Returns NULL if the caller has no partners, or if the cluster's format version lacks them. */
+ * Returns NULL if the caller has no partners. */
 struct buf *exchange_list_partners(const struct exchange *exchange);
 
 /* ---- logins.c: passwords, which are hashed on another thread ----

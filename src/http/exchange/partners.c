@@ -49,7 +49,7 @@ bool exchange_may_use_lease(const struct exchange *exchange, const struct lease 
 struct buf *exchange_list_partners(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
-    if (node_formats(server->node) < FORMATS_PARTNERS || !token_cache_refresh(server)) return NULL;
+    if (!token_cache_refresh(server)) return NULL;
 
     const struct token_cache *cache = &server->tokens;
     const struct stored_token *caller = classify_caller(exchange);

@@ -118,14 +118,12 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     exchange->group = group;
 
     command->sequence = options->sequence;
-    if (options->nonce != 0 && node_formats(server->node) >= FORMATS_NONCES)
-        command->nonce = options->nonce;
+    if (options->nonce != 0) command->nonce = options->nonce;
     if (command->is_timed) {
         command->caller = exchange_caller_name(exchange);
         command->is_admin = exchange_is_admin(exchange);
-        command->is_first_try = !command->is_admin &&
-                                (command->lease != 0 || command->type == COMMAND_TXN) &&
-                                node_formats(server->node) >= FORMATS_PARTNERS;
+        command->is_first_try =
+            !command->is_admin && (command->lease != 0 || command->type == COMMAND_TXN);
     }
 
     exchange_drop_causal_token(exchange);

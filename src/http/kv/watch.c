@@ -312,8 +312,7 @@ static const struct failure *parse_since(struct exchange *exchange, struct query
     return failure;
 }
 
-/* Parses the progress interval. A header carries it, because older nodes refuse an unknown query
- * parameter. */
+/* Parses the progress interval, which a header carries. */
 static const struct failure *parse_progress(struct exchange *exchange)
 {
     uint64_t seconds = PROGRESS_S_MAX;

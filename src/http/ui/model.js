@@ -123,7 +123,7 @@ function describeGroup(id, nodes, tablet, shard, nonVoters) {
         nodes.some(other => other.isReporting && isLinked(other, nodeAt(leader)));
     const witness = best(replicas, replica => [
         isLed(replica),
-        replica.voters_known ?? true,
+        replica.voters_known,
         replica.term,
         replica.role === "leader",
         replica.last,

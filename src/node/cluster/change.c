@@ -667,7 +667,7 @@ static void decide(struct node_change *change, const struct member *joiner)
     free(next);
 }
 
-/* Refuses or writes a drain or its undoing, like decide(). Neither moves a replica or a vote. */
+/* Writes a drain or its undoing, like decide(). Neither moves a replica or a vote. */
 static void decide_drain(struct node_change *change)
 {
     struct placement *next = node_placement_copy(change->node);
@@ -679,15 +679,12 @@ static void decide_drain(struct node_change *change)
     report->can_lose_after = report->can_lose_before;
     if (verdict == PLACEMENT_UNKNOWN) {
         report->is_unknown = report->is_complete = true;
-    } else if (verdict == PLACEMENT_CHANGED && node_formats(change->node) < FORMATS_DRAIN) {
-        refuse(change, "upgrade_unfinished",
-               "a drain needs format 7; upgrade all members, and run `trilith upgrade finish`");
     } else {
         report->is_changed = verdict == PLACEMENT_CHANGED;
         report->epoch = next->epoch;
     }
 
-    if (report->refusal != NULL || report->is_unknown) {
+    if (report->is_unknown) {
         finish(change, TL_OK);
     } else if (report->is_changed && !change->is_dry_run) {
         write_change(change, next);

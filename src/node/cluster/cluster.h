@@ -109,7 +109,8 @@ void node_replacement_reset(struct node *node);
 /* Handles the end of a write that node_member_write_next() has begun. */
 void node_replacement_written(struct node *node, bool is_written);
 bool node_replacement_is_paused(const struct node *node);
-/* Returns whether absent members are demoted, except during a pause. */
+/* Returns whether absent members are demoted, except during a pause. Returns false until group 0
+ * has applied an entry or a snapshot. */
 bool node_demotes_members(const struct node *node);
 /* Returns whether this node will get a further vote once it counts as healthy. */
 bool node_expects_vote(const struct node *node);

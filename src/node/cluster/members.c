@@ -284,8 +284,7 @@ enum placement_verdict node_member_add(const struct node *node, struct placement
 
     /* After removals the cluster is smaller than its genesis, and the joiner counts from there. */
     uint32_t voters_count = placement_voters_count(next);
-    if (node_formats(node) >= FORMATS_DEMOTION && voters_count < placement_voters_min(next) &&
-        voters_count < next->genesis.members_count) {
+    if (voters_count < placement_voters_min(next) && voters_count < next->genesis.members_count) {
         next->voters_min = (uint8_t)voters_count;
     }
     return placement_add(next, &member);

@@ -90,7 +90,7 @@ static bool replaces_members(const struct node *node)
 
 bool node_demotes_members(const struct node *node)
 {
-    return node->options.replace_after_ns > 0 && node_formats(node) >= FORMATS_DEMOTION;
+    return node->options.replace_after_ns > 0 && node_formats(node) != FORMATS_NONE;
 }
 
 /* Returns whether the replica is known to have its data. While a tablet changes its configuration,

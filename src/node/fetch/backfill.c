@@ -70,7 +70,7 @@ static bool is_lacking(const struct node_group *group, const struct node_peer *p
     for (uint32_t i = 0; i < group->backfill.lacking_count; i++) {
         if (group->backfill.lacking[i] == peer->id) return true;
     }
-    return peer->formats != FORMATS_NONE && peer->formats < FORMATS_BACKFILL;
+    return false;
 }
 
 /* Returns the peer to ask, or RAFT_ID_NONE. That is the previous peer while it delivers, and

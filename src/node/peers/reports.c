@@ -491,8 +491,6 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         node->reports.slow_ns = node->now_ns + NODE_REPORT_SLOW_NS - REPORT_LATE_NS;
     }
 
-    uint32_t log_commit_us = report->health.log_commit_us;
-    uint32_t throttled = report->write_rates.groups;
     uint32_t down_count = node_is_observer(node, node->self) ? report->down_count : 0;
     report->unchecked = (uint32_t)node_find_unchecked(node);
     report->rewriting = node->snapshots.rewriting;
@@ -508,10 +506,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         if (!is_for_all && !peer->pace.is_due && (stays_slow || !is_round)) continue;
 
         report->is_asking = node->now_ns < peer->pace.needed_until_ns;
-        report->health.log_commit_us = peer->formats >= FORMATS_DRAIN ? log_commit_us : 0;
-        report->write_rates.groups = peer->formats >= FORMATS_WRITE_RATES ? throttled : 0;
         report->down_count = node_is_observer(node, peer->id) ? down_count : 0;
-        report->has_times = report->down_count > 0 && peer->formats >= FORMATS_DEMOTION;
         node->metrics.frames_sent_count++;
         peer->pace.is_due = false;
         /* A lost report is not sent again, because the next one replaces it. */

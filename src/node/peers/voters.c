@@ -10,10 +10,6 @@
  * memory, so the voter can complete a quorum after one round trip. */
 #define CAUGHT_UP_ENTRIES_MAX 1024u
 
-/* The first format version whose leaders report the tolerance of both halves of a joint
- * configuration. */
-#define FORMATS_JOINT_TOLERANCE 7u
-
 static void add_voters(struct voters *voters, uint32_t half, struct node *node, const raft_id *ids,
                        uint32_t count)
 {
@@ -153,8 +149,8 @@ struct quorum node_group_judge(const struct node_group *group, const uint8_t *zo
 
     /* The report has the leader's result of this function, except that it is not negative. */
     if (is_reported) {
-        bool is_better = voters.is_unknown && reporter->formats >= FORMATS_JOINT_TOLERANCE;
-        quorum.can_lose = is_better ? report.can_lose : TL_MIN(quorum.can_lose, report.can_lose);
+        quorum.can_lose =
+            voters.is_unknown ? report.can_lose : TL_MIN(quorum.can_lose, report.can_lose);
     }
     return quorum;
 }

@@ -356,14 +356,15 @@ static void find_losses(struct copy *copy)
                             (state->leases_count > 0 && copy->damages[LEASES].has_gap);
 }
 
-/* Replaces a lost state row. Nothing shows how many items are missing, so every gap counts. */
+/* Replaces a lost state row. Nothing shows how many items are missing, so every gap counts. The
+ * oldest format version has all kinds of items, and can still be restored after a rollback. */
 static void guess_state(struct copy *copy)
 {
     struct table_salvage *out = copy->out;
     out->state = (struct group_state){.index = 1,
                                       .time_us = copy->sums.time_us,
                                       .revision = copy->sums.revision,
-                                      .formats = FORMATS_NEWEST};
+                                      .formats = FORMATS_OLDEST};
     /* Most tables have no intents or commit records, and a lost one is like a lost log entry. */
     for (size_t i = 0; i < INTENTS; i++) {
         const struct damage *damage = &copy->damages[i];

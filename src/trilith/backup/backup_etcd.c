@@ -342,7 +342,7 @@ static bool write_groups(struct conversion *conversion, struct backup_output *ou
                                 .term = 1,
                                 .time_us = conversion->time_us,
                                 .revision = 1,
-                                .formats = FORMATS_NEWEST};
+                                .formats = FORMATS_OLDEST};
     struct backup_spool *empty = backup_spool_create(0);
     bool is_written = backup_spool_write(empty, &state, output);
     backup_spool_destroy(empty);

@@ -17,7 +17,6 @@
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
-#include "trilith/wire/formats.h"
 
 #define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
 #define REQUESTS_MAX 8u
@@ -55,7 +54,6 @@ struct restore {
     uint64_t revision; /* the highest revision in any data group of any input */
     uint32_t targets_count;
     bool keeps_records;                   /* true if the idempotency records are restored */
-    bool keeps_nonces;                    /* true if the new cluster's format has nonces */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
     /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
     struct backup_tokens tokens;
@@ -335,13 +333,9 @@ bool restore_check_cluster(struct cli *cli)
     if (cli_check_endpoints(cli, "restore") != TRILITH_OK) return false;
     struct restore restore = {.cli = cli};
     struct trilith_client *client = create_client(cli);
-    json_t *root = post(&restore, client, "/v1/restore/begin", "application/json",
-                        bytes_of("{\"dry_run\":true}"));
+    json_t *root = post_json(&restore, client, "/v1/restore/begin", "{\"dry_run\":true}");
     trilith_client_destroy(client);
-
-    /* A node of format 6 has no dry run. It refuses the body after it has checked the right. */
-    bool is_ok = root != NULL || strstr(restore.error, "one field, backup") != NULL;
-    if (!is_ok) (void)fprintf(stderr, "trilith: restore: %s\n", restore.error);
+    bool is_ok = root != NULL;
     json_decref(root);
     return is_ok;
 }
@@ -357,7 +351,6 @@ static bool begin(struct restore *restore, struct trilith_client *client)
     unsigned long long count = cli_json_number(root, "groups");
     /* A record does not name its key, so its tablet in another kind of cluster is unknown. */
     restore->keeps_records = count == restore->heads[0].data_groups_count;
-    restore->keeps_nonces = cli_json_number(root, "format_version") >= FORMATS_NONCES;
     json_decref(root);
     if (count != 1 && count != TABLETS_COUNT) {
         (void)fprintf(stderr,
@@ -581,11 +574,7 @@ static void maybe_add_record(struct restore *restore, const struct backup_item *
     uint64_t since_us = TL_MAX(record.time_us, state->records_restored_us);
     if (state->time_us - TL_MIN(since_us, state->time_us) > RECORD_KEEP_US) return;
 
-    if (!restore->keeps_nonces) record.nonce = 0;
-    uint8_t value[RECORD_BYTES_MAX];
-    record_encode(&record, value);
-    add_item(restore, &restore->targets[item->group - 1], item->env_key,
-             bytes_make(value, record_bytes(&record)));
+    add_item(restore, &restore->targets[item->group - 1], item->env_key, item->value);
 }
 
 static void list_older(struct restore *restore, const struct backup_input *input,

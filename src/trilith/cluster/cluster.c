@@ -79,9 +79,6 @@ bool cli_lists(const json_t *addresses, const char *address)
 
 bool cli_lacks_quorum(const json_t *part)
 {
-    /* Older servers send only can_lose, which is also negative if voters lag or are full. */
-    if (json_object_get(part, "voters_known") == NULL)
-        return cli_json_integer(part, "can_lose") < 0;
     return json_object_get(part, "must_return") != NULL;
 }
 

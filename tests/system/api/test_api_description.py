@@ -106,7 +106,7 @@ STATUSES_NOT_TRIED = (
         "post /v1/faults/fail-process",
     ),
     ("409", "another request would have to undo the change", "delete /v1/cluster/drains/{address}"),
-    ("409", "the cluster would need an older format", "put /v1/cluster/drains/{address}"),
+    ("409", "another request would have to undo the change", "put /v1/cluster/drains/{address}"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     (
         "500",

@@ -10,8 +10,9 @@ from lib import cluster
 from lib.cluster import run_trilith, wait_for
 
 # The Git commit of the previous version, and its format; see "A release" in CONTRIBUTING.md.
-REVISION = "c3a39c36"
-OLD_FORMAT = 6
+REVISION = "573e78cd"
+OLD_FORMAT = 7
+PROGRAMS = ("trilithd", "trilith", "trilith-backup")
 
 
 def run(*command, **more):
@@ -28,25 +29,23 @@ def has_history():
 
 
 def build_old(revision=REVISION):
-    """Returns the directory with trilithd and trilith of an earlier Git revision, and builds them
+    """Returns the directory with the programs of an earlier Git revision, and builds them
     if necessary."""
     source = cluster.ROOT
     target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
     build = os.path.join(target, "build")
-    if all(os.path.exists(os.path.join(build, name)) for name in ("trilithd", "trilith")):
+    if all(os.path.exists(os.path.join(build, name)) for name in PROGRAMS):
         return build
     os.makedirs(build, exist_ok=True)
     archive = os.path.join(target, "source.tar")
     run("git", "-c", f"safe.directory={source}", "-C", source, "archive", "-o", archive, revision)
     run("tar", "-xf", archive, "-C", target)
-    # The old version has a function call_once(), which <stdlib.h> declares since glibc 2.43.
-    run("sh", "-c", "grep -rlw call_once src | xargs -r sed -i s/call_once/one_call/", cwd=target)
     if not os.path.exists(os.path.join(target, "configure")):
         run("autoreconf", "-i", cwd=target)
     h2o = cluster.h2o_directory()
     flags = [f"--with-h2o={h2o}"] if h2o else []
     run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
-    run("make", "-s", "-j2", "trilithd", "trilith", cwd=build)
+    run("make", "-s", "-j2", *PROGRAMS, cwd=build)
     return build
 
 

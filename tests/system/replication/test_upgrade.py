@@ -14,7 +14,6 @@ import time
 
 import pytest
 
-from lib.backup_site import KEEP_NOTHING, finish
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_most
 from lib.log_archive import Archiver, new_site
@@ -50,7 +49,7 @@ LEADER_CHANGES_MAX = 3
 
 
 class Settings:
-    old = ""  # a build directory within the old sources, which are then not built
+    old = ""  # a directory with the old programs, which are then not built
     revision = REVISION  # the revision from which they are built otherwise
     rounds = 1  # the number of rollbacks
 
@@ -166,10 +165,9 @@ def check_mixed(c, upgraded):
     changes within MIXED_S seconds."""
     end, before = time.monotonic() + MIXED_S, terms_of(c.nodes)
     new, old = upgraded[0], next(node for node in c.nodes if node not in upgraded)
-    # The old format has no nonces, so the nodes ignore them.
-    for nonce, node in enumerate((new, old, new), 1):
-        assert increment(node, "mixed", "mixed", 1, nonce).json()["value"] == 1
     for node in (new, old):
+        assert increment(node, "mixed", "mixed", 1).json()["value"] == 1
+        assert increment(node, "mixed", "mixed", 1, 2).json()["error"]["code"] == "session_copied"
         wait_for(lambda: is_connected(node), 10, "the connections")
         assert "upgrade" not in status_text([node])
         other = old if node is new else new
@@ -368,25 +366,9 @@ def test_tokens_work_with_both_versions(old, new_cluster):
     by_new = add_token(first, "new")
     assert statuses(by_old, by_new) == {200}
 
-    # No row is written that the old version could not read.
-    new_rows = (
-        ("POST", "/v1/tokens", '{"name":"all","any_certificate":true}'),
-        ("POST", "/v1/tokens", '{"name":"root","certificate":true}'),
-        ("POST", "/v1/tokens", '{"name":"a b"}'),
-        ("PUT", "/v1/blocked-names/name"),
-        ("POST", "/v3/auth/role/add", '{"name":"role"}'),
-        ("POST", "/v3/auth/user/add", '{"name":"user","password":"p"}'),
-    )
-    for request in new_rows:
-        assert b"upgrade finish" in first.request(*request, repeats=False).body, request
-    add_token(first, "certificate", certificate=True)
-    assert first.request("DELETE", "/v1/tokens/certificate").status == 200
-
     replace(c, [second], program("trilithd"))
     wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
     expect(0, "The upgrade is finished", c.nodes, *root, "upgrade", "finish")
-    for request in new_rows:
-        assert first.request(*request).status < 300, request
     rotated = expect(
         0, "", [second], *root, "token", "rotate", "old", "--overlap", "1h", "--expires", "2h"
     ).strip()
@@ -438,42 +420,38 @@ def test_directories_from_before_the_first_flush_open(options, old, new_cluster)
     assert joiner.get("logged").body == b"1" and formats_of(c.nodes) == {OLD_FORMAT}
 
 
-def test_a_session_is_restored_into_the_old_format_without_its_nonce(old, new_cluster, tmp_path):
-    source, target = new_cluster(1), new_cluster(1, start=False)
-    assert increment(source.nodes[0], "n", "s", 1).json()["value"] == 1
-    expect(0, "Saved", source.nodes, "backup", str(tmp_path / "backup"))
-    start_old(target, old)
-    expect(0, "Restored", target.nodes, "restore", str(tmp_path / "backup"))
-    assert increment(target.nodes[0], "n", "s", 1).json()["value"] == 1
+def test_the_old_version_restores_the_backups_of_an_unfinished_upgrade(old, new_cluster, tmp_path):
+    source = new_cluster(1, start=False)
+    [node] = source.nodes
+    start_old(source, old)
+    replace(source, [node], program("trilithd"))
+    assert increment(node, "n", "s", 1).json()["value"] == 1
+    regular, survivor = str(tmp_path / "regular"), str(tmp_path / "survivor")
+    expect(0, "Saved", [node], "backup", regular)
+    node.kill()
+    expect(0, "Saved", [node], "backup", "--dir", node.dir, survivor)
+
+    for backup in (regular, survivor):
+        target = new_cluster(1, start=False)
+        start_old(target, old)
+        run(os.path.join(old, "trilith"), "-e", target.view, "restore", backup)
+        assert increment(target.nodes[0], "n", "s", 1).headers["Trilith-Replayed"] == "true"
+        assert target.nodes[0].get("n").body == b"1"
 
 
-@pytest.mark.needs("openssl", "zstd")
-def test_old_backups_are_restored_and_old_files_are_kept(old):
+@pytest.mark.needs("zstd")
+def test_each_version_continues_and_restores_the_archive_of_the_other(old):
     with new_site(server=os.path.join(old, "trilithd")) as site:
-        signing, public = site.create_signing_key("signing"), {"BACKUP_PUBLIC_KEYS": "signing.pub"}
-        new_programs, site.programs = site.programs, f"{old}:{old}/../scripts"
-        assert site.node.put("unsigned", "value").status == 201
-        unsigned = site.back_up()
-        assert site.node.put("signed", "value").status == 201
-        site.wait_due()
-        signed, rows = site.back_up(**signing), site.rows()
-        archiver = Archiver(site, **signing)
-        site.write("archived")
-        archiver.stop()
-        old_files = {path: path.read_bytes() for path in site.store.iterdir()}
+        new, site.programs = site.programs, old
+        site.begin().stop()
+        for number, programs in enumerate((new, old, new)):
+            archiver = Archiver(site)
+            site.write(f"key{number}")
+            archiver.stop()
 
-        site.programs = new_programs
-        assert site.restored(unsigned.name)[0] == {"unsigned": "value"}
-        site.refused(unsigned.name, reason="sign", **public)
-        # The old segments have newer data than the last backup.
-        site.refused(reason="an earlier version")
-        with site.new_node() as (node, restore):
-            finish(restore(signed.name, **public))
-            assert {row["key"]: row["value"] for row in node.rows("")} == rows
-
-        site.back_up(is_scheduled=True, **signing, **KEEP_NOTHING)
-        assert site.restored(**public)[0] == site.rows()
-        assert {path: path.read_bytes() for path in old_files} == old_files
+            site.programs = programs
+            replace(site.cluster, [site.node], os.path.join(programs, "trilithd"))
+            assert site.restored()[0] == site.rows()
 
 
 @pytest.mark.needs("zstd")

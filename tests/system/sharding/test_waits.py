@@ -205,7 +205,6 @@ def test_the_commands_wait_for_the_previous_version(new_cluster):
     cluster.wait_ready()
     gone, *rest = cluster.nodes
     expect(0, "is ready", rest, "members", "add", gone.address)
-    assert delete(gone, gone).status == 400
     expect(0, REMOVED, [gone], "members", "remove", gone.address)
     cluster.drop(gone)
     assert any(gone.address not in roles(node) for node in rest)

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib.cluster import program, run_trilith, wait_for
+from lib.cluster import run_trilith, wait_for
 from lib.disk import MIB, cluster_on_images
 
 pytestmark = pytest.mark.needs("loop")
@@ -42,8 +42,6 @@ CASES = {
 
 class Settings:
     mib = 700  # the size of each disk
-    # A trilithd that runs until the restart. It may use up the reserve, but not the last block.
-    old = ""
 
 
 def value_of(key, size):
@@ -117,11 +115,10 @@ def check_values(cluster, sizes):
     assert not lost, lost[:10]
 
 
-def restart(cluster, path):
+def restart(cluster):
     for node in cluster.nodes:
         node.kill()
     for node in cluster.nodes:
-        node.program = path
         node.start()
     cluster.wait_ready()
 
@@ -152,8 +149,6 @@ def test_deletions_return_the_space(settings, name, shards):
             )
             return min(free)
 
-        if settings.old:
-            restart(cluster, settings.old)
         keys = map("k{:07}".format, itertools.count())
         fill(cluster, sizes, keys, case.first_bytes)
         report("filled")
@@ -166,9 +161,9 @@ def test_deletions_return_the_space(settings, name, shards):
         later = iter(sorted(sizes)) if case.overwrites else keys
         while fill(cluster, sizes, later, case.later_bytes) > 0:
             cluster.wait_flushed()
-        assert report("filled again") >= 32 or settings.old, "new data has used the last reserve"
+        assert report("filled again") >= 32, "new data has used the last reserve"
 
-        restart(cluster, program("trilithd"))
+        restart(cluster)
         check_values(cluster, sizes)
         delete_every_third(cluster, sizes)
         report("deleted")

@@ -8,7 +8,7 @@ import random
 import signal
 
 from lib.backups import TABLE, change, flush, kill_all
-from lib.cluster import Cluster, program, wait_for
+from lib.cluster import Cluster, wait_for
 from lib.damage import NO_RESPONSE, data_groups, flip, put_all, read_tree, table_dirs, wait_equal
 from lib.server_process import EXIT_STORAGE
 from lib.shim import Shim
@@ -18,12 +18,6 @@ FLUSHED = {chr(ord("A") + n): "v" * 1500 for n in range(20)}
 LOGGED = {f"logged/{n}": "v" for n in range(20)}
 # LMDB cannot insert these after FLUSHED.
 UNSPLITTABLE = {f"{n:02}".ljust(242, "x"): "v" * 1500 for n in range(20)}
-
-
-class Settings:
-    # A trilithd that treats a failed page split as damage, and thus stops the cluster before the
-    # upgrade. Without it, the test imitates its empty markers.
-    old = ""
 
 
 def markers(node):
@@ -52,12 +46,12 @@ def begin_flush(node, group):
 
 
 @contextlib.contextmanager
-def filled(count, *options, server=None):
+def filled(count, *options):
     """Yields a cluster whose tables have the rows FLUSHED, and the shim of its nodes."""
     with Cluster(count, options, start=False) as cluster:
         shim = Shim(f"{cluster.dir}/shim")
         for node in cluster.nodes:
-            node.env, node.program = shim.env, server or node.program
+            node.env = shim.env
             node.start()
         cluster.wait_ready()
         put_all(cluster, FLUSHED)
@@ -92,30 +86,13 @@ def check_refuses(node):
     assert "event=table_returned" not in node.log_text()
 
 
-def test_an_upgrade_returns_tables_with_empty_markers(settings):
-    old = settings.old
-    with filled(3, server=old) as (cluster, _):
+def test_tables_with_empty_markers_return():
+    with filled(3) as (cluster, _):
         put_all(cluster, UNSPLITTABLE)
-        if old:
-            # A node that stops flushes its table, and requests no repair.
-            wait_equal(cluster)
-            for node in cluster.nodes:
-                node.kill(signal.SIGTERM)
-            for node in cluster.nodes:
-                wait_log(node.start(), "event=listening", 2)
-            wait_for(
-                lambda: all(data_groups(node)[1]["table"] == "damaged" for node in cluster.nodes),
-                60,
-                "a stopped cluster",
-            )
-            for node in cluster.nodes:
-                assert "MDB_PAGE_FULL" in node.log_text() and markers(node) == [UNKNOWN]
-                check_refuses(node)
         kill_all(cluster)
         for node in cluster.nodes:
-            for directory in [] if old else table_dirs(node, 1):
+            for directory in table_dirs(node, 1):
                 mark(directory)
-            node.program = program("trilithd")
             node.start()
         check_serves(cluster, UNSPLITTABLE)
 

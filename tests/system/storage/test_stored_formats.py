@@ -5,8 +5,8 @@ without shards and for a node with shards, the archive has a data directory, a b
 responses to some reads. The node was killed, so half of its writes are in the tables, and the other
 half must be replayed from the log.
 
-stored_formats/too-old.tar.xz has a data directory and a backup in format 5. In `marked`, it has both
-again after an upgrade to format 6.
+stored_formats/too-old.tar.xz has a data directory and a backup in format 6. In `marked`, it has both
+again after an upgrade to format 7.
 """
 
 import base64
@@ -36,7 +36,7 @@ pytestmark = [
 ]
 
 ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
-CLOSED_VERSIONS = [6, 7]
+CLOSED_VERSIONS = [7]
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
 ALL_ROWS = "/v1/kv"
@@ -218,32 +218,30 @@ def check_login(node, name):
     expect(node.get(f"{name}/count", headers=bearer(ticket)), 200)
 
 
-def check_content(cluster, version, responses, tokens):
+def check_content(cluster, responses, tokens):
     for path, expected in responses.items():
         found = cluster.read(path)
         assert is_contained(expected, found), (path, expected, found)
     for name, token in tokens.items():
         expect(ask(cluster.node, bearer(token), "GET", f"/v1/kv/{name}/count"), 200)
-        if version >= 7:
-            check_login(cluster.node, name)
+        check_login(cluster.node, name)
     cluster.trilith("scrub")
     expect(cluster.node.put("new", "value"), 201)
 
 
-def check_kind(version, kind, directory):
+def check_kind(kind, directory):
     with open(os.path.join(directory, "expected.json")) as file:
         expected = json.load(file)
     with FixedCluster(kind, start=False) as cluster:
         os.rename(os.path.join(directory, "data"), cluster.node.dir)
         cluster.node.start()
         cluster.wait_ready()
-        check_content(cluster, version, **expected)
+        check_content(cluster, **expected)
         assert "level=error" not in cluster.node.log_text()
     with FixedCluster(kind) as cluster:
         cluster.trilith("restore", os.path.join(directory, "backup"))
         check_content(
             cluster,
-            version,
             {ALL_ROWS: {"items": expected["responses"][ALL_ROWS]["items"]}},
             expected["tokens"],
         )
@@ -257,10 +255,10 @@ def unpack(name, directory):
 @pytest.mark.parametrize("version", CLOSED_VERSIONS)
 def test_data_of_a_closed_format_keeps_its_content(version, kind, tmp_path):
     unpack(version, tmp_path)
-    check_kind(version, kind, tmp_path / kind)
+    check_kind(kind, tmp_path / kind)
 
 
-def test_the_indexes_of_an_archive_are_stored_only_after_the_upgrade(tmp_path):
+def test_a_record_of_an_archive_replaces_the_stored_indexes():
     def count_stored(has_indexes=True):
         index = 0x123456789ABC
         fields = {"indexes": [index, 0]} if has_indexes else {}
@@ -269,12 +267,7 @@ def test_the_indexes_of_an_archive_are_stored_only_after_the_upgrade(tmp_path):
         log = expect(cluster.node.request("GET", "/v1/log/raw?group=0&from=1&limit=1000"), 200)
         return log.body.count(index.to_bytes(8, "little"))
 
-    unpack(6, tmp_path)
-    with FixedCluster("single", start=False) as cluster:
-        os.rename(tmp_path / "single" / "data", cluster.node.dir)
-        cluster.wait_ready([cluster.node.start()])
-        assert count_stored() == 0
-        cluster.trilith("upgrade", "finish")
+    with FixedCluster("single") as cluster:
         assert count_stored() == 1
         assert count_stored(has_indexes=False) == 1, "the new row has no indexes"
 
@@ -291,7 +284,7 @@ def test_data_of_the_open_format_is_read_back(tmp_path, settings):
         )
 
     for kind in KINDS:
-        check_kind(version, kind, tmp_path / kind)
+        check_kind(kind, tmp_path / kind)
 
 
 # ---- data that is too old ----
@@ -315,7 +308,7 @@ def test_data_that_is_too_old_is_refused_and_unchanged(tmp_path):
         output = os.path.join(cluster.dir, "output")
         cluster.node.dir = data
         cluster.node.start().wait_exit(EXIT_DIR)
-        assert "format 5, which is too old" in cluster.node.log_text()
+        assert "format 6, which is too old" in cluster.node.log_text()
 
         for words in (
             ["inspect", data],
@@ -340,7 +333,7 @@ def test_a_cluster_that_was_formed_in_too_old_a_format_moves_by_a_backup(tmp_pat
     with FixedCluster("single", start=False) as cluster:
         cluster.node.dir = str(tmp_path / "marked" / "data")
         cluster.node.start().wait_exit(EXIT_DIR)
-        assert "formed in format 5, which is too old" in cluster.node.log_text()
+        assert "formed in format 6, which is too old" in cluster.node.log_text()
 
     with FixedCluster("single") as cluster:
         cluster.trilith("restore", str(tmp_path / "marked" / "backup"))

@@ -282,7 +282,7 @@ Test(http_access, tokens_do_not_share_idempotency_keys)
     cr_assert_not(hash_equal(hashes[0], hashes[2]));
 }
 
-Test(http_access, a_refused_lease_is_tried_once_with_partners_if_the_format_has_them)
+Test(http_access, a_refused_lease_is_tried_once_with_partners)
 {
     struct token token = {.grants_count = 1, .grants = {{RIGHT_WRITE, bytes_of("k"), false}}};
     fake.tokens[fake.tokens_count++] = (struct fake_token){"token/f", token_encode(&token)};
@@ -297,16 +297,6 @@ Test(http_access, a_refused_lease_is_tried_once_with_partners_if_the_format_has_
     cr_assert_eq(request_as(texts[WRITER], "PUT", "/v1/kv/k?lease=1", "", "v")->status, 403);
     cr_assert_eq(fake.writes_count, 3);
     cr_assert(bytes_equal(fake.command.partners, bytes_of("\1f")));
-    cr_assert_not(command_is_enabled(&fake.command, FORMATS_PARTNERS - 1));
-
-    fake.formats = FORMATS_PARTNERS - 1;
-    cr_assert_eq(request_as(texts[WRITER], "PUT", "/v1/kv/k?lease=1", "", "v")->status, 403);
-    cr_assert(fake.writes_count == 4 && !fake.command.is_first_try);
-    cr_assert_eq(
-        request_as(texts[WRITER], "POST", "/v3/lock/lock", "", "{\"name\":\"aw==\",\"lease\":1}")
-            ->status,
-        403);
-    cr_assert_eq(fake.writes_count, 5);
 }
 
 Test(http_access, partners_are_compared_once_for_each_load_of_the_tokens)

@@ -323,8 +323,5 @@ Test(http_log, a_raw_page_has_the_wall_clock_and_not_the_log_time)
     struct reader reader;
     cr_assert_eq(get_raw("/v1/log/raw", &reader).time_ms, 9000001);
     fake.status.is_clock_in_doubt = true;
-    fake.status.formats = 6;
-    cr_assert_eq(get_raw("/v1/log/raw", &reader).time_ms, 9000001);
-    fake.status.formats = 7;
     cr_assert_eq(get_raw("/v1/log/raw", &reader).time_ms, 0);
 }

@@ -350,24 +350,6 @@ Test(kv_records, a_delayed_attempt_of_a_refused_copy_is_refused_too)
     cr_assert_eq((uint64_t)put_with_nonce(1, 7, "1").number, time_us);
 }
 
-Test(kv_records, format_6_has_no_nonce_in_a_write_or_in_a_load)
-{
-    for (uint64_t nonce = 0; nonce <= 1; nonce++) {
-        const struct command put = {.type = COMMAND_PUT, .sequence = 1, .nonce = nonce};
-        cr_assert_eq(command_is_enabled(&put, 6), nonce == 0);
-
-        put_with_nonce(1 + nonce, nonce, "1");
-        uint8_t key[ENV_KEY_BYTES_MAX], item[256];
-        struct bytes env_key = record_env_key(1, key), value = buf_bytes(stored_record(1));
-        snapshot_item_write(item, env_key, value);
-        const struct command load = {.type = COMMAND_LOAD,
-                                     .has_records = true,
-                                     .value =
-                                         bytes_make(item, snapshot_item_bytes(env_key, value))};
-        cr_assert_eq(command_is_enabled(&load, 6), nonce == 0);
-    }
-}
-
 Test(kv_records, a_key_is_either_plain_or_a_session)
 {
     do_in_session(1, 0, 1);

@@ -3,7 +3,6 @@
 #include "node_cluster.h"
 #include "tests/lib/unit.h"
 #include "trilith/store/history.h"
-#include "trilith/wire/formats.h"
 
 #define BASE_BYTES 20000u
 
@@ -93,11 +92,11 @@ Test(node_backfill, the_only_peer_with_the_events_is_awaited)
     }
 }
 
-Test(node_backfill, it_ends_if_one_peer_is_too_old_and_the_other_stays_silent)
+Test(node_backfill, it_ends_if_one_peer_lacks_the_events_and_the_other_stays_silent)
 {
     form(3);
     cluster_isolate(cluster, 2);
-    sites[1].formats = FORMATS_OLDEST;
+    restart(&sites[1]);
     restart(&sites[0]);
     await_backfill(&sites[0]);
     cr_assert_gt(first_of(&sites[0]), 50);

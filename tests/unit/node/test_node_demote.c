@@ -240,13 +240,12 @@ Test(node_demote, a_return_does_not_give_a_zone_half_of_the_votes)
     cluster_destroy(cluster);
 }
 
-Test(node_demote, no_vote_moves_in_a_pause_without_replacements_or_in_the_old_format)
+Test(node_demote, no_vote_moves_in_a_pause_or_without_replacements)
 {
-    for (uint32_t reason = 0; reason < 3; reason++) {
+    for (uint32_t reason = 0; reason < 2; reason++) {
         struct cluster *cluster = create(3, 0, "");
         for (uint32_t i = 0; i < 4; i++) {
             if (reason == 1) cluster->sites[i].options.replace_after_ns = 0;
-            if (reason == 2) cluster->sites[i].options.bootstrap_formats = FORMATS_DEMOTION - 1;
         }
         start(cluster);
         if (reason == 0)

@@ -211,14 +211,6 @@ Test(node_drain, a_new_disk_inherits_the_drain)
     cr_assert(site->node->membership.is_drained);
 }
 
-Test(node_drain, a_drain_is_refused_before_the_upgrade_is_finished)
-{
-    cluster->sites[0].options.bootstrap_formats = FORMATS_DRAIN - 1;
-    struct site *site = form();
-    cr_assert_str_eq(change(NODE_CHANGE_DRAIN, site).refusal_code, "upgrade_unfinished");
-    cr_assert_eq(site->node->placement->epoch, 0);
-}
-
 /* ---- slow log commits ---- */
 
 /* Returns the set of the marked members, as node 0 sees them; bit n is for node n. */
@@ -264,11 +256,4 @@ Test(node_drain, only_a_lasting_and_large_difference_of_log_commits_is_marked)
     cr_assert_eq(write_slowly(leader, 40, 8), leader);
     cluster_pass(cluster, 61 * CLUSTER_S);
     cr_assert_eq(find_marked(), 0, "an idle cluster");
-}
-
-Test(node_drain, an_older_version_gets_no_times_of_log_commits)
-{
-    cluster->sites[0].formats = FORMATS_DRAIN - 1;
-    (void)form();
-    cr_assert_eq(write_slowly(2, 40, 8), 0);
 }

@@ -299,7 +299,7 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
 }
 
 /* The first placement is not stored: every version derives it from the genesis, and must agree. */
-Test(placement_zones, the_first_placements_are_those_of_format_6)
+Test(placement_zones, the_first_placements_never_change)
 {
     uint64_t sum = 0;
     for (seed = 1; seed <= 3000; seed++) {
@@ -310,6 +310,7 @@ Test(placement_zones, the_first_placements_are_those_of_format_6)
         random_zones(&prng, zones, count);
         uint32_t number = (uint32_t)prng_between(&prng, 1, TL_MIN(count / 2, TABLET_REPLICAS_MAX));
         form(zones, seed % 2 * number, (1 - seed % 2) * number);
+        placement.genesis.formats = 6; /* The expected sum includes this byte. */
         struct buf *encoded = placement_encode(&placement);
         for (size_t i = 0; i < encoded->count; i++) sum = sum * 31 + encoded->data[i];
         buf_release(encoded);

@@ -141,7 +141,7 @@ Test(hello, announces_the_format_version_as_a_number)
     const struct {
         uint32_t formats;
         uint16_t field;
-    } cases[] = {{6, 0x7fff}, {7, 0xffff}, {8, 0xfffe}, {FORMATS_MAX, 0xff07}, {FORMATS_NONE, 0}};
+    } cases[] = {{7, 0xffff}, {8, 0xfffe}, {FORMATS_MAX, 0xff07}, {FORMATS_NONE, 0}};
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         struct hello read;
         struct buf *frame =
@@ -151,7 +151,7 @@ Test(hello, announces_the_format_version_as_a_number)
         cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
         cr_assert(read.formats == cases[i].formats && read.tag == 0xa5a5);
 
-        put_u16(field, 0x3fff); /* version 5 */
+        put_u16(field, 0x7fff); /* version 6 */
         cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
         cr_assert_eq(read.formats, FORMATS_NONE);
         buf_release(frame);
@@ -440,9 +440,11 @@ Test(report, carries_the_rate_and_the_members_that_are_down)
     cr_assert(read.is_slow && !read.is_asking && read.unchecked == 2);
     cr_assert(read.down_count == CLUSTER_MEMBERS_MAX && read.down[CLUSTER_MEMBERS_MAX - 1] == 77);
     uint8_t *payload = frame->data + FRAME_HEADER_BYTES;
-    payload[9] = 4 | 8;
+    payload[9] = 4;
+    cr_assert_not(accepts_report(payload_of(frame)), "no flag for the times");
+    payload[9] = 4 | 8 | 32;
     cr_assert_not(accepts_report(payload_of(frame)), "an unknown flag");
-    payload[9] = 4 | 2;
+    payload[9] = 4 | 8 | 2;
     cr_assert_eq(report_decode(payload_of(frame), &read), TL_OK);
     cr_assert(!read.is_slow && read.is_asking);
     payload[10]++;
