@@ -189,17 +189,12 @@ static void add_file(struct catalog *catalog, const struct day_name *day, const 
     memcpy(name, listed, count);
     if (is_manifest && json_object_get(listing, name) != NULL) return;
 
-    struct flat_name parsed = {.is_renamed = false};
-    if (catalog->timeline == 0) {
-        if (!flat_name_parse(name, &parsed) || strcmp(parsed.cluster, catalog->cluster) != 0)
-            return;
-    } else if (!file_name_parse(name, &parsed.name) || !belongs_in(&parsed.name, day)) {
-        return;
-    }
+    struct file_name parsed;
+    if (!file_name_parse(name, &parsed) || !belongs_in(&parsed, day)) return;
 
     struct catalog_file *file = malloc(sizeof *file);
     TL_ASSERT(file != NULL);
-    *file = (struct catalog_file){.name = parsed.name,
+    *file = (struct catalog_file){.name = parsed,
                                   .exists = !is_manifest,
                                   .defect = is_manifest ? "is missing" : NULL,
                                   .bytes = size_of(listing, name, ""),
@@ -207,8 +202,8 @@ static void add_file(struct catalog *catalog, const struct day_name *day, const 
     (void)snprintf(file->path, sizeof file->path, "%s%s", folder, name);
     if (day != NULL) file->day = *day;
 
-    /* A crash may leave an empty file or an empty manifest. */
-    bool is_complete = file->manifest_bytes > 0 || (parsed.is_renamed && file->bytes > 0);
+    /* A crash may leave an empty manifest. */
+    bool is_complete = file->manifest_bytes > 0;
     catalog_files_add(!is_complete                     ? &catalog->incomplete
                       : file->name.kind == FILE_BACKUP ? &catalog->backups
                                                        : &catalog->segments,
@@ -218,7 +213,7 @@ static void add_file(struct catalog *catalog, const struct day_name *day, const 
 static void add_day(struct catalog *catalog, const char *listed)
 {
     struct day_name day;
-    if (catalog->timeline == 0 || !day_name_parse(listed, &day)) return;
+    if (!day_name_parse(listed, &day)) return;
     catalog->days = reallocarray(catalog->days, catalog->days_count + 1, sizeof day);
     TL_ASSERT(catalog->days != NULL);
     catalog->days[catalog->days_count++] = day;
@@ -292,8 +287,7 @@ void catalog_reset(struct catalog *catalog, const struct catalog_source *source,
     /* The arguments may point into the catalog. */
     struct catalog empty = {.source = *source, .timeline = timeline};
     (void)snprintf(empty.cluster, sizeof empty.cluster, "%.16s", cluster);
-    if (timeline != 0)
-        (void)snprintf(empty.folder, sizeof empty.folder, "%.16s/%u/", cluster, timeline);
+    (void)snprintf(empty.folder, sizeof empty.folder, "%.16s/%u/", cluster, timeline);
     catalog_close(catalog);
     *catalog = empty;
 }
@@ -306,7 +300,6 @@ void catalog_open(struct catalog *catalog, const struct catalog_source *source, 
     for (size_t i = 0; i < catalog->backups.count; i++)
         catalog->writers_sum += catalog->backups.all[i]->name.id;
     sort_files(&catalog->backups, compare_files);
-    sort_files(&catalog->segments, compare_files);
     if (catalog->days_count > 0)
         qsort(catalog->days, catalog->days_count, sizeof *catalog->days, compare_days);
 }

@@ -57,7 +57,7 @@ struct catalog_files {
 struct catalog {
     struct catalog_source source;
     char cluster[CLUSTER_DIGITS + 1];
-    uint32_t timeline; /* 0 for the files of the flat layout, which are ordered by their times */
+    uint32_t timeline;
     char folder[FOLDER_NAME_BYTES];
     struct day_name *days;
     size_t days_count;
@@ -100,7 +100,7 @@ struct catalog_file *catalog_previous(struct catalog *catalog, const struct cata
 void catalog_update_bases(struct catalog *catalog);
 
 /* Reads and checks the file's manifest, unless that has been done. Returns whether the file has no
- * known defect. It then has a manifest, unless it is incomplete or of the flat layout. */
+ * known defect. It then has a manifest, unless it is incomplete. */
 bool catalog_check(struct catalog *catalog, struct catalog_file *file);
 
 /* Returns whether segments that begin at this LSN have all entries after the backup. */

@@ -122,30 +122,6 @@ bool tenure_name_parse(const char *text, uint64_t *out_id)
     return strcmp(formatted, text) == 0;
 }
 
-bool flat_name_parse(const char *text, struct flat_name *out_name)
-{
-    *out_name = (struct flat_name){.name.kind = FILE_BACKUP};
-    const char *at = text;
-    if (strlen(text) >= FILE_NAME_BYTES || text[strspn(text, "0123456789TZ")] != '-' ||
-        !parse_time(&at, NAME_TIME_FORMAT "Z-", &out_name->name.time_ms) ||
-        strspn(at, "0123456789abcdef") != CLUSTER_DIGITS) {
-        return false;
-    }
-    memcpy(out_name->cluster, at, CLUSTER_DIGITS);
-    at += CLUSTER_DIGITS;
-
-    size_t digits_count = at[0] == '.' ? strspn(at + 1, "0123456789") : 0;
-    out_name->is_renamed = digits_count == 0;
-    if (!out_name->is_renamed) at += 1 + digits_count;
-    if (skip_text(&at, ".segment.zst")) {
-        out_name->name.kind = FILE_PART;
-    } else if (!skip_text(&at, suffixes[FILE_BACKUP])) {
-        return false;
-    }
-    out_name->name.is_encrypted = skip_text(&at, ".age");
-    return *at == '\0';
-}
-
 /* ---- folders ---- */
 
 void day_name_format(const struct day_name *name, char out_text[FOLDER_NAME_BYTES])

@@ -55,15 +55,6 @@ static inline bool file_is_point(const struct file_name *name)
 void tenure_name_format(uint64_t id, char out_text[FILE_NAME_BYTES]);
 bool tenure_name_parse(const char *text, uint64_t *out_id);
 
-/* A name of the flat layout, in which versions of format 6 have stored their files. */
-struct flat_name {
-    struct file_name name; /* only the kind, the encryption and the time */
-    char cluster[CLUSTER_DIGITS + 1];
-    bool is_renamed; /* true if the file got its name only when it was complete */
-};
-
-bool flat_name_parse(const char *text, struct flat_name *out_name);
-
 /* The folder of consecutive segments whose times are in one day. The folders are ordered by their
  * LSNs, so a wrong clock does not change their order. */
 struct day_name {

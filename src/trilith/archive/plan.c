@@ -218,20 +218,6 @@ static bool plan_newest(struct plan *plan, struct catalog *catalog, bool has_all
     return end_with(plan, catalog, last, UINT64_MAX);
 }
 
-/* Chooses the last backup of the flat layout, unless another file may be newer. */
-static bool plan_newest_flat(struct plan *plan, struct catalog *catalog)
-{
-    struct catalog_file *last = catalog_files_last(&catalog->backups);
-    if (last == NULL) return refuse(plan, NULL, "the destination has no backup");
-    if (!check(plan, catalog, last)) return false;
-    for (size_t i = 0; i < catalog->backups.count; i++) {
-        struct catalog_file *backup = catalog->backups.all[i];
-        if (catalog_check(catalog, backup) && catalog_lsn_of(backup) > catalog_lsn_of(last))
-            return refuse(plan, backup, "may have newer data than the backup with the last time");
-    }
-    return end_with(plan, catalog, last, UINT64_MAX);
-}
-
 /* ---- a time ---- */
 
 struct plan_step plan_step_to(const struct catalog_file *point)
@@ -414,10 +400,10 @@ static void add_selected(struct text *lines, struct catalog *catalog,
         if (file->is_selected && count++ < NEAREST_MAX && catalog_check(catalog, file)) {
             text_add_format(lines, "\n  %s", time_text_of(file->name.time_ms).text);
             const struct manifest *manifest = file->manifest;
-            if (manifest != NULL && file->name.kind != FILE_PART)
+            TL_ASSERT(manifest != NULL); /* The file is complete. */
+            if (file->name.kind != FILE_PART)
                 text_add_format(lines, ", revision %" PRIu64, manifest->span.revision);
-            if (manifest != NULL && manifest->host[0] != '\0')
-                text_add_format(lines, ", stored by %s", manifest->host);
+            if (manifest->host[0] != '\0') text_add_format(lines, ", stored by %s", manifest->host);
             text_add_format(lines, ": %s", file->path);
         }
         file->is_selected = false;
@@ -431,8 +417,7 @@ void plan_add_nearest(struct plan *plan, struct catalog *catalog, const struct p
         struct catalog_file *backup = catalog->backups.all[i];
         if (backup->defect != NULL) continue;
         select_around(earlier, backup, target);
-        if (catalog->timeline != 0 && catalog_is_last_backup(catalog, backup))
-            select_around(backup, NULL, target);
+        if (catalog_is_last_backup(catalog, backup)) select_around(backup, NULL, target);
         earlier = backup;
     }
     select_around(earlier, NULL, target);
@@ -454,13 +439,6 @@ static bool plan_target(struct plan *plan, struct catalog *catalog,
                         const struct plan_target *target)
 {
     if (target->path != NULL) return plan_path(plan, catalog, target);
-    if (catalog->timeline == 0) {
-        if (target->time_ms == 0 && target->revision == 0 && catalog->segments.count == 0)
-            return plan_newest_flat(plan, catalog);
-        return refuse(plan, NULL,
-                      "an earlier version has stored these files, and only that version "
-                      "can replay its segments");
-    }
     if (target->time_ms != 0) return plan_time(plan, catalog, target->time_ms);
     if (target->revision != 0) return plan_revision(plan, catalog, target->revision);
     return plan_newest(plan, catalog, target->has_all_entries);

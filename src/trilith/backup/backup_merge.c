@@ -95,10 +95,6 @@ void backup_merge_note_item(struct backup_input *input, const struct backup_item
 static bool is_regular(const struct backup_summary *summary)
 {
     const struct backup_head *head = &summary->head;
-    /* `backup --dir` of format 6 wrote no journals. Only intents reveal such a file. */
-    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
-        if (summary->states[group].intents_count > 0) return false;
-    }
     return !head->has_journals && !head->is_partial && head->groups == backup_all_groups(head);
 }
 
@@ -129,18 +125,15 @@ static struct moment_copy copy_of(const struct backup_input *input, raft_group g
 }
 
 static bool check_history(const struct backup_input *newer, const struct backup_input *older,
-                          raft_group group, struct moment *moment)
+                          raft_group group)
 {
     if (!moment_has_forked(copy_of(newer, group), copy_of(older, group))) return true;
 
-    /* Two files without journals may be survivors of format 6, whose commit index is unknown. */
-    bool is_certain = summary_of(newer)->head.has_journals || summary_of(older)->head.has_journals;
-    moment->is_whole = false;
     (void)fprintf(stderr,
-                  "trilith: restore: %s and %s %s different histories of group %u, as after a "
+                  "trilith: restore: %s and %s have different histories of group %u, as after a "
                   "start from copied disks; pass only the files of the history that you want\n",
-                  newer->name, older->name, is_certain ? "have" : "may have", group);
-    return !is_certain;
+                  newer->name, older->name, group);
+    return false;
 }
 
 static bool add_group(const struct backup_sources *sources, raft_group group, struct moment *moment)
@@ -149,7 +142,7 @@ static bool add_group(const struct backup_sources *sources, raft_group group, st
     for (uint32_t i = 0; i < sources->copies_count; i++) {
         copies[i] = copy_of(sources->inputs[i], group);
         if (i == 0) continue;
-        if (!check_history(sources->inputs[0], sources->inputs[i], group, moment)) return false;
+        if (!check_history(sources->inputs[0], sources->inputs[i], group)) return false;
         if (copies[0].state->term != 0)
             journal_join(&sources->inputs[0]->journals[group], copies[i].journal);
     }
@@ -214,7 +207,7 @@ bool backup_merge_judge(struct backup_merge *merge, struct moment *out_moment)
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         if (!add_group(&merge->groups[group], group, out_moment)) return false;
     }
-    bool is_plausible = check_not_restoring(&merge->groups[0]) && out_moment->is_whole;
+    bool is_plausible = check_not_restoring(&merge->groups[0]);
 
     /* Every state of a single data group is a moment. Without a checkpoint, nearly all rows would
      * lie in the gaps. */

@@ -118,13 +118,9 @@ static void record(struct archiver *archiver, uint64_t time_ms)
     json_t *indexes = json_array(), *body = json_pack("{s:o}", "indexes", indexes);
     for (raft_group group = 0; group < span->groups_count; group++)
         (void)json_array_append_new(indexes, json_integer((json_int_t)span->from[group]));
-    bool has_time = time_ms != 0 && archiver->has_base;
-    if (has_time) cli_json_put(body, "time_ms", json_integer((json_int_t)time_ms));
+    if (time_ms != 0 && archiver->has_base)
+        cli_json_put(body, "time_ms", json_integer((json_int_t)time_ms));
     (void)writer_post(writer, "archived", body);
-
-    /* Nodes of format 6 refuse the indexes. */
-    if (writer->response.http_status == 400 && has_time)
-        (void)writer_post(writer, "archived", json_pack("{s:I}", "time_ms", (json_int_t)time_ms));
 }
 
 /* Begins an empty segment at the end of the open one. */

@@ -100,7 +100,7 @@ static bool list_history(struct archive_reader *reader, const struct history *hi
     warn_of_files(&catalog->incomplete, "is incomplete, or its manifest is missing");
     warn_of_files(backups, NULL);
     warn_of_files(&catalog->segments, NULL);
-    bool is_forked = history->timeline != 0 && plan_is_forked(catalog);
+    bool is_forked = plan_is_forked(catalog);
     if (is_forked) report_warning("the history in %s has forked", catalog->folder);
 
     if (reader->options->shows_points) {
@@ -120,8 +120,7 @@ bool verb_list(struct archive_reader *reader)
     bool is_ok = reader_find_histories(reader);
     for (size_t i = 0; i < reader->histories_count && is_ok; i++) {
         const struct history *history = &reader->histories[i];
-        if (i > 0 && history[-1].timeline != 0 &&
-            strcmp(history[-1].cluster, history->cluster) == 0)
+        if (i > 0 && strcmp(history[-1].cluster, history->cluster) == 0)
             report_warning("cluster %s has also timeline %u, so a restore needs --timeline",
                            history->cluster, history->timeline);
         is_ok = list_history(reader, history);

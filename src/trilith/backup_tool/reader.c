@@ -117,9 +117,6 @@ static void maybe_add_history(struct archive_reader *reader, const char *cluster
     if (reader->options->timeline != 0 && reader->options->timeline != timeline) return;
     struct history history = {.timeline = timeline};
     memcpy(history.cluster, cluster, CLUSTER_DIGITS);
-    for (size_t i = 0; i < reader->histories_count; i++) {
-        if (compare_histories(&history, &reader->histories[i]) == 0) return;
-    }
     reader->histories =
         reallocarray(reader->histories, reader->histories_count + 1, sizeof history);
     TL_ASSERT(reader->histories != NULL);
@@ -144,11 +141,7 @@ bool reader_find_histories(struct archive_reader *reader)
     const char *name;
     json_object_foreach(listing, name, size)
     {
-        struct flat_name flat;
-        if (flat_name_parse(name, &flat) && is_wanted_cluster(reader, flat.cluster)) {
-            maybe_add_history(reader, flat.cluster, 0);
-            reader->flat_ms = TL_MAX(reader->flat_ms, flat.name.time_ms);
-        } else if (is_ok && begins_with_cluster(name) && is_wanted_cluster(reader, name)) {
+        if (is_ok && begins_with_cluster(name) && is_wanted_cluster(reader, name)) {
             struct catalog_timelines timelines;
             is_ok = catalog_list_timelines(&reader->source, name, &timelines) &&
                     (timelines.count < CATALOG_TIMELINES_MAX ||
@@ -173,36 +166,26 @@ bool reader_open_history(struct archive_reader *reader, const struct history *hi
 
 static bool open_history_of(struct archive_reader *reader, const char *path)
 {
-    struct history history = {.timeline = 0};
-    struct flat_name flat;
-    if (begins_with_cluster(path)) {
-        memcpy(history.cluster, path, CLUSTER_DIGITS);
-        history.timeline = (uint32_t)strtoul(path + CLUSTER_DIGITS + 1, NULL, 10);
-    } else if (flat_name_parse(path, &flat)) {
-        memcpy(history.cluster, flat.cluster, CLUSTER_DIGITS);
-    } else {
+    if (!begins_with_cluster(path)) {
         return report_error(
             "%s has no backup %s; expected a name as `trilith-backup list` prints it",
             reader->destination.base, path);
     }
+    struct history history = {.timeline = (uint32_t)strtoul(path + CLUSTER_DIGITS + 1, NULL, 10)};
+    memcpy(history.cluster, path, CLUSTER_DIGITS);
     return reader_open_history(reader, &history);
 }
 
-/* Removes the histories without a complete file, and the flat files of a cluster that has a
- * timeline with a backup. */
+/* Removes the histories without a complete file. */
 static bool keep_candidates(struct archive_reader *reader)
 {
     struct catalog *catalog = &reader->catalog;
-    char continued[CLUSTER_DIGITS + 1] = "";
     for (size_t i = reader->histories_count; i-- > 0 && reader->histories_count > 1;) {
         struct history *history = &reader->histories[i];
-        if (history->timeline != 0 || strcmp(history->cluster, continued) != 0) {
-            if (!reader_open_history(reader, history)) return false;
-            if (catalog->backups.count > 0) memcpy(continued, history->cluster, sizeof continued);
-            if (catalog->backups.count == 0) catalog_list_recent(catalog);
-            if (catalog->has_failed) return false;
-            if (catalog->backups.count + catalog->segments.count > 0) continue;
-        }
+        if (!reader_open_history(reader, history)) return false;
+        if (catalog->backups.count == 0) catalog_list_recent(catalog);
+        if (catalog->has_failed) return false;
+        if (catalog->backups.count + catalog->segments.count > 0) continue;
         memmove(history, history + 1, (--reader->histories_count - i) * sizeof *history);
     }
     return true;
@@ -214,8 +197,7 @@ static bool refuse_several(struct archive_reader *reader)
     for (size_t i = 0; i < reader->histories_count; i++) {
         const struct history *history = &reader->histories[i];
         if (!reader_open_history(reader, history)) return false;
-        text_add_format(lines, "\n--cluster %s", history->cluster);
-        if (history->timeline != 0) text_add_format(lines, " --timeline %u", history->timeline);
+        text_add_format(lines, "\n--cluster %s --timeline %u", history->cluster, history->timeline);
         catalog_list_recent(&reader->catalog);
         plan_add_nearest(&reader->plan, &reader->catalog, &(struct plan_target){.path = NULL});
     }

@@ -29,7 +29,7 @@ struct read_options {
 /* The place of one catalog. */
 struct history {
     char cluster[CLUSTER_DIGITS + 1];
-    uint32_t timeline; /* 0 for the flat layout */
+    uint32_t timeline;
 };
 
 struct archive_reader {
@@ -40,7 +40,6 @@ struct archive_reader {
     char downloads[PATH_MAX];
     struct history *histories; /* the result of reader_find_histories(), in ascending order */
     size_t histories_count;
-    uint64_t flat_ms; /* the latest time in the flat names of the chosen cluster, or 0 */
     struct catalog catalog;
     struct plan plan;
     bool is_misused; /* true if the failure is due to a missing or wrong option */

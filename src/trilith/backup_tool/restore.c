@@ -36,22 +36,6 @@ static bool is_newest(const struct plan_target *target)
     return target->path == NULL && target->time_ms == 0 && target->revision == 0;
 }
 
-static bool make_plan(struct archive_reader *reader)
-{
-    const struct plan_target *target = &reader->options->target;
-    if (!plan_make(&reader->plan, &reader->catalog, target)) return refuse(reader, NULL);
-    if (!is_newest(target)) return true;
-
-    const struct catalog_file *last = reader->plan.last;
-    if (last->manifest == NULL && last->name.time_ms > backup_time_us() / 1000u)
-        return refuse(reader, "the last backup is dated in the future, and may not be the newest");
-    if (reader->catalog.timeline != 0 && reader->options->timeline == 0 &&
-        reader->flat_ms > last->name.time_ms)
-        return refuse(reader, "an earlier version has stored later files, which `list` shows and "
-                              "--timeline excludes");
-    return true;
-}
-
 static void print_plan(const struct archive_reader *reader)
 {
     const struct plan *plan = &reader->plan;
@@ -94,9 +78,9 @@ static void print_plan(const struct archive_reader *reader)
 /* Executes the plan. Nothing is written to the output unless the result is final. */
 static enum outcome execute_plan(struct archive_reader *reader, FILE *out)
 {
-    /* Only a replay writes journals. It needs the indexes of a manifest of this version. */
-    bool needs_journals = reader->options->target.has_all_entries &&
-                          reader->catalog.timeline != 0 && reader->plan.last->manifest != NULL;
+    /* Only a replay writes journals. It needs the indexes of a manifest. */
+    bool needs_journals =
+        reader->options->target.has_all_entries && reader->plan.last->manifest != NULL;
     if (reader->plan.segments.count == 0 && !needs_journals) return reader_copy_backup(reader, out);
     struct recovery recovery = {.revision = reader->options->target.revision};
     enum outcome outcome = reader_replay(reader, &recovery, NULL);
@@ -115,7 +99,8 @@ static bool write_target(struct archive_reader *reader, FILE *out)
     if (!reader_choose_history(reader)) return false;
     enum outcome outcome;
     do {
-        if (!make_plan(reader)) return false;
+        if (!plan_make(&reader->plan, &reader->catalog, &reader->options->target))
+            return refuse(reader, NULL);
         outcome = execute_plan(reader, out);
         if (outcome != OUTCOME_FOREIGN) continue;
         if (reader->options->target.path == NULL) {

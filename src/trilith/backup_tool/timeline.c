@@ -161,14 +161,15 @@ static bool check_catalog_protection(struct writer *writer)
     return !catalog->has_failed && writer_check_protection(writer, is_encrypted, is_signed);
 }
 
-/* Opens a timeline without intact files. It inherits the protection of the timeline before it,
- * which for the first timeline is the flat layout. */
+/* Opens a timeline without intact files. It inherits the protection of the timeline before it. */
 static bool begin_timeline(struct writer *writer, uint32_t timeline)
 {
     struct catalog *catalog = &writer->catalog;
     writer->last_backup = writer->last_segment = NULL;
-    catalog_open(catalog, &catalog->source, writer->cluster_id, timeline - 1);
-    if (!check_catalog_protection(writer)) return false;
+    if (timeline > 1) {
+        catalog_open(catalog, &catalog->source, writer->cluster_id, timeline - 1);
+        if (!check_catalog_protection(writer)) return false;
+    }
 
     const struct catalog_timelines *known = &writer->timelines;
     if (known->count > 0 && timeline == known->numbers[0]) {

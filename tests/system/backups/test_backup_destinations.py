@@ -1,7 +1,6 @@
 """Tests trilith-backup with destinations that are full, refuse operations, or have misleading
 files."""
 
-import shutil
 import subprocess
 import time
 
@@ -13,7 +12,6 @@ from lib.backup_site import (
     KEEP_NOTHING,
     WRITE_ONCE,
     Site,
-    cluster_of,
     finish,
     replaced,
     unchanged,
@@ -205,23 +203,3 @@ def test_forged_backups_are_refused(site):
     )
     back_up_value(site, "second key", **intruder)
     assert restored_value(site, BACKUP_PUBLIC_KEYS="both.pub") == "second key"
-
-
-def test_backups_without_manifests_are_ordered_by_name(site):
-    """Checks that the backups of older versions are ordered by their names."""
-
-    def flatten(path, year):
-        flat = path.rename(site.store / f"{year}0101T000000Z-{cluster_of(path)}.backup.zst")
-        shutil.rmtree(site.store / cluster_of(path))
-        return flat
-
-    def check(*paths):
-        assert listed_names(site) == list(map(site.name_of, paths))
-        assert (restored_value(site, old.name), restored_value(site)) == ("old", "new")
-
-    old = flatten(back_up_value(site, "old"), 2020)
-    new = back_up_value(site, "new")
-    check(old, new)
-    check(old, flatten(new, 2021))
-    old.rename(old.with_name(f"2999{old.name[4:]}"))
-    finish(site.start("cat"), 1, "is dated in the future")

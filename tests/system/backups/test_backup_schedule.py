@@ -136,12 +136,10 @@ def test_the_retention_keeps_hours_days_and_weeks(site, is_remote):
         "20191222T0000",
     ]
     paths = site.invent_backups(sorted(kept + expired))
-    oldest, cluster = paths[0], cluster_of(paths[0])
+    oldest = paths[0]
     others = [
         oldest.with_name("notes"),
         oldest.with_name(f"{oldest.name}.saved"),
-        site.store / f"20100101T000000Z-{cluster}.backup.zst",
-        site.store / f"20100101T000000Z-{cluster}.1.partial",
         site.store / OTHER_CLUSTER / "1" / f"2010{oldest.name[4:]}",
     ]
     incomplete = oldest.with_name(f"20200107T233000.000Z-1-0-{'f' * 12}-{'0' * 12}.backup.zst")
@@ -257,8 +255,8 @@ def test_only_intact_backups_are_restored(site):
         finish(restore(name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)
         finish(restore(name), 1, "decoding")
-        foreign = shutil.copy(plain, site.store / f"29990101T000000Z-{OTHER_CLUSTER}.backup.zst")
+        foreign = shutil.copytree(site.store / cluster_of(newest), site.store / OTHER_CLUSTER)
         finish(restore(), 2, f"--cluster {cluster_of(newest)}")
-        os.unlink(foreign)
+        shutil.rmtree(foreign)
         finish(restore("--identity", "second.key", **site.remote))
         assert list(node.rows("")) == list(site.node.rows(""))

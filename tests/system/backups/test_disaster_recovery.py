@@ -123,9 +123,7 @@ def test_a_regular_backup_of_a_drill_does_not_win_by_its_term():
         node.kill()
         site.cluster.wait_ready([node.start()])
         shell(site, node, f"trilith backup {drill}")
-        done = expect(1, "may have different histories of group 1", [], "restore", regular, drill)
-        assert b"--allow-torn" in done.stderr
-        # Even without segments, the archive's file has journals, which remove the doubt.
+        expect(1, "different histories", [], "restore", "--allow-torn", regular, drill)
         expect(1, "archive have different", [], "restore", "--allow-torn", archive, drill)
 
 
