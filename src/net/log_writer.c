@@ -107,6 +107,19 @@ static void expect_entries(struct log_writer *writer, const struct job_list *par
     commit_delay_expect(&writer->commit_delay, count + count_entries(jobs, &bytes));
 }
 
+/* Waits for the next jobs, whose commit flushes the meta page of the last commit for free. Flushes
+ * that page if no job arrives in time, or if the thread is stopping. */
+static void await_jobs_or_flush(struct log_writer *writer, struct job_list *jobs)
+{
+    worker_poll(&writer->worker, jobs, LOG_META_DELAY_NS);
+    if (jobs->first != NULL) return;
+
+    struct job *failure = &writer->failure;
+    if (log_store_flush_meta(writer->store, &failure->fault) == TL_OK) return;
+    failure->kind = JOB_LOG_FAILED;
+    completions_post_one(writer->worker.completions, failure);
+}
+
 void log_writer_execute(struct worker *worker, struct job_list *jobs)
 {
     struct log_writer *writer = TL_CONTAINER_OF(worker, struct log_writer, worker);
@@ -145,5 +158,8 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
          * refuses all further writes, and the node ends the process when it receives the first
          * failed job. */
         completions_post(worker->completions, &part);
+
+        if (jobs->first == NULL && log_store_has_unflushed_meta(writer->store))
+            await_jobs_or_flush(writer, jobs);
     }
 }

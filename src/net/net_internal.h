@@ -56,6 +56,7 @@ TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
 
 enum job_kind {
     JOB_LOG_COMMIT,
+    JOB_LOG_FAILED,
     JOB_FLUSH,
     JOB_LOG_READ,
     JOB_SNAPSHOT,
@@ -133,8 +134,8 @@ void worker_init(struct worker *worker, const char *name, struct completions *co
 /* Releases the resources of a worker whose thread was joined or never started. */
 void worker_deinit(struct worker *worker);
 TL_MUST_CHECK enum tl_err worker_start(struct worker *worker);
-/* Appends the queued jobs to *jobs. If there are none, waits for at most timeout_ns first. Only the
- * worker's own thread calls this function. */
+/* Appends the queued jobs to *jobs. If there are none, waits for at most timeout_ns first, or
+ * until the worker is stopped. Only the worker's own thread calls this function. */
 void worker_poll(struct worker *worker, struct job_list *jobs, uint64_t timeout_ns);
 void worker_submit(struct worker *worker, struct job *job);
 /* Asks the worker's thread to finish its queued jobs and end. The thread reports its end with a
@@ -158,6 +159,7 @@ struct log_writer {
     /* The artificial delay of each write to the log on disk, for fault injection; 0 if none. */
     _Atomic uint32_t delay_ms;
     struct commit_delay commit_delay;
+    struct job failure; /* the JOB_LOG_FAILED that reports a failed flush between commits */
     struct log_op ops[LOG_WRITER_OPS_MAX];
 };
 void log_writer_execute(struct worker *worker, struct job_list *jobs);

@@ -356,8 +356,8 @@ void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *
 static void jobs_discard(struct job_list *list)
 {
     for (struct job *job; (job = job_list_pop(list)) != NULL;) {
-        /* A JOB_WORKER_ENDED job is part of its worker's struct, so it is not freed. */
-        if (job->kind != JOB_WORKER_ENDED) {
+        /* These two kinds are part of their worker's struct, so they are not freed. */
+        if (job->kind != JOB_WORKER_ENDED && job->kind != JOB_LOG_FAILED) {
             free(job);
         }
     }

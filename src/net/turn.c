@@ -183,6 +183,9 @@ static void complete(struct pump *pump, struct job *job)
             pump->slow_commits_ns += job->duration_ns;
         node_on_log_done(pump->node, job->batch, job->err, &job->fault);
         break;
+    case JOB_LOG_FAILED:
+        pump_io(pump).fail(pump, 4, &job->fault); /* ends the process */
+        return;
     case JOB_FLUSH:
         pump->flushes_ns += clock_boottime_ns() - pump->flush_began_ns;
         pump->flush_began_ns = 0;

@@ -134,7 +134,7 @@ static bool worker_take(struct worker *worker, struct job_list *out_jobs)
 void worker_poll(struct worker *worker, struct job_list *jobs, uint64_t timeout_ns)
 {
     lock_acquire(&worker->lock);
-    if (worker->queue.first == NULL && timeout_ns > 0) {
+    if (worker->queue.first == NULL && timeout_ns > 0 && !worker->is_stopping) {
         struct timespec until;
         (void)clock_gettime(CLOCK_MONOTONIC, &until);
         timeout_ns += (uint64_t)until.tv_nsec;

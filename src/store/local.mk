@@ -23,7 +23,7 @@ libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c
     src/store/log/log_store_file.c src/store/log/log_store_install.c \
     src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \
     src/store/log/log_store_read.c src/store/log/log_store_record.c \
-    src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
+    src/store/log/log_store_redo.c src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
     src/store/log/log_store_verify.c src/store/log/outbox.c \
     include/trilith/store/log_rebuild.h src/store/log/log_store_rebuild.c
 libstore_a_SOURCES += src/store/memtable/arena.c src/store/memtable/arena.h \
@@ -75,6 +75,13 @@ tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I
     $(CRITERION_CFLAGS)
 tests_unit_test_log_store_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
 tests_unit_test_log_store_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
+
+check_PROGRAMS += tests/unit/test_log_redo
+tests_unit_test_log_redo_SOURCES = tests/lib/log_entries.c tests/lib/sector_disk.c \
+    tests/lib/sector_disk.h tests/lib/tmpdir.c tests/unit/store/log_store_fixture.c \
+    tests/unit/store/test_log_redo.c
+tests_unit_test_log_redo_CPPFLAGS = $(tests_unit_test_log_store_CPPFLAGS)
+tests_unit_test_log_redo_LDADD = $(tests_unit_test_log_store_LDADD)
 
 check_PROGRAMS += tests/unit/test_memtable
 tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests/lib/sys_fault.c \

@@ -38,7 +38,7 @@ COMMANDS = {
 # The variables that could shorten a step, or hide its result.
 HIDDEN_VARIABLES = re.compile(
     r"(GNU)?MAKEFLAGS|PYTEST_ADDOPTS|CRITERION_\w+|\w+SAN_OPTIONS|HEAL_\w+|SCENARIO_REWRITE|"
-    r"TARGETS|UNIT_TESTS"
+    r"REDO_\w+|TARGETS|UNIT_TESTS"
 )
 PROGRESS_SECONDS = 120
 MEMORY_DIRECTORY, MEMORY_BYTES_MIN = "/dev/shm", 4 << 30

@@ -4,11 +4,13 @@
  * with O_DSYNC. A commit of the log is therefore complete when that last pwrite() has returned: it
  * is counted in the file named by TL_SHIM, mapped and shared with the test. While `hold` is set
  * there, fdatasync() on the log waits; `delay_us` makes each one slower, `table_delay_us` each one
- * of a table.
+ * of a table. A commit with a redo record is complete after its fdatasync(). `skip_meta_flush` and
+ * `fail_meta_flush` affect the flush that follows when the log is idle.
  *
  * `lose` ends the process in the flush of the log's next meta page, which fails: the device, a loop
  * device on the file TL_SHIM_IMAGE, refuses writes meanwhile, since that file is immutable. The
  * kernel then has the new page in its cache, calls it clean, and the disk has the old one.
+ * `lose_record` does the same in the flush of the next redo record.
  *
  * `put_errors` and `put_crashes` are sets of groups. In their tables, LMDB's puts return
  * MDB_CORRUPTED or crash, as they would because of a bug in LMDB.
@@ -23,8 +25,8 @@
  * TL_SHIM_STOP_AT=TEXT stops the process with SIGSTOP when it first opens a path that contains the
  * text, so that a test can act at exactly that point.
  *
- * TL_SHIM_PLANT=40 opens tables, =41 the log with a flag of LMDB that must never be set: planted
- * bugs (docs/testing/planted-bugs.md) in the program as it ships.
+ * TL_SHIM_PLANT=40 omits the flushes of tables, and =41 the log's redo records and flushes of meta
+ * pages: planted bugs (docs/testing/planted-bugs.md) in the program as it ships.
  */
 
 #include <dlfcn.h>
@@ -49,25 +51,37 @@
 #define FDS_MAX 4096
 
 struct shared {
-    _Atomic uint64_t commits_count;  /* the number of durable commits of the log */
-    _Atomic uint64_t syncs_count;    /* the number of completed fdatasync() calls on the log */
-    _Atomic uint64_t hold;           /* nonzero to block fdatasync() on the log */
-    _Atomic uint64_t delay_us;       /* the delay before each fdatasync() on the log */
-    _Atomic uint64_t fail;           /* nonzero to fail fdatasync() on the log with EIO */
-    _Atomic uint64_t lose;           /* nonzero to keep the log's next meta page off the disk */
-    _Atomic uint64_t table_delay_us; /* the delay before each fdatasync() on a table */
-    _Atomic uint64_t page_full;      /* nonzero to fail the log's commits with MDB_PAGE_FULL */
-    _Atomic uint64_t put_errors;     /* the set of groups whose flushes fail */
-    _Atomic uint64_t put_crashes;    /* the set of groups whose flushes crash */
-    _Atomic uint64_t fail_writeout;  /* nonzero to fail the next sync_file_range() with EIO */
-    _Atomic uint64_t portion_writes; /* the most writes to a table between two write-backs */
-    _Atomic uint64_t portion_bytes;  /* the most bytes of such writes */
+    _Atomic uint64_t commits_count;   /* the number of durable commits of the log */
+    _Atomic uint64_t syncs_count;     /* the number of completed fdatasync() calls on the log */
+    _Atomic uint64_t hold;            /* nonzero to block fdatasync() on the log */
+    _Atomic uint64_t delay_us;        /* the delay before each fdatasync() on the log */
+    _Atomic uint64_t fail;            /* nonzero to fail fdatasync() on the log with EIO */
+    _Atomic uint64_t lose;            /* nonzero to keep the log's next meta page off the disk */
+    _Atomic uint64_t table_delay_us;  /* the delay before each fdatasync() on a table */
+    _Atomic uint64_t page_full;       /* nonzero to fail the log's commits with MDB_PAGE_FULL */
+    _Atomic uint64_t put_errors;      /* the set of groups whose flushes fail */
+    _Atomic uint64_t put_crashes;     /* the set of groups whose flushes crash */
+    _Atomic uint64_t fail_writeout;   /* nonzero to fail the next sync_file_range() with EIO */
+    _Atomic uint64_t portion_writes;  /* the most writes to a table between two write-backs */
+    _Atomic uint64_t portion_bytes;   /* the most bytes of such writes */
+    _Atomic uint64_t lose_record;     /* nonzero to keep the next redo record off the disk */
+    _Atomic uint64_t unflushed_meta;  /* nonzero if the log's last flush was that of a record */
+    _Atomic uint64_t skip_meta_flush; /* nonzero to omit fdatasync() on the log between commits */
+    _Atomic uint64_t fail_meta_flush; /* nonzero to fail that call with EIO */
 };
 
 static struct shared *shared;
 static _Atomic char is_log[FDS_MAX];   /* whether each descriptor is the log's data file */
 static _Atomic char is_table[FDS_MAX]; /* whether each descriptor is a table's data file */
 static _Atomic char is_meta[FDS_MAX];  /* whether a log descriptor was opened with O_DSYNC */
+static _Thread_local bool is_committing;
+static _Thread_local bool has_record; /* whether a redo record awaits its flush */
+
+static bool is_planted(const char *number)
+{
+    const char *planted = getenv("TL_SHIM_PLANT");
+    return planted != NULL && strcmp(planted, number) == 0;
+}
 
 static struct shared *shared_get(void)
 {
@@ -175,36 +189,6 @@ int sync_file_range(int fd, off64_t offset, off64_t bytes, unsigned flags)
     return -1;
 }
 
-int fdatasync(int fd)
-{
-    portion_writes = portion_bytes = 0;
-    int (*real_fdatasync)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
-    struct shared *s = shared_get();
-    bool is_known = s != NULL && fd >= 0 && fd < FDS_MAX;
-    if (getenv("TL_SHIM_HANGS") != NULL) {
-        wait_while_disk_hangs();
-    }
-    if (is_known && is_table[fd] && s->table_delay_us != 0) {
-        (void)usleep((useconds_t)s->table_delay_us);
-    }
-    if (!is_known || !is_log[fd]) {
-        return real_fdatasync(fd);
-    }
-    while (s->hold != 0) {
-        (void)usleep(1000);
-    }
-    if (s->delay_us != 0) {
-        (void)usleep((useconds_t)s->delay_us);
-    }
-    if (s->fail != 0) {
-        errno = EIO;
-        return -1;
-    }
-    int rc = real_fdatasync(fd);
-    s->syncs_count++;
-    return rc;
-}
-
 static void set_image_immutable(bool is_immutable)
 {
     int (*real_open)(const char *, int, ...) =
@@ -222,27 +206,68 @@ static void set_image_immutable(bool is_immutable)
     (void)close(fd);
 }
 
-typedef ssize_t (*pwrite_function)(int, const void *, size_t, off_t);
-
-/* Makes the write of a meta page fail on the device, and ends the process. Aborts if the write
- * succeeds, because the test would then prove nothing. */
-static void lose_meta(pwrite_function real_pwrite, int fd, const void *data, size_t bytes,
-                      off_t offset)
+/* Ends the process after a call that was made while the image was immutable. Aborts if the call has
+ * succeeded, because the test would then prove nothing. */
+static void end_after_failure(ssize_t rc)
 {
-    set_image_immutable(true);
-    ssize_t rc = real_pwrite(fd, data, bytes, offset);
     set_image_immutable(false);
-    if (rc >= 0) {
-        abort();
-    }
+    if (rc >= 0) abort();
     (void)raise(SIGKILL);
+}
+
+int fdatasync(int fd)
+{
+    portion_writes = portion_bytes = 0;
+    int (*real_fdatasync)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
+    struct shared *s = shared_get();
+    bool is_known = s != NULL && fd >= 0 && fd < FDS_MAX;
+    if (getenv("TL_SHIM_HANGS") != NULL) {
+        wait_while_disk_hangs();
+    }
+    if (is_known && is_table[fd] && s->table_delay_us != 0) {
+        (void)usleep((useconds_t)s->table_delay_us);
+    }
+    if (is_planted("41") && !is_committing && fd >= 0 && fd < FDS_MAX && is_log[fd]) return 0;
+    if (!is_known || !is_log[fd]) {
+        return real_fdatasync(fd);
+    }
+    while (s->hold != 0) {
+        (void)usleep(1000);
+    }
+    if (s->delay_us != 0) {
+        (void)usleep((useconds_t)s->delay_us);
+    }
+    if (s->fail != 0 || (s->fail_meta_flush != 0 && !is_committing)) {
+        errno = EIO;
+        return -1;
+    }
+    if (s->skip_meta_flush != 0 && !is_committing) return 0;
+
+    bool ends_commit = has_record && is_committing;
+    if (ends_commit && s->lose_record != 0) {
+        set_image_immutable(true);
+        end_after_failure(real_fdatasync(fd));
+    }
+    int rc = real_fdatasync(fd);
+    has_record = false;
+    s->syncs_count++;
+    s->commits_count += ends_commit && rc == 0;
+    s->unflushed_meta = ends_commit;
+    return rc;
 }
 
 ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
-    pwrite_function real_pwrite = (pwrite_function)dlsym(RTLD_NEXT, "pwrite");
+    __typeof__(pwrite) *real_pwrite = dlsym(RTLD_NEXT, "pwrite");
+    if (fd >= 0 && fd < FDS_MAX && is_log[fd] && offset % 4096 == 512) {
+        if (is_planted("41")) return (ssize_t)bytes;
+        has_record = true;
+    }
     struct shared *s = fd >= 0 && fd < FDS_MAX && is_meta[fd] ? shared_get() : NULL;
-    if (s != NULL && s->lose != 0) lose_meta(real_pwrite, fd, data, bytes, offset);
+    if (s != NULL && s->lose != 0) {
+        set_image_immutable(true);
+        end_after_failure(real_pwrite(fd, data, bytes, offset));
+    }
     ssize_t rc = real_pwrite(fd, data, bytes, offset);
     count_write(fd, rc);
     if (fd >= 0 && fd < FDS_MAX && is_meta[fd] && rc == (ssize_t)bytes && shared_get() != NULL) {
@@ -260,10 +285,9 @@ int mdb_env_open(MDB_env *env, const char *path, unsigned flags, mdb_mode_t mode
 {
     int (*real_open)(MDB_env *, const char *, unsigned, mdb_mode_t) =
         (int (*)(MDB_env *, const char *, unsigned, mdb_mode_t))dlsym(RTLD_NEXT, "mdb_env_open");
-    const char *planted = getenv("TL_SHIM_PLANT");
     bool is_of_table = strstr(path, "/kv.") != NULL;
-    if (planted != NULL && strcmp(planted, "40") == 0 && is_of_table) flags |= MDB_NOSYNC;
-    if (planted != NULL && strcmp(planted, "41") == 0 && !is_of_table) flags |= MDB_NOMETASYNC;
+    if (is_planted("40") && is_of_table) flags |= MDB_NOSYNC;
+    if (is_planted("41") && !is_of_table) flags |= MDB_NOMETASYNC;
     return real_open(env, path, flags, mode);
 }
 
@@ -283,7 +307,12 @@ static bool fails_to_split(MDB_txn *txn)
 
 int mdb_txn_commit(MDB_txn *txn)
 {
-    if (!fails_to_split(txn)) return ((int (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_commit"))(txn);
+    if (!fails_to_split(txn)) {
+        is_committing = true;
+        int rc = ((int (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_commit"))(txn);
+        is_committing = false;
+        return rc;
+    }
     ((void (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_abort"))(txn);
     return MDB_PAGE_FULL;
 }

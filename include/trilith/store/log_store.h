@@ -3,8 +3,8 @@
  * Role:       Stores entries, hard state and base per group, and returns them unchanged after any
  *             crash. Voting and commit rules are in raft.h. Layout: src/store/FORMAT.md 2.
  * Thread:     open, recover, close: the owning thread, while no other thread uses the store.
- *             log_store_commit(): one thread, the log writer. Readers: any thread, one at a time
- *             per reader.
+ *             Commits and log_store_flush_meta(): one thread, the log writer. Readers: any thread,
+ *             one at a time per reader.
  * Blocking:   log_store_commit() waits for the flush. Reads may cause page faults.
  * Ownership:  the caller owns what it passes in; entries read are new bufs owned by the caller.
  * Errors:     after TL_ERR_IO, TL_ERR_CORRUPT or TL_ERR_FULL from log_store_commit() the store is
@@ -77,6 +77,9 @@ enum log_replica_change {
 /* One group's part of a commit. */
 struct log_op {
     raft_group group;
+    /* The format version that the data directory has durably recorded, or less. From FORMATS_REDO
+     * on, a commit may write a redo record, and drains the tail in pieces. */
+    uint32_t formats;
     raft_index truncate_from; /* first index to delete at the end of the log; 0 for none */
     struct buf *const *entries;
     uint32_t entries_count;
@@ -158,7 +161,8 @@ struct log_group_info {
 };
 
 /* Opens or creates the store. Checks the meta pages, the format stamp, and that every group's log
- * is contiguous at both ends.
+ * is contiguous at both ends. Repeats the commit of a redo record; a read-only store returns the
+ * record's entries like all others.
  *
  * TL_ERR_IO, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: details are in *out_fault, which may be NULL.
  * TL_ERR_NOT_FOUND: is_read_only, and there is no log.
@@ -201,6 +205,15 @@ TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbo
  */
 TL_MUST_CHECK enum tl_err log_store_commit(struct log_store *store, struct log_op *ops,
                                            uint32_t ops_count, struct tl_fault *out_fault);
+
+/* Returns whether the last commit is durable only through its redo record. */
+bool log_store_has_unflushed_meta(const struct log_store *store);
+
+/* Flushes the meta page of such a commit. A damaged record cannot be told from a torn record, so
+ * the caller does this when no commit has followed for LOG_META_DELAY_NS, and before it closes the
+ * store. A failure latches the store. */
+#define LOG_META_DELAY_NS 100000000ull
+TL_MUST_CHECK enum tl_err log_store_flush_meta(struct log_store *store, struct tl_fault *out_fault);
 
 /* Returns the bytes of the pages that hold entries of any group, at the last commit. May be called
  * from any thread. */

@@ -60,6 +60,9 @@ void node_issue_batch(struct node *node, struct node_batch *batch)
     TL_ASSERT(batch->log.ops_count > 0);
     TL_ASSERT(batch->log.ops_count <= NODE_GROUPS_MAX);
     TL_ASSERT(batch->next == NULL);
+    uint32_t formats = data_dir_formats(node->store.data_dir);
+    for (uint32_t i = 0; i < batch->log.ops_count; i++) batch->log.ops[i].formats = formats;
+
     batch->log.issued_ns = node->now_ns;
     batch->log.sequence = ++node->commits.sequence;
     if (node->commits.newest != NULL) {

@@ -16,7 +16,8 @@
 #include "trilith/base/error.h"
 
 /* Flags that no LMDB environment in use may have: with them a commit may return before it is
- * durable, or a stray write may damage the file. */
+ * durable, or a stray write may damage the file. Only a commit with a redo record sets
+ * MDB_NOMETASYNC, for its duration (log_store_redo.c). */
 #define LMDB_ENV_UNSAFE_FLAGS ((unsigned)(MDB_NOSYNC | MDB_NOMETASYNC | MDB_WRITEMAP))
 
 /* Translates the result of a failed LMDB call. rc must not be MDB_SUCCESS. */

@@ -18,6 +18,9 @@ struct reading {
     struct lmdb_pages seen;
     const char *damage; /* damage after the group's last intact entry, or NULL */
     const char *defect; /* damage that may have hidden a whole database, or NULL */
+    /* The last index of the group's database, which is its base plus its count of items. */
+    raft_index drained_index;
+    bool has_copies; /* true if the tail may repeat entries of that database */
     bool has_log, has_tail, needs_tail;
     bool is_stopped;
 };
@@ -30,9 +33,37 @@ static bool matches_key(struct bytes key, const struct entry_header *header, raf
            get_u64_be(key.data + 8) == header->index;
 }
 
-static void read_record(struct reading *reading, const struct lmdb_item *item)
+/* Passes an entry to the caller if the entry continues the chain, and returns whether it does. */
+static bool accept_entry(struct reading *reading, const struct entry_header *header,
+                         struct bytes entry)
 {
     struct log_salvage *salvage = reading->salvage;
+    if (header->group != salvage->group || header->index != salvage->index + 1 ||
+        !entry_hash_is_valid(entry, salvage->hash)) {
+        return false;
+    }
+    reading->is_stopped = salvage->on_entry != NULL && !salvage->on_entry(salvage->context, entry);
+    salvage->index = header->index;
+    salvage->hash = header->hash;
+    return true;
+}
+
+/* Records that the log has had an entry. Earlier damage need not be remembered after an entry of
+ * this group: if it has cost an entry, the chain ends below known_index. */
+static void note_entry(struct reading *reading, const struct entry_header *header)
+{
+    struct log_salvage *salvage = reading->salvage;
+    if (header->group != salvage->group) return;
+    salvage->known_index = TL_MAX(salvage->known_index, header->index);
+
+    /* A copy in the tail may be older than the entries that the damage has cost. */
+    bool may_be_older =
+        reading->has_tail && reading->has_copies && header->index < reading->drained_index;
+    if (!may_be_older) reading->damage = NULL;
+}
+
+static void read_record(struct reading *reading, const struct lmdb_item *item)
+{
     struct entry_header header;
     if (item->value.data == NULL || entry_decode(item->value, &header) != TL_OK) {
         reading->damage = item->defect != NULL ? item->defect : "a log record is not an entry";
@@ -41,23 +72,12 @@ static void read_record(struct reading *reading, const struct lmdb_item *item)
 
     /* The hash covers the group and the index, so an entry that continues the chain is accepted
      * even if its key is damaged. */
-    bool is_next = header.group == salvage->group && header.index == salvage->index + 1 &&
-                   entry_hash_is_valid(item->value, salvage->hash);
-    if (is_next) {
-        reading->is_stopped =
-            salvage->on_entry != NULL && !salvage->on_entry(salvage->context, item->value);
-        salvage->index = header.index;
-        salvage->hash = header.hash;
-    } else if (!matches_key(item->key, &header, salvage->group)) {
+    if (accept_entry(reading, &header, item->value) ||
+        matches_key(item->key, &header, reading->salvage->group)) {
+        note_entry(reading, &header);
+    } else {
         reading->damage = "a log record is the entry of another group or index";
-        return;
     }
-
-    /* Earlier damage need not be remembered after a record of this group: if it has cost an entry,
-     * the chain ends below known_index. */
-    if (header.group != salvage->group) return;
-    salvage->known_index = TL_MAX(salvage->known_index, header.index);
-    reading->damage = NULL;
 }
 
 /* Raises known_index to the group's base, or to the commit index of its hard state. */
@@ -70,6 +90,7 @@ static void raise_known_index(struct reading *reading, const struct lmdb_item *i
     if (item->value.data == NULL) return;
     if (log_base_decode(group, item->value, &base) == TL_OK) {
         salvage->known_index = TL_MAX(salvage->known_index, base.index);
+        reading->drained_index = base.index;
     } else if (log_hard_state_decode(group, item->value, &hard_state) == TL_OK) {
         salvage->known_index = TL_MAX(salvage->known_index, hard_state.commit);
     }
@@ -82,13 +103,15 @@ static void read_database(struct reading *reading, const struct lmdb_item *named
         if (has_entries) reading->defect = "the description of a database is damaged";
         return;
     }
+    if (has_entries && !reading->has_tail) reading->drained_index += walk.tree.items_count;
+
     struct lmdb_item item;
     while (!reading->is_stopped && lmdb_walk_next(&walk, &item)) {
         (has_entries ? read_record : raise_known_index)(reading, &item);
     }
 }
 
-/* The names are sorted, so the group's database is read before the tail. */
+/* The names are sorted, so the base is read before the group's database, and the tail last. */
 static void read_named(struct reading *reading, const struct lmdb_item *item)
 {
     char log_name[32];
@@ -101,6 +124,8 @@ static void read_named(struct reading *reading, const struct lmdb_item *item)
     } else if (bytes_equal(item->key, bytes_of(LOG_STORE_NAME_FORMAT))) {
         reading->needs_tail = log_format_stamp_decode(item->value, &format) == TL_OK &&
                               format == LOG_STORE_FORMAT_TAIL;
+    } else if (bytes_equal(item->key, bytes_of(LOG_STORE_NAME_COPIED))) {
+        reading->has_copies = true;
     } else if (bytes_equal(item->key, bytes_of(log_name))) {
         reading->has_log = true;
         read_database(reading, item, true);
@@ -111,6 +136,21 @@ static void read_named(struct reading *reading, const struct lmdb_item *item)
                bytes_equal(item->key, bytes_of(LOG_STORE_NAME_HARD_STATE))) {
         read_database(reading, item, false);
     }
+}
+
+static void read_redo(struct reading *reading, const struct lmdb_file *file)
+{
+    struct log_redo redo;
+    const char *defect = log_redo_read(file, &redo);
+    for (uint32_t i = 0; i < redo.count && !reading->is_stopped; i++) {
+        const struct entry_header *header = &redo.entries[i].header;
+        if (header->group == reading->salvage->group &&
+            header->index <= reading->salvage->known_index)
+            defect = "the redo record does not continue the log";
+        (void)accept_entry(reading, header, redo.entries[i].bytes);
+        note_entry(reading, header);
+    }
+    if (reading->defect == NULL) reading->defect = defect;
 }
 
 static const char *defect_of(const struct reading *reading)
@@ -137,10 +177,12 @@ void log_salvage(const char *dir, struct log_salvage *salvage)
     struct reading reading = {.salvage = salvage,
                               .main = file.version.main,
                               .seen = lmdb_pages_create(file.version.main.pages_count),
-                              .defect = file.defect};
+                              .defect = file.defect,
+                              .drained_index = RAFT_NUMBER_MAX};
     struct lmdb_walk walk = {.tree = reading.main, .seen = reading.seen};
     struct lmdb_item item;
     while (!reading.is_stopped && lmdb_walk_next(&walk, &item)) read_named(&reading, &item);
+    read_redo(&reading, &file);
     salvage->defect = defect_of(&reading);
 
     lmdb_pages_destroy(&reading.seen);

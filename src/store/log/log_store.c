@@ -1,7 +1,8 @@
 /* log_store.c - opens and checks the log env, and returns the state of each group to recovery.
  *
  * open:  create the data file if there is none -> check its metas -> map it -> one read
- *        transaction: format stamp, databases, and each group (FORMAT.md 2, "Invariants").
+ *        transaction: format stamp, databases, and each group (FORMAT.md 2, "Invariants")
+ *        -> the redo record.
  * The state of each group is then kept in memory, where only commits change it. Its invariants are
  * in log_store_internal.h.
  */
@@ -38,7 +39,7 @@ void log_store_check(const struct log_store *store)
     TL_ASSERT(log_store_used_bytes(store) == store->pages_count * store->page_bytes);
     TL_ASSERT(log_store_file_bytes(store) >= store->file_bytes_at_open);
     uint64_t pages_count = store->tail.pages_count;
-    uint64_t tail_count = 0;
+    uint64_t tail_count = store->tail.copied_count;
     for (uint32_t i = 0; i < groups_count; i++) {
         check_state(&store->groups[i].durable);
         pages_count += store->groups[i].durable.pages_count;
@@ -100,6 +101,7 @@ enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault)
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_env_info", UINT32_MAX, 0, fault);
     }
+    store->txn_id = info.me_last_txnid;
     uint64_t mapped_bytes = ((uint64_t)info.me_last_pgno + 1) * store->page_bytes;
     atomic_store_explicit(&store->file_bytes, TL_MAX(mapped_bytes, store->file_bytes_at_open),
                           memory_order_relaxed);
@@ -171,7 +173,7 @@ static enum tl_err load_active(const struct log_access *load, struct log_state *
     enum tl_err err =
         load_record(load, load->store->dbi_active, "reading the name of the table", &record);
     if (err != TL_OK || record.data == NULL) return err;
-    if (log_active_decode(load->group->group, record, &state->table_number) != TL_OK) {
+    if (log_number_decode(load->group->group, record, &state->table_number) != TL_OK) {
         return load_corrupt(load, 0, "the name of the table fails its checksum");
     }
     return TL_OK;
@@ -228,7 +230,7 @@ static enum tl_err load_range(const struct log_access *load, uint64_t entries_co
     return TL_OK;
 }
 
-/* Counts the group's records in the tail, which follow state->last_index. */
+/* Counts the group's records in the tail and in the redo record, which follow state->last_index. */
 static enum tl_err load_tail(const struct log_access *load, struct log_state *state)
 {
     struct log_walk walk = {.access = load, .index = state->last_index + 1};
@@ -376,7 +378,7 @@ static enum tl_err load_group(const struct log_access *load, struct log_state *o
     state.last_term = state.base.term;
     state.last_hash = state.base.hash;
     if (stat.ms_entries > 0) err = load_range(load, stat.ms_entries, &state);
-    if (err == TL_OK && load->has_tail) err = load_tail(load, &state);
+    if (err == TL_OK) err = load_tail(load, &state);
     if (err == TL_OK && state.last_index > state.base.index) err = load_last(load, &state);
     if (err == TL_OK) err = load_confs(load, &state, out_conf);
     if (err == TL_OK && state.confs_count > 0 && !load->store->is_salvaging) {
@@ -452,11 +454,10 @@ static enum tl_err open_group(struct log_store *store, MDB_txn *txn, raft_group 
     return TL_OK;
 }
 
-static enum tl_err open_groups(struct log_store *store, MDB_txn *txn, MDB_dbi dbi_main,
-                               struct tl_fault *fault)
+static enum tl_err open_groups(struct log_store *store, MDB_txn *txn, struct tl_fault *fault)
 {
     MDB_cursor *cursor = NULL;
-    int rc = mdb_cursor_open(txn, dbi_main, &cursor);
+    int rc = mdb_cursor_open(txn, store->dbi_main, &cursor);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_cursor_open", UINT32_MAX, 0, fault);
     }
@@ -477,13 +478,13 @@ static enum tl_err open_groups(struct log_store *store, MDB_txn *txn, MDB_dbi db
     return err;
 }
 
-static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, MDB_dbi dbi_main,
-                                uint32_t *out_format, struct tl_fault *fault)
+static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, uint32_t *out_format,
+                                struct tl_fault *fault)
 {
     char name[] = LOG_STORE_NAME_FORMAT;
     MDB_val key = {.mv_size = strlen(name), .mv_data = name};
     MDB_val value;
-    int rc = mdb_get(txn, dbi_main, &key, &value);
+    int rc = mdb_get(txn, store->dbi_main, &key, &value);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "reading the format stamp", UINT32_MAX, 0, fault);
     }
@@ -499,7 +500,7 @@ static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, MDB
 
 static enum tl_err check_tail(const struct log_store *store, struct tl_fault *fault)
 {
-    uint64_t count = 0;
+    uint64_t count = store->tail.copied_count;
     for (uint32_t i = 0; i < store->pending_groups_count; i++) {
         count += store->groups[i].durable.tail_count;
     }
@@ -510,13 +511,12 @@ static enum tl_err check_tail(const struct log_store *store, struct tl_fault *fa
 
 static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fault *fault)
 {
-    MDB_dbi dbi_main;
-    int rc = mdb_dbi_open(txn, NULL, 0, &dbi_main);
+    int rc = mdb_dbi_open(txn, NULL, 0, &store->dbi_main);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_dbi_open", UINT32_MAX, 0, fault);
     }
     uint32_t format;
-    enum tl_err err = check_format(store, txn, dbi_main, &format, fault);
+    enum tl_err err = check_format(store, txn, &format, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -546,15 +546,12 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
 
     /* The format stamp says whether the tail exists, so a missing tail is detected as damage. */
     store->tail.exists = format == LOG_STORE_FORMAT_TAIL;
-    if (rc == MDB_SUCCESS && store->tail.exists) {
-        rc = mdb_dbi_open(txn, LOG_STORE_NAME_TAIL, 0, &store->tail.dbi);
-        if (rc == MDB_SUCCESS) rc = log_tail_count(store, txn);
-    }
+    if (rc == MDB_SUCCESS && store->tail.exists) rc = log_tail_open(store, txn);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "opening a database", UINT32_MAX, 0, fault);
     }
 
-    err = open_groups(store, txn, dbi_main, fault);
+    err = open_groups(store, txn, fault);
     return err == TL_OK ? check_tail(store, fault) : err;
 }
 
@@ -562,14 +559,13 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
 static enum tl_err read_sizes(struct log_store *store, struct tl_fault *fault)
 {
     MDB_stat stat;
-    mdb_filehandle_t fd;
     struct stat status;
     int rc = mdb_env_stat(store->env, &stat);
-    if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(store->env, &fd);
-    if (rc == MDB_SUCCESS && fstat(fd, &status) != 0) rc = errno;
+    if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(store->env, &store->fd);
+    if (rc == MDB_SUCCESS && fstat(store->fd, &status) != 0) rc = errno;
     /* LMDB sets close-on-exec on all its descriptors except that of the data file (mdb.c,
      * mdb_fopen). */
-    if (rc == MDB_SUCCESS && fcntl(fd, F_SETFD, FD_CLOEXEC) != 0) rc = errno;
+    if (rc == MDB_SUCCESS && fcntl(store->fd, F_SETFD, FD_CLOEXEC) != 0) rc = errno;
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "reading the sizes of the file", UINT32_MAX, 0, fault);
     }
@@ -674,6 +670,7 @@ enum tl_err log_store_open(const struct log_store_options *options, struct log_s
     store->is_salvaging = options->is_salvaging;
     enum tl_err err = log_store_file_path(options->dir, "data.mdb", store->path, out_fault);
     if (err == TL_OK) err = open_env(store, options, out_fault);
+    if (err == TL_OK) err = log_redo_recover(store, out_fault);
     if (err != TL_OK) {
         log_store_close(store);
         return err;

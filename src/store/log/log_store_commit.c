@@ -11,10 +11,12 @@
 
 #include "log_store_internal.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <unistd.h>
 
 #include "../env/lmdb_env.h"
 #include "../env/lmdb_walk.h"
@@ -537,7 +539,7 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
 
     /* Old records cannot be deleted from the shared tail, so they must leave it first. */
     if (op->deletable > log_state_last_drained(state)) {
-        enum tl_err err = log_tail_drain(commit);
+        enum tl_err err = log_tail_drain_group(commit);
         if (err != TL_OK) return err;
     }
 
@@ -696,25 +698,20 @@ static enum tl_err change_log(struct log_commit *commit, struct log_op *op)
     return err == TL_OK ? delete_old(commit, op) : err;
 }
 
-static bool fits_tail(const struct log_op *op)
-{
-    for (uint32_t i = 0; i < op->entries_count; i++) {
-        if (op->entries[i]->count > LOG_TAIL_ENTRY_BYTES_MAX) return false;
-    }
-    return op->may_use_tail;
-}
-
-/* Decides whether the op's entries go to the shared tail, and drains the tail if necessary. Every
- * change of a log except an append to the tail needs all of the group's entries in its own
- * database. */
+/* Decides whether the op's entries go to the shared tail, and drains the tail if necessary. */
 static enum tl_err prepare_tail(struct log_commit *commit, const struct log_op *op)
 {
     const struct log_state *state = &commit->group->pending;
-    commit->appends_to_tail = op->entries_count > 0 && fits_tail(op);
-    bool needs_drain = op->install != NULL || op->replica == LOG_REPLICA_DESTROYED ||
-                       (op->truncate_from > 0 && op->truncate_from <= state->last_index) ||
-                       (op->entries_count > 0 && !commit->appends_to_tail);
-    return needs_drain && state->tail_count > 0 ? log_tail_drain(commit) : TL_OK;
+    commit->appends_to_tail = op->entries_count > 0 && log_op_fits_tail(op);
+
+    /* A record that stayed in the tail, even a copied record, would continue the shortened log. */
+    bool shortens_log = op->install != NULL || op->replica == LOG_REPLICA_DESTROYED ||
+                        (op->truncate_from > 0 && op->truncate_from <= state->last_index);
+    if (shortens_log && (state->tail_count > 0 || commit->store->tail.copied_count > 0))
+        return log_tail_drain(commit);
+
+    bool appends_to_group = op->entries_count > 0 && !commit->appends_to_tail;
+    return appends_to_group && state->tail_count > 0 ? log_tail_drain_group(commit) : TL_OK;
 }
 
 static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
@@ -773,12 +770,25 @@ static bool has_replica_op(const struct log_op *ops, uint32_t ops_count,
     return false;
 }
 
+/* Begins the write transaction. Returns LMDB's code. */
+static int begin_txn(const struct log_store *store, MDB_txn **out_txn)
+{
+    /* The kernel may discard an unflushed meta page if it fails to write the page. LMDB would then
+     * continue an older version, and overwrite pages that are in use. */
+    MDB_envinfo info;
+    int rc = mdb_env_info(store->env, &info);
+    if (rc == MDB_SUCCESS && info.me_last_txnid != store->txn_id) rc = EIO;
+    return rc == MDB_SUCCESS ? mdb_txn_begin(store->env, NULL, 0, out_txn) : rc;
+}
+
 static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32_t ops_count,
                              struct tl_fault *fault)
 {
     TL_ASSERT(store->latched == TL_OK); /* invariant I6 */
     struct log_commit commit = {.store = store, .fault = fault};
-    int rc = mdb_txn_begin(store->env, NULL, 0, &commit.txn);
+    for (uint32_t i = 0; i < ops_count; i++)
+        commit.formats = TL_MAX(commit.formats, ops[i].formats);
+    int rc = begin_txn(store, &commit.txn);
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(&commit, rc, "mdb_txn_begin", 0);
     }
@@ -792,9 +802,7 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     }
 
     commit.group = NULL;
-    if (err == TL_OK && store->tail.pages_count * store->page_bytes > store->tail.limit_bytes) {
-        err = log_tail_drain(&commit);
-    }
+    if (err == TL_OK) err = log_tail_maybe_drain(&commit);
     if (err != TL_OK) {
         mdb_txn_abort(commit.txn);
         return err;
@@ -811,7 +819,9 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     if (has_destruction) CRASH_POINT("destroy-before-commit");
     if (has_drain) CRASH_POINT("drain-before-commit");
 
-    rc = mdb_txn_commit(commit.txn); /* frees the transaction also when it fails */
+    /* Both calls free the transaction also when they fail. */
+    bool may_use_redo = commit.formats >= FORMATS_REDO && !has_drain;
+    rc = may_use_redo ? log_redo_commit(&commit, ops, ops_count) : mdb_txn_commit(commit.txn);
     if (has_drain) CRASH_POINT("drain-after-commit");
     if (has_install) CRASH_POINT("switch-after-commit");
     if (has_conf) CRASH_POINT("conf-after-commit");
@@ -864,11 +874,30 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     for (uint32_t i = 0; i < store->pending_groups_count; i++) {
         store->groups[i].durable = store->groups[i].pending; /* invariant I5 */
     }
+    uint64_t previous_txn_id = store->txn_id;
     err = log_store_publish(store, &fault);
     if (err != TL_OK) {
         return latch(store, err, &fault, out_fault);
     }
     for (uint32_t i = 0; i < ops_count; i++) ops[i].out_has_base = ops[i].out_base.index > 0;
     log_store_check(store);
-    return TL_OK;
+
+    /* LMDB skips a commit without changes, which must not postpone the flush of the meta page. */
+    return store->txn_id == previous_txn_id ? log_store_flush_meta(store, out_fault) : TL_OK;
+}
+
+bool log_store_has_unflushed_meta(const struct log_store *store)
+{
+    return store->latched == TL_OK && store->unflushed_txn_id == store->txn_id;
+}
+
+enum tl_err log_store_flush_meta(struct log_store *store, struct tl_fault *out_fault)
+{
+    if (!log_store_has_unflushed_meta(store)) return TL_OK;
+    store->unflushed_txn_id = 0;
+    if (fdatasync(store->fd) == 0) return TL_OK;
+
+    struct tl_fault fault;
+    enum tl_err err = log_store_fail(store, errno, "flushing the log", UINT32_MAX, 0, &fault);
+    return latch(store, err, &fault, out_fault);
 }

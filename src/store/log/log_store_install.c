@@ -121,8 +121,8 @@ enum tl_err log_commit_put_active(const struct log_commit *commit, uint64_t tabl
     }
 
     raft_group group = commit->group->group;
-    uint8_t bytes[LOG_ACTIVE_BYTES];
-    log_active_encode(group, table_number, bytes);
+    uint8_t bytes[LOG_NUMBER_BYTES];
+    log_number_encode(group, table_number, bytes);
     MDB_val key = {.mv_size = sizeof group, .mv_data = &group};
     MDB_val value = {.mv_size = sizeof bytes, .mv_data = bytes};
     int rc = mdb_put(commit->txn, store->dbi_active, &key, &value, 0);

@@ -4,6 +4,7 @@
  *   log_store_file.c     creation of the data file
  *   log_store_record.c   encoding and checks of records
  *   log_store_commit.c   the write transaction
+ *   log_store_redo.c     commits with one flush, and their recovery
  *   log_store_install.c  installation of a snapshot
  *   log_store_replica.c  creation and destruction of replicas
  *   log_store_outbox.c   the stored outbox
@@ -21,7 +22,7 @@
  *   I6  after a failed commit the store is never written again
  *   I7  table numbers increase
  *   I8  the last tail_count entries are in the tail, and the others in the group's database; the
- *       tail has no other records
+ *       tail's other records, copied_count in all, are earlier entries of the same logs
  */
 
 #ifndef TL_STORE_LOG_STORE_INTERNAL_H
@@ -34,6 +35,7 @@
 #include "../env/lmdb_crash.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/log_store.h"
+#include "trilith/wire/formats.h"
 
 #define LOG_STORE_FORMAT_FIRST 1u
 #define LOG_STORE_FORMAT_TAIL 2u /* the format in which the database `tail` exists */
@@ -45,6 +47,7 @@
 #define LOG_STORE_NAME_OUTBOX "outbox"
 #define LOG_STORE_NAME_TAIL "tail"
 #define LOG_STORE_NAME_FORMAT "format"
+#define LOG_STORE_NAME_COPIED "copied"
 #define LOG_STORE_NAME_LOG_PREFIX "log."
 #define LOG_STORE_DBS_MAX (7u + LOG_STORE_GROUPS_MAX)
 #define LOG_STORE_READERS_MAX 64u
@@ -72,7 +75,7 @@ struct log_state {
     uint64_t pages_count;  /* pages of the group's log database */
     uint64_t table_number; /* the number stored in the database `active`; 0 if none */
     struct log_replica replica;
-    uint64_t tail_count; /* number of the group's entries in the shared tail */
+    uint64_t tail_count; /* number of the group's entries that are only in the shared tail */
     uint64_t tail_bytes;
 };
 
@@ -88,10 +91,26 @@ struct log_tail {
     MDB_dbi dbi;
     uint64_t records_count;
     uint64_t pages_count;
-    uint64_t drains_count;
+    uint64_t copied_count; /* the records that an unfinished drain has copied to their groups */
+    uint32_t next_slot;    /* the index in log_store.groups at which that drain continues */
+    uint64_t drains_count; /* whole drains and pieces */
     uint64_t mean_bytes;
-    uint64_t limit_bytes; /* size above which a commit drains the tail */
+    uint64_t limit_bytes; /* size above which a drain begins */
     struct prng prng;
+};
+
+#define LOG_REDO_BYTES 3584u /* the capacity for a redo record */
+#define LOG_REDO_ENTRIES_MAX (LOG_REDO_BYTES / ENTRY_HEADER_BYTES)
+
+/* The entries of a commit that a crash has undone. The struct must not be copied. */
+struct log_redo {
+    uint32_t count;
+    struct log_redo_entry {
+        struct entry_header header;
+        struct bytes bytes; /* a part of `record` */
+        bool is_in_tail;
+    } entries[LOG_REDO_ENTRIES_MAX];
+    uint8_t record[LOG_REDO_BYTES];
 };
 
 struct log_group {
@@ -107,6 +126,8 @@ struct log_group {
 struct log_store {
     /* Constant after open. */
     MDB_env *env;
+    int fd;           /* LMDB's descriptor of the data file */
+    MDB_dbi dbi_main; /* the unnamed database */
     MDB_dbi dbi_hard_state;
     MDB_dbi dbi_base;
     MDB_dbi dbi_conf;
@@ -116,13 +137,17 @@ struct log_store {
     bool is_read_only;
     bool is_salvaging;
     char dir[PATH_MAX];
-    char path[PATH_MAX]; /* path of the data file */
-    struct lmdb_map map; /* the current map of each thread that accesses the file's pages */
+    char path[PATH_MAX];  /* path of the data file */
+    struct lmdb_map map;  /* the current map of each thread that accesses the file's pages */
+    struct log_redo redo; /* empty unless the store is read-only */
+    bool is_redo_damaged; /* false unless the store is salvaging */
 
     /* Owned by the log writer thread. */
     enum tl_err latched;
     struct tl_fault latched_fault;
-    uint64_t pages_count; /* pages of all groups and the tail, including the running commit */
+    uint64_t txn_id;           /* LMDB's id of the last commit */
+    uint64_t unflushed_txn_id; /* equal to txn_id if that commit's meta page is not flushed */
+    uint64_t pages_count;      /* pages of all groups and the tail, including the running commit */
     uint32_t pending_groups_count; /* groups_count plus the groups created by the running commit */
     bool has_active; /* true if the database `active` exists; created by the first install */
     MDB_dbi dbi_active;
@@ -196,7 +221,7 @@ TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t ma
 #define LOG_FORMAT_STAMP_BYTES 16u
 #define LOG_HARD_STATE_BYTES 32u
 #define LOG_BASE_BYTES 48u
-#define LOG_ACTIVE_BYTES 16u
+#define LOG_NUMBER_BYTES 16u
 #define LOG_REPLICA_BYTES 32u
 #define LOG_CONF_KEY_BYTES 12u
 #define LOG_CONF_HEADER_BYTES 8u
@@ -214,10 +239,11 @@ void log_base_encode(raft_group group, const struct raft_base *base,
 TL_MUST_CHECK enum tl_err log_base_decode(raft_group group, struct bytes source,
                                           struct raft_base *out_base);
 
-void log_active_encode(raft_group group, uint64_t table_number,
-                       uint8_t out_bytes[LOG_ACTIVE_BYTES]);
-TL_MUST_CHECK enum tl_err log_active_decode(raft_group group, struct bytes source,
-                                            uint64_t *out_table_number);
+/* These functions encode the number of a group's table, or with the group UINT32_MAX, the tail's
+ * copied_count. A number 0 has no record. */
+void log_number_encode(raft_group group, uint64_t number, uint8_t out_bytes[LOG_NUMBER_BYTES]);
+TL_MUST_CHECK enum tl_err log_number_decode(raft_group group, struct bytes source,
+                                            uint64_t *out_number);
 
 void log_replica_encode(raft_group group, const struct log_replica *replica,
                         uint8_t out_bytes[LOG_REPLICA_BYTES]);
@@ -253,6 +279,11 @@ TL_MUST_CHECK enum tl_err log_entry_check_chain(const struct log_store *store, r
                                                 struct entry_header *out_header,
                                                 struct tl_fault *fault);
 
+/* Advances *end, the last entry of a log, to a decoded entry of the same group. Returns false and
+ * changes nothing if the entry's index, term or chain hash cannot follow. */
+TL_MUST_CHECK bool log_entry_extend(struct raft_base *end, const struct entry_header *header,
+                                    struct bytes entry);
+
 /* Finds a record that must exist, and checks it without its chain hash. *out_record borrows from
  * the transaction. */
 TL_MUST_CHECK enum tl_err log_entry_get(const struct log_access *access, raft_index index,
@@ -271,6 +302,7 @@ struct log_commit {
     struct log_group *group; /* the group of the current op */
     MDB_cursor *cursor;      /* cursor on the group's log database */
     bool appends_to_tail;    /* true if the current op appends to the shared tail */
+    uint32_t formats;        /* the highest format version of the ops */
     struct tl_fault *fault;
 };
 
@@ -299,6 +331,22 @@ TL_MUST_CHECK enum tl_err log_commit_append(const struct log_commit *commit,
                                             const struct buf *entry);
 TL_MUST_CHECK enum tl_err log_commit_count_pages(const struct log_commit *commit);
 
+/* ---- log_store_redo.c ---- */
+
+/* Commits the transaction in which the ops have been executed, with one flush if a redo record can
+ * describe them. Frees the transaction in any case, and returns LMDB's code. */
+TL_MUST_CHECK int log_redo_commit(const struct log_commit *commit, const struct log_op *ops,
+                                  uint32_t ops_count);
+
+/* Reads the entries that follow the file's version, if it has a redo record. Returns a description
+ * of damage, or NULL. The caller checks whether the entries continue their logs. */
+struct lmdb_file;
+const char *log_redo_read(const struct lmdb_file *file, struct log_redo *out_redo);
+
+/* Commits the entries of the redo record, or keeps them in store->redo if the store is read-only.
+ * This is the last step of opening a store. */
+TL_MUST_CHECK enum tl_err log_redo_recover(struct log_store *store, struct tl_fault *fault);
+
 /* ---- log_store_tail.c ---- */
 
 /* An iterator over a group's log records. The caller sets `access` and `index`, and zeroes the
@@ -307,21 +355,28 @@ struct log_walk {
     const struct log_access *access;
     raft_index index; /* index of the next record; above the base */
     MDB_cursor *cursor;
-    bool is_in_tail;
+    enum { LOG_WALK_GROUP, LOG_WALK_TAIL, LOG_WALK_REDO } part;
 };
 /* Returns the next record, of which only the key has been checked, and which borrows from the
  * transaction. Its data is NULL at the end of the log; the walk must then be ended. */
 TL_MUST_CHECK enum tl_err log_walk_next(struct log_walk *walk, struct bytes *out_record);
 void log_walk_end(struct log_walk *walk);
 
-/* Reads the numbers of the tail's records and pages. Returns LMDB's code. */
-TL_MUST_CHECK int log_tail_count(struct log_store *store, MDB_txn *txn);
+/* Opens the tail, which must exist, and reads its sizes. Returns LMDB's code. */
+TL_MUST_CHECK int log_tail_open(struct log_store *store, MDB_txn *txn);
+/* Returns whether the entries of an op are appended to the tail. */
+bool log_op_fits_tail(const struct log_op *op);
 void log_tail_draw_limit(struct log_tail *tail);
 /* Appends the next entry of the commit's group, and creates the tail if it does not exist. */
 TL_MUST_CHECK enum tl_err log_tail_append(const struct log_commit *commit, raft_index index,
                                           struct bytes entry);
 /* Moves all records of the tail, which exists, to the databases of their groups. */
 TL_MUST_CHECK enum tl_err log_tail_drain(const struct log_commit *commit);
+/* Makes the database of the commit's group contain all of its entries. The tail, which has some of
+ * them, may keep copies. */
+TL_MUST_CHECK enum tl_err log_tail_drain_group(const struct log_commit *commit);
+/* Drains a piece of the tail, or the rest, if a drain is due. Called after the ops of a commit. */
+TL_MUST_CHECK enum tl_err log_tail_maybe_drain(const struct log_commit *commit);
 
 /* ---- log_store_verify.c ---- */
 

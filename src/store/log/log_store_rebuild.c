@@ -35,6 +35,8 @@ struct group_plan {
 struct plan {
     struct log_rebuild *rebuild;
     struct lmdb_file file;
+    struct log_redo redo;
+    uint64_t copied_count; /* the records of the tail that are not the end of a log */
     bool has_db[DBS_COUNT];
     struct lmdb_tree trees[DBS_COUNT];
     struct group_plan groups[LOG_STORE_GROUPS_MAX];
@@ -119,6 +121,9 @@ static bool visit_main(struct plan *plan, const struct lmdb_item *item, void *co
     if (bytes_equal(item->key, bytes_of(LOG_STORE_NAME_FORMAT))) {
         return log_format_stamp_decode(item->value, context) == TL_OK;
     }
+    if (bytes_equal(item->key, bytes_of(LOG_STORE_NAME_COPIED))) {
+        return log_number_decode(UINT32_MAX, item->value, &plan->copied_count) == TL_OK;
+    }
     for (unsigned db = 0; db < DBS_COUNT; db++) {
         char name[NAME_BYTES];
         name_db(db, name);
@@ -144,7 +149,7 @@ static bool visit_record(struct plan *plan, const struct lmdb_item *item, void *
     case DB_BASE:
         return group->has_base = log_base_decode(id, item->value, &group->base) == TL_OK;
     case DB_ACTIVE:
-        return log_active_decode(id, item->value, &group->table_number) == TL_OK;
+        return log_number_decode(id, item->value, &group->table_number) == TL_OK;
     default:
         return log_replica_decode(id, item->value, &replica) == TL_OK;
     }
@@ -200,8 +205,7 @@ static const char *plan_records(struct plan *plan)
 /* The intact entries of a group that follow a given entry without a gap. */
 struct chain {
     raft_group group;
-    raft_index last;
-    struct hash128 last_hash;
+    struct raft_base end;  /* the last of these entries */
     raft_index first_seen; /* the index of the first record of the group that decodes, or 0 */
 };
 
@@ -211,27 +215,28 @@ static bool visit_entry(struct plan *plan, const struct lmdb_item *item, void *c
     struct entry_header header;
     if (entry_decode(item->value, &header) != TL_OK || header.group != chain->group) return false;
     if (chain->first_seen == 0) chain->first_seen = header.index;
-    if (header.index != chain->last + 1 || !entry_hash_is_valid(item->value, chain->last_hash)) {
-        return false;
-    }
-    chain->last = header.index;
-    chain->last_hash = header.hash;
-    if (plan->env != NULL) put(plan, bytes_make(&chain->last, sizeof chain->last), item->value);
+    if (!log_entry_extend(&chain->end, &header, item->value)) return false;
+    if (plan->env != NULL) put(plan, bytes_make(&header.index, sizeof header.index), item->value);
     return true;
 }
 
 /* Finds the entries after the group's planned base, and copies them if the new file is open. */
 static struct chain follow(struct plan *plan, raft_group id)
 {
-    const struct raft_base *base = &plan->groups[id].base;
-    struct chain chain = {.group = id, .last = base->index, .last_hash = base->hash};
+    struct chain chain = {.group = id, .end = plan->groups[id].base};
     (void)walk_db(plan, DB_LOGS + id, visit_entry, &chain); /* the counts reveal any loss */
+    raft_index first_drained = chain.first_seen;
     (void)walk_db(plan, DB_TAIL, visit_entry, &chain);
+    for (uint32_t i = 0; i < plan->redo.count; i++)
+        (void)visit_entry(plan, &(struct lmdb_item){.value = plan->redo.entries[i].bytes}, &chain);
+
+    /* A copied record may be below the base, so it does not show where the log begins. */
+    if (plan->copied_count > 0) chain.first_seen = first_drained;
     return chain;
 }
 
 /* Chooses the group's new base, and adds the least number of entries that the group must have had
- * in the tail to *tail_count. Returns the reason against a rebuild, or NULL. */
+ * in the tail and the redo record to *tail_count. Returns the reason against a rebuild, or NULL. */
 static const char *plan_group(struct plan *plan, raft_group id, uint64_t *tail_count)
 {
     struct log_rebuild *rebuild = plan->rebuild;
@@ -247,7 +252,7 @@ static const char *plan_group(struct plan *plan, raft_group id, uint64_t *tail_c
     if (!group->has_base) old_base = chain.first_seen > 0 ? chain.first_seen - 1 : flushed.index;
 
     /* The log may lose the entries that the table contains, so the chain can restart after them. */
-    if (has_table && (!group->has_base || chain.last < flushed.index)) {
+    if (has_table && (!group->has_base || chain.end.index < flushed.index)) {
         group->base = flushed;
         rebuild->shortened_groups |= UINT64_C(1) << id;
         chain = follow(plan, id);
@@ -256,21 +261,23 @@ static const char *plan_group(struct plan *plan, raft_group id, uint64_t *tail_c
     /* The chain must cover all items of the group's database. The rest was in the tail, whose count
      * plan_all() compares with the sum over all groups. */
     uint64_t items_count = plan->trees[DB_LOGS + id].items_count;
-    if (chain.last < old_base || chain.last - old_base < items_count) {
+    if (chain.end.index < old_base || chain.end.index - old_base < items_count) {
         return "an entry that no table contains is damaged";
     }
-    *tail_count += chain.last - old_base - items_count;
+    *tail_count += chain.end.index - old_base - items_count;
     return NULL;
 }
 
 static const char *plan_all(struct plan *plan)
 {
     const char *reason = plan_records(plan);
-    uint64_t tail_count = 0;
+    if (reason == NULL) reason = log_redo_read(&plan->file, &plan->redo);
+    uint64_t tail_count = plan->copied_count;
     for (raft_group id = 0; id < LOG_STORE_GROUPS_MAX && reason == NULL; id++) {
         if (plan->has_db[DB_LOGS + id]) reason = plan_group(plan, id, &tail_count);
     }
-    if (reason != NULL || tail_count == plan->trees[DB_TAIL].items_count) return reason;
+    if (reason != NULL || tail_count == plan->trees[DB_TAIL].items_count + plan->redo.count)
+        return reason;
     return "the number of entries is not the recorded number, so a needed entry may be lost";
 }
 
@@ -279,12 +286,12 @@ bool log_version_is_intact(const struct lmdb_version *version)
     struct log_rebuild rebuild = {.outbox_count = 0};
     struct plan plan = {.rebuild = &rebuild, .file.version = *version};
     if (plan_records(&plan) != NULL) return false;
-    uint64_t intact_count = 0;
+    uint64_t intact_count = plan.copied_count;
     uint64_t items_count = plan.trees[DB_TAIL].items_count;
     for (raft_group id = 0; id < LOG_STORE_GROUPS_MAX; id++) {
         if (!plan.has_db[DB_LOGS + id]) continue;
         if (!plan.groups[id].has_base) return false;
-        intact_count += follow(&plan, id).last - plan.groups[id].base.index;
+        intact_count += follow(&plan, id).end.index - plan.groups[id].base.index;
         items_count += plan.trees[DB_LOGS + id].items_count;
     }
     return intact_count == items_count;

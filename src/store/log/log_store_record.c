@@ -97,23 +97,23 @@ enum tl_err log_base_decode(raft_group group, struct bytes source, struct raft_b
     return TL_OK;
 }
 
-void log_active_encode(raft_group group, uint64_t table_number, uint8_t out_bytes[LOG_ACTIVE_BYTES])
+void log_number_encode(raft_group group, uint64_t number, uint8_t out_bytes[LOG_NUMBER_BYTES])
 {
-    TL_ASSERT(table_number > 0); /* a group without a record has table 0 */
-    put_u64(out_bytes, table_number);
+    TL_ASSERT(number > 0);
+    put_u64(out_bytes, number);
     put_u64(out_bytes + 8, group_checksum(group, out_bytes, 8));
     uint64_t again;
-    TL_ASSERT_SLOW(log_active_decode(group, bytes_make(out_bytes, LOG_ACTIVE_BYTES), &again) ==
+    TL_ASSERT_SLOW(log_number_decode(group, bytes_make(out_bytes, LOG_NUMBER_BYTES), &again) ==
                    TL_OK);
 }
 
-enum tl_err log_active_decode(raft_group group, struct bytes source, uint64_t *out_table_number)
+enum tl_err log_number_decode(raft_group group, struct bytes source, uint64_t *out_number)
 {
-    if (source.count != LOG_ACTIVE_BYTES ||
+    if (source.count != LOG_NUMBER_BYTES ||
         get_u64(source.data + 8) != group_checksum(group, source.data, 8)) {
         return TL_ERR_CORRUPT;
     }
-    *out_table_number = get_u64(source.data);
+    *out_number = get_u64(source.data);
     return TL_OK;
 }
 
@@ -264,6 +264,19 @@ enum tl_err log_entry_check_chain(const struct log_store *store, raft_group grou
         return log_store_corrupt(store, group, index, "a log record fails its chain hash", fault);
     }
     return TL_OK;
+}
+
+bool log_entry_extend(struct raft_base *end, const struct entry_header *header, struct bytes entry)
+{
+    if (header->index != end->index + 1 || header->term < end->term ||
+        !entry_hash_is_valid(entry, end->hash)) {
+        return false;
+    }
+    *end = (struct raft_base){.index = header->index,
+                              .term = header->term,
+                              .hash = header->hash,
+                              .time_us = header->time_us};
+    return true;
 }
 
 enum tl_err log_entry_get(const struct log_access *access, raft_index index,

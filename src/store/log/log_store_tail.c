@@ -4,6 +4,11 @@
  * entries of many groups are appended to one database, the tail, and are moved to the databases of
  * their groups later and in bulk. A group's log is its own database followed by its records in the
  * tail. The tail is small, so a reader scans it, and there is no index that a crash could outdate.
+ *
+ * A drain in one commit would stall a disk with few IOPS. So each commit of a drain copies a piece,
+ * and the last commit copies the records that have arrived meanwhile and empties the tail. A piece
+ * has the records of a few groups. The oldest records would make a costly piece, because they
+ * belong to all groups.
  */
 
 #include "log_store_internal.h"
@@ -13,6 +18,11 @@
 #define KEY_BYTES 16u /* key size: position in the tail, group and index */
 #define KEY_AT_GROUP 4u
 #define KEY_AT_INDEX 8u
+
+/* A piece has up to 1/PIECE_SHARE of the tail's mean limit, plus PIECE_FACTOR times the bytes that
+ * its commit has added to the tail, so that a drain ends under any load. */
+#define PIECE_SHARE 16u
+#define PIECE_FACTOR 3u
 
 static raft_group group_of(const MDB_val *key)
 {
@@ -94,15 +104,39 @@ static enum tl_err next_of_tail(struct log_walk *walk, struct bytes *out_record)
     return rc == MDB_NOTFOUND ? TL_OK : walk_fail(walk, rc, "reading the tail");
 }
 
+static struct bytes next_of_redo(const struct log_walk *walk)
+{
+    const struct log_store *store = walk->access->store;
+    const struct log_group *group = walk->access->group;
+
+    /* A damaged record may have cost any group an entry, so each log ends in a malformed one. */
+    if (store->is_redo_damaged)
+        return bytes_make(walk->index == group->durable.last_index + 1 ? "" : NULL, 0);
+
+    for (uint32_t i = 0; i < store->redo.count; i++) {
+        const struct log_redo_entry *entry = &store->redo.entries[i];
+        if (entry->header.group == group->group && entry->header.index == walk->index)
+            return entry->bytes;
+    }
+    return bytes_make(NULL, 0);
+}
+
 enum tl_err log_walk_next(struct log_walk *walk, struct bytes *out_record)
 {
     *out_record = bytes_make(NULL, 0);
-    enum tl_err err = walk->is_in_tail ? TL_OK : next_of_group(walk, out_record);
-    if (err == TL_OK && out_record->data == NULL && walk->access->has_tail) {
-        if (!walk->is_in_tail) err = open_cursor(walk, walk->access->store->tail.dbi);
-        walk->is_in_tail = true;
+    enum tl_err err = walk->part == LOG_WALK_GROUP ? next_of_group(walk, out_record) : TL_OK;
+
+    bool may_be_in_tail = walk->access->has_tail && walk->part != LOG_WALK_REDO;
+    if (err == TL_OK && out_record->data == NULL && may_be_in_tail) {
+        if (walk->part == LOG_WALK_GROUP) err = open_cursor(walk, walk->access->store->tail.dbi);
+        walk->part = LOG_WALK_TAIL;
         if (err == TL_OK) err = next_of_tail(walk, out_record);
     }
+    if (err == TL_OK && out_record->data == NULL) {
+        walk->part = LOG_WALK_REDO;
+        *out_record = next_of_redo(walk);
+    }
+
     if (out_record->data != NULL) walk->index++;
     return err;
 }
@@ -114,7 +148,8 @@ void log_walk_end(struct log_walk *walk)
 
 /* ---- writing ---- */
 
-int log_tail_count(struct log_store *store, MDB_txn *txn)
+/* Reads the numbers of the tail's records and pages. Returns LMDB's code. */
+static int count_tail(struct log_store *store, MDB_txn *txn)
 {
     struct log_tail *tail = &store->tail;
     MDB_stat stat;
@@ -125,6 +160,34 @@ int log_tail_count(struct log_store *store, MDB_txn *txn)
     tail->pages_count = pages_count;
     tail->records_count = stat.ms_entries;
     return MDB_SUCCESS;
+}
+
+static MDB_val name_key(const char *name)
+{
+    return (MDB_val){.mv_size = strlen(name), .mv_data = (void *)name};
+}
+
+int log_tail_open(struct log_store *store, MDB_txn *txn)
+{
+    int rc = mdb_dbi_open(txn, LOG_STORE_NAME_TAIL, 0, &store->tail.dbi);
+    if (rc == MDB_SUCCESS) rc = count_tail(store, txn);
+    if (rc != MDB_SUCCESS || store->is_salvaging) return rc;
+
+    MDB_val key = name_key(LOG_STORE_NAME_COPIED);
+    MDB_val value;
+    rc = mdb_get(txn, store->dbi_main, &key, &value);
+    if (rc != MDB_SUCCESS) return rc == MDB_NOTFOUND ? MDB_SUCCESS : rc;
+    enum tl_err err =
+        log_number_decode(UINT32_MAX, log_val_bytes(&value), &store->tail.copied_count);
+    return err == TL_OK ? MDB_SUCCESS : MDB_CORRUPTED;
+}
+
+bool log_op_fits_tail(const struct log_op *op)
+{
+    for (uint32_t i = 0; i < op->entries_count; i++) {
+        if (op->entries[i]->count > LOG_TAIL_ENTRY_BYTES_MAX) return false;
+    }
+    return op->may_use_tail;
 }
 
 /* Chooses a random size for the next drain. With a fixed limit, the replicas of a shard would all
@@ -140,12 +203,9 @@ static int create(struct log_store *store, MDB_txn *txn)
 {
     uint8_t stamp[LOG_FORMAT_STAMP_BYTES];
     log_format_stamp_encode(LOG_STORE_FORMAT_TAIL, stamp);
-    char name[] = LOG_STORE_NAME_FORMAT;
-    MDB_val key = {.mv_size = strlen(name), .mv_data = name};
+    MDB_val key = name_key(LOG_STORE_NAME_FORMAT);
     MDB_val value = {.mv_size = sizeof stamp, .mv_data = stamp};
-    MDB_dbi dbi_main;
-    int rc = mdb_dbi_open(txn, NULL, 0, &dbi_main);
-    if (rc == MDB_SUCCESS) rc = mdb_put(txn, dbi_main, &key, &value, 0);
+    int rc = mdb_put(txn, store->dbi_main, &key, &value, 0);
     if (rc == MDB_SUCCESS)
         rc = mdb_dbi_open(txn, LOG_STORE_NAME_TAIL, MDB_CREATE, &store->tail.dbi);
     store->tail.exists = rc == MDB_SUCCESS; /* no undo needed: a failed commit disables the store */
@@ -165,16 +225,25 @@ enum tl_err log_tail_append(const struct log_commit *commit, raft_index index, s
     MDB_val value = {.mv_size = entry.count, .mv_data = (void *)entry.data};
     int rc = store->tail.exists ? MDB_SUCCESS : create(store, commit->txn);
     if (rc == MDB_SUCCESS) rc = mdb_put(commit->txn, store->tail.dbi, &key, &value, MDB_APPEND);
-    if (rc == MDB_SUCCESS) rc = log_tail_count(store, commit->txn);
+    if (rc == MDB_SUCCESS) rc = count_tail(store, commit->txn);
     if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "appending to the tail", index);
     commit->group->pending.tail_count++;
     commit->group->pending.tail_bytes += entry.count;
     return TL_OK;
 }
 
-/* Moves one record from the tail to its group's database. The entry is not checked, because every
- * read checks it. */
-static enum tl_err move_record(struct log_commit *drain, const MDB_val *tail_key, MDB_val *value)
+/* ---- draining ---- */
+
+/* Returns the bit of a group in a set of groups. Groups that share a bit are drained together. */
+static uint64_t bit_of(raft_group group)
+{
+    return UINT64_C(1) << group % 64;
+}
+
+/* Copies a record of the tail to its group's database, unless an earlier piece has done so, and
+ * adds the copied size to *bytes. The entry is not checked, because every read checks it. */
+static enum tl_err copy_record(struct log_commit *drain, const MDB_val *tail_key, MDB_val *value,
+                               uint64_t *bytes)
 {
     struct log_store *store = drain->store;
     drain->group =
@@ -186,7 +255,9 @@ static enum tl_err move_record(struct log_commit *drain, const MDB_val *tail_key
 
     struct log_state *state = &drain->group->pending;
     raft_index index = log_state_last_drained(state) + 1;
-    if (state->tail_count == 0 || index_of(tail_key) != index) {
+    if (index_of(tail_key) < index) return TL_OK;
+    if (state->tail_count == 0 || index_of(tail_key) > index ||
+        value->mv_size > state->tail_bytes) {
         return log_commit_corrupt(drain, index, "a log record is missing");
     }
 
@@ -194,48 +265,126 @@ static enum tl_err move_record(struct log_commit *drain, const MDB_val *tail_key
     int rc = mdb_put(drain->txn, drain->group->dbi, &key, value, MDB_APPEND);
     if (rc != MDB_SUCCESS) return log_commit_fail(drain, rc, "draining the tail", index);
     state->tail_count--;
+    state->tail_bytes = state->tail_count > 0 ? state->tail_bytes - value->mv_size : 0;
+    store->tail.copied_count++;
+    *bytes += value->mv_size;
     return TL_OK;
 }
 
-static enum tl_err move_records(struct log_commit *drain)
+/* Copies the records of a set of groups, but stops after it has exceeded bytes_max. */
+static enum tl_err copy_records(const struct log_commit *commit, uint64_t groups,
+                                uint64_t bytes_max)
 {
+    struct log_store *store = commit->store;
+    struct log_commit drain = {.store = store, .txn = commit->txn, .fault = commit->fault};
+    store->tail.drains_count++;
+    log_store_expect_reads(store);
     MDB_cursor *cursor = NULL;
-    int rc = mdb_cursor_open(drain->txn, drain->store->tail.dbi, &cursor);
-    if (rc != MDB_SUCCESS) return log_commit_fail(drain, rc, "mdb_cursor_open", 0);
+    int rc = mdb_cursor_open(drain.txn, store->tail.dbi, &cursor);
+    if (rc != MDB_SUCCESS) return log_commit_fail(&drain, rc, "mdb_cursor_open", 0);
+
     enum tl_err err = TL_OK;
+    uint64_t bytes = 0;
     MDB_val key;
     MDB_val value;
-    while (err == TL_OK && (rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == MDB_SUCCESS) {
-        err = move_record(drain, &key, &value);
+    while (err == TL_OK && bytes <= bytes_max &&
+           (rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == MDB_SUCCESS) {
+        bool is_skipped = key.mv_size == KEY_BYTES && (groups & bit_of(group_of(&key))) == 0;
+        if (!is_skipped) err = copy_record(&drain, &key, &value, &bytes);
     }
     mdb_cursor_close(cursor);
-    return err != TL_OK || rc == MDB_NOTFOUND ? err
-                                              : log_commit_fail(drain, rc, "reading the tail", 0);
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND)
+        return log_commit_fail(&drain, rc, "reading the tail", 0);
+
+    for (uint32_t i = 0; i < store->pending_groups_count && err == TL_OK; i++) {
+        drain.group = &store->groups[i];
+        if ((groups & bit_of(drain.group->group)) == 0) continue;
+
+        /* A group that still counts entries after the end of the tail has lost them. */
+        const struct log_state *state = &drain.group->pending;
+        if (rc == MDB_NOTFOUND && state->tail_count > 0) {
+            return log_commit_corrupt(&drain, log_state_last_drained(state) + 1,
+                                      "a log record is missing");
+        }
+        err = log_commit_count_pages(&drain);
+    }
+    return err;
+}
+
+/* Copies a piece, which is not empty. The number of copied records is stored, so that the tail's
+ * count of items still proves where the logs end. */
+static enum tl_err copy_piece(const struct log_commit *commit, uint64_t groups, uint64_t bytes_max)
+{
+    enum tl_err err = copy_records(commit, groups, bytes_max);
+    if (err != TL_OK) return err;
+
+    uint8_t count[LOG_NUMBER_BYTES];
+    log_number_encode(UINT32_MAX, commit->store->tail.copied_count, count);
+    MDB_val key = name_key(LOG_STORE_NAME_COPIED);
+    MDB_val value = {.mv_size = sizeof count, .mv_data = count};
+    int rc = mdb_put(commit->txn, commit->store->dbi_main, &key, &value, 0);
+    return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "draining the tail", 0);
 }
 
 enum tl_err log_tail_drain(const struct log_commit *commit)
 {
     struct log_store *store = commit->store;
-    struct log_commit drain = {.store = store, .txn = commit->txn, .fault = commit->fault};
-    log_store_expect_reads(store);
-    enum tl_err err = move_records(&drain);
-
-    /* A group that still counts entries in the tail has lost them. */
-    for (uint32_t i = 0; i < store->pending_groups_count && err == TL_OK; i++) {
-        drain.group = &store->groups[i];
-        struct log_state *state = &drain.group->pending;
-        state->tail_bytes = 0;
-        err = state->tail_count == 0 ? log_commit_count_pages(&drain)
-                                     : log_commit_corrupt(&drain, log_state_last_drained(state) + 1,
-                                                          "a log record is missing");
-    }
+    bool has_pieces = store->tail.copied_count > 0;
+    enum tl_err err = copy_records(commit, UINT64_MAX, UINT64_MAX);
     if (err != TL_OK) return err;
 
+    MDB_val key = name_key(LOG_STORE_NAME_COPIED);
     int rc = mdb_drop(commit->txn, store->tail.dbi, 0);
-    if (rc == MDB_SUCCESS) rc = log_tail_count(store, commit->txn);
+    if (rc == MDB_SUCCESS && has_pieces) rc = mdb_del(commit->txn, store->dbi_main, &key, NULL);
+    if (rc == MDB_SUCCESS) rc = count_tail(store, commit->txn);
     if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "emptying the tail", 0);
 
+    store->tail.copied_count = 0;
+    store->tail.next_slot = 0;
     log_tail_draw_limit(&store->tail);
-    store->tail.drains_count++;
     return TL_OK;
+}
+
+/* Returns whether the commit drains only a piece of the tail, and gets the size limit. */
+static bool is_drain_partial(const struct log_commit *commit, uint64_t *out_bytes_max)
+{
+    const struct log_store *store = commit->store;
+    uint64_t bytes_max = store->tail.mean_bytes / PIECE_SHARE;
+    uint64_t left_bytes = 0;
+    for (uint32_t i = 0; i < store->pending_groups_count; i++) {
+        uint64_t bytes = store->groups[i].pending.tail_bytes;
+        bytes_max += PIECE_FACTOR * (bytes - TL_MIN(bytes, store->groups[i].durable.tail_bytes));
+        left_bytes += bytes;
+    }
+    *out_bytes_max = bytes_max;
+    return commit->formats >= FORMATS_REDO && left_bytes > bytes_max;
+}
+
+enum tl_err log_tail_drain_group(const struct log_commit *commit)
+{
+    uint64_t bytes_max;
+    if (!is_drain_partial(commit, &bytes_max)) return log_tail_drain(commit);
+    return copy_piece(commit, bit_of(commit->group->group), UINT64_MAX);
+}
+
+enum tl_err log_tail_maybe_drain(const struct log_commit *commit)
+{
+    struct log_store *store = commit->store;
+    struct log_tail *tail = &store->tail;
+    bool is_full = tail->pages_count * store->page_bytes > tail->limit_bytes;
+    if (!is_full && tail->copied_count == 0) return TL_OK;
+    uint64_t bytes_max;
+    if (!is_drain_partial(commit, &bytes_max)) return log_tail_drain(commit);
+
+    /* The piece has the next groups that fit, or else a part of the next group. */
+    uint64_t groups = 0;
+    uint64_t bytes = 0;
+    for (; tail->next_slot < store->pending_groups_count; tail->next_slot++) {
+        const struct log_group *group = &store->groups[tail->next_slot];
+        if (group->pending.tail_count == 0) continue;
+        bytes += group->pending.tail_bytes;
+        if (groups == 0 || bytes <= bytes_max) groups |= bit_of(group->group);
+        if (bytes > bytes_max) break;
+    }
+    return groups != 0 ? copy_piece(commit, groups, bytes_max) : log_tail_drain(commit);
 }

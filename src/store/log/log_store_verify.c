@@ -78,6 +78,9 @@ enum tl_err log_verify_run(const struct log_access *access, const struct raft_ba
         .on_progress = on_progress,
         .context = context,
     };
+    const struct log_redo *redo = &access->store->redo;
+    for (uint32_t i = 0; i < redo->count; i++)
+        verify.last += redo->entries[i].header.group == access->group->group;
 
     struct log_walk walk = {.access = access, .index = base->index + 1};
     enum tl_err err = verify_records(&verify, &walk);

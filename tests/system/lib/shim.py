@@ -22,6 +22,10 @@ FIELDS = (
     "fail_writeout",
     "portion_writes",
     "portion_bytes",
+    "lose_record",
+    "unflushed_meta",
+    "skip_meta_flush",
+    "fail_meta_flush",
 )
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 

@@ -500,7 +500,8 @@ def test_a_missing_flush_is_detected(seed, number):
 
 
 @pytest.mark.needs("disk")
-def test_a_page_in_the_cache_does_not_count_as_durable():
+@pytest.mark.parametrize("fault, size", [("lose", 4000), ("lose_record", 1)])
+def test_a_page_in_the_cache_does_not_count_as_durable(fault, size):
     """Checks that a restarted follower does not trust a log page that a failed flush left only in
     the page cache. After the follower acknowledges the entry, it loses power and the leader loses
     its disk."""
@@ -515,12 +516,12 @@ def test_a_page_in_the_cache_does_not_count_as_durable():
         cluster.wait_started()
         third.kill()
         assert leader.put("before", "1").status == 201
-        shim.set("lose", 1)
+        shim.set(fault, 1)
         responses = []
-        writer = threading.Thread(target=lambda: responses.append(leader.put("key", "1")))
+        writer = threading.Thread(target=lambda: responses.append(leader.put("key", "1" * size)))
         writer.start()
         follower.wait_exit(KILLED, timeout=10)
-        shim.set("lose", 0)
+        shim.set(fault, 0)
         before = shim.get("commits")
         follower.start(env=shim.env)
         # The pending write commits once the restarted follower acknowledges the log entry that it

@@ -110,6 +110,19 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     return stores_use(ops_count, out_fault);
 }
 
+bool log_store_has_unflushed_meta(const struct log_store *store)
+{
+    (void)store;
+    return true;
+}
+
+enum tl_err log_store_flush_meta(struct log_store *store, struct tl_fault *out_fault)
+{
+    (void)store;
+    (void)out_fault;
+    return TL_OK;
+}
+
 enum tl_err log_reader_create(struct log_store *store, struct log_reader **out_reader)
 {
     (void)store;

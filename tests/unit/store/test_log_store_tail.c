@@ -8,12 +8,15 @@
 #include "log_store_fixture.h"
 #include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
+#include "trilith/store/salvage.h"
+#include "trilith/wire/formats.h"
 
 #define GROUPS_COUNT 4u
 #define TAIL_BYTES (64u * 1024u)
 #define TAIL_KEY_BYTES 16u
 
 static struct log_model *models[GROUPS_COUNT];
+static uint32_t formats = FORMATS_REDO;
 
 static void append(uint32_t number, uint32_t count, size_t payload_bytes)
 {
@@ -23,6 +26,7 @@ static void append(uint32_t number, uint32_t count, size_t payload_bytes)
     struct log_op op = {.group = model->chain.group,
                         .entries = model_extend(model, ENTRY_COMMAND, count, payload_bytes),
                         .entries_count = count,
+                        .formats = formats,
                         .may_use_tail = true,
                         .hard_state = &hard_state};
     cr_assert_eq(model_commit(model, &op), TL_OK, "%s", fixture_fault.reason);
@@ -81,14 +85,27 @@ static void raw_end(void)
     mdb_env_close(raw.env);
 }
 
-static size_t count_tail(void)
+static size_t count_items(const char *name)
 {
     MDB_stat stat;
     raw_begin();
+    cr_assert_eq(mdb_dbi_open(raw.txn, name, 0, &raw.dbi), 0);
     cr_assert_eq(mdb_stat(raw.txn, raw.dbi, &stat), 0);
     raw_end();
     fixture_open();
     return stat.ms_entries;
+}
+
+static size_t count_tail(void)
+{
+    return count_items("tail");
+}
+
+/* Returns the number of entries in the databases of all groups. */
+static size_t count_drained(void)
+{
+    return count_items("log.1") + count_items("log.2") + count_items("log.3") +
+           count_items("log.4");
 }
 
 /* Flips a bit in the last LMDB record of the newest log entries. The offset `at` counts through the
@@ -115,6 +132,7 @@ static bool flip_last(size_t at)
 
 Test(log_store_tail, short_entries_stay_in_the_tail_until_it_is_full)
 {
+    formats = FORMATS_REDO - 1;
     cr_assert_eq(count_tail(), 3 * GROUPS_COUNT);
     expect_stored("in the tail");
     cr_assert_gt(log_store_group_bytes(fixture_store, 1), 4096 + 300);
@@ -124,7 +142,51 @@ Test(log_store_tail, short_entries_stay_in_the_tail_until_it_is_full)
     expect_stored("drained");
 }
 
-Test(log_store_tail, a_long_entry_drains_the_tail)
+/* Appends to some groups until the tail is empty, and returns the most entries that one commit has
+ * drained. The store is reopened after each commit. */
+static size_t largest_piece(uint32_t groups_count)
+{
+    size_t largest = 0;
+    size_t before = count_drained();
+    for (uint32_t i = 0; i == 0 || count_tail() > 0; i++) {
+        cr_assert_lt(i, 2 * TAIL_BYTES / 1024);
+        append(i % groups_count, 1, 1024 - ENTRY_HEADER_BYTES);
+        size_t after = count_drained();
+        largest = TL_MAX(largest, after - before);
+        before = after;
+        expect_stored("during a drain");
+    }
+    return largest;
+}
+
+Test(log_store_tail, a_drain_has_small_pieces_once_the_format_allows_them)
+{
+    formats = FORMATS_REDO - 1;
+    cr_assert_geq(largest_piece(GROUPS_COUNT), 24);
+    formats = FORMATS_REDO;
+    cr_assert_leq(largest_piece(GROUPS_COUNT), 8);
+    cr_assert_leq(largest_piece(1), 8);
+}
+
+Test(log_store_tail, a_copy_in_the_tail_does_not_hide_the_loss_of_a_later_entry)
+{
+    append(1, 20, 1000);
+    append(0, 1, 3000);
+    cr_assert_eq(count_tail(), 3 * GROUPS_COUNT + 20);
+
+    raw_begin();
+    MDB_val key = {.mv_size = sizeof(raft_index), .mv_data = &models[0]->chain.last_index};
+    cr_assert_eq(mdb_dbi_open(raw.txn, "log.1", MDB_INTEGERKEY, &raw.dbi), 0);
+    cr_assert_eq(mdb_put(raw.txn, raw.dbi, &key, &(MDB_val){.mv_size = 1, .mv_data = &key}, 0), 0);
+    raw_end();
+
+    struct log_salvage salvage = {.group = 1};
+    log_salvage(fixture_dir, &salvage);
+    cr_assert_eq(salvage.index, models[0]->chain.last_index - 1);
+    cr_assert_not_null(salvage.defect);
+}
+
+Test(log_store_tail, a_long_entry_drains_a_short_tail)
 {
     append(0, 1, LOG_TAIL_ENTRY_BYTES_MAX - ENTRY_HEADER_BYTES);
     cr_assert_eq(count_tail(), 3 * GROUPS_COUNT + 1);
@@ -172,7 +234,8 @@ static void do_random_op(struct prng *prng)
     uint64_t kind = commit < last ? prng_below(prng, 40) : UINT64_MAX;
     raft_index index = commit < last ? prng_between(prng, commit + 1, last) : 0;
     struct raft_hard_state hard_state = model->hard_state;
-    struct log_op op = {.group = number + 1, .hard_state = &hard_state, .may_use_tail = true};
+    struct log_op op = {
+        .group = number + 1, .hard_state = &hard_state, .formats = formats, .may_use_tail = true};
     if (kind == 0) {
         model_truncate(model, index, ++hard_state.term);
         op.truncate_from = index;
