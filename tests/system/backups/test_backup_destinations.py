@@ -95,6 +95,7 @@ def test_locked_files_do_not_stop_a_backup(site, is_remote):
 def test_a_destination_may_refuse_listings_and_flushes(site):
     """Checks that a backup needs neither a listing nor a flush of the directory."""
     site.control_clock().stop()  # Backups of the same time must not replace each other.
+    back_up_value(site, "first", **preloading(site, NO_LISTINGS))  # There is no folder to list yet.
     back_up_value(site, "directory", message=WARNING, **preloading(site, NO_LISTINGS))
     assert restored_value(site) == "directory"
     back_up_value(
@@ -102,7 +103,7 @@ def test_a_destination_may_refuse_listings_and_flushes(site):
     )
     assert restored_value(site) == "remote"
     back_up_value(site, "unflushed", **preloading(site, NO_FOLDER_FLUSHES))
-    assert restored_value(site) == "unflushed" and len(listed_names(site)) == 3
+    assert restored_value(site) == "unflushed" and len(listed_names(site)) == 4
 
 
 def test_append_only_mode_neither_renames_nor_deletes(site):
