@@ -16,7 +16,7 @@ EXTRA_PROGRAMS = bench/lockstep
 CLEANFILES += bench/lockstep
 bench_lockstep_SOURCES = bench/lockstep.c
 bench_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
-bench_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
+bench_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start,--wrap=log_store_has_unflushed_meta
 bench_lockstep_LDADD = $(trilithd_LDADD)
 
 # ---- the pictures of the dashboard in docs/ ----

@@ -86,6 +86,7 @@ int getrusage(__rusage_who_t who, struct rusage *out_usage)
 
 __typeof__(worker_start) __wrap_worker_start;
 __typeof__(thread_start) __wrap_thread_start;
+__typeof__(log_store_has_unflushed_meta) __wrap_log_store_has_unflushed_meta;
 
 /* Starts no thread, because iterate() executes the worker's jobs. */
 enum tl_err __wrap_worker_start(struct worker *worker)
@@ -102,6 +103,14 @@ enum tl_err __wrap_thread_start(pthread_t *out_thread, const char *name, void *(
     *out_thread = pthread_self();
     (void)run(context);
     return TL_OK;
+}
+
+/* Keeps the log writer from waiting for its next job, which only this thread could submit. Under a
+ * steady load that job arrives in time, so the meta page gets no flush of its own. */
+bool __wrap_log_store_has_unflushed_meta(const struct log_store *store)
+{
+    (void)store;
+    return false;
 }
 
 int pthread_detach(pthread_t thread)
