@@ -221,6 +221,8 @@ LONG = [
         QUARTER,
     ),
     large("scale", "-k lost_zone", WHOLE, shards=24, spares=0, idle=30, replace_after=10),
+    # With fast clocks, a busy machine causes elections, in which the time of the log falls behind.
+    Step("clocks-upgrade", pytest("clocks", "--tier 4"), after=("build-old",)),
     Step("volume", pytest("volumes", "--tier 4 -k steady_volume-plain", minutes=3)),
     Step("tsan-unit", "cd build-tsan; tests/unit/test_view_threads", HALF, ("build-tsan",)),
     Step("tsan-system", "builddir=build-tsan " + pytest(BASIC_FILES), HALF, ("build-tsan",)),

@@ -321,7 +321,7 @@ def test_requests_take_effect_once_under_random_faults(settings):
         run_seed(seed, settings.shim)
 
 
-@pytest.mark.tier(3)
+@pytest.mark.tier(4)
 @pytest.mark.needs("history")
 def test_log_time_continues_after_an_upgrade_with_entries_of_tomorrow(new_cluster, settings):
     cluster = new_cluster(3, start=False)
