@@ -344,6 +344,7 @@ class Grpc(Calls, Client):
         )
 
     def send_data(self, number, data):
+        self.prepare_data(data)
         return self.send(
             b"".join(
                 frame(DATA, 0, number, data[at : at + FRAME_BYTES])

@@ -19,6 +19,7 @@ END_STREAM, ACK, END_HEADERS = 1, 1, 4
 NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 7, 8, 11
 MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
 FRAME_BYTES = 16384
+FIRST_WINDOW = 65535  # the flow-control window before SETTINGS or WINDOW_UPDATE change it
 LARGEST = 2**31 - 1  # the largest flow-control window and the largest stream id in HTTP/2
 CLIENT_MEMORY = 32 * MIB
 MALLOC_KEEPS = 32 * MIB  # an allowance for freed memory that malloc() does not return to the system
@@ -69,11 +70,11 @@ class Client:
         self.encoder, self.decoder = hpack.Encoder(), hpack.Decoder()
         self.responses, self.ended = collections.defaultdict(Response), []
         self.settings, self.goaways, self.pings_count, self.is_closed = {}, [], 0, False
-        self.input, self.next_id = bytearray(), 1
+        self.input, self.next_id, self.data_bytes = bytearray(), 1, 0
         self.send(
             preface
             + frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, window))
-            + frame(WINDOW_UPDATE, payload=u32(LARGEST - 65535))
+            + frame(WINDOW_UPDATE, payload=u32(LARGEST - FIRST_WINDOW))
         )
 
     def __enter__(self):
@@ -89,6 +90,12 @@ class Client:
         except (BrokenPipeError, ConnectionResetError):
             return False
         return True
+
+    def prepare_data(self, data):
+        """Must precede the sending of a body. The node's larger windows apply only after its
+        SETTINGS are acknowledged, so this waits for them if the first window is too small."""
+        self.data_bytes += len(data)
+        self.read_until(lambda: self.data_bytes <= FIRST_WINDOW or self.settings or self.is_closed)
 
     def head(self, fields, flags=END_STREAM):
         """Returns the id of a new stream, and the frames that open it."""
@@ -110,6 +117,7 @@ class Client:
         flow-control window."""
         stream, data = self.head(fields, END_STREAM if body is None and is_complete else 0)
         if body is not None:
+            self.prepare_data(body)
             data += b"".join(
                 frame(
                     DATA,
