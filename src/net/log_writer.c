@@ -11,6 +11,7 @@
 #include <time.h>
 
 #include "trilith/store/log_store.h"
+#include "trilith/store/read_depth.h"
 
 /* Moves as many jobs from `jobs` to `part` as fit in one disk transaction, and returns their
  * changes to the Raft log as one array. That is the job's own array if there is only one job, and
@@ -139,6 +140,7 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         uint64_t duration_ns = clock_boottime_ns() - began_ns;
 
         if (jobs->first == NULL) slow_since_ns = 0;
+        read_depth_record_commit(began_ns, ended_ns);
         if (commit_delay_record_commit(&writer->commit_delay, began_ns, ended_ns))
             expect_entries(writer, &part, jobs);
 

@@ -32,6 +32,7 @@
 
 #include "trilith/store/commit_delay.h"
 #include "trilith/base/address.h"
+#include "trilith/base/clock.h"
 #include "trilith/wire/frame_parts.h"
 #include "trilith/net/admission.h"
 #include "trilith/net/inquiries.h"
@@ -770,9 +771,8 @@ void pump_on_node_stopped(struct pump *pump);
 bool pump_is_cold(struct pump *pump);
 void pump_on_prefetch_done(struct pump *pump, const struct job *job);
 
-/* ---- the node's I/O callbacks and the clocks (pump_io.c) ---- */
+/* ---- the node's I/O callbacks (pump_io.c) ---- */
 struct node_io pump_io(struct pump *pump);
 void pump_job_release(struct pump *pump, struct job *job);
-uint64_t clock_boottime_ns(void);
 
 #endif

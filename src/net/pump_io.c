@@ -11,14 +11,6 @@
 
 #include "trilith/store/crash.h"
 
-uint64_t clock_boottime_ns(void)
-{
-    struct timespec now;
-    int rc = clock_gettime(CLOCK_BOOTTIME, &now);
-    TL_ASSERT(rc == 0);
-    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
-
 static struct job *pump_job_acquire(struct pump *pump, enum job_kind kind)
 {
     struct job *job = pump->jobs_free;

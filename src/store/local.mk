@@ -14,6 +14,7 @@ libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/stor
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
     src/store/env/lmdb_walk.h src/store/env/key_segments.c src/store/env/key_segments.h
 libstore_a_SOURCES += include/trilith/store/writeout.h src/store/env/writeout.c
+libstore_a_SOURCES += include/trilith/store/read_depth.h src/store/env/read_depth.c
 libstore_a_SOURCES += include/trilith/store/commit_delay.h src/store/log/commit_delay.c
 libstore_a_SOURCES += include/trilith/store/library.h src/store/env/lmdb_library.c \
     src/store/env/lmdb_library.h
@@ -68,7 +69,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/unit/store/test_log_store_damage.c tests/unit/store/test_log_store_fault.c \
     tests/unit/store/test_log_store_rebuild.c tests/unit/store/test_log_store_tail.c \
     tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
-    tests/unit/store/test_commit_delay.c \
+    tests/unit/store/test_commit_delay.c tests/unit/store/test_read_depth.c \
     tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
     tests/unit/store/log_store_fixture.h
 tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) $(LMDB_CFLAGS) \

@@ -65,7 +65,7 @@ errors=$(
             confined["uv.h"] = "net http trilithd bench"
             confined["curl/curl.h"] = "client"
             confined["pthread.h"] = "net http client"
-            impure = " time.h unistd.h stdio.h pthread.h "
+            impure = " time.h unistd.h stdio.h pthread.h trilith/base/clock.h "
             pure = " wire raft kv node "
         }
         function listed(list, word) { return index(" " list " ", " " word " ") != 0 }

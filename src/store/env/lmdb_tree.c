@@ -8,6 +8,8 @@
 #include <unistd.h>
 
 #include "lmdb_page.h"
+#include "trilith/base/clock.h"
+#include "trilith/store/read_depth.h"
 
 /* The kernel ignores the part of a request that exceeds the device's read-ahead size, which is at
  * least this large by default. */
@@ -314,9 +316,10 @@ static void enter_leaf(struct lmdb_read_ahead *ahead, struct bytes key)
     }
 
     /* Half of the previous portion may still be in the device's queue. */
+    uint32_t requests_max = read_depth(clock_boottime_ns()) * 2 / 3;
     struct run run = {0};
-    for (ahead->leaves_requested = 0; ahead->leaves_ahead < ahead->leaves_count &&
-                                      run.submitted_count < LMDB_REQUESTS_MAX * 2 / 3;
+    for (ahead->leaves_requested = 0;
+         ahead->leaves_ahead < ahead->leaves_count && run.submitted_count < requests_max;
          ahead->leaves_requested++, ahead->leaves_ahead++) {
         add_leaves(&run, &ahead->path, ahead->tree, ahead->is_reverse, bytes_make(NULL, 0), 1);
     }
@@ -331,10 +334,11 @@ static void request_values(struct lmdb_read_ahead *ahead, struct bytes key)
     if (leaf == NULL || !page_is_leaf(leaf)) return;
     size_t bytes_max =
         TL_MIN(TL_MAX(ahead->value_bytes, VALUES_AHEAD_BYTES_MIN), VALUES_AHEAD_BYTES_MAX);
+    uint32_t requests_max = read_depth(clock_boottime_ns());
     struct run run = {0};
     uint32_t index = find_node(tree, leaf, key);
     while (index < page_nodes_count(leaf) && run.total_bytes < bytes_max &&
-           run.submitted_count < LMDB_REQUESTS_MAX) {
+           run.submitted_count < requests_max) {
         add_value(&run, tree, page_node_at(tree, leaf, index), ahead->value_bytes_max);
         ahead->items_ahead++;
         index = ahead->is_reverse ? index - 1 : index + 1; /* wraps around before the first node */

@@ -13,9 +13,6 @@
 #include "trilith/base/buf.h"
 
 #define LMDB_TREE_DEPTH_MAX 12u /* pages below this depth are not requested */
-/* The number of scattered reads that a cursor or a flush has in the device's queue. Log commits
- * wait for these reads, and more of them hardly make a disk faster. */
-#define LMDB_REQUESTS_MAX 32u
 
 /* One committed version of a tree of an env. A zeroed struct is an empty tree. */
 struct lmdb_tree {

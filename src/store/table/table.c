@@ -30,6 +30,8 @@
 
 #include "history_table.h"
 #include "../env/lmdb_env.h"
+#include "trilith/base/clock.h"
+#include "trilith/store/read_depth.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/store/writeout.h"
 
@@ -38,8 +40,6 @@
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
 #define FLUSH_CHECK_KEYS 8u /* keys between two checks whether a flush has waited for the disk */
-/* The keys whose pages a flush then requests together. */
-#define FLUSH_PREFETCH_KEYS LMDB_REQUESTS_MAX
 
 static const uint8_t meta_key[] = {ENV_KEY_META};
 
@@ -536,10 +536,11 @@ static long thread_faults_count(void)
 struct next_keys {
     struct lmdb_tree tree;
     uint32_t keys_count;
-    uint32_t count; /* the number of searches; a segmented key has several */
-    struct lmdb_search searches[FLUSH_PREFETCH_KEYS + SEGMENTS_MAX];
+    uint32_t count;     /* the number of searches; a segmented key has several */
+    uint32_t count_max; /* the number of searches from which no key is added */
+    struct lmdb_search searches[READ_DEPTH_MAX + SEGMENTS_MAX];
     uint32_t segmented_count;
-    struct key_segments *segmented[FLUSH_PREFETCH_KEYS]; /* owned */
+    struct key_segments *segmented[READ_DEPTH_MAX]; /* owned */
 };
 
 static void add_search(struct next_keys *next, struct bytes stored_key)
@@ -562,7 +563,7 @@ static bool add_next_key(void *context, struct bytes env_key,
         add_search(next, env_key);
     }
     next->keys_count++;
-    return next->count < FLUSH_PREFETCH_KEYS;
+    return next->count < next->count_max;
 }
 
 /* Reads the pages of the next keys of a flush in parallel, if the flush has had to wait for a page.
@@ -573,6 +574,7 @@ static uint32_t flush_prefetch(const struct flush *flush, struct bytes env_key)
     struct next_keys *next = malloc(sizeof *next);
     TL_ASSERT(next != NULL);
     next->tree = tree_of(flush->table);
+    next->count_max = read_depth(clock_boottime_ns());
     next->keys_count = next->count = next->segmented_count = 0;
     memtable_walk(flush->memtable, env_key, memtable_last(flush->memtable), add_next_key, next);
     lmdb_tree_prefetch(next->searches, next->count);
