@@ -14,7 +14,7 @@ import pytest
 from lib.cluster import Cluster, program, run_trilith, wait_for, wait_output
 from lib.disk import MIB
 from lib.memory import Cgroup, evict, stop_all, table_files
-from lib.volumes import Volume, place, start_aged
+from lib.volumes import Volume, groups_of, place, start_aged
 
 # The images of the third tier are too large for memory.
 pytestmark = pytest.mark.needs("disk", "cgroups", *Volume.needs)
@@ -94,6 +94,18 @@ def wait_joined_with_one_snapshot(cluster, joiner):
     assert not any(map(aborted, cluster.nodes))
 
 
+def wait_checked_leader(members):
+    """Waits until a verified replica leads. Any other leader is about to hand over, after which its
+    successor would send a second snapshot."""
+
+    def are_leaders_checked():
+        time.sleep(0.2)
+        leaders = [group for group in groups_of(members) if group["role"] == "leader"]
+        return {group["group"] for group in leaders if group["table_checked"]} == {0, 1}
+
+    wait_for(are_leaders_checked, 300, "a leader with a checked table", *members)
+
+
 def begin_slow_snapshot(joiner):
     # The limit begins after the new node has created its files, and before it can join.
     joiner.join.pause()
@@ -114,6 +126,7 @@ def test_jobs_succeed_on_a_slow_volume(tmp_path):
         with load(members, keys, "put", 25), load(members, keys, "get", 50):
             succeed(members, "backup", tmp_path / "saved")
             succeed(members, "verify", tmp_path / "saved")
+            wait_checked_leader(members)
             joiner.start()
             wait_joined_with_one_snapshot(cluster, joiner)
             succeed(members, "defrag")  # comes last, because it makes the tables young
