@@ -30,8 +30,9 @@ def large(name, options="", share=QUARTER, after=("build",), **settings):
 
 
 def third_tier(first, shares):
-    """Returns a step for each file that has tests of the third tier, beginning with the names in
-    `first`. `shares` has the files that need more than a quarter of the machine."""
+    """Returns a step for each file that has tests of the third tier, beginning with the steps that
+    run alone, and the names in `first`. `shares` has the files that need more than a quarter of the
+    machine."""
     steps = []
     for name in dict.fromkeys([*first, *SYSTEM_FILES]):
         text = (ROOT / SYSTEM_FILES[name]).read_text()
@@ -39,7 +40,7 @@ def third_tier(first, shares):
             after = ("build-old",) if "build_old" in text else ("build",)
             command = pytest(name, "--tier 3")
             steps.append(Step(f"long-{name}", command, shares.get(name, QUARTER), after))
-    return steps
+    return sorted(steps, key=lambda step: step.share != WHOLE)
 
 
 def unit_tests(prefix, directory):
@@ -182,14 +183,16 @@ LONG = [
         "--with-h2o=$(scripts/build-h2o --if-needed)",
         IDLE,
     ),
-    Step("planted-unit", "tests/planted/run.py --detector unit", QUARTER),
-    Step("planted-system", "tests/planted/run.py --detector system", QUARTER),
     *third_tier(
-        first=("client_soak", "exchange", "long_jobs", "healing"),
+        first=("client_soak", "exchange", "healing"),
         shares=dict.fromkeys(
             ("contention", "distant_zones", "etcd_lists", "exchange", "scale", "soak"), HALF
-        ),
+        )
+        # On a busy machine, clients renew their leases too late, and stalls change leaders.
+        | dict.fromkeys(("client_scenarios", "long_jobs"), WHOLE),
     ),
+    Step("planted-unit", "tests/planted/run.py --detector unit", QUARTER),
+    Step("planted-system", "tests/planted/run.py --detector system", QUARTER),
     large("backup", "-k shapes", rows=300_000),
     large("client_examples", "-k 'faults or increments'", rounds=3, increments=10_000),
     large("clocks", seeds=10),
