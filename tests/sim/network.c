@@ -326,6 +326,7 @@ bool network_send(struct sim *sim, struct sim_node *from, raft_id to, enum peer_
     oracle_observe_message(sim, from, buf_bytes(frame));
     note_frame(sim, from, frame);
     if (sim->rollback.node == from) rollback_on_sent(sim, frame);
+    if (sim->rollback.node == peer) leave_ns = TL_MAX(leave_ns, sim->rollback.delayed_until_ns);
     if (goes_as_datagram(sim, class, frame)) {
         send_datagram(sim, from->number, peer->number, class, leave_ns, frame);
     } else {

@@ -22,6 +22,8 @@
 #define ELECT_NS (3 * SIM_S)
 /* The time in which the cluster must reject a node that starts on an outdated disk. */
 #define REFUSAL_NS (5 * SIM_S)
+/* The time for which such a node may receive nothing, so that it campaigns before its rejection. */
+#define DELAYED_NS (3 * SIM_S)
 
 static void push_step(struct sim *sim, uint64_t delay_ns)
 {
@@ -190,6 +192,8 @@ static void put_back(struct sim *sim, struct sim_node *node)
     }
     host_put_back(sim, node);
     sim->rollback.is_done = true;
+    if (sim->options.profile != NULL && sim->options.seed % 5 == 0)
+        sim->rollback.delayed_until_ns = sim->now_ns + delay_ns + DELAYED_NS;
     struct sim_event event = {.kind = EVENT_START, .node = node->number};
     sim_push(sim, sim->now_ns + delay_ns, &event);
     push_step(sim, delay_ns + REFUSAL_NS);

@@ -226,8 +226,8 @@
     X(at_destroy_before_commit) \
     X(at_destroy_after_commit)
 
-/* The event counters that only a batch of the profile "rollback" must raise. They are rare even
- * there, because an old copy of a disk is usually refused before its node sends a Raft message. */
+/* The event counters that only a batch of the profile "rollback" must raise. Elsewhere an old copy
+ * of a disk is usually refused before its node sends a Raft message. */
 #define SIM_ROLLBACK_COUNTERS(X) X(rollback_messages)
 
 /* The event counters for simulations of large clusters with zones, which run only on request. */

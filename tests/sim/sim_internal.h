@@ -461,8 +461,9 @@ struct sim_trigger {
 struct sim_rollback {
     struct sim_node *node; /* the machine whose disk is being rolled back, or NULL */
     uint64_t number;
-    bool is_done;         /* true once the older copy has replaced the machine's disk */
-    uint64_t incarnation; /* identifies the process on the outdated disk; 0 until it sends */
+    bool is_done;              /* true once the older copy has replaced the machine's disk */
+    uint64_t incarnation;      /* identifies the process on the outdated disk; 0 until it sends */
+    uint64_t delayed_until_ns; /* the earliest time at which frames to that process leave */
     bool knows_better[SIM_SMALL_NODES_MAX];
 };
 
