@@ -103,7 +103,9 @@ class Machines:
         if not self.disk_kind:
             return []
         kind = volumes.DISKS[self.disk_kind]
-        return [self.cleanup.enter_context(kind(base_directory())) for _ in range(count)]
+        disks = [self.cleanup.enter_context(kind(base_directory())) for _ in range(count)]
+        self.cleanup.enter_context(volumes.kept_in_cache([disk.dir for disk in disks]))
+        return disks
 
 
 LOOPBACK = Machines(0)

@@ -309,6 +309,7 @@ static void on_stop_timeout(uv_timer_t *timer)
     struct pump *pump = TL_CAST(pump, timer->data, PUMP_MAGIC);
     if (pump->stage == PUMP_STOPPING) {
         log_event(LOG_LEVEL_WARN, "stop_timeout", NULL);
+        node_abandon_flushes(pump->node);
         pump_on_node_stopped(pump);
     }
 }

@@ -75,13 +75,18 @@ static void io_log_commit(void *context, struct node_log_batch *batch)
     worker_submit(&pump->log_writer.worker, job);
 }
 
+static void submit_flush(struct pump *pump, struct job *job)
+{
+    pump->flush_began_ns = clock_boottime_ns(); /* a node has one flush at a time */
+    worker_submit(&pump->flusher, job);
+}
+
 static void io_flush(void *context, struct node_flush_job *flush)
 {
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
     struct job *job = pump_job_acquire(pump, JOB_FLUSH);
     job->flush = flush;
-    pump->flush_began_ns = clock_boottime_ns(); /* a node has one flush at a time */
-    worker_submit(&pump->flusher, job);
+    submit_flush(pump, job);
 }
 
 static void io_log_read(void *context, struct node_log_read *read)
@@ -97,8 +102,17 @@ static void io_snapshot(void *context, struct node_snapshot_job *snapshot)
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
     struct job *job = pump_job_acquire(pump, JOB_SNAPSHOT);
     job->snapshot = snapshot;
-    bool is_short = node_snapshot_job_is_short(snapshot);
-    worker_submit(is_short ? &pump->background.worker : &pump->snapshots, job);
+    switch (node_snapshot_job_thread(snapshot)) {
+    case NODE_THREAD_SNAPSHOTS:
+        worker_submit(&pump->snapshots, job);
+        break;
+    case NODE_THREAD_BACKGROUND:
+        worker_submit(&pump->background.worker, job);
+        break;
+    case NODE_THREAD_FLUSHER:
+        submit_flush(pump, job);
+        break;
+    }
 }
 
 static void io_prefetch(void *context, struct node_prefetch_job *prefetch)

@@ -31,8 +31,8 @@ static void table_switched(struct node_group *group)
 static void measure_commit(struct node *node, const struct node_batch *batch)
 {
     uint64_t spent_us = (node->now_ns - batch->log.issued_ns) / 1000;
-    histogram_add(node->flush.group != NULL ? &node->metrics.log_commit_flush_us
-                                            : &node->metrics.log_commit_idle_us,
+    histogram_add(node_is_flushing(node) ? &node->metrics.log_commit_flush_us
+                                         : &node->metrics.log_commit_idle_us,
                   spent_us);
     histogram_add(&node->metrics.log_batch_entries, batch->entries_count);
     node_send_record_commit(node, spent_us);
@@ -110,14 +110,14 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
     struct node_group *group = TL_TAKE(&node->flush.group);
     TL_ASSERT(group != NULL);
 
-    if (err == TL_ERR_PAGE_FULL) {
+    if (err == TL_ERR_CANCELED) {
+        TL_ASSERT(node->flush.is_abandoned);
+    } else if (err == TL_ERR_PAGE_FULL) {
         group->rebuild = (struct group_rebuild){.is_needed = true, .check_ns = node->now_ns};
     } else if (err != TL_OK) {
         node_group_fail(group, err, fault);
     } else if (!node->is_failed) {
-        views_flushed(group->storage.views);
-        node_group_flushed(group, node->flush.began_ns);
-        TL_ASSERT(group->flush.durable_index == node->flush.index);
+        node_group_flushed_in_place(group);
         node_send_record_flush(group);
     }
 }

@@ -26,7 +26,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/rules/placement_plan.c src/node/rules/placement_voters.c \
     src/node/rules/zones.c src/node/rules/send_rate.c src/node/snapshot/backup.c \
     src/node/snapshot/defrag.c src/node/snapshot/delegate.c src/node/snapshot/install.c \
-    src/node/snapshot/rebuild.c \
+    src/node/snapshot/rebuild.c src/node/rules/flush_costs.c src/node/rules/flush_costs.h \
     src/node/snapshot/long_job.c \
     src/node/snapshot/job.c src/node/snapshot/receive.c src/node/snapshot/repair.c \
     src/node/snapshot/recheck.c \
@@ -46,7 +46,8 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_node
 tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/node/test_node_defrag.c \
-    tests/unit/node/test_node_rebuild.c \
+    tests/unit/node/test_node_rebuild.c tests/unit/node/test_flush_costs.c \
+    tests/unit/node/test_node_optional_rebuild.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
     tests/unit/node/placement_pool.c tests/unit/node/test_log_time.c \

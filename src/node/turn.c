@@ -164,12 +164,20 @@ static void stop_step(struct node *node)
     }
 }
 
+void node_abandon_flushes(struct node *node)
+{
+    TL_ASSERT(node->is_stopping);
+    node->flush.is_abandoned = true;
+    if (node->flush.group != NULL) table_cancel_flush(node->flush.job.table);
+    if (node->snapshots.rebuilding != NULL) node_rebuild_yield(node->snapshots.rebuilding);
+}
+
 bool node_is_stopped(const struct node *node)
 {
     if (node->is_failed) return true;
     if (!node->is_stopping || node->bootstrap.is_writing) return false;
     if (node->groups_count == 0) return true;
-    if (!node->flush.has_stop_index || node->flush.group != NULL) return false;
+    if (!node->flush.has_stop_index || node_is_flushing(node)) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         /* A damaged table is not flushed, and a rebuild may be slow. The log keeps the entries. */
@@ -234,6 +242,12 @@ static uint64_t next_deadline(const struct node *node)
     return deadline_ns;
 }
 
+static void flush_step(struct node *node)
+{
+    struct node_group *group = node_next_to_flush(node);
+    if (group != NULL && !node_rebuild_if_faster(group)) node_group_flush(group);
+}
+
 static void turn_groups(struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -292,8 +306,8 @@ static void turn_groups(struct node *node)
     node_scrub_step(node);
     node_install_retire(node);
     node_replicas_step(node);
-    node_maybe_flush(node);
     node_rebuild_step(node);
+    flush_step(node);
     node_log_queries_step(node);
     node_readiness_step(node);
     node_space_step(node);

@@ -490,6 +490,10 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.table_map_bytes = options->maps.table_bytes;
     pump_options.node.map_headroom_bytes = options->maps.headroom_bytes;
     pump_options.node.limits_divisor = options->memory_divisor;
+    pump_options.node.memtable_scale = options->memtable_scale;
+    pump_options.node.page_cache_bytes =
+        options->memory_bytes -
+        TL_MIN(options->memory_bytes, options_memory_needed_bytes(options, true));
 
     return pump_open(&pump_options, &program->loop, &program->pump, out_fault);
 }

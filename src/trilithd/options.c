@@ -11,6 +11,7 @@
 #include "trilith/wire/txn.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/log.h"
+#include "trilith/store/view.h"
 
 #define KIB ((uint64_t)1024)
 #define MIB (1024 * KIB)
@@ -758,6 +759,15 @@ static enum tl_err get_memory(struct settings *settings, struct options *options
     return err;
 }
 
+/* Enlarges the memtables for as long as half of the memory is left for the page cache. */
+static void scale_memtables(struct options *options)
+{
+    options->memtable_scale = options->memory_divisor == 1 ? MEMTABLE_SCALE_MAX : 1;
+    while (options->memtable_scale > 1 &&
+           options_memory_needed_bytes(options, true) > options->memory_bytes / 2)
+        options->memtable_scale--;
+}
+
 static enum tl_err get_maps(struct settings *settings, struct options *options)
 {
     uint64_t table_bytes = 0;
@@ -875,6 +885,7 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
         err = get_limits(&settings, &options);
     }
     if (err == TL_OK) {
+        scale_memtables(&options);
         err = get_remove_after(&settings, &options);
     }
 
@@ -889,7 +900,9 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
 uint64_t options_memory_needed_bytes(const struct options *options, bool is_sharded)
 {
     uint64_t values_count = is_sharded ? TABLETS_COUNT * TABLET_VALUES_IN_MEMORY : 0;
-    return MEMORY_CONSTANT_BYTES + values_count * options->value_bytes_max +
+    uint64_t scaled_bytes =
+        (uint64_t)(options->memtable_scale - 1) * (VIEW_FROZEN_MAX + 1) * MEMTABLE_BYTES_MAX;
+    return MEMORY_CONSTANT_BYTES + scaled_bytes + values_count * options->value_bytes_max +
            MEMORY_DIVIDED_BYTES / options->memory_divisor + options->client_memory_bytes +
            options->flush_bytes + options->history_bytes + options->history_extra_bytes;
 }

@@ -99,6 +99,7 @@ struct options {
     uint64_t flush_bytes;
     uint64_t memory_bytes;   /* the memory that the process may use */
     uint32_t memory_divisor; /* the divisor of the limits that have no option; 1 to 8 */
+    uint32_t memtable_scale; /* the factor of the size of memtables; 1 to MEMTABLE_SCALE_MAX */
 };
 
 /* Reads all sources, in ascending order of precedence: file, other variables (SOCKET_ADDRESS and

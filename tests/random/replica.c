@@ -158,7 +158,14 @@ static void rebuild(struct replica *replica)
 
 static void flush_oldest(struct replica *replica)
 {
+    /* A node may also choose to rebuild. The first replica never does, so that its pages age. */
     replica->run->totals->flushes++;
+    raft_index index = memtable_last(views_oldest_frozen(replica->views));
+    if (replica != &replica->run->replicas[0] && index % 16 == 0) {
+        rebuild(replica);
+        return;
+    }
+
     enum tl_err err = table_flush(replica->table, views_oldest_frozen(replica->views), &fault);
     if (err == TL_ERR_PAGE_FULL) {
         replica->run->totals->rebuilds++;

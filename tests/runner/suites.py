@@ -227,6 +227,7 @@ LONG = [
     # With fast clocks, a busy machine causes elections, in which the time of the log falls behind.
     Step("clocks-upgrade", pytest("clocks", "--tier 4"), after=("build-old",)),
     Step("volume", pytest("volumes", "--tier 4 -k steady_volume-plain", minutes=3)),
+    Step("volume-restart", pytest("volumes", "--tier 4 -k 'restart and plain'", minutes=3)),
     Step("tsan-unit", "cd build-tsan; tests/unit/test_view_threads", HALF, ("build-tsan",)),
     Step("tsan-system", "builddir=build-tsan " + pytest(BASIC_FILES), HALF, ("build-tsan",)),
     healing("healing-4", "HEAL_EVENTS=4"),

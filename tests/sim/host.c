@@ -603,6 +603,8 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         /* Compare the replicas' state hashes often, so that even short runs do so many times. */
         .digest_interval = 16,
         .memtable_rows_max = sim->swarm.memtable_rows_max,
+        .memtable_scale = sim->swarm.has_ample_memory ? MEMTABLE_SCALE_MAX : 1,
+        .page_cache_bytes = sim->swarm.has_ample_memory ? UINT64_MAX : 0,
         .log_cache_bytes = sim->swarm.log_cache_bytes,
         .free_bytes_min = sim->swarm.free_bytes_min,
         .limits_divisor = sim->swarm.limits_divisor,
@@ -734,6 +736,7 @@ static void count_up(struct sim *sim, struct sim_node *node)
     counters->snapshot_resumes += metrics->snapshot_resumes_count;
     counters->snapshots_failed += metrics->snapshots_failed_count;
     counters->rebuilds += metrics->tables_rebuilt_count;
+    counters->optional_rebuilds += metrics->optional_rebuilds_count;
     counters->installs += metrics->snapshots_installed_count;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (!host_has(node, g)) continue;

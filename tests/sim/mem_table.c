@@ -162,6 +162,12 @@ void table_close(struct table *table)
     free(table);
 }
 
+/* Does nothing, because a simulated flush is a single step. */
+void table_cancel_flush(struct table *table)
+{
+    (void)table;
+}
+
 raft_group table_group(const struct table *table)
 {
     return table->group;

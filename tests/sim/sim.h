@@ -34,6 +34,7 @@
     X(freezes)                  \
     X(flushes)                  \
     X(rebuilds)                 \
+    X(optional_rebuilds)        \
     X(entries_truncated)        \
     X(entries_deleted)          \
     X(entries_committed)        \

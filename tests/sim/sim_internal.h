@@ -160,6 +160,7 @@ struct swarm {
     /* When the operator upgrades the cluster's format; a time after the fault phase means never. */
     uint64_t upgrade_ns;
     size_t history_bytes;
+    bool has_ample_memory; /* true if flushes may rebuild their tables because that is faster */
     uint32_t watchers_count;
     uint32_t timed_ppm; /* the share of writes that use a TTL or a lease, or delete a range */
     uint32_t ttl_s_max;

@@ -1070,4 +1070,5 @@ void swarm_draw(struct swarm *swarm, const struct sim_options *options)
     swarm->has_prefetch = seed % 4 == 3;
     /* The rebuild of a table delays its leader. */
     if (profile == NULL && seed % 7 == 5 && !swarm->is_punctual) swarm->page_full_ppm = 100000;
+    swarm->has_ample_memory = profile == NULL && seed % 11 == 10 && !swarm->is_punctual;
 }

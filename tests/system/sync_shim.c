@@ -22,6 +22,8 @@
  * TL_SHIM_PAGE_FULL=1 fails every flush of a table as if LMDB could not split a page, so that each
  * flush builds a new table. `page_full` fails the commits of the log in that way.
  *
+ * TL_SHIM_PAGE_US=N delays a flush in place by N microseconds for each page. Rebuilds stay fast.
+ *
  * TL_SHIM_STOP_AT=TEXT stops the process with SIGSTOP when it first opens a path that contains the
  * text, so that a test can act at exactly that point.
  *
@@ -73,6 +75,7 @@ struct shared {
 static struct shared *shared;
 static _Atomic char is_log[FDS_MAX];   /* whether each descriptor is the log's data file */
 static _Atomic char is_table[FDS_MAX]; /* whether each descriptor is a table's data file */
+static _Atomic char is_stage[FDS_MAX]; /* whether that table is still being built */
 static _Atomic char is_meta[FDS_MAX];  /* whether a log descriptor was opened with O_DSYNC */
 static _Thread_local bool is_committing;
 static _Thread_local bool has_record; /* whether a redo record awaits its flush */
@@ -105,6 +108,7 @@ static void remember(const char *path, int flags, int fd)
     if (fd >= 0 && fd < FDS_MAX) {
         is_log[fd] = strstr(path, "/log/data.mdb") != NULL;
         is_table[fd] = strstr(path, "/kv.") != NULL;
+        is_stage[fd] = strstr(path, "/data.mdb") == NULL;
         is_meta[fd] = is_log[fd] && (flags & O_DSYNC) != 0;
     }
 }
@@ -159,11 +163,17 @@ static void wait_while_disk_hangs(void)
 
 static _Thread_local uint64_t portion_writes, portion_bytes;
 
-/* Counts a write of pages to a table. The write of a meta page is shorter, and syncs itself. */
+/* Counts and delays a write of pages to a table. The write of a meta page is shorter, and syncs
+ * itself. */
 static void count_write(int fd, ssize_t bytes)
 {
-    struct shared *s = fd >= 0 && fd < FDS_MAX && is_table[fd] ? shared_get() : NULL;
-    if (s == NULL || bytes <= 0 || bytes % 4096 != 0) return;
+    if (fd < 0 || fd >= FDS_MAX || !is_table[fd] || bytes <= 0 || bytes % 4096 != 0) return;
+    const char *page_us = getenv("TL_SHIM_PAGE_US");
+    if (page_us != NULL && !is_stage[fd])
+        (void)usleep((useconds_t)(bytes / 4096 * strtol(page_us, NULL, 10)));
+
+    struct shared *s = shared_get();
+    if (s == NULL) return;
     portion_writes++;
     portion_bytes += (uint64_t)bytes;
     if (portion_writes > s->portion_writes) s->portion_writes = portion_writes;

@@ -126,9 +126,8 @@ struct node_io {
     void (*log_commit)(void *context, struct node_log_batch *batch);
     void (*flush)(void *context, struct node_flush_job *job);
     void (*log_read)(void *context, struct node_log_read *job);
-    /* Queues the job for node_snapshot_job_run(); node_on_snapshot_done() follows. Jobs run one at
-     * a time, in order, and on a thread of their own, because taking a snapshot reads the whole
-     * table. Short jobs (node_snapshot_job_is_short()) may run concurrently with the others. */
+    /* Queues the job for node_snapshot_job_run(); node_on_snapshot_done() follows. The jobs of each
+     * node_snapshot_job_thread() run one at a time, in order. */
     void (*snapshot)(void *context, struct node_snapshot_job *job);
     /* Runs the job concurrently with all others. NULL to do without prefetches. */
     void (*prefetch)(void *context, struct node_prefetch_job *job);
@@ -200,6 +199,11 @@ struct node_options {
      * is up to 6 times as long. */
     uint64_t memtable_age_ns;
     uint64_t flush_bytes; /* --flush-memory; default 256 MiB */
+    /* The highest factor of the size of memtables, and of their age under load; at most
+     * MEMTABLE_SCALE_MAX; 0 means 1. */
+    uint32_t memtable_scale;
+    /* The memory that is left for the page cache. With 0, a flush never chooses to rebuild. */
+    uint64_t page_cache_bytes;
     /* entries between two state digests; default 256, less in the simulator */
     uint32_t digest_interval;
     uint32_t memtable_rows_max; /* 0 for MEMTABLE_ROWS_MAX; smaller in the simulator */
@@ -269,8 +273,13 @@ void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job);
 /* Executes a snapshot job. May be called on any thread, and accesses only the job. */
 TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
                                                 struct tl_fault *out_fault);
-/* Returns whether the job only reads a chunk of the snapshot that is sent. */
-bool node_snapshot_job_is_short(const struct node_snapshot_job *job);
+enum node_thread {
+    NODE_THREAD_SNAPSHOTS,  /* the thread for work on whole tables, for which no request waits */
+    NODE_THREAD_BACKGROUND, /* the thread of node_io.log_read() */
+    NODE_THREAD_FLUSHER,    /* the thread of node_io.flush(), which has one job at a time */
+};
+/* Returns the thread on which the job should run. */
+enum node_thread node_snapshot_job_thread(const struct node_snapshot_job *job);
 /* Handles the borrowed payload of a frame. `peer` is the sender according to the connection's
  * hello. If this returns TL_ERR_INVALID, the caller closes the connection and counts the frame as
  * garbage. */
@@ -303,5 +312,8 @@ bool node_is_handed_over(const struct node *node);
  * true when no request waits and the flushes are complete. */
 void node_stop(struct node *node);
 bool node_is_stopped(const struct node *node);
+/* Cancels the flush of a stopping node, and begins no other. The next start applies the unflushed
+ * entries again from the log. */
+void node_abandon_flushes(struct node *node);
 
 #endif

@@ -17,6 +17,7 @@
 
 #define MEMTABLE_ROWS_MAX 65536u
 #define MEMTABLE_BYTES_MAX (32u * 1024u * 1024u)
+#define MEMTABLE_SCALE_MAX 4u /* the highest factor of both limits on a node with ample memory */
 #define MEMTABLE_PAGE_BYTES 4096u /* the unit of memtable_pages() */
 
 struct memtable;

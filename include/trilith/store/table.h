@@ -110,6 +110,10 @@ uint64_t table_file_bytes(const struct table *table);
 TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                                       struct tl_fault *out_fault);
 
+/* Makes the running flush and all later flushes end soon with TL_ERR_CANCELED, unless they are
+ * nearly complete. The table keeps its state, and may be read. May be called from any thread. */
+void table_cancel_flush(struct table *table);
+
 struct table_rebuild_options {
     /* The existing directory for the new table. A table that is there loses its files at once, but
      * can be read as long as it is open. */

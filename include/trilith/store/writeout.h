@@ -12,6 +12,7 @@
 #ifndef TL_WRITEOUT_H
 #define TL_WRITEOUT_H
 
+#include <stdatomic.h>
 #include <stdint.h>
 
 #include "trilith/base/assert.h"
@@ -24,14 +25,19 @@
 struct writeout {
     uint32_t writes_count;
     uint64_t bytes;
+    const atomic_bool *is_canceled; /* the flag that ends the writes with ECANCELED, or NULL */
 };
 
 /* Counts a write of adjacent bytes, and writes the portion out if it is complete. Returns 0 or an
  * errno. */
 TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t bytes);
 
+/* Closes a file that has been unlinked and is no longer read. Its blocks are freed in portions,
+ * because the file system may discard them, and the log would wait for one large discard. */
+void writeout_close_deleted(int fd);
+
 /* Names the file that LMDB is about to write on the calling thread, or none if fd is -1. */
-void writeout_watch(int fd);
+void writeout_watch(int fd, const atomic_bool *is_canceled);
 /* Returns the state of the file if the calling thread watches it, and otherwise NULL. LMDB has no
  * callback for its writes, so a program that wants them paced calls writeout_step() with this state
  * from its own pwrite() and writev(). */

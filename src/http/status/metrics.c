@@ -962,6 +962,9 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_counter(text, "tables_rebuilt_total",
                 "Flushes that built a new table, because LMDB could not split a page.",
                 metrics->tables_rebuilt_count);
+    add_counter(text, "optional_rebuilds_total",
+                "Flushes that built a new table because that was faster.",
+                metrics->optional_rebuilds_count);
     add_counter(text, "logs_damaged_total",
                 "Times that a log of this node had damaged entries that were not needed.",
                 metrics->logs_damaged_count);

@@ -534,6 +534,8 @@ void node_free_job(struct node *node, struct node_job *job)
 #define ENTRY_SPACE_FACTOR 3u
 /* the free space is measured again when new entries may need that space divided by this */
 #define UNMEASURED_SHARE 64u
+/* a memtable grows beyond its usual size only up to the free space divided by this */
+#define MEMTABLE_SPACE_SHARE 32u
 
 static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 {
@@ -561,12 +563,20 @@ uint64_t node_last_reserve_bytes(const struct node *node)
     return node->options.free_bytes_min / LAST_RESERVE_SHARE;
 }
 
-/* Returns by how much the log's file will still grow until the retained entries fill it. */
-static uint64_t log_growth_bytes(const struct node *node)
+uint64_t node_memtable_bytes_max(const struct node *node, const struct node_space *space)
 {
-    uint64_t retain_bytes = node->options.log_retain_bytes;
-    return left_of(retain_bytes + retain_bytes / LOG_SLACK_SHARE,
-                   log_store_file_bytes(node->store.log));
+    uint64_t memory_bytes = (uint64_t)MEMTABLE_BYTES_MAX * node->options.memtable_scale;
+    uint64_t space_bytes = TL_MIN(space->free_bytes, space->map_free_bytes) / MEMTABLE_SPACE_SHARE;
+    return TL_MAX(TL_MIN(memory_bytes, space_bytes), MEMTABLE_BYTES_MAX);
+}
+
+/* Returns by how much the log's file will still grow until the retained entries, and those of
+ * enlarged memtables, fill it. */
+static uint64_t log_growth_bytes(const struct node *node, const struct node_space *space)
+{
+    uint64_t extra_bytes = node_memtable_bytes_max(node, space) - MEMTABLE_BYTES_MAX;
+    uint64_t bytes = node->options.log_retain_bytes + (NODE_FROZEN_MAX + 1) * extra_bytes;
+    return left_of(bytes + bytes / LOG_SLACK_SHARE, log_store_file_bytes(node->store.log));
 }
 
 uint64_t node_log_retain_bytes_max(struct node *node)
@@ -676,7 +686,7 @@ void node_space_check(const struct node *node, struct node_space *out_space)
     out_space->map_free_bytes = left;
     out_space->reserve_bytes =
         data_dir_total_bytes(node->store.data_dir) / 100 * MOVES_RESERVE_PERCENT +
-        log_growth_bytes(node);
+        log_growth_bytes(node, out_space);
 }
 
 const struct node_space *node_space_now(struct node *node)

@@ -30,6 +30,7 @@
 #include "job_state.h"
 #include "report_state.h"
 #include "request_state.h"
+#include "../rules/flush_costs.h"
 #include "../rules/interval_tree.h"
 #include "../rules/lease_clock.h"
 #include "../rules/log_time.h"
@@ -282,6 +283,7 @@ struct node_snapshot_job {
     /* the read transaction of a job that snapshots, copies or checks a table */
     struct table_reader *reader;
     const struct memtable *memtable; /* the memtable that a rebuild flushes; borrowed */
+    bool is_optional;                /* true for a rebuild that was chosen for its speed */
     struct table *table;
     struct snapshot *snapshot;
     struct snapshot_stage *stage;
@@ -664,9 +666,10 @@ struct group_flush {
     /* the log index up to which entries are flushed to the table as soon as they are applied */
     raft_index wanted_index;
     struct flush_point points[NODE_BACKUPS_MAX];
+    struct flush_costs costs;
 };
 
-/* A flush that has to build a new table (snapshot/rebuild.c). */
+/* A flush that builds a new table (snapshot/rebuild.c). */
 struct group_rebuild {
     bool is_needed;         /* true if LMDB cannot write the oldest frozen memtable in place */
     uint64_t check_ns;      /* the earliest time of the next attempt */
@@ -959,6 +962,7 @@ struct node_flush {
     uint32_t busy_groups_count;
     /* true once a stopping node has chosen the index up to which it flushes each group */
     bool has_stop_index;
+    bool is_abandoned; /* true once a stopping node has no time left for flushes */
 };
 
 /* Queries that read entries from the Raft log, and the damage that they find

@@ -101,6 +101,16 @@ void node_group_note_applied(struct node_group *group, const struct buf *entry)
     flush->memtable_entries_bytes += entry->count;
 }
 
+/* Returns the maximum age of the active memtable on a busy node. Entries that change nothing never
+ * fill a memtable, but the log keeps them, so the age is scaled only while they are small. */
+static uint64_t busy_age_ns(const struct node_group *group, uint64_t age_ns)
+{
+    const struct node *node = group->node;
+    uint64_t bytes_max = node_memtable_bytes_max(node, &node->store.space);
+    bool is_small = group->flush.memtable_entries_bytes * node->flush.busy_groups_count < bytes_max;
+    return BUSY_AGE_FACTOR * age_ns * (is_small ? bytes_max / MEMTABLE_BYTES_MAX : 1);
+}
+
 /* Returns the time at which the active memtable is old enough to be frozen (closed to writes and
  * queued for flushing). In a sharded cluster each group uses a random fraction of the maximum age.
  * Otherwise all groups would flush at once and delay the log's writes. */
@@ -116,7 +126,7 @@ static uint64_t aged_ns(const struct node_group *group)
     if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;
     uint64_t began_ns = group->flush.memtable_began_ns;
     uint64_t quiet_ns =
-        TL_MIN(group->node->flush.busy_until_ns, began_ns + BUSY_AGE_FACTOR * age_ns);
+        TL_MIN(group->node->flush.busy_until_ns, began_ns + busy_age_ns(group, age_ns));
     return TL_MAX(began_ns + age_ns * group->flush.memtable_age_factor, quiet_ns);
 }
 
@@ -192,10 +202,11 @@ uint64_t node_group_memtable_fill(const struct node_group *group)
     }
     if (is_flushed) fill = raise_fill(fill, memtable_pages(active), flush_pages_max(group) + 1);
 
-    uint64_t bytes_max = node_limit(group->node, MEMTABLE_BYTES_MAX);
+    uint64_t scaled_bytes = node_memtable_bytes_max(group->node, &group->node->store.space);
+    uint64_t bytes_max = node_limit(group->node, scaled_bytes);
     fill = raise_fill(fill, memtable_bytes(active), bytes_max * permille / 1000);
 
-    uint64_t rows_max = MEMTABLE_ROWS_MAX * permille;
+    uint64_t rows_max = scaled_bytes / (MEMTABLE_BYTES_MAX / MEMTABLE_ROWS_MAX) * permille;
     uint64_t option = group->node->options.memtable_rows_max;
     if (option != 0) rows_max = TL_MIN(rows_max, option * group->flush.memtable_permille);
     return raise_fill(fill, memtable_keys_count(active), rows_max / 1000);
@@ -294,6 +305,9 @@ static void freeze(struct node_group *group)
     flush_check(group);
     TL_ASSERT(group->snapshot.installing == NULL);
     node_throttle_record_freeze(group);
+    flush_costs_record_freeze(&group->flush.costs,
+                              memtable_pages(views_active(group->storage.views)), node->now_ns);
+
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
@@ -318,9 +332,15 @@ void node_group_want_flush(struct node_group *group, raft_index index)
     group->flush.wanted_index = TL_MAX(group->flush.wanted_index, index);
 }
 
-void node_maybe_flush(struct node *node)
+bool node_is_flushing(const struct node *node)
 {
-    if (node->flush.group != NULL) return;
+    return node->flush.group != NULL ||
+           (node->snapshots.rebuilding != NULL && node->snapshots.rebuild.is_optional);
+}
+
+struct node_group *node_next_to_flush(const struct node *node)
+{
+    if (node_is_flushing(node) || node->flush.is_abandoned) return NULL;
 
     /* The groups share one flush job. Serving them in the order of freezing starves none. */
     struct node_group *oldest = NULL;
@@ -332,22 +352,38 @@ void node_maybe_flush(struct node *node)
         if (oldest == NULL || group->flush.frozen_order[0] < oldest->flush.frozen_order[0])
             oldest = group;
     }
-    if (oldest == NULL) return;
+    return oldest;
+}
 
-    flush_check(oldest);
-    const struct memtable *memtable = views_oldest_frozen(oldest->storage.views);
-    TL_ASSERT(memtable_first(memtable) == oldest->flush.durable_index);
-    TL_ASSERT(memtable_final(memtable)->index <= oldest->core.applicable);
+void node_group_flush(struct node_group *group)
+{
+    struct node *node = group->node;
+    flush_check(group);
+    const struct memtable *memtable = views_oldest_frozen(group->storage.views);
+    TL_ASSERT(memtable_first(memtable) == group->flush.durable_index);
+    TL_ASSERT(memtable_final(memtable)->index <= group->core.applicable);
 
-    node->flush.group = oldest;
+    node->flush.group = group;
     node->flush.index = memtable_final(memtable)->index;
     node->flush.began_ns = node->now_ns;
     node->flush.job = (struct node_flush_job){
-        .group = oldest->id,
-        .table = oldest->storage.table,
+        .group = group->id,
+        .table = group->storage.table,
         .memtable = memtable,
     };
     node->io.flush(node->io.context, &node->flush.job);
+}
+
+void node_group_flushed_in_place(struct node_group *group)
+{
+    struct node *node = group->node;
+    bool is_sample = group->throttle.frozen_costs[0] > 0;
+    uint64_t pages = is_sample ? memtable_pages(node->flush.job.memtable) : 0;
+    flush_costs_record_in_place(&group->flush.costs, pages, node->now_ns - node->flush.began_ns);
+
+    views_flushed(group->storage.views);
+    node_group_flushed(group, node->flush.began_ns);
+    TL_ASSERT(group->flush.durable_index == node->flush.index);
 }
 
 void node_group_flushed(struct node_group *group, uint64_t began_ns)

@@ -53,7 +53,14 @@ struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t 
 void node_group_released(struct node_group *group, uint64_t checkpoint);
 /* Returns true if the memtable must be frozen before the next entry is applied. */
 bool node_group_is_at_flush_point(const struct node_group *group);
-void node_maybe_flush(struct node *node);
+/* Returns whether a flush in place or an optional rebuild occupies the flusher. */
+bool node_is_flushing(const struct node *node);
+/* Returns the group whose oldest frozen memtable should be flushed now, or NULL. */
+struct node_group *node_next_to_flush(const struct node *node);
+/* Begins to flush the group's oldest frozen memtable in place. */
+void node_group_flush(struct node_group *group);
+/* Drops the memtable of a successful node_group_flush(), and records the flush. */
+void node_group_flushed_in_place(struct node_group *group);
 /* Records the end of a flush that began at began_ns, after the views have dropped its memtable. */
 void node_group_flushed(struct node_group *group, uint64_t began_ns);
 /* Divides the node's memory limit for memtables (rows not yet flushed to disk) among the groups

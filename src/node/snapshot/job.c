@@ -1,5 +1,6 @@
 /* job.c - the jobs of the snapshot thread, which accesses the job and no other state of the node.
- * Jobs that read a chunk run on the background thread instead.
+ * Jobs that read a chunk run on the background thread instead, and optional rebuilds on the
+ * flusher.
  *
  * Reading a whole table may take hours, so cuts and copies run in slices, between which the thread
  * serves the other jobs. Only a rebuild keeps the thread, because writes wait for it. */
@@ -434,9 +435,10 @@ static enum tl_err check_slice(struct node_snapshot_job *job, struct tl_fault *o
     return err;
 }
 
-bool node_snapshot_job_is_short(const struct node_snapshot_job *job)
+enum node_thread node_snapshot_job_thread(const struct node_snapshot_job *job)
 {
-    return job->kind == SNAPSHOT_JOB_READ;
+    if (job->kind == SNAPSHOT_JOB_READ) return NODE_THREAD_BACKGROUND;
+    return job->is_optional ? NODE_THREAD_FLUSHER : NODE_THREAD_SNAPSHOTS;
 }
 
 static enum tl_err run(struct node_snapshot_job *job, struct tl_fault *out_fault)

@@ -17,7 +17,6 @@
 #include <stdatomic.h>
 
 #define CHECK_INTERVAL_NS 100000000ull
-#define PINNED_SHARE 4u /* jobs may pin the free space divided by this */
 #define RUNNING_MAX                                                        \
     (NODE_BACKUPS_MAX * (1u + TABLETS_COUNT) + 2u + SNAPSHOT_SENDING_MAX + \
      NODE_GROUPS_MAX * SNAPSHOT_TRAILS_MAX)
@@ -184,8 +183,8 @@ static const char *judge_space(struct node *node, const struct running_job *one,
 
     /* The job's own copy of the table does not lower its limit, but added space raises it. */
     uint64_t free_bytes = node_space_now(node)->free_bytes;
-    uint64_t limit_bytes = TL_MAX(one->job->free_bytes / PINNED_SHARE,
-                                  free_bytes / PINNED_SHARE + pinned_bytes / PINNED_SHARE);
+    uint64_t limit_bytes = TL_MAX(one->job->free_bytes / JOB_PINNED_SHARE,
+                                  free_bytes / JOB_PINNED_SHARE + pinned_bytes / JOB_PINNED_SHARE);
     if (pinned_bytes >= limit_bytes)
         return "pinned pages and log entries have taken a quarter of the free space";
     if (free_bytes < reserve_bytes(node, one->job->kind))

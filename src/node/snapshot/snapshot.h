@@ -13,7 +13,7 @@
  *   recheck.c   a suspect table that no peer replaces returns to service after a check
  *   delegate.c  a busy leader asks a follower to send a snapshot
  *   defrag.c    a replica replaces its table by a compact copy
- *   rebuild.c   a flush that LMDB cannot make in place builds a new table
+ *   rebuild.c   a flush builds a new table, if that is necessary or faster
  *   backup.c    snapshots that clients download
  *   scrub.c     the background check of tables and logs for damage
  *   ../rules/send_rate.c   the limit on the send rate
@@ -60,6 +60,7 @@
 #define SNAPSHOT_REPLY_NS 10000000000ull
 /* The time without progress after which a long job ends, also at the receiver of a snapshot. */
 #define JOB_STALLED_NS 60000000000ull
+#define JOB_PINNED_SHARE 4u /* long jobs may pin the free space divided by this */
 /* The time after which a snapshot's sender may abandon an unavailable receiver for another peer. */
 #define SNAPSHOT_LOST_NS 5000000000ull
 /* The time without a chunk after which the receiver accepts a snapshot from another sender. */
@@ -117,7 +118,13 @@ void node_delegation_confirm(struct node_group *group, raft_id source,
                              const struct repair_request *confirmation);
 
 /* ---- rebuild.c ---- */
-/* Begins or cancels the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL. */
+/* Begins to flush the oldest frozen memtable by an optional rebuild, if that is faster and nothing
+ * is in the way. Returns false if the caller has to flush in place. */
+TL_MUST_CHECK bool node_rebuild_if_faster(struct node_group *group);
+/* Cancels an optional rebuild of the group's table, and begins no other for some time. */
+void node_rebuild_yield(struct node_group *group);
+/* Begins the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL, and cancels a rebuild
+ * that is no longer wanted. */
 void node_rebuild_step(struct node *node);
 uint64_t node_rebuild_deadline(const struct node *node);
 /* Returns the largest amount of additional free space for which a rebuild waits, or 0. */

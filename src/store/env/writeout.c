@@ -5,7 +5,9 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdbool.h>
+#include <sys/stat.h>
 #include <time.h>
+#include <unistd.h>
 
 #define MEAN_PORTIONS_COUNT 32u /* the number of portions over which their time is averaged */
 #define MEAN_NS_MIN 2000000u    /* the mean time of a portion below which a disk needs no pauses */
@@ -13,6 +15,7 @@
 #define SPREAD_PERCENT 85u
 /* The limit of a pause, which leaves a writer 2,000 IOPS if the disk stalls for other reasons. */
 #define PAUSE_NS_MAX 8000000u
+#define DELETED_PORTION_BYTES (8 * 1024 * 1024)
 
 static _Thread_local int watched_fd = -1;
 static _Thread_local struct writeout watched;
@@ -49,7 +52,8 @@ int writeout_step(struct writeout *writeout, int fd, uint64_t bytes)
     if (writeout->writes_count < WRITEOUT_WRITES_COUNT && writeout->bytes < WRITEOUT_BYTES)
         return 0;
 
-    *writeout = (struct writeout){0};
+    if (writeout->is_canceled != NULL && atomic_load(writeout->is_canceled)) return ECANCELED;
+    *writeout = (struct writeout){.is_canceled = writeout->is_canceled};
     uint64_t began_ns = monotonic_ns();
     if (sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0) {
         spread(monotonic_ns() - began_ns);
@@ -63,10 +67,22 @@ int writeout_step(struct writeout *writeout, int fd, uint64_t bytes)
     return is_supported || error == EIO || error == ENOSPC ? error : 0;
 }
 
-void writeout_watch(int fd)
+void writeout_close_deleted(int fd)
+{
+    /* A file that has another hard link must keep its contents. */
+    struct stat status;
+    off_t bytes = fstat(fd, &status) == 0 && status.st_nlink == 0 ? status.st_size : 0;
+    while (bytes > DELETED_PORTION_BYTES) {
+        bytes -= DELETED_PORTION_BYTES;
+        if (ftruncate(fd, bytes) != 0) break;
+    }
+    (void)close(fd); /* frees the remaining blocks */
+}
+
+void writeout_watch(int fd, const atomic_bool *is_canceled)
 {
     watched_fd = fd;
-    watched = (struct writeout){0};
+    watched = (struct writeout){.is_canceled = is_canceled};
 }
 
 struct writeout *writeout_of(int fd)

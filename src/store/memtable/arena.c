@@ -16,7 +16,7 @@
 
 #include <sys/mman.h>
 
-#include "trilith/base/assert.h"
+#include "trilith/store/memtable.h"
 
 /* The largest allocation that is served from a shared chunk. A larger one gets a chunk of its own,
  * so that at most a quarter of a chunk is wasted. */
@@ -27,7 +27,7 @@
 #ifdef TL_SMALL_MAPS
 static const size_t kept_bytes_max = 0;
 #else
-static const size_t kept_bytes_max = 32 * ARENA_CHUNK_BYTES;
+static const size_t kept_bytes_max = MEMTABLE_SCALE_MAX * MEMTABLE_BYTES_MAX;
 #endif
 
 struct arena_chunk {

@@ -64,7 +64,7 @@ struct node {
 #define SLOTS_TRIED_MAX 16u
 #define SLOTS_FIRST 128u
 #define SLOTS_GROWTH 4u /* a smaller factor copies more often, a larger one takes more memory */
-#define SLOTS_MAX (2u * MEMTABLE_ROWS_MAX)
+#define SLOTS_MAX (2u * MEMTABLE_SCALE_MAX * MEMTABLE_ROWS_MAX)
 
 /* The key index is a hash table with linear probing. A slot is filled once, and never changed. */
 struct slot {

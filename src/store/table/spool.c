@@ -71,7 +71,7 @@ void spool_destroy(struct spool *spool)
     if (spool == NULL) {
         return;
     }
-    if (spool->fd >= 0) (void)close(spool->fd); /* the content is discarded anyway */
+    if (spool->fd >= 0) writeout_close_deleted(spool->fd);
     free(spool);
 }
 

@@ -25,6 +25,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
@@ -37,6 +38,7 @@
 
 #define GROUP_0_RESERVED_BYTES (1024 * 1024)
 #define RESERVED_BYTES (128 * 1024)
+#define UNMAP_BYTES (4u * 1024u * 1024u)
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
 #define FLUSH_CHECK_KEYS 8u /* keys between two checks whether a flush has waited for the disk */
@@ -458,6 +460,23 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
     return TL_OK;
 }
 
+/* Removes the file's pages from the map in portions. munmap() would lock the address space for all
+ * of them, and an event loop that allocates memory could wait for longer than an election timeout. */
+static void unmap_pages(const struct table *table)
+{
+    uint64_t bytes = TL_MIN(table_file_bytes(table), table->map.bytes);
+    if (bytes < UNMAP_BYTES) return;
+
+    /* The map's address was derived from the file, which may be damaged. At a wrong address
+     * madvise() would erase other memory. */
+    uint8_t header[64];
+    if (pread(table->fd, header, sizeof header, 0) != (ssize_t)sizeof header ||
+        memcmp(header, (const void *)table->map.begin, sizeof header) != 0)
+        return;
+    for (uint64_t at = 0; at + UNMAP_BYTES <= bytes; at += UNMAP_BYTES)
+        (void)madvise((void *)(table->map.begin + at), UNMAP_BYTES, MADV_DONTNEED);
+}
+
 void table_close(struct table *table)
 {
     if (table == NULL) {
@@ -465,6 +484,7 @@ void table_close(struct table *table)
     }
     TL_ASSERT(atomic_load(&table->readers_count) == 0); /* invariant 4 */
     lmdb_map_unwatch(&table->map);
+    unmap_pages(table);
     if (table->env != NULL) mdb_env_close(table->env);
     free(table->dir);
     free(table);
@@ -663,6 +683,11 @@ static void delete_segmented(struct flush *flush, struct bytes env_key)
 static bool flush_row(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct flush *flush = context;
+    if (atomic_load(&flush->table->is_canceled)) {
+        flush->err = TL_ERR_CANCELED;
+        return false;
+    }
+
     if (flush->keys_ahead == 0) flush->keys_ahead = flush_prefetch(flush, env_key);
     flush->keys_ahead--;
     if (!env_key_is_segmented(env_key)) return flush_item(flush, env_key, version->value);
@@ -759,6 +784,7 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
 
     /* The flush is durable when this commit succeeds. */
     rc = mdb_txn_commit(flush.txn);
+    if (rc == ECANCELED && atomic_load(&table->is_canceled)) return TL_ERR_CANCELED;
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_commit", out_fault);
     }
@@ -783,9 +809,9 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
         return table->latched;
     }
     (void)lmdb_map_set_current(&table->map);
-    writeout_watch(table->fd);
+    writeout_watch(table->fd, &table->is_canceled);
     enum tl_err err = flush_steps(table, memtable, out_fault);
-    writeout_watch(-1);
+    writeout_watch(-1, NULL);
     (void)lmdb_map_set_current(NULL);
 
     /* A split fails before the commit has written anything, so the table's state is known. */
@@ -794,6 +820,11 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
     table->state = *memtable_final(memtable);
     reserve_blocks(table);
     return TL_OK;
+}
+
+void table_cancel_flush(struct table *table)
+{
+    atomic_store(&table->is_canceled, true);
 }
 
 /* ---- Reading ------------------------------------------------------------------------------- */

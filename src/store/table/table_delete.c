@@ -4,6 +4,7 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <sys/stat.h>
@@ -11,6 +12,7 @@
 
 #include "../env/lmdb_env.h"
 #include "trilith/base/crash_point.h"
+#include "trilith/store/writeout.h"
 
 /* Deletes one file of a table's directory. Returns 0 or an errno. A subdirectory cannot belong to
  * the table, and unlink() refuses it. */
@@ -22,7 +24,11 @@ static int unlink_file(const char *dir, const char *name)
     if (count < 0 || (size_t)count >= sizeof path) {
         return ENAMETOOLONG;
     }
-    return unlink(path) == 0 || errno == ENOENT ? 0 : errno;
+
+    int fd = open(path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    int error = unlink(path) == 0 || errno == ENOENT ? 0 : errno;
+    if (fd >= 0) writeout_close_deleted(fd);
+    return error;
 }
 
 static int unlink_files(const char *dir, DIR *stream)

@@ -33,6 +33,7 @@ struct table {
 
     /* Shared. */
     atomic_uint readers_count;
+    atomic_bool is_canceled; /* true after table_cancel_flush() */
 };
 
 struct table_reader {

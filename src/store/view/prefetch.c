@@ -21,7 +21,7 @@
 #define DEFER_AFTER_BYTES (8u * 1024u * 1024u)
 /* The limits of the deleted items in a walk: within its range, and directly after it. A tick skips
  * the latter to find the next deadline. */
-#define DELETED_MAX (4u * MEMTABLE_ROWS_MAX)
+#define DELETED_MAX (4u * MEMTABLE_SCALE_MAX * MEMTABLE_ROWS_MAX)
 #define DELETED_AFTER_MAX 1024u
 
 struct unit {

@@ -387,6 +387,13 @@ static void print_aborted_jobs(const struct cli_survey *survey, bool is_brief)
                          cli_json_text(job, "job"), cli_json_number(job, "group"));
             cli_print_duration(cli_json_number(job, "age_s"));
             (void)printf(" ago: %s.\n", cli_json_text(job, "reason"));
+
+            const json_t *group =
+                cli_find_group(survey->members[i].status, cli_json_integer(job, "group"));
+            if (json_is_false(json_object_get(group, "table_checked"))) {
+                (void)printf("That table is not verified yet. To continue a rolling restart, see "
+                             "\"If the check does not end\" in docs/operations/troubleshoot.md.\n");
+            }
         }
     }
 }

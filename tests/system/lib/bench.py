@@ -43,7 +43,7 @@ class Load:
     """A trilith-bench process that writes to the nodes until it is stopped. `rate` is in
     writes a second, and 0 means no limit."""
 
-    def __init__(self, nodes, rows, rate=0, seconds=600):
+    def __init__(self, nodes, rows, rate=0, seconds=600, value_bytes=256):
         self.process = subprocess.Popen(
             [
                 program("trilith-bench"),
@@ -52,7 +52,7 @@ class Load:
                 "--keys",
                 str(rows),
                 "--value-bytes",
-                "256",
+                str(value_bytes),
                 "--connections",
                 "32",
                 "--seconds",

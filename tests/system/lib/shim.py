@@ -68,6 +68,17 @@ def failing_splits():
     }
 
 
+def slow_pages(page_us=500):
+    """Returns the environment of a node with small memtables and slow flushes in place. Under load
+    it chooses to rebuild its tables."""
+    return {
+        "LD_PRELOAD": program("tests/system/sync_shim.so"),
+        "TL_SHIM_PAGE_US": str(page_us),
+        "TRILITH_FLUSH_MEMORY": "16MiB",
+        **ALLOW_PRELOAD,
+    }
+
+
 def stopping_at(text):
     """Returns the environment of a node that stops with SIGSTOP when it first opens a path that
     contains the text."""

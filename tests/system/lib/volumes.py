@@ -4,17 +4,20 @@ The caller must be root in a private mount namespace, and meet the `needs` of th
 """
 
 import contextlib
+import glob
 import json
+import mmap
 import os
 import shutil
 import subprocess
 import tempfile
+import threading
 import time
 from pathlib import Path
 from typing import NamedTuple
 
 from lib.cluster import program, wait_for
-from lib.disk import Image, run
+from lib.disk import MAP_LOCKED, Image, run
 from lib.memory import stop_all, wait_logs_verified
 from lib.needs import BLKIO, MEMORY_DIRECTORY, check_memory
 
@@ -192,6 +195,43 @@ class Volume(LimitedDisk):
 
 
 DISKS = {"container": ContainerDisk, "volume": Volume}
+
+
+@contextlib.contextmanager
+def kept_in_cache(directories):
+    """Locks the present and future database files below the directories into the page cache. Some
+    virtual machines evict idle pages despite free memory, and the reads would distort the figures.
+    """
+    maps = {}  # the maps of each path, which together cover its file
+    has_ended = threading.Event()
+
+    def extend(path):
+        with contextlib.suppress(OSError, ValueError), open(path, "rb") as file:
+            offset = sum(map(len, maps.setdefault(path, [])))
+            size = os.fstat(file.fileno()).st_size // mmap.PAGESIZE * mmap.PAGESIZE - offset
+            if size > 0:
+                flags = mmap.MAP_SHARED | MAP_LOCKED
+                maps[path].append(
+                    mmap.mmap(file.fileno(), size, flags, mmap.PROT_READ, offset=offset)
+                )
+
+    def follow():
+        while not has_ended.wait(5):
+            patterns = (f"{d}/*/*/{name}" for d in directories for name in ("data.mdb", "snap/db"))
+            paths = {path for pattern in patterns for path in glob.glob(pattern)}
+            for path in maps.keys() - paths:
+                del maps[path]
+            for path in paths:
+                extend(path)
+
+    thread = threading.Thread(target=follow)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
+        maps.clear()
 
 
 def place(node, disk):

@@ -10,6 +10,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
@@ -18,7 +19,7 @@ from typing import NamedTuple
 import pytest
 
 from lib import volumes
-from lib.cluster import BUILD, Cluster, base_directory, program, run_trilith
+from lib.cluster import BUILD, Cluster, base_directory, program, run_trilith, wait_for
 
 pytestmark = [
     pytest.mark.tier(4),
@@ -35,6 +36,7 @@ class Settings:
     iops = volumes.IOPS
     bandwidth = volumes.MEGABYTES_PER_S
     removes_leader = False
+    build = ""  # the build directory of another version of trilithd
 
 
 class Case(NamedTuple):
@@ -64,11 +66,12 @@ class Run:
 
         kind = volumes.DISKS[case.disk]
         self.disks = [stack.enter_context(kind(base_directory())) for _ in range(4)]
+        stack.enter_context(volumes.kept_in_cache([disk.dir for disk in self.disks]))
         self.cluster = stack.enter_context(Cluster(3, ["--shards", "1"] * is_sharded, start=False))
         stack.push(self.keep_logs)
         self.backup_file = f"{self.cluster.dir}/backup"
         for node, disk in zip(self.cluster.nodes, self.disks):
-            volumes.place(node, disk)
+            self.place(node, disk)
         volumes.start_aged(self.cluster, self.keys, VALUE_BYTES)
         for disk in self.disks:
             disk.limit(Settings.iops, Settings.bandwidth)
@@ -79,6 +82,11 @@ class Run:
         self.old, self.target = (
             (leader, follower) if Settings.removes_leader else (follower, leader)
         )
+
+    def place(self, node, disk):
+        volumes.place(node, disk)
+        if Settings.build:
+            node.program = os.path.join(Settings.build, "trilithd")
 
     def keep_logs(self, failure, *_):
         if failure:
@@ -98,10 +106,10 @@ class Run:
 
     # ---- the load ----
 
-    def begin_load(self):
+    def begin_load(self, *options, share=1):
         self.first_terms = volumes.terms(self.cluster.nodes)
-        self.seconds = round(60 * Settings.minutes)
-        command = [program("trilith-bench"), "--targets", self.target.address]
+        self.seconds = round(60 * Settings.minutes * share)
+        command = [program("trilith-bench"), "--targets", self.target.address, *options]
         command += ["--keys", str(self.keys), "--value-bytes", str(VALUE_BYTES)]
         command += ["--connections", str(self.case.connections), "--seconds", str(self.seconds)]
         command += ["--rate", str(self.case.rate)] if self.case.rate else []
@@ -146,7 +154,7 @@ class Run:
     def exchange_member(self):
         """Follows "Replacing a machine" of docs/operations/members.md."""
         new = self.cluster.add(self.target)
-        volumes.place(new, self.disks[-1])
+        self.place(new, self.disks[-1])
         self.cluster.options = []
         new.start()
         while not new.ready():
@@ -157,6 +165,22 @@ class Run:
         self.trilith("members", "remove", self.old.address)
         self.old.kill()
         self.cluster.drop(self.old)
+
+    def restart(self, node):
+        """Follows one step of a rolling restart, which must end before the load does."""
+
+        def is_checked():
+            time.sleep(0.2)
+            return all(group["table_checked"] for group in volumes.groups_of([node]))
+
+        with self.phase("stop"):
+            node.process.send_signal(signal.SIGTERM)
+            assert node.wait(timeout=10) == 0, "the node has failed"
+        with self.phase("start"):
+            node.start()
+            self.cluster.wait_ready([node], timeout=self.seconds_left())
+        with self.phase("check"):
+            wait_for(is_checked, self.seconds_left(), "the check after the start")
 
     # ---- the checks ----
 
@@ -215,3 +239,21 @@ def test_a_backup_and_an_exchange_disturb_no_load(name, layout):
         with run.phase("rest of the load"):
             run.end_load()
         run.check()
+
+
+@pytest.mark.parametrize("layout", ["plain", "shards"])
+@pytest.mark.needs(*volumes.Volume.needs)
+def test_a_rolling_restart_fails_no_request(layout):
+    with contextlib.ExitStack() as stack:
+        run = Run(stack, f"restart-{layout}", CASES["flood_volume"], layout == "shards")
+
+        # The leader goes last, so that at least one restart needs a handover.
+        nodes = sorted(run.cluster.nodes, key=lambda node: node is run.target)
+        for number, node in enumerate(nodes):
+            run.target = nodes[number - 1]
+            run.begin_load("--no-routing", share=1 / len(nodes))
+            time.sleep(run.seconds / 4)
+            run.restart(node)
+            run.end_load()
+        assert not run.problems, "\n".join(run.problems)
+        run.cluster.wait_equal()

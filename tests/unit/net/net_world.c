@@ -240,9 +240,9 @@ void node_on_log_read_done(struct node *node, struct node_log_read *job, enum tl
     leave(node);
 }
 
-bool node_snapshot_job_is_short(const struct node_snapshot_job *job)
+enum node_thread node_snapshot_job_thread(const struct node_snapshot_job *job)
 {
-    return job->is_short;
+    return job->is_short ? NODE_THREAD_BACKGROUND : NODE_THREAD_SNAPSHOTS;
 }
 
 enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault *out_fault)
@@ -376,6 +376,11 @@ void node_stop(struct node *node)
 {
     node->is_stopping = true;
     node->is_stopped = !node->is_stop_slow;
+}
+
+void node_abandon_flushes(struct node *node)
+{
+    TL_ASSERT(node->is_stopping);
 }
 
 bool node_is_stopped(const struct node *node)

@@ -674,6 +674,19 @@ Test(options, only_a_variable_of_no_setting_is_unknown)
     }
 }
 
+Test(options, memtables_grow_only_into_the_first_half_of_the_memory)
+{
+    memory_bytes = 2ull << 30;
+    cr_assert(parse(A) == TL_OK && options.memtable_scale == 1);
+    memory_bytes = 4ull << 30;
+    cr_assert(parse(A "--history 2GiB") == TL_OK && options.memtable_scale == 1);
+    cr_assert(parse(A) == TL_OK && options.memtable_scale == 4);
+
+    uint64_t needed_bytes = options_memory_needed_bytes(&options, false);
+    options.memtable_scale = 1;
+    cr_assert_eq(needed_bytes - options_memory_needed_bytes(&options, false), 384u << 20);
+}
+
 Test(options, the_defaults_follow_the_memory_and_fit_into_it)
 {
     cr_assert_eq(parse(A), TL_OK);
