@@ -43,10 +43,11 @@
 #include "version.h"
 
 #define PROGRAM_MAGIC 0x474f5250u
-/* The sum of these two timeouts and NODE_HAND_OVER_MAX_NS is below the ten seconds after which
- * Docker and many supervisors kill a process. */
 #define HTTP_CLOSE_TIMEOUT_MS 4000u
 #define STOP_TIMEOUT_NS 4000000000ull
+/* The time from a signal until a flush is abandoned at the latest. Freeing a large node then takes
+ * a while, and Docker and many supervisors kill a process after ten seconds. */
+#define STOP_DEADLINE_NS 6500000000ull
 #define FILES_MAX ((rlim_t)1 << 20)
 #define SIGNAL_STACK_BYTES (128u * 1024u)
 #define START_RETRY_US 200000u
@@ -90,6 +91,7 @@ struct program {
     enum store_repair repair;
     bool is_stopping;
     bool is_pump_stopping;
+    uint64_t signal_ns; /* the uv_hrtime() of the signal that began the stop */
     bool is_pump_stopped;
     bool is_http_aborted;
     bool is_http_closed;
@@ -351,7 +353,9 @@ static void stop_pump(struct program *program)
 {
     if (!program->is_pump_stopping) {
         program->is_pump_stopping = true;
-        pump_stop(program->pump, STOP_TIMEOUT_NS, on_pump_stopped, program);
+        uint64_t spent_ns = uv_hrtime() - program->signal_ns;
+        uint64_t left_ns = STOP_DEADLINE_NS - TL_MIN(spent_ns, STOP_DEADLINE_NS);
+        pump_stop(program->pump, TL_MIN(left_ns, STOP_TIMEOUT_NS), on_pump_stopped, program);
     }
 }
 
@@ -400,6 +404,7 @@ static void on_signal(uv_signal_t *handle, int number)
         _exit(EXIT_FAILED);
     }
     program->is_stopping = true;
+    program->signal_ns = uv_hrtime();
     log_event(LOG_LEVEL_INFO, "stopping", "signal=%d", number);
     notify_manager("STOPPING=1");
     http_server_announce_stop(program->http);
