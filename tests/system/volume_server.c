@@ -6,7 +6,8 @@
  *     IOPS BYTES_PER_S READ_LATENCY_US WRITE_LATENCY_US
  *
  * Reads and writes share both rates. A request waits for its turn at these rates, and then for its
- * latency, which overlaps with that of other requests. The image is never flushed.
+ * latency, which overlaps with that of other requests. The image is never flushed. Discards are
+ * not limited; without them, an image in memory would grow with every rebuilt table.
  *
  * The server prints "ok" after each line. It ends when its input ends, or when the kernel releases
  * the file system.
@@ -63,6 +64,7 @@ struct request {
     union {
         struct fuse_read_in read;
         struct fuse_write_in write;
+        struct fuse_fallocate_in discard;
     };
     char data[OPERATION_BYTES_MAX];
 };
@@ -176,6 +178,17 @@ static void volume_execute(struct volume *volume, const struct request *request)
     case FUSE_OPEN: {
         struct fuse_open_out body = {0};
         volume_reply(volume, id, 0, &body, sizeof body);
+        break;
+    }
+    case FUSE_STATFS: { /* A loop device supports discards only if this request succeeds. */
+        struct fuse_statfs_out body = {.st.bsize = PAGE_BYTES_MIN};
+        volume_reply(volume, id, 0, &body, sizeof body);
+        break;
+    }
+    case FUSE_FALLOCATE: {
+        const struct fuse_fallocate_in *in = &request->discard;
+        int rc = fallocate(volume->image_fd, (int)in->mode, (off_t)in->offset, (off_t)in->length);
+        volume_reply(volume, id, rc == 0 ? 0 : errno, NULL, 0);
         break;
     }
     case FUSE_READ:

@@ -151,7 +151,7 @@ class Volume(LimitedDisk):
         # Only the mount of ext4 then holds the loop device, FUSE and the image, so the kernel
         # releases them even if this process is killed.
         try:
-            run("mount", "-t", "ext4", "-o", "loop,noinit_itable", image.file, image.dir)
+            run("mount", "-t", "ext4", "-o", "loop,noinit_itable,discard", image.file, image.dir)
             stack.callback(image.close)
         finally:
             run("umount", "--lazy", "--no-canonicalize", image.file)

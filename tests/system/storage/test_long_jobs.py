@@ -188,3 +188,28 @@ def test_jobs_end_cleanly_with_little_free_space(tmp_path):
             assert re.search(f"{node.address} aborted a {job} of group 1 .*{QUARTER}", output)
         succeed([node], "backup", tmp_path / "saved")
         cluster.wait_equal(60)
+
+
+@pytest.mark.tier(3)
+@pytest.mark.own_process
+def test_an_operator_can_pass_a_check_that_does_not_end(tmp_path):
+    """Follows "If the check does not end" of docs/operations/troubleshoot.md."""
+    with aged_cluster(tmp_path, 1, 15_000, "--log-retain", "1MiB") as (cluster, [node], _):
+        stop_all([node])
+        with open(f"{node.disk.dir}/ballast", "wb") as ballast:
+            os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(node.dir).free - 250 * MIB)
+        for path in table_files(node):
+            evict(path)
+        node.disk.limit(300)
+        cluster.wait_ready([node.start()])
+
+        while "scrub" not in aborted(node):
+            assert not cluster.data_group(node)["table_checked"]
+            assert node.put(f"new{time.monotonic_ns()}", bytes(500_000)).status == 201
+        wait_output([node], ["status"], 0, "If the check does not end")
+
+        node.disk.remove_limits()
+        stop_all([node])
+        succeed([node], "inspect", node.dir)
+        cluster.wait_ready([node.start(["--skip-start-check"])])
+        assert cluster.data_group(node)["table_checked"]

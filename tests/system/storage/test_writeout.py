@@ -1,9 +1,12 @@
 """Checks that the installed LMDB's writes reach trilithd's hooks, which pace a flush."""
 
 import signal
+from pathlib import Path
 
 import pytest
 
+from lib.backups import expect, flush
+from lib.cluster import wait_for
 from lib.server_process import EXIT_STORAGE
 from lib.shim import start_with_shims
 
@@ -51,3 +54,14 @@ def test_a_failed_write_back_ends_the_node_and_loses_nothing(node):
     node.start()
     node.cluster.wait_ready()
     assert all(node.get(key).body == b"b" * 900_000 for key in KEYS[:2])
+
+
+def test_a_hard_link_keeps_a_table_that_is_deleted_in_portions(node):
+    put_all(node, KEYS[:12], "a" * 300)
+    flush(node, 1)
+    [path] = Path(node.dir).glob("kv.1.*/data.mdb")
+    link = Path(node.cluster.dir, "link")
+    link.hardlink_to(path)
+    expect(0, "", [node], "defrag")
+    wait_for(lambda: not path.parent.exists(), 20, "the deletion of the old table")
+    assert link.stat().st_size > 12 * 900_000
