@@ -73,7 +73,9 @@ void node_long_job_abort(struct node *node, struct long_job *job, enum tl_err er
 static uint64_t pinned_pages_bytes(const struct node *node, const struct long_job *job)
 {
     const struct group_storage *storage = &node_find_group(node, job->group)->storage;
-    if (storage->table_number != job->table_number) return job->table_file_bytes;
+    /* A job pins all of a replaced table, but a scrub ends by itself then. */
+    if (storage->table_number != job->table_number)
+        return job->kind == NODE_JOB_SCRUB ? 0 : job->table_file_bytes;
 
     uint64_t file_bytes = table_file_bytes(storage->table);
     if (file_bytes <= job->table_file_bytes) return 0;

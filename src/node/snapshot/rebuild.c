@@ -206,7 +206,7 @@ static void handle_failure(struct node_group *group, enum tl_err err, const stru
     struct node *node = group->node;
     struct group_rebuild *rebuild = &group->rebuild;
     if (node->snapshots.rebuild.is_optional && node_marker_of(err, fault) == TABLE_MARKER_NONE) {
-        if (err == TL_ERR_CANCELED) return;
+        if (err == TL_ERR_CANCELED && !node->snapshots.rebuild.lacks_space) return;
     } else if (err == TL_ERR_NO_SPACE || node->snapshots.rebuild.lacks_space) {
         rebuild->table_bytes += rebuild->table_bytes / OVERRUN_SHARE;
         rebuild->check_ns = node->now_ns + CHECK_INTERVAL_NS;

@@ -9,26 +9,31 @@
  * Invariants:
  * (1) at ... end is the free part of one chunk, and begins at a multiple of 8
  * (2) an arena without chunks has no allocations
- * (3) kept_bytes is the sum of the chunks that the thread keeps, at most kept_bytes_max
+ * (3) kept_bytes is the sum of the chunks that the thread keeps
  */
 
 #include "arena.h"
 
 #include <sys/mman.h>
 
-#include "trilith/store/memtable.h"
+#include "trilith/base/assert.h"
 
 /* The largest allocation that is served from a shared chunk. A larger one gets a chunk of its own,
  * so that at most a quarter of a chunk is wasted. */
 #define PIECE_BYTES_MAX (ARENA_CHUNK_BYTES / 4)
 
-/* A thread keeps the chunks of one full memtable for reuse. Sanitizer builds keep none, so that a
- * late reader touches unmapped memory. */
+/* Returns how much a thread keeps for reuse when it clears this arena: the chunks of a usual full
+ * memtable, or all those of a larger arena. Sanitizer builds keep none, so that a late reader
+ * touches unmapped memory. */
+static size_t kept_bytes_max(const struct arena *arena)
+{
 #ifdef TL_SMALL_MAPS
-static const size_t kept_bytes_max = 0;
+    (void)arena;
+    return 0;
 #else
-static const size_t kept_bytes_max = MEMTABLE_SCALE_MAX * MEMTABLE_BYTES_MAX;
+    return TL_MAX(arena->bytes, (size_t)32 * ARENA_CHUNK_BYTES);
 #endif
+}
 
 struct arena_chunk {
     struct arena_chunk *next;
@@ -88,16 +93,15 @@ static struct arena_chunk *chunk_acquire(size_t bytes)
     return chunk;
 }
 
-static void chunk_release(struct arena_chunk *chunk)
+static void chunk_release(struct arena_chunk *chunk, size_t bytes_max)
 {
-    if (kept_bytes + chunk->bytes > kept_bytes_max) {
+    if (kept_bytes + chunk->bytes > bytes_max) {
         chunk_unmap(chunk);
         return;
     }
     chunk->next = kept_chunks;
     kept_chunks = chunk;
     kept_bytes += chunk->bytes;
-    TL_ASSERT(kept_bytes <= kept_bytes_max); /* invariant 3 */
 }
 
 static struct arena_chunk *chunk_add(struct arena *arena, size_t bytes)
@@ -137,7 +141,7 @@ void arena_clear(struct arena *arena)
     while (arena->chunks != NULL) {
         struct arena_chunk *chunk = arena->chunks;
         arena->chunks = chunk->next;
-        chunk_release(chunk);
+        chunk_release(chunk, kept_bytes_max(arena));
     }
     *arena = (struct arena){0};
 }

@@ -48,6 +48,7 @@ static const uint8_t meta_key[] = {ENV_KEY_META};
 enum tl_err table_fail(const struct table *table, int rc, const char *call, struct tl_fault *fault)
 {
     TL_ASSERT(rc != MDB_SUCCESS);
+    if (rc == ECANCELED && atomic_load(&table->is_canceled)) return TL_ERR_CANCELED;
     enum tl_err err = lmdb_env_fail(rc, call, table->dir, table->group, fault);
     TL_ASSERT(err != TL_OK);
     return err;
@@ -461,7 +462,7 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
 }
 
 /* Removes the file's pages from the map in portions. munmap() would lock the address space for all
- * of them, and an event loop that allocates memory could wait for longer than an election timeout. */
+ * of them, and an event loop that allocates memory could wait beyond an election timeout. */
 static void unmap_pages(const struct table *table)
 {
     uint64_t bytes = TL_MIN(table_file_bytes(table), table->map.bytes);
@@ -483,8 +484,8 @@ void table_close(struct table *table)
         return;
     }
     TL_ASSERT(atomic_load(&table->readers_count) == 0); /* invariant 4 */
-    lmdb_map_unwatch(&table->map);
     unmap_pages(table);
+    lmdb_map_unwatch(&table->map);
     if (table->env != NULL) mdb_env_close(table->env);
     free(table->dir);
     free(table);
@@ -784,7 +785,6 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
 
     /* The flush is durable when this commit succeeds. */
     rc = mdb_txn_commit(flush.txn);
-    if (rc == ECANCELED && atomic_load(&table->is_canceled)) return TL_ERR_CANCELED;
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_commit", out_fault);
     }

@@ -8,6 +8,10 @@ import signal
 
 from lib.cluster import Cluster, wait_for
 
+# The options with which a node's heap does not depend on the machine. Memtables grow only up to a
+# share of the free space in the table's map.
+FIXED_HEAP = ["--history", "64MiB", "--map-size", "1GiB"]
+
 
 class Cgroup:
     """A cgroup with a memory limit and no swap. The node runs in a child of it, like a container in a pod."""

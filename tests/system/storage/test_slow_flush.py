@@ -14,6 +14,7 @@ import pytest
 
 from lib.limits import at_least, at_most
 from lib.load import Caller, Load
+from lib.memory import FIXED_HEAP
 from lib.shim import start_with_shims
 
 MB = 1000 * 1000
@@ -70,7 +71,7 @@ class Filler(Caller):
 @pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=pytest.mark.tier(3))])
 def test_memory_stays_bounded_and_the_node_catches_up(new_cluster, request, settings, role):
     seconds = settings.seconds
-    cluster = new_cluster(3, ["--history", "64MiB"], start=False)
+    cluster = new_cluster(3, FIXED_HEAP, start=False)
     start_with_shims(cluster)
     node = cluster.leader() if role == "leader" else cluster.followers()[0]
     i = cluster.nodes.index(node)

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from lib.cluster import program
+from lib.memory import FIXED_HEAP
 
 pytestmark = [pytest.mark.tier(3), pytest.mark.timing("default")]
 
@@ -18,7 +19,7 @@ class Settings:
 
 
 def test_the_log_and_the_memory_stop_growing(new_cluster, settings):
-    cluster = new_cluster(3, ["--history", "64MiB"])
+    cluster = new_cluster(3, FIXED_HEAP)
     seconds = int(settings.minutes * 60)
     leader = cluster.leader()
     command = [program("trilith-bench"), "--targets", leader.address]
