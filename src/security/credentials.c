@@ -502,6 +502,7 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
         credentials->validity = validity;
         credentials->status = status;
         credentials->status.expiry_s = validity.end_s;
+        credentials->status.has_client_ca = credentials->options.client_ca_file != NULL;
         credentials->status.client_ca_expiry_s = client_ca_expiry_of(credentials->clients);
     }
 

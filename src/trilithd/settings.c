@@ -114,7 +114,8 @@ static const struct {
         {"tls-client-ca",
          "FILE",
          {NULL, NULL},
-         "PEM certificates of the CAs whose client certificates are accepted instead of tokens"},
+         "PEM certificates of the CAs whose client certificates are accepted instead of tokens; "
+         "a password over TLS then needs such a certificate"},
     [SETTING_ALLOW_PLAIN_HTTP] =
         {"allow-plain-http",
          NULL,

@@ -74,6 +74,7 @@ struct credentials_status {
     uint64_t generation;    /* counter of the changes of the content in use; at least 1 */
     bool is_reload_failing; /* true if the last credentials_reload() failed for some part */
     bool lacks_certificate; /* true if --tls-cert is set, but no currently valid chain is in use */
+    bool has_client_ca;     /* true if --tls-client-ca is set, even if its file is unusable */
     int64_t expiry_s;       /* Unix time at which the chain of --tls-cert expires; 0 if none */
     /* Unix time at which the first client CA expires, or 0 if there is none. Of several CAs with
      * the same subject, only the one that expires last counts. */

@@ -111,6 +111,12 @@ void serve_authenticate(struct etcd_call *call)
         respond_denial(exchange, REFUSAL_PASSWORD);
     } else if (is_token_text(exchange, request)) {
         respond_token(call, request->password); /* a text cannot be guessed, and needs no hash */
+    } else if (!token_cache_is_ready(exchange->server)) {
+        respond_denial(exchange, REFUSAL_TOKENS_STARTING);
+    } else if (!access_allows_login(exchange->server, exchange->request.tls)) {
+        /* A certificate would not help a client whose token is wrong. */
+        bool is_text = bytes_have_prefix(password, bytes_of(TOKEN_TEXT_PREFIX));
+        respond_denial(exchange, is_text ? REFUSAL_PASSWORD : REFUSAL_PASSWORD_CERTIFICATE);
     } else {
         exchange_log_in(exchange, name, password, on_logged_in);
     }

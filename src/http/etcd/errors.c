@@ -60,13 +60,15 @@ static struct etcd_error error_of_refused_caller(const struct exchange *exchange
     }
     if (failure == failure_of_refusal(REFUSAL_PASSWORD))
         return etcd_error_of(exchange, ETCD_AUTH_FAILED);
+    if (failure == failure_of_refusal(REFUSAL_PASSWORD_CERTIFICATE))
+        return (struct etcd_error){GRPC_INVALID_ARGUMENT, failure->message};
 
     /* The client logs in again before it opens the next stream. */
     struct etcd_error error = etcd_error_of(exchange, ETCD_INVALID_TOKEN);
-    if (failure == failure_of_refusal(REFUSAL_TICKET_ENDED) && exchange->stream != NULL &&
-        etcd_is_grpc(exchange)) {
+    bool is_ticket = failure == failure_of_refusal(REFUSAL_TICKET_ENDED) ||
+                     failure == failure_of_refusal(REFUSAL_TICKET_CERTIFICATE);
+    if (is_ticket && exchange->stream != NULL && etcd_is_grpc(exchange))
         error.code = GRPC_UNAVAILABLE;
-    }
     return error;
 }
 

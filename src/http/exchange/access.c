@@ -44,11 +44,24 @@ struct claim claim_of(const struct http_request *request)
     return claim;
 }
 
+bool access_allows_login(const struct http_server *server, struct tls *tls)
+{
+    const struct credentials *credentials = server->options.credentials;
+    if (tls == NULL || !credentials_status(credentials)->has_client_ca) return true;
+    const char *name;
+    enum client_certificate certificate = credentials_client_name(credentials, tls, &name);
+    if (certificate == CERTIFICATE_ABSENT || certificate == CERTIFICATE_UNVERIFIED) return false;
+
+    const struct stored_token *own = token_cache_find_certificate(&server->tokens, bytes_of(name));
+    if (own != NULL) return !stored_token_has_expired(own);
+    return token_cache_find_blocked(&server->tokens, bytes_of(name)) == NULL;
+}
+
 _Static_assert(TICKET_NAME_BYTES_MAX == TOKEN_NAME_BYTES_MAX, "every token can have a ticket");
 
 /* Authenticates a caller by the result of a login. A signature is computed even if the user does
  * not exist, so that the time of the refusal does not reveal a name. */
-static enum refusal identify_ticket(struct http_server *server, struct bytes text,
+static enum refusal identify_ticket(struct http_server *server, struct tls *tls, struct bytes text,
                                     struct stored_token **out_token)
 {
     static const struct password_hash no_hash;
@@ -56,6 +69,7 @@ static enum refusal identify_ticket(struct http_server *server, struct bytes tex
     struct bytes name = ticket_name(text, buffer);
     if (name.count == 0) return REFUSAL_UNKNOWN_TOKEN;
     if (!token_cache_is_ready(server)) return REFUSAL_TOKENS_STARTING;
+    if (!access_allows_login(server, tls)) return REFUSAL_TICKET_CERTIFICATE;
 
     struct stored_token *user = token_cache_find_user(&server->tokens, name);
     const struct secrets *secrets = &credentials_status(server->options.credentials)->secrets;
@@ -76,13 +90,15 @@ static bool strip_scheme(struct bytes *text)
     return true;
 }
 
-static enum refusal identify_bearer(struct http_server *server, struct bytes text,
+static enum refusal identify_bearer(struct http_server *server, const struct claim *claim,
                                     struct stored_token **out_token)
 {
+    struct bytes text = claim->authorization;
     if (!strip_scheme(&text) && !bytes_have_prefix(text, bytes_of(TOKEN_TEXT_PREFIX))) {
         return REFUSAL_CREDENTIAL; /* only etcd's clients send a token without a scheme */
     }
-    if (text.count != TOKEN_TEXT_BYTES - 1) return identify_ticket(server, text, out_token);
+    if (text.count != TOKEN_TEXT_BYTES - 1)
+        return identify_ticket(server, claim->tls, text, out_token);
 
     /* The root token is not stored in group 0, so it works before that group can be read. */
     if (credentials_is_root(server->options.credentials, text)) {
@@ -173,7 +189,7 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
             enum refusal refusal = identify_certificate(server, claim, out_token);
             if (refusal != REFUSAL_NO_TOKEN) return refusal;
         }
-        return identify_bearer(server, claim->authorization, out_token);
+        return identify_bearer(server, claim, out_token);
     }
 
     enum refusal refusal =

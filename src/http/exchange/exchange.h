@@ -639,6 +639,9 @@ bool http_is_open(const struct http_server *server);
  * authentication. */
 enum refusal access_identify(struct http_server *server, const struct claim *claim,
                              struct stored_token **out_token);
+/* Returns whether a connection may carry passwords and tickets. With --tls-client-ca, a session
+ * needs a verified certificate that is not revoked. The token cache must be ready. */
+bool access_allows_login(const struct http_server *server, struct tls *tls);
 /* Counts a denial of access, and sends a /v1 error response that reveals nothing about the node. */
 void respond_denial(struct exchange *exchange, enum refusal refusal);
 /* Returns whether the authenticated caller has the admin right. An anonymous caller that was

@@ -41,6 +41,11 @@ struct failure {
       "the name in the client's certificate is blocked; see `trilith token unblock`")              \
     X(REFUSAL_TICKET_ENDED, 401, "unauthenticated", "the login is no longer valid; log in again")  \
     X(REFUSAL_PASSWORD, 401, "unauthenticated", "the name or the password is wrong")               \
+    X(REFUSAL_PASSWORD_CERTIFICATE, 401, "unauthenticated",                                        \
+      "authentication failed, because a password needs a valid client certificate whose name is "  \
+      "not blocked")                                                                               \
+    X(REFUSAL_TICKET_CERTIFICATE, 401, "unauthenticated",                                          \
+      "the ticket of a login needs a valid client certificate whose name is not blocked")          \
     X(REFUSAL_LOGINS_FULL, 429, "overloaded",                                                      \
       "too many logins are waiting, or too many from this address have failed")                    \
     X(REFUSAL_TOKENS_STARTING, 503, "starting",                                                    \

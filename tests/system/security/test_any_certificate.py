@@ -4,8 +4,8 @@ import pytest
 
 from lib.backups import expect
 from lib.cluster import trusting, wait_for
-from lib.etcd_api import Grpc, add_user
-from lib.secured import Certificate, Session, add_token, listed_token, token_names
+from lib.etcd_api import INVALID, UNAVAILABLE, Grpc, add_user, expect_error
+from lib.secured import Certificate, Session, add_token, ask, bearer, listed_token, token_names
 
 pytestmark = pytest.mark.needs("openssl", "py:hpack")
 
@@ -13,9 +13,9 @@ pytestmark = pytest.mark.needs("openssl", "py:hpack")
 class Site:
     """A node that trusts a CA. Each token may write only the key with its name."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, *options):
         self.cluster, self.node, self.ca = cluster, cluster.nodes[0], Certificate(cluster.dir, "ca")
-        cluster.wait_ready([self.node.start(["--tls-client-ca", self.ca.file])])
+        cluster.wait_ready([self.node.start(["--tls-client-ca", self.ca.file, *options])])
 
     def token(self, *words, code=0, text=""):
         expect(
@@ -25,11 +25,14 @@ class Site:
     def trust_all(self):
         self.token("add", "any", "--any-certificate", "--write", "any")
 
-    def connect(self, subject, issuer=None, **options):
+    def context(self, subject, issuer=None, **options):
         certificate = Certificate(self.cluster.dir, "client", issuer or self.ca, subject, **options)
         context = trusting(self.cluster.keys.ca_file)
         context.load_cert_chain(certificate.file, certificate.key_file)
-        return Session(self.node, context)
+        return context
+
+    def connect(self, subject, **options):
+        return Session(self.node, self.context(subject, **options))
 
     def rights(self, subject, **options):
         with self.connect(subject, **options) as session:
@@ -113,7 +116,8 @@ def test_an_expired_name_stays_blocked(site):
 
 
 def test_a_certificate_is_root_only_if_an_admin_allows_it(site):
-    with site.connect("/CN=root") as session, Grpc(site.node, site.cluster.keys.root) as admin:
+    root, tls = site.cluster.keys.root, site.context("/O=nameless")
+    with site.connect("/CN=root") as session, Grpc(site.node, root, tls) as admin:
         add_user(admin, "root", "p")
         assert rights_of(session) is None
         site.token("add", "root", "--certificate", "--read", "a", code=1)
@@ -129,3 +133,33 @@ def test_a_certificate_is_root_only_if_an_admin_allows_it(site):
         site.token("add", "root", "--certificate")
         assert session.request("POST", "/v3/auth/user/add", {"name": "root"}).status == 200
         assert rights_of(session) == ["any", "own"]
+
+
+def test_passwords_and_tickets_need_a_certificate(new_cluster):
+    site = Site(new_cluster(1, secured=True, start=False), "--allow-plain-http")
+    node, text = site.node, site.cluster.keys.root
+    with Grpc(node, text) as admin:
+        add_user(admin, "root", "p")
+    site.token("block", "stolen")
+
+    def log_in(password, tls):
+        body = {"name": "root", "password": password}
+        return ask(node, {}, "POST", "/v3/auth/authenticate", body, tls).json()
+
+    for tls in None, *map(site.context, ("/CN=other", "/O=nameless", "/CN=a/CN=b")):
+        ticket = log_in("p", tls)["token"]
+        assert ask(node, bearer(ticket), "GET", "/v1/tokens", tls=tls).status == 200
+
+    forged = Certificate(site.cluster.dir, "forged", subject="/CN=ca")
+    for tls in site.cluster.tls, site.context("/CN=other", forged), site.context("/CN=stolen"):
+        for password in "p", "wrong":
+            expect_error(log_in(password, tls), INVALID, "needs a valid client certificate")
+        expect_error(log_in(ticket, tls), INVALID)
+        assert ask(node, bearer(ticket), "GET", "/v1/tokens", tls=tls).status == 401
+        assert log_in(text, tls)["token"] == text
+
+    with Grpc(node, ticket, site.context("/CN=other")) as client:
+        watch = client.watch(key=b"k")
+        site.token("block", "other")
+        node.put("k", b"1")
+        expect_error(watch.read(), UNAVAILABLE, "invalid auth token")
