@@ -578,3 +578,9 @@ bool token_allows_range(const struct token *token, enum right right, struct byte
     }
     return false;
 }
+
+bool token_allows_all(const struct token *token, enum right right)
+{
+    const struct bytes none = bytes_make(NULL, 0);
+    return token_allows_range(token, right, none, none, none);
+}

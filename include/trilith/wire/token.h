@@ -156,6 +156,8 @@ void grant_to_range(const struct grant *grant, uint8_t *buffer, struct bytes *ou
 /* ---- rights, which include those of the resolved roles ---- */
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key);
+/* Returns whether the token has the right to all keys. */
+bool token_allows_all(const struct token *token, enum right right);
 /* Returns whether the token may read snapshots, and change the backup schedule. */
 bool token_may_back_up(const struct token *token);
 /* Returns whether the token may write at least one key. */

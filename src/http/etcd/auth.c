@@ -214,12 +214,24 @@ static const struct role *expect_role(struct exchange *exchange)
 
 /* ---- AuthEnable, AuthDisable and AuthStatus: the secret file decides ---- */
 
+/* The caller concludes from a success that a certificate alone no longer opens all keys. */
+static void confirm_enabled(struct exchange *exchange)
+{
+    const struct stored_token *any = exchange->server->tokens.any_certificate;
+    if (any != NULL && !stored_token_has_expired(any) &&
+        (token_allows_all(&any->token, RIGHT_READ) || token_may_back_up(&any->token))) {
+        call_fail(exchange->etcd_call, ETCD_ANY_CERTIFICATE);
+    } else {
+        respond_done(exchange);
+    }
+}
+
 void serve_auth_enable(struct etcd_call *call)
 {
     if (http_is_open(call->exchange->server)) {
         call_fail(call, ETCD_CLUSTER_OPEN);
-    } else if (admit_change(call, NULL, NULL, NULL)) {
-        respond_done(call->exchange);
+    } else if (admit_change(call, NULL, NULL, confirm_enabled)) {
+        begin(call);
     }
 }
 

@@ -4,7 +4,7 @@ import pytest
 
 from lib.backups import expect
 from lib.cluster import trusting, wait_for
-from lib.etcd_api import INVALID, UNAVAILABLE, Grpc, add_user, expect_error
+from lib.etcd_api import INVALID, PRECONDITION, UNAVAILABLE, Grpc, add_user, expect_error
 from lib.secured import Certificate, Session, add_token, ask, bearer, listed_token, token_names
 
 pytestmark = pytest.mark.needs("openssl", "py:hpack")
@@ -163,3 +163,17 @@ def test_passwords_and_tickets_need_a_certificate(new_cluster):
         site.token("block", "other")
         node.put("k", b"1")
         expect_error(watch.read(), UNAVAILABLE, "invalid auth token")
+
+
+def test_auth_enable_fails_while_every_certificate_has_all_keys(site):
+    with Grpc(site.node, site.cluster.keys.root) as admin:
+        for rights in ("--write", ""), ("--read", ""), ("--backup",), ("--admin",):
+            site.token("add", "any", "--any-certificate", *rights)
+            expect_error(admin.call("enable"), PRECONDITION, "trilith token remove")
+            site.token("remove", "any")
+            admin.must("enable")
+
+        site.trust_all()
+        admin.must("enable")
+        admin.must("user_grant", user="any", role="root")
+        expect_error(admin.call("enable"), PRECONDITION)
