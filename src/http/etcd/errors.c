@@ -48,6 +48,21 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
     return error;
 }
 
+/* Returns the error for a refused caller who has sent no token. A Go client repeats its call a
+ * hundred times after ETCD_INVALID_TOKEN, which helps only if its certificate has expired, because
+ * the next connection may present a new certificate. */
+static struct etcd_error error_without_token(const struct exchange *exchange,
+                                             const struct failure *failure)
+{
+    if (credentials_has_client_expired(exchange->request.tls))
+        return etcd_error_of(exchange, ETCD_INVALID_TOKEN);
+    if (failure == failure_of_refusal(REFUSAL_BAD_CERTIFICATE))
+        return (struct etcd_error){GRPC_UNAUTHENTICATED, failure->message};
+    bool is_nameless = failure == failure_of_refusal(REFUSAL_NO_TOKEN) ||
+                       failure == failure_of_refusal(REFUSAL_NAMELESS_CERTIFICATE);
+    return etcd_error_of(exchange, is_nameless ? ETCD_USER_EMPTY : ETCD_DENIED);
+}
+
 /* Returns the error for credentials that are refused. A Go client gives up its watches after any
  * code but GRPC_UNAVAILABLE, so that code is used where a new attempt can succeed. */
 static struct etcd_error error_of_refused_caller(const struct exchange *exchange,
@@ -62,6 +77,8 @@ static struct etcd_error error_of_refused_caller(const struct exchange *exchange
         return etcd_error_of(exchange, ETCD_AUTH_FAILED);
     if (failure == failure_of_refusal(REFUSAL_PASSWORD_CERTIFICATE))
         return (struct etcd_error){GRPC_INVALID_ARGUMENT, failure->message};
+    if (claim_of(&exchange->request).authorizations_count == 0)
+        return error_without_token(exchange, failure);
 
     /* The client logs in again before it opens the next stream. */
     struct etcd_error error = etcd_error_of(exchange, ETCD_INVALID_TOKEN);

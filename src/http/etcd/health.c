@@ -11,7 +11,8 @@ static bool has_api(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     return http_has_cluster(server) && !http_is_sharded(server) &&
-           !exchange_is_elsewhere(exchange) && !node_is_restoring(server->node);
+           !exchange_is_elsewhere(exchange) && !node_is_restoring(server->node) &&
+           server->tokens.state != TOKENS_WAITING;
 }
 
 static void on_read_ready(struct node_read *read, enum tl_err err)

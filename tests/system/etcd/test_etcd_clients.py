@@ -488,7 +488,7 @@ class TestSecured:
         shop.fails("permission denied", "put", "prices/a", "2")
         shop.fails("permission denied", "watch", "secret")
         Etcdctl(secured.nodes, f"--user=root:{token}").fails("authentication failed", "get", "a")
-        Etcdctl(secured.nodes).fails("invalid auth token", "get", "a")
+        Etcdctl(secured.nodes).fails("user name is empty", "get", "a")
 
     @pytest.mark.usefixtures("token")
     def test_etcdctl_logs_in_with_a_certificate(self, secured, node):
@@ -500,7 +500,7 @@ class TestSecured:
         holder = etcdctl_of("holder")
         assert holder("put", "held/a", "1") == ["OK"]
         holder.fails("permission denied", "get", "shop/a")
-        etcdctl_of("shop").fails("invalid auth token", "get", "shop/a")
+        etcdctl_of("shop").fails("permission denied", "get", "shop/a")
 
     def test_a_refused_snapshot_names_its_replacement(self, secured, node, tmp_path):
         for ctl in (Etcdctl([node]), Etcdctl([node], f"--user=root:{secured.keys.root}")):
@@ -519,10 +519,8 @@ class TestSecured:
     def test_calls_without_a_valid_token_are_refused(self, node, token, transport):
         with transport(node) as stranger, transport(node, token[:-4] + "0000") as guesser:
             for name in set(CALLS) - {"members", "authenticate"}:
-                for client in (stranger, guesser):
-                    expect_error(
-                        client.call(name), UNAUTHENTICATED, "etcdserver: invalid auth token"
-                    )
+                expect_error(stranger.call(name), INVALID, "etcdserver: user name is empty")
+                expect_error(guesser.call(name), UNAUTHENTICATED, "etcdserver: invalid auth token")
             assert len(stranger.must("members")["members"]) == 3
             assert stranger.must("authenticate", name="shop", password=token)["token"] == token
             for name, password in (("root", token), ("shop", token[:-1]), ("shop", ""), ("", "")):

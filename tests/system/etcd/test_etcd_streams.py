@@ -17,7 +17,6 @@ from lib.etcd_api import (
     DENIED,
     INVALID,
     NOT_FOUND,
-    UNAUTHENTICATED,
     UNAVAILABLE,
     UNIMPLEMENTED,
     Gateway,
@@ -347,7 +346,7 @@ def test_a_secured_node_allows_probes_and_restricts_defragment(new_cluster):
     with Grpcio(node, is_plain=True) as client:
         assert "code" in client.call("members")
     for token, code in (
-        (None, UNAUTHENTICATED),
+        (None, INVALID),
         (add_token(node, "writer", write=[""]), DENIED),
         (cluster.keys.root, None),
     ):

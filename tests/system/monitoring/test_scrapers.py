@@ -295,9 +295,9 @@ def test_each_call_is_counted_once_with_its_outcome(new_cluster):
     with Grpc(node) as stranger:
         for name in CALLS:
             stranger.start(name, b"").read()
-    expect(ask(node, {}, "POST", "/v3/kv/lease/revoke"), 401)
+    expect(ask(node, {}, "POST", "/v3/kv/lease/revoke"), 400)
     wait_for(lambda: count("started_total") == count("handled_total"), 20, "the calls", node)
-    assert count("handled_total", "LeaseRevoke", "Unauthenticated") == 2
+    assert count("handled_total", "LeaseRevoke", "InvalidArgument") == 2
     body = expect(ask(node.public, {}, "GET", "/metrics", tls=None), 200).body
     run("promtool", "check", "metrics", text_in=body.decode())
 

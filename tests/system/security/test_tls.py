@@ -274,7 +274,7 @@ def test_the_audit_of_refused_certificates_is_limited(new_cluster):
     wait_for(lambda: listed_token(node, "app")["expired"], 20, "the token to expire", node)
     with Grpc(node, tls=context) as grpc:
         for _ in range(3):
-            expect_error(grpc.call("put", key=b"a"), 16)
+            expect_error(grpc.call("put", key=b"a"), 7)
         address = "%s:%d" % grpc.sock.getsockname()
     for _ in range(14):
         expect_denial(ask(node, {}, "PUT", "/v1/kv/a", tls=context), 401, "unauthenticated")

@@ -137,6 +137,8 @@ static bool is_denial(const struct response *response)
         cr_assert_eq(response->status, 403);
     } else if (strstr(body_of(response), "etcdserver: invalid auth token") != NULL) {
         cr_assert_eq(response->status, 401);
+    } else if (strstr(body_of(response), "etcdserver: user name is empty") != NULL) {
+        cr_assert_eq(response->status, 400);
     } else if (strstr(body_of(response), "etcdserver: permission denied") != NULL) {
         cr_assert_eq(response->status, 403);
     } else {
@@ -259,6 +261,22 @@ Test(http_access, a_credential_must_be_one_bearer_token)
     cr_assert_eq(request("GET", "/v1/status", right, NULL)->status, 200);
     const char *of_etcd = "Authorization: " SECRET_A_ROOT "\r\n";
     cr_assert_eq(request("GET", "/v1/status", of_etcd, NULL)->status, 200);
+}
+
+Test(http_access_start, a_node_is_healthy_only_when_it_admits_logins)
+{
+    /* Only the read of the tokens has to wait. */
+    fake.is_held = true;
+    while (!server->tokens.is_reading) server_turn();
+    server->tokens.wait_deadline_ns = UINT64_MAX;
+    fake.read_is_ready = true;
+    cr_assert_eq(request("GET", "/health?serializable=true", "", NULL)->status, 503);
+    cr_assert_eq(request("GET", "/health", "", NULL)->status, 503);
+
+    fake.is_held = false;
+    await_tokens();
+    cr_assert_eq(request("GET", "/health?serializable=true", "", NULL)->status, 200);
+    cr_assert_eq(request("GET", "/health", "", NULL)->status, 200);
 }
 
 Test(http_access, a_removed_token_is_refused_once_the_removal_is_applied)
