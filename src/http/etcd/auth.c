@@ -92,7 +92,8 @@ static bool is_token_text(struct exchange *exchange, const Etcd__AuthenticateReq
     const struct claim claim = {.remote = exchange->request.remote,
                                 .tls = exchange->request.tls,
                                 .authorizations_count = 1,
-                                .authorization = bytes_of(request->password)};
+                                .authorization = bytes_of(request->password),
+                                .is_password = true};
     struct stored_token *token;
     return access_identify(exchange->server, &claim, &token) == REFUSAL_NONE &&
            strcmp(token->name, request->name) == 0;
@@ -108,7 +109,7 @@ void serve_authenticate(struct etcd_call *call)
     if (exchange->server->options.credentials == NULL) {
         call_fail(call, ETCD_AUTH_OFF);
     } else if (!token_name_is_valid(name) || password.count > PASSWORD_BYTES_MAX) {
-        respond_denial(exchange, REFUSAL_PASSWORD);
+        respond_login_denial(exchange, name, REFUSAL_PASSWORD);
     } else if (is_token_text(exchange, request)) {
         respond_token(call, request->password); /* a text cannot be guessed, and needs no hash */
     } else if (!token_cache_is_ready(exchange->server)) {
@@ -116,7 +117,8 @@ void serve_authenticate(struct etcd_call *call)
     } else if (!access_allows_login(exchange->server, exchange->request.tls)) {
         /* A certificate would not help a client whose token is wrong. */
         bool is_text = bytes_have_prefix(password, bytes_of(TOKEN_TEXT_PREFIX));
-        respond_denial(exchange, is_text ? REFUSAL_PASSWORD : REFUSAL_PASSWORD_CERTIFICATE);
+        respond_login_denial(exchange, name,
+                             is_text ? REFUSAL_PASSWORD : REFUSAL_PASSWORD_CERTIFICATE);
     } else {
         exchange_log_in(exchange, name, password, on_logged_in);
     }

@@ -34,8 +34,9 @@ bool call_authorize(struct etcd_call *call, enum right right, struct key_range r
 {
     const struct scan_range keys = {.start = range.start, .end = range.end};
     /* The only write of more than one key is a deletion. */
-    return right == RIGHT_WRITE ? exchange_authorize_deletion(call->exchange, &keys)
-                                : exchange_authorize_range(call->exchange, right, &keys);
+    return right == RIGHT_WRITE && !range.is_single
+               ? exchange_authorize_deletion(call->exchange, &keys)
+               : exchange_authorize_range(call->exchange, right, &keys);
 }
 
 void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes value,

@@ -69,15 +69,14 @@ static enum refusal identify_ticket(struct http_server *server, struct tls *tls,
     struct bytes name = ticket_name(text, buffer);
     if (name.count == 0) return REFUSAL_UNKNOWN_TOKEN;
     if (!token_cache_is_ready(server)) return REFUSAL_TOKENS_STARTING;
+    *out_token = token_cache_find_name(&server->tokens, name);
     if (!access_allows_login(server, tls)) return REFUSAL_TICKET_CERTIFICATE;
 
     struct stored_token *user = token_cache_find_user(&server->tokens, name);
     const struct secrets *secrets = &credentials_status(server->options.credentials)->secrets;
     bool is_signed =
         ticket_is_valid(secrets, text, name, user != NULL ? &user->token.password : &no_hash);
-    if (!is_signed || user == NULL) return REFUSAL_TICKET_ENDED;
-    *out_token = user;
-    return REFUSAL_NONE;
+    return is_signed && user != NULL ? REFUSAL_NONE : REFUSAL_TICKET_ENDED;
 }
 
 /* Removes the spaces and the scheme from an Authorization value. Returns whether it had SCHEME. */
@@ -90,8 +89,9 @@ static bool strip_scheme(struct bytes *text)
     return true;
 }
 
-static enum refusal identify_bearer(struct http_server *server, const struct claim *claim,
-                                    struct stored_token **out_token)
+/* Finds the token of a text or ticket. Sets *out_token even if that token is refused. */
+static enum refusal find_bearer_token(struct http_server *server, const struct claim *claim,
+                                      struct stored_token **out_token)
 {
     struct bytes text = claim->authorization;
     if (!strip_scheme(&text) && !bytes_have_prefix(text, bytes_of(TOKEN_TEXT_PREFIX))) {
@@ -110,10 +110,26 @@ static enum refusal identify_bearer(struct http_server *server, const struct cla
     const struct earlier_text *earlier;
     struct stored_token *stored = token_cache_find_text(&server->tokens, text, &earlier);
     if (stored == NULL) return REFUSAL_UNKNOWN_TOKEN;
-    if (earlier != NULL && http_clock_ms() >= earlier->end_ms) return REFUSAL_TOKEN_REPLACED;
-    if (stored_token_has_expired(stored)) return REFUSAL_TOKEN_EXPIRED;
     *out_token = stored;
-    return REFUSAL_NONE;
+    if (earlier != NULL && http_clock_ms() >= earlier->end_ms) return REFUSAL_TOKEN_REPLACED;
+    return stored_token_has_expired(stored) ? REFUSAL_TOKEN_EXPIRED : REFUSAL_NONE;
+}
+
+/* Authenticates a caller by a text or ticket. A connection logs a repeated refusal once. */
+static enum refusal identify_bearer(struct http_server *server, const struct claim *claim,
+                                    struct stored_token **out_token)
+{
+    struct stored_token *stored = NULL;
+    enum refusal refusal = find_bearer_token(server, claim, &stored);
+    if (refusal == REFUSAL_NONE) *out_token = stored;
+    if (refusal == REFUSAL_TOKENS_STARTING || claim->is_password) return refusal;
+
+    if (refusal != REFUSAL_NONE && refusal != claim->remote->token_refusal) {
+        audit_credentials(server, claim->remote, bytes_of(stored != NULL ? stored->name : ""),
+                          failure_of_refusal(refusal)->message);
+    }
+    claim->remote->token_refusal = refusal;
+    return refusal;
 }
 
 /* Finds the token of a client certificate. That is the token that was created for its name, even if
@@ -259,13 +275,7 @@ bool exchange_authorize_range(struct exchange *exchange, enum right right,
 
 bool exchange_authorize_deletion(struct exchange *exchange, const struct scan_range *range)
 {
-    /* No key is empty, so etcd's clients name all keys by the start "\0". */
-    bool is_all = range->prefix.count == 0 && range->end.count == 0 &&
-                  bytes_compare(range->start, bytes_make("", 1)) <= 0;
-    if (is_all) {
-        exchange->audited_action = "delete_all";
-        exchange_begin_audit(exchange, !exchange_allows_range(exchange, RIGHT_WRITE, range));
-    }
+    exchange_audit_deletion(exchange, range, !exchange_allows_range(exchange, RIGHT_WRITE, range));
     return exchange_authorize_range(exchange, RIGHT_WRITE, range);
 }
 

@@ -1,33 +1,35 @@
-/* audit.c - logs administrative requests, deletions of all keys, and refused or expiring
+/* audit.c - logs administrative requests, deletions of ranges, refused credentials, and expiring
  * certificates. */
 
 #include "exchange.h"
 
 #define AUDIT_PATH_BYTES 200u
 
-/* ---- the limit of refusals ---- */
+/* ---- the limit of lines ---- */
 
 void audit_maybe_end_intervals(struct http_server *server)
 {
-    static const char *const names[AUDIT_KINDS_COUNT] = {
-        [AUDIT_REQUESTS] = "requests", [AUDIT_CERTIFICATES] = "certificates"};
+    static const char *const names[AUDIT_KINDS_COUNT] = {[AUDIT_REQUESTS] = "requests",
+                                                         [AUDIT_CERTIFICATES] = "certificates",
+                                                         [AUDIT_CREDENTIALS] = "credentials",
+                                                         [AUDIT_DELETIONS] = "deletions"};
     for (enum audit_kind kind = 0; kind < AUDIT_KINDS_COUNT; kind++) {
         struct audit_limit *limit = &server->audit[kind];
-        if (limit->refusals_count == 0) continue;
+        if (limit->events_count == 0) continue;
         if (server->state == SERVER_OPEN && http_now_ns() < limit->end_ns) continue;
-        if (limit->refusals_count > AUDIT_REFUSALS_MAX) {
+        if (limit->events_count > AUDIT_REFUSALS_MAX) {
             log_event(LOG_LEVEL_WARN, "audit_suppressed", "kind=%s count=%llu", names[kind],
-                      (unsigned long long)(limit->refusals_count - AUDIT_REFUSALS_MAX));
+                      (unsigned long long)(limit->events_count - AUDIT_REFUSALS_MAX));
         }
-        limit->refusals_count = 0;
+        limit->events_count = 0;
     }
 }
 
-/* Counts a refusal, and returns whether it may be logged. */
-static bool count_refusal(struct audit_limit *limit)
+/* Counts an event, and returns whether it may be logged. */
+static bool count_event(struct audit_limit *limit)
 {
-    if (limit->refusals_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
-    return ++limit->refusals_count <= AUDIT_REFUSALS_MAX;
+    if (limit->events_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
+    return ++limit->events_count <= AUDIT_REFUSALS_MAX;
 }
 
 /* ---- the lines ---- */
@@ -52,7 +54,37 @@ void exchange_begin_audit(struct exchange *exchange, bool is_refused)
     struct http_server *server = exchange->server;
     if (server->options.credentials == NULL) return;
     exchange->is_audited =
-        !is_refused || (exchange->caller != NULL && count_refusal(&server->audit[AUDIT_REQUESTS]));
+        !is_refused || (exchange->caller != NULL && count_event(&server->audit[AUDIT_REQUESTS]));
+}
+
+/* Returns the prefix of a range, or else START..END, in the exchange's pool. */
+static const char *describe_range(struct exchange *exchange, const struct scan_range *range)
+{
+    struct text text = text_make(exchange->pool, AUDIT_PATH_BYTES);
+    if (range->prefix.count == 0) {
+        text_add(&text, range->start);
+        text_add_string(&text, "..");
+        text_add(&text, range->end);
+    }
+    char *copy = exchange_alloc(exchange, AUDIT_PATH_BYTES);
+    copy_for_log(text.count > 0 ? text_bytes(&text) : range->prefix, copy);
+    return copy;
+}
+
+void exchange_audit_deletion(struct exchange *exchange, const struct scan_range *range,
+                             bool is_refused)
+{
+    struct http_server *server = exchange->server;
+    /* No key is empty, so etcd's clients name all keys by the start "\0". */
+    bool is_all = range->prefix.count == 0 && range->end.count == 0 &&
+                  bytes_compare(range->start, bytes_make("", 1)) <= 0;
+    bool is_further_range = !is_all && exchange->audited_action != NULL;
+    if (server->options.credentials == NULL || is_further_range) return;
+
+    exchange->audited_action = is_all ? "delete_all" : "delete_range";
+    exchange->audited_name = is_all ? NULL : describe_range(exchange, range);
+    if (is_all || is_refused || count_event(&server->audit[AUDIT_DELETIONS]))
+        exchange_begin_audit(exchange, is_refused);
 }
 
 /* Copies the name of the caller's token. The token for any certificate is shared, so the common
@@ -97,10 +129,21 @@ void exchange_audit(struct exchange *exchange, int status)
 void audit_certificate(struct http_server *server, const struct http_remote *remote,
                        const char *name, const char *reason)
 {
-    if (!count_refusal(&server->audit[AUDIT_CERTIFICATES])) return;
+    if (!count_event(&server->audit[AUDIT_CERTIFICATES])) return;
     char copy[AUDIT_PATH_BYTES];
     copy_for_log(bytes_of(name), copy);
     log_event(LOG_LEVEL_WARN, "audit_certificate_refused", "client=%s%s%s reason=\"%s\"",
+              remote->address, copy[0] != '\0' ? " name=" : "", copy, reason);
+}
+
+void audit_credentials(struct http_server *server, const struct http_remote *remote,
+                       struct bytes name, const char *reason)
+{
+    if (!count_event(&server->audit[AUDIT_CREDENTIALS])) return;
+    char copy[AUDIT_PATH_BYTES] = "";
+    if (text_is(name, TOKEN_ROOT_NAME) || token_cache_find_name(&server->tokens, name) != NULL)
+        copy_for_log(name, copy);
+    log_event(LOG_LEVEL_WARN, "audit_credentials_refused", "client=%s%s%s reason=\"%s\"",
               remote->address, copy[0] != '\0' ? " name=" : "", copy, reason);
 }
 

@@ -203,16 +203,22 @@ struct token_cache {
     struct node_read read;
 };
 
-/* At most this many refusals of each kind are audited in an interval. The rest are only counted. */
+/* At most this many events of each kind are audited in an interval. The rest are only counted. */
 #define AUDIT_REFUSALS_MAX 10u
 #define AUDIT_INTERVAL_NS UINT64_C(10000000000)
 
-/* Anyone can cause refusals of certificates, so these must not use up the limit of requests. */
-enum audit_kind { AUDIT_REQUESTS, AUDIT_CERTIFICATES, AUDIT_KINDS_COUNT };
+/* Each kind has its own limit, so that the lines that anyone can cause do not displace others. */
+enum audit_kind {
+    AUDIT_REQUESTS,
+    AUDIT_CERTIFICATES,
+    AUDIT_CREDENTIALS,
+    AUDIT_DELETIONS,
+    AUDIT_KINDS_COUNT
+};
 
 struct audit_limit {
-    uint64_t end_ns;         /* the end of the current interval */
-    uint64_t refusals_count; /* refusals in the interval, logged or not; 0 if none has begun */
+    uint64_t end_ns;       /* the end of the current interval */
+    uint64_t events_count; /* events in the interval, logged or not; 0 if none has begun */
 };
 
 struct http_server {
@@ -302,6 +308,7 @@ struct http_field {
 struct http_remote {
     char address[LISTEN_ADDRESS_TEXT_BYTES]; /* IP:PORT; set only on a node with a secret file */
     enum refusal certificate_refusal; /* the result of the last check of the client's certificate */
+    enum refusal token_refusal;       /* the result of the last check of a token or ticket */
     int64_t due_logged_period; /* the last period in which the certificate was logged as due */
     bool is_on_metrics_port;   /* true if the client has connected to --metrics-listen */
     uint32_t source;           /* the number of the address, below ADMISSION_SOURCES_COUNT */
@@ -474,8 +481,8 @@ struct exchange {
     bool is_admitted;            /* true if the caller has a token, or authentication is disabled */
     bool is_authorized;          /* true if the caller has all rights that the request needs */
     bool is_audited;             /* true until the outcome is written to the audit log */
-    const char *audited_name;    /* the token or member that the request changes, or NULL */
-    const char *audited_action;  /* "dry_run" or "delete_all" for the audit log, or NULL */
+    const char *audited_name;    /* the token, member or range that is changed, or NULL */
+    const char *audited_action;  /* the field `action` of the audit log, or NULL */
 
     /* A handler sets these fields before it parses the options or starts an operation. */
     bool ignores_content_headers; /* true if Content-Type and Content-Encoding are ignored */
@@ -627,6 +634,7 @@ struct claim {
     uint32_t authorizations_count;
     struct bytes authorization; /* the value of one Authorization header, or of gRPC's `token` */
     bool is_scrape;             /* true for GET and HEAD of /metrics */
+    bool is_password;           /* true if `authorization` is a password, whose login is audited */
 };
 
 bool request_is_grpc(const struct http_request *request); /* checks method and Content-Type */
@@ -654,7 +662,7 @@ bool exchange_may_read(const struct exchange *exchange, struct bytes key);
 bool exchange_authorize_key(struct exchange *exchange, enum right right); /* checks exchange->key */
 bool exchange_authorize_range(struct exchange *exchange, enum right right,
                               const struct scan_range *range);
-/* Checks the right to write the range, and audits the request if the range covers all keys. */
+/* Checks the right to write the range, and selects the request for the audit log. */
 bool exchange_authorize_deletion(struct exchange *exchange, const struct scan_range *range);
 /* Checks only that the caller may use leases; the state machine checks who owns a lease. */
 bool exchange_authorize_leases(struct exchange *exchange);
@@ -696,6 +704,8 @@ typedef void (*exchange_on_hashed)(struct exchange *exchange, const struct passw
 /* Calls on_valid if the password is that of the named token. The name is not empty. */
 void exchange_log_in(struct exchange *exchange, struct bytes name, struct bytes password,
                      exchange_on_hashed on_valid);
+/* Audits a login with this name, and responds with the refusal. */
+void respond_login_denial(struct exchange *exchange, struct bytes name, enum refusal refusal);
 /* Hashes a new password for an authorized caller. */
 void exchange_hash_password(struct exchange *exchange, struct bytes password,
                             exchange_on_hashed on_hashed);
@@ -711,16 +721,24 @@ bool logins_is_hashing(const struct http_server *server);
 /* Selects the request for the audit log, if the node has a secret file. A refused request is
  * selected only if the caller has a token, and within the limit of AUDIT_REFUSALS_MAX. */
 void exchange_begin_audit(struct exchange *exchange, bool is_refused);
+/* Selects the deletion of a range for the audit log. Only an allowed deletion of all keys is exempt
+ * from the limit of AUDIT_REFUSALS_MAX. */
+void exchange_audit_deletion(struct exchange *exchange, const struct scan_range *range,
+                             bool is_refused);
 /* Writes the audit log line if is_audited is set. `status` is 0 if the client has disconnected. */
 void exchange_audit(struct exchange *exchange, int status);
 /* Logs that a client certificate was refused, within the limit of AUDIT_REFUSALS_MAX. `name` is the
  * common name, or "" if the certificate is not verified. `reason` is static. */
 void audit_certificate(struct http_server *server, const struct http_remote *remote,
                        const char *name, const char *reason);
+/* Logs that a password, token or ticket was refused, within the limit of AUDIT_REFUSALS_MAX. The
+ * name is logged only if a token has it, because a user may have typed a password in its place. */
+void audit_credentials(struct http_server *server, const struct http_remote *remote,
+                       struct bytes name, const char *reason);
 /* Records the use of an accepted client certificate for the metrics. If the certificate is due for
  * renewal, logs that for up to AUDIT_REFUSALS_MAX connections in each RENEWAL_PERIOD_S. */
 void audit_certificate_use(struct http_server *server, const struct claim *claim, const char *name);
-/* Ends the intervals that are over, or all if the server is closing, and logs how many refusals
+/* Ends the intervals that are over, or all if the server is closing, and logs how many lines
  * they have suppressed. */
 void audit_maybe_end_intervals(struct http_server *server);
 

@@ -126,11 +126,29 @@ static void leave_queue(struct exchange *exchange)
     exchange->request.remote->first_login = LOGIN_ENDED;
 }
 
+/* A guess is audited even if its client does not wait for the refusal; see invariant 1. */
+static void abandon(struct exchange *exchange)
+{
+    leave_queue(exchange);
+    if (exchange->login->name.count == 0) return;
+    audit_credentials(exchange->server, exchange->request.remote, exchange->login->name,
+                      "the login was canceled before its password was checked");
+}
+
+void respond_login_denial(struct exchange *exchange, struct bytes name, enum refusal refusal)
+{
+    if (refusal != REFUSAL_TOKENS_STARTING) {
+        audit_credentials(exchange->server, exchange->request.remote, name,
+                          failure_of_refusal(refusal)->message);
+    }
+    respond_denial(exchange, refusal);
+}
+
 static void refuse(struct login *login, enum refusal refusal)
 {
     leave_queue(login->exchange);
     exchange_wait_end(login->exchange);
-    respond_denial(login->exchange, refusal);
+    respond_login_denial(login->exchange, login->name, refusal);
 }
 
 static void succeed(struct login *login, struct password_hash hash)
@@ -323,7 +341,7 @@ static void enqueue(struct exchange *exchange, uint32_t source_index, struct log
     source->count++;
     logins->count++;
 
-    exchange->on_cancel = leave_queue;
+    exchange->on_cancel = abandon;
     exchange_wait_begin(exchange, EXCHANGE_HANDLING);
     exchanges_wake_later(server); /* in case this turn has already served the logins */
     if (logins->count > LOGINS_MAX) shed_login(logins);

@@ -9,7 +9,7 @@ import pytest
 
 from lib import set_aside
 from lib.cluster import wait_for
-from lib.etcd_api import Gateway, Grpc, expect_error
+from lib.etcd_api import Gateway, Grpc, add_user, expect_error, log_in, prefix
 from lib.secured import (
     JSON,
     MIB,
@@ -394,7 +394,7 @@ def test_the_audit_names_clients_dry_runs_and_deletions_of_all_keys(node, root, 
         (own, "/v1/cluster/members/nowhere:1", "dry_run"),
         (own, "/v1/cluster/drains/nowhere:1", "dry_run"),
     ]
-    assert lines[5:] == [
+    assert [line for line in lines[5:] if line[-1] != "delete_range"] == [
         (*line, "delete_all")
         for line in (
             *[(own, "root", "/v1/kv", "200")] * 2,
@@ -404,6 +404,54 @@ def test_the_audit_names_clients_dry_runs_and_deletions_of_all_keys(node, root, 
             (lines[-1][0], "writer", "/v3/kv/deleterange", "200"),
         )
     ]
+
+
+def test_the_audit_names_deleted_ranges_within_a_limit(node, root):
+    expect(root.request("DELETE", "/v1/kv?prefix=a%0A"), 200)
+    with Grpc(node, add_token(node, "writer", write=[""])) as client:
+        client.must("delete", key=b"single")
+        client.must("txn", success=[{"request_put": {"key": b"single"}}])
+        client.must("txn", success=[{"request_delete_range": prefix(key)} for key in (b"b", b"c")])
+        for _ in range(30):
+            client.must("delete", **prefix(b"d/"))
+    expect(root.request("DELETE", "/v1/kv?all=1"), 200)
+    stop(node)
+
+    log = node.log_text()
+    lines = re.findall(r"client=127\S+ name=(\S+) .*action=delete_range target=(.*)", log)
+    assert lines[:3] == [("root", "a?"), ("writer", "b..c"), ("writer", "d/..d0")]
+    suppressed = sum(map(int, re.findall(r"kind=deletions count=(\d+)", log)))
+    assert 0 < suppressed == 32 - len(lines) and "action=delete_all" in log
+
+
+def test_the_audit_names_refused_credentials_within_a_limit(node):
+    expired = add_token(node, "job", expires_in=1)
+    with Grpc(node, node.cluster.keys.root) as admin:
+        add_user(admin, "alice", "old")
+        ticket = log_in(node, "alice", "old")
+        admin.must("user_changepw", name="alice", password="new")
+    wait_for(lambda: listed_token(node, "job")["expired"], 20, "the expiry", node)
+
+    with Grpc(node) as client:
+        address = "%s:%d" % client.sock.getsockname()
+        for token in expired, expired, ticket, UNKNOWN_TOKEN:
+            client.metadata = [("token", token)]
+            expect_error(client.call("status"), 16)
+        for name in "alice", *["mistyped"] * 30:
+            expect_error(client.call("authenticate", name=name, password="mistyped"), 3)
+    stop(node)
+
+    log = node.log_text()
+    lines = re.findall(f"event=audit_credentials_refused .*client={address} (.*)", log)
+    assert lines[:5] == [
+        'name=job reason="the token has expired"',
+        'name=alice reason="the login is no longer valid; log in again"',
+        'reason="the token is unknown, or has been removed"',
+        'name=alice reason="the name or the password is wrong"',
+        'reason="the name or the password is wrong"',
+    ]
+    suppressed = sum(map(int, re.findall(r"kind=credentials count=(\d+)", log)))
+    assert 0 < suppressed == 34 - len(lines) and "mistyped" not in log
 
 
 def test_the_audit_of_refusals_is_limited(node, tokens):
