@@ -10,7 +10,7 @@ libhttp_a_SOURCES += src/http/exchange/access.c src/http/exchange/audit.c \
     src/http/exchange/read.c src/http/exchange/request.c src/http/exchange/respond.c \
     src/http/exchange/shared.c src/http/exchange/stream.c src/http/exchange/token_cache.c \
     src/http/exchange/write.c \
-    src/http/exchange/partners.c src/http/exchange/logins.c
+    src/http/exchange/partners.c src/http/exchange/logins.c src/http/exchange/lease_check.c
 libhttp_a_SOURCES += src/http/status/cluster.c src/http/status/describe.c src/http/status/health.c \
     src/http/exchange/saturation.c src/http/exchange/saturation.h \
     src/http/exchange/renewal.c src/http/exchange/renewal.h src/http/status/metrics.h \

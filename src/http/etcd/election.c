@@ -294,6 +294,17 @@ static void on_lease_granted(struct etcd_call *call, const struct kv_result *res
     put_key(call, result->number);
 }
 
+static void on_lease_checked(struct exchange *exchange, enum tl_err err)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    const struct contender *contender = call->state;
+    if (err == TL_OK) {
+        put_key(call, (int64_t)contender->lease);
+    } else {
+        call_fail_with(call, err);
+    }
+}
+
 static void contend(struct etcd_call *call, ProtobufCBinaryData name, int64_t lease)
 {
     struct contender *contender = exchange_alloc(call->exchange, sizeof *contender);
@@ -306,7 +317,9 @@ static void contend(struct etcd_call *call, ProtobufCBinaryData name, int64_t le
                     sizeof *contender + sizeof(struct ticket)))
         return;
     if (lease != 0) {
-        put_key(call, lease);
+        contender->lease = (uint64_t)lease;
+        const struct command put = {.type = COMMAND_PUT, .lease = contender->lease};
+        exchange_check_leases(call->exchange, &put, on_lease_checked);
         return;
     }
     struct command command = {

@@ -120,6 +120,8 @@ struct renewal {
 struct batch {
     struct node_write write; /* the write, whose context is the etcd_call */
     h2o_linklist_t link;
+    struct lease_check *check; /* owned; NULL unless the write waits for it */
+    bool is_checked;           /* true once the check has begun */
     bool is_done;
     bool has_partners; /* true if the batch has been sent again, with the caller's partners */
     uint64_t revision;
@@ -144,7 +146,11 @@ static size_t batch_bytes(uint32_t count)
 static void remove_batch(struct etcd_call *call, struct batch *batch)
 {
     struct batches *batches = call->state;
-    if (!batch->is_done) node_write_cancel(call->exchange->server->node, &batch->write);
+    if (batch->check != NULL) {
+        lease_check_cancel(batch->check);
+    } else if (!batch->is_done) {
+        node_write_cancel(call->exchange->server->node, &batch->write);
+    }
     h2o_linklist_unlink(&batch->link);
     batches->count--;
     (void)call_hold(call, &batches->held_bytes, batches->held_bytes - batch_bytes(batch->count));
@@ -220,6 +226,27 @@ static void on_renewed(struct node_write *write, enum tl_err err, const struct k
     buf_release(partners);
 }
 
+/* Renews the leases of a batch that the check has not denied. */
+static void on_checked(void *context, enum tl_err err, const uint64_t *ids)
+{
+    struct batch *batch = context;
+    struct etcd_call *call = batch->write.context;
+    batch->check = NULL;
+    batch->is_done = true;
+    if (err != TL_OK && err != TL_ERR_DENIED) {
+        call_stream_end(call, ETCD_NOT_EXECUTED);
+        return;
+    }
+
+    for (uint32_t i = 0; i < batch->count; i++) {
+        struct renewal *renewal = &batch->renewals[i];
+        if (renewal->id != 0 && ids[renewal->place] == 0)
+            *renewal = (struct renewal){.ttl_s = RENEW_NOT_OWNER};
+    }
+    start_batch(call, batch, bytes_make(NULL, 0));
+    proceed(call);
+}
+
 static int compare_renewals(const void *a, const void *b)
 {
     uint64_t first = (*(struct renewal *const *)a)->id;
@@ -263,7 +290,6 @@ static void start_batch(struct etcd_call *call, struct batch *batch, struct byte
 
     batch->write = (struct node_write){
         .group = NODE_DATA_GROUP,
-        .entry = command_encode(&command),
         .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
         .may_resend = true,
         .needs_leader = true,
@@ -271,7 +297,16 @@ static void start_batch(struct etcd_call *call, struct batch *batch, struct byte
         .context = call,
     };
 
-    if (node_write(server->node, &batch->write) == TL_OK) {
+    enum tl_err err = TL_OK;
+    if (!batch->is_checked)
+        err = lease_check_begin(exchange, &command, on_checked, batch, &batch->check);
+    batch->is_checked = true;
+    if (err == TL_OK && batch->check == NULL) {
+        batch->write.entry = command_encode(&command);
+        err = node_write(server->node, &batch->write);
+    }
+
+    if (err == TL_OK) {
         batch->is_done = false;
         pump_wake(server->pump);
     } else {
@@ -395,6 +430,8 @@ struct listing {
     bool is_cut;
     bool is_damaged;
     bool is_denied;       /* true if the lease has a key that the caller may not read */
+    uint64_t ownerless;   /* the last listed lease if it has no owner, otherwise 0 */
+    size_t ownerless_at;  /* the offset of that lease in call->rows */
     struct key_copy next; /* the env key at which the next turn begins; empty in the first turn */
 };
 
@@ -406,6 +443,8 @@ static void add_lease(struct listing *listing, struct bytes env_key, struct byte
     if (listing->is_damaged || lease.deadline_us == 0 ||
         !exchange_may_use_lease(call->exchange, &lease))
         return;
+    listing->ownerless = lease.owner.count == 0 ? lease.id : 0;
+    listing->ownerless_at = call->rows.count;
     Etcd__LeaseId element = ETCD__LEASE_ID__INIT;
     element.id = (int64_t)lease.id;
     message_add_element(&call->rows, call->encoding, FIELD_LEASES, &element.base);
@@ -434,6 +473,10 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
         message_add_bytes_element(&call->rows, call->encoding, FIELD_KEYS, key);
     }
     if (listing->id == 0 && key.count == 0) add_lease(listing, env_key, value);
+
+    /* The keys follow their lease, which is removed again if the caller may not use it. */
+    if (id == listing->ownerless && key.count > 0 && !exchange_may_write(call->exchange, key))
+        call->rows.count = TL_MIN(call->rows.count, listing->ownerless_at);
     return !listing->is_damaged;
 }
 

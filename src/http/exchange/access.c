@@ -247,6 +247,11 @@ bool exchange_may_read(const struct exchange *exchange, struct bytes key)
     return token_allows_key(rights_of(exchange), RIGHT_READ, key);
 }
 
+bool exchange_may_write(const struct exchange *exchange, struct bytes key)
+{
+    return token_allows_key(rights_of(exchange), RIGHT_WRITE, key);
+}
+
 static bool conclude(struct exchange *exchange, bool is_allowed, enum refusal refusal)
 {
     exchange->is_authorized = is_allowed;

@@ -543,6 +543,7 @@ struct exchange {
     struct raw_log_read *raw_log_read;
     struct access_change *access_change;
     struct login *login;
+    struct lease_check *lease_check; /* owned; NULL unless the exchange waits for it */
     struct inquiring *inquiring;
     uint64_t begun_ns;
     uint64_t deadline_ns;   /* the deadline of all operations; 0 before the first starts */
@@ -569,7 +570,7 @@ struct exchange {
     exchange_describe_view describe_view; /* NULL if the view is not prefetched */
     struct node_prefetch prefetch;        /* on_view reads at most items_max items of a range */
     exchange_on_row on_row;
-    exchange_on_changed on_changed; /* the callback of a membership change or leader transfer */
+    exchange_on_changed on_changed; /* the callback of a change, transfer or check of leases */
     exchange_on_log on_log;
     exchange_on_chunk on_chunk;
     exchange_on_fetched on_fetched;
@@ -657,6 +658,8 @@ void respond_denial(struct exchange *exchange, enum refusal refusal);
 bool exchange_is_admin(const struct exchange *exchange);
 /* Returns whether the caller may read the key, and does not respond. */
 bool exchange_may_read(const struct exchange *exchange, struct bytes key);
+/* Returns whether the caller may write the key, and does not respond. */
+bool exchange_may_write(const struct exchange *exchange, struct bytes key);
 /* These functions return whether the caller has the rights. Otherwise they respond with 403. The
  * operations of the node assert that the request was authorized. */
 bool exchange_authorize_key(struct exchange *exchange, enum right right); /* checks exchange->key */
@@ -692,6 +695,23 @@ bool exchange_may_use_lease(const struct exchange *exchange, const struct lease 
 /* Returns a new buf for command.partners, with which a write is repeated after KV_NOT_OWNER.
  * Returns NULL if the caller has no partners. */
 struct buf *exchange_list_partners(const struct exchange *exchange);
+
+/* ---- lease_check.c: the caller's right to the keys of a lease ---- */
+
+/* Receives the result of a check, which is freed afterwards. err is TL_OK, TL_ERR_DENIED, or an
+ * error of node_fetch(). `ids` has the command's leases in order, with 0 for those denied. */
+typedef void (*lease_on_checked)(void *context, enum tl_err err, const uint64_t *ids);
+
+/* Checks the leases that a command for exchange->group uses. Sets *out_check if on_checked will be
+ * called in a later turn. Otherwise sets it to NULL; TL_OK then permits the command. */
+TL_MUST_CHECK enum tl_err lease_check_begin(struct exchange *exchange,
+                                            const struct command *command,
+                                            lease_on_checked on_checked, void *context,
+                                            struct lease_check **out_check);
+void lease_check_cancel(struct lease_check *check);
+/* Lets the exchange wait for such a check. Responds with 403, or calls on_checked now or later. */
+void exchange_check_leases(struct exchange *exchange, const struct command *command,
+                           exchange_on_changed on_checked);
 
 /* ---- logins.c: passwords, which are hashed on another thread ----
  *
@@ -935,7 +955,8 @@ void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_wr
  *
  * Each function calls its callback exactly once, before it returns or in a later turn.
  * exchange_write() and exchange_read() first check the caller's right to the key; if that is
- * missing, they respond with 403 and do not call the callback. */
+ * missing, they respond with 403 and do not call the callback. So does a write whose lease
+ * exchange_check_leases() denies. */
 
 /* Starts a write. Fills in the command's key, condition, idempotency key, causal token and
  * limits. */

@@ -60,6 +60,21 @@ static bool may_be_tentative(const struct exchange *exchange)
            !options->has_idempotency_key;
 }
 
+/* Passes exchange->write to the node, unless the check of its leases has failed with `err`. */
+static void submit(struct exchange *exchange, enum tl_err err)
+{
+    if (exchange->first_try != NULL) exchange->write.entry = buf_acquire(exchange->first_try);
+    if (err == TL_OK) err = node_write(exchange->server->node, &exchange->write);
+    if (err != TL_OK) {
+        buf_release(TL_TAKE(&exchange->first_try));
+        buf_release(TL_TAKE(&exchange->write.entry));
+        respond_write_headers(exchange, NULL);
+        exchange->on_written(exchange, err, NULL);
+        return;
+    }
+    exchange_wait_begin(exchange, EXCHANGE_WRITING);
+}
+
 static void start_write(struct exchange *exchange, const struct command *command,
                         bool may_be_repeated, exchange_on_written on_written)
 {
@@ -88,16 +103,12 @@ static void start_write(struct exchange *exchange, const struct command *command
         .context = exchange,
     };
 
-    if (command->is_first_try) exchange->first_try = buf_acquire(exchange->write.entry);
-    enum tl_err err = node_write(exchange->server->node, &exchange->write);
-    if (err != TL_OK) {
-        buf_release(TL_TAKE(&exchange->first_try));
-        buf_release(TL_TAKE(&exchange->write.entry));
-        respond_write_headers(exchange, NULL);
-        on_written(exchange, err, NULL);
-        return;
+    if (command->is_first_try) {
+        exchange->first_try = TL_TAKE(&exchange->write.entry);
+        exchange_check_leases(exchange, command, submit);
+    } else {
+        submit(exchange, TL_OK);
     }
-    exchange_wait_begin(exchange, EXCHANGE_WRITING);
 }
 
 void exchange_write(struct exchange *exchange, struct command *command,

@@ -139,6 +139,7 @@ struct failure {
       "a transaction that uses a lease must stay in one tablet; all of its keys must contain the " \
       "lease's {tag}")                                                                             \
     X(REFUSAL_LEASE_RIGHT, 403, "forbidden", "leases need a token that may write some keys")       \
+    X(REFUSAL_LEASE_KEYS, 403, "forbidden", "the lease has a key that the token may not write")    \
     X(REFUSAL_RANGE_WRITE_RIGHT, 403, "forbidden",                                                 \
       "the range must lie within one prefix that the token may write")                             \
     X(REFUSAL_NO_CONDITION, 400, "bad_request",                                                    \

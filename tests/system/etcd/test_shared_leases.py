@@ -7,7 +7,7 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.etcd_api import DENIED, Gateway, Grpc, expect_error, prefix
-from lib.secured import add_token, ask, bearer, expect, stop
+from lib.secured import add_token, ask, bearer, expect, replace, stop
 
 pytestmark = pytest.mark.needs("openssl", "py:hpack")
 
@@ -163,3 +163,64 @@ def test_a_node_without_a_replica_serves_a_partner(new_cluster):
         assert ask(using, partner, "POST", path).json()["ttl"] == 99
         assert ask(using, partner, "GET", path).json()["keys"] == [{"key": "x/{t}"}]
         assert ask(using, partner, "DELETE", path).json()["deleted"] == 1
+
+
+def test_a_revocation_needs_the_right_to_every_key(node, tokens, users):
+    lease = grant(users.a)
+    for first in range(0, 1100, 100):  # The foreign key is on the second page.
+        keys = [b"net/many/%d" % number for number in range(first, first + 100)]
+        users.a.must("txn", success=[{"request_put": {"key": key, "lease": lease}} for key in keys])
+    users.root.must("put", key=b"secret/last", lease=lease)
+
+    for name in "ab":
+        expect_error(getattr(users, name).call("revoke", ID=lease), DENIED)
+        expect(ask(node, bearer(tokens[name]), "DELETE", f"/v1/leases/{lease}"), 403)
+    assert users.a.must("keepalive", ID=lease)["TTL"] == 1000
+    assert users.root.must("delete", key=b"secret/last")["deleted"] == 1
+    users.a.must("revoke", ID=lease)
+
+
+def start_half_open(new_cluster, count, *options):
+    """Returns nodes that also admit callers without a token, whose leases have no owner."""
+    cluster = new_cluster(count, list(options), secured=True, start=False)
+    replace(cluster.keys.secret_file, cluster.keys.secret, "open")
+    cluster.wait_ready([node.start() for node in cluster.nodes])
+    return cluster.nodes
+
+
+@pytest.mark.parametrize("protocol", [Grpc, Gateway])
+def test_the_keys_protect_a_lease_without_an_owner(new_cluster, protocol):
+    [node] = start_half_open(new_cluster, 1)
+    token = add_token(node, "narrow", **RIGHTS["narrow"])
+    with Grpc(node) as anonymous, protocol(node, token) as client:
+        for lease, key in enumerate((b"pg/a", b"net/a", b"pg/b", b"net/b"), 1):
+            anonymous.must("grant", ID=lease, TTL=1000)
+            anonymous.must("put", key=key, lease=lease)
+
+        for call, request in *uses_of(1), ("txn", {"success": puts(2), "failure": puts(4, 3)}):
+            expect_error(client.call(call, **request), DENIED)
+        assert client.must("leases")["leases"] == [{"ID": 2}, {"ID": 4}]
+        stream = client.open("keepalive", *({"ID": lease} for lease in (4, 0, 9, 2, 3)))
+        assert [stream.read().get("TTL") for _ in range(4)] == [1000, None, None, 1000]
+        expect_error(stream.read(), DENIED)
+
+        for call, request in uses_of(2):
+            client.must(call, **request)
+        assert anonymous.must("range", **prefix(b"pg/"))["count"] == 2
+
+
+def test_nodes_with_and_without_a_replica_check_the_keys_of_a_lease(new_cluster):
+    nodes = start_half_open(new_cluster, 4, "--shards", "2")
+    token = bearer(add_token(nodes[0], "narrow", **RIGHTS["narrow"]))
+    for node, other in zip(nodes, reversed(nodes)):
+        lease = expect(ask(other, {}, "POST", "/v1/leases?ttl=999&tag=t"), 201).json()["lease"]
+        uses = [
+            ("PUT", f"/v1/kv/net/%7Bt%7D?lease={lease}"),
+            ("POST", "/v1/txn", {"then": [{"op": "incr", "key": "net/{t}n", "lease": lease}]}),
+            ("POST", f"/v1/leases/{lease}"),
+            ("DELETE", f"/v1/leases/{lease}"),
+        ]
+        expect(ask(other, {}, "PUT", f"/v1/kv/pg/%7Bt%7D?lease={lease}"), 201)
+        assert [ask(node, token, *use).status for use in uses] == [403] * 4
+        assert ask(other, {}, "DELETE", "/v1/kv/pg/%7Bt%7D").status < 300
+        assert [ask(node, token, *use).status for use in uses] == [201, 200, 200, 200]

@@ -152,6 +152,7 @@ void fake_add_row(const char *key, const char *value, uint64_t revision)
 
 static bool is_in_range(struct bytes key, const struct fetch *fetch)
 {
+    if (fetch->kind == FETCH_LEASE) return false;
     if (fetch->kind == FETCH_ROW) return bytes_equal(key, fetch->key);
     if (!bytes_have_prefix(key, fetch->prefix) || bytes_compare(key, fetch->start) < 0)
         return false;

@@ -317,6 +317,16 @@ Test(http_access, a_refused_lease_is_tried_once_with_partners)
     cr_assert(bytes_equal(fake.command.partners, bytes_of("\1f")));
 }
 
+Test(http_access, a_lease_whose_keys_cannot_be_read_is_not_revoked)
+{
+    fake.fetch_errs[NODE_DATA_GROUP] = TL_ERR_NO_QUORUM;
+    cr_assert_eq(request_as(texts[WRITER], "DELETE", "/v1/leases/1", "", NULL)->status, 503);
+    fake.fetch_refusals[NODE_DATA_GROUP] = TL_ERR_FULL;
+    cr_assert_eq(request_as(texts[WRITER], "DELETE", "/v1/leases/1", "", NULL)->status, 429);
+    cr_assert_eq(fake.writes_count, 0);
+    cr_assert_eq(request_as(texts[ADMIN], "DELETE", "/v1/leases/1", "", NULL)->status, 200);
+}
+
 Test(http_access, partners_are_compared_once_for_each_load_of_the_tokens)
 {
     struct token token = {.grants_count = 1, .grants = {{RIGHT_WRITE, bytes_of("k"), false}}};
