@@ -53,6 +53,20 @@ struct scan_page {
 /* Returns whether the range includes all keys, in either direction. */
 bool scan_range_is_all(const struct scan_range *range);
 
+/* The bounds of a scan as user keys, which point into the struct. */
+struct scan_bounds {
+    struct bytes start; /* inclusive */
+    struct bytes end;   /* exclusive; empty if not set */
+    struct scan_bounds_space {
+        uint8_t low[ENV_KEY_BYTES_MAX];
+        uint8_t high[ENV_KEY_BYTES_MAX];
+    } space;
+};
+
+/* Finds the bounds within which a scan covers every key except range->after. Returns false if no
+ * key can lie within them. */
+bool scan_range_find_bounds(const struct scan_range *range, struct scan_bounds *out_bounds);
+
 /* Reads a lease, even if it has ended. Errors are those of view_get(). */
 TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,
                                          struct lease *out_lease, struct tl_fault *out_fault);

@@ -4,6 +4,7 @@
 #define TL_NODE_FETCH_H
 
 #include "../requests/requests.h"
+#include "trilith/store/scan.h"
 
 /* ---- backfill.c ---- */
 /* Asks a peer for older events, if that is due. */
@@ -112,6 +113,8 @@ static inline bool node_fetch_is_scan(const struct node_fetch *fetch)
 {
     return fetch_has_range(&fetch->fetch) || fetch->proof != NULL || fetch->past != NULL;
 }
+/* Returns the part of the fetch's range that remains to be scanned. */
+struct scan_range node_fetch_range(const struct node_fetch *fetch);
 /* Returns whether the fetch counts all present rows. That needs no scan, because the replica
  * maintains the total. */
 bool node_fetch_counts_all(const struct node_fetch *fetch);

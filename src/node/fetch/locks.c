@@ -17,15 +17,14 @@ static bool await_key(struct node_fetch *fetch, struct bytes key)
 
 static bool is_range_locked(const struct kv_state *state, struct node_fetch *fetch)
 {
-    const struct fetch *asked = &fetch->fetch;
-    uint8_t bound[KEY_BYTES_MAX];
-    struct event_filter range;
-    event_filter_set_range(&range, asked->prefix, asked->start, asked->end, bound);
-    struct bytes after = asked->is_reverse ? bytes_make(NULL, 0) : asked->after;
+    const struct scan_range range = node_fetch_range(fetch);
+    struct scan_bounds bounds;
+    if (!scan_range_find_bounds(&range, &bounds)) return false;
+
+    struct bytes after = range.is_reverse ? bytes_make(NULL, 0) : range.after;
     if (fetch->locked_key != NULL) after = buf_bytes(fetch->locked_key);
-    struct bytes key = lock_set_find_written(&state->attempts.locks, range.start, range.end, after,
-                                             fetch->read.read_index);
-    if (asked->is_reverse && !bytes_are_within(key, range.start, asked->after)) return false;
+    struct bytes key = lock_set_find_written(&state->attempts.locks, bounds.start, bounds.end,
+                                             after, fetch->read.read_index);
     return key.count > 0 && await_key(fetch, key);
 }
 

@@ -7,7 +7,6 @@
  */
 
 #include "fetch.h"
-#include "trilith/store/scan.h"
 
 struct slice {
     struct node *node;
@@ -93,7 +92,7 @@ static enum tl_err read_record(struct view_reader *reader, const struct node_fet
     return TL_OK;
 }
 
-static struct scan_range range_of(const struct node_fetch *fetch)
+struct scan_range node_fetch_range(const struct node_fetch *fetch)
 {
     const struct fetch *asked = &fetch->fetch;
     const struct buf *seen = fetch->proof != NULL ? fetch->proof->seen : fetch->seen;
@@ -114,7 +113,7 @@ static void page_init(struct scan_page *page, const struct node_fetch *fetch)
     bool is_page = asked->kind == FETCH_PAGE;
     bool is_proof = asked->kind == FETCH_EVENTS;
     *page = (struct scan_page){
-        .range = range_of(fetch),
+        .range = node_fetch_range(fetch),
         .rows_max = is_page ? TL_MIN(asked->rows_max, FETCH_ROWS_MAX) : UINT32_MAX,
         .bytes_max = FETCH_PAGE_BYTES,
         .has_no_values = asked->has_no_values || is_proof,
@@ -126,7 +125,7 @@ static void page_init(struct scan_page *page, const struct node_fetch *fetch)
 
 bool node_fetch_counts_all(const struct node_fetch *fetch)
 {
-    const struct scan_range range = range_of(fetch);
+    const struct scan_range range = node_fetch_range(fetch);
     return fetch->fetch.kind == FETCH_COUNT && !fetch->fetch.is_at && scan_range_is_all(&range);
 }
 

@@ -23,12 +23,6 @@ struct walk_state {
     enum tl_err err;
 };
 
-/* The memory of a walk's bounds. It is too large to be zeroed with the walk_state. */
-struct bounds_space {
-    uint8_t low[ENV_KEY_BYTES_MAX];
-    uint8_t high[ENV_KEY_BYTES_MAX];
-};
-
 bool scan_range_is_all(const struct scan_range *range)
 {
     return range->prefix.count == 0 && range->start.count == 0 && range->end.count == 0 &&
@@ -41,7 +35,7 @@ static struct bytes larger(struct bytes a, struct bytes b)
 }
 
 static void set_bounds(struct walk_state *state, const struct scan_range *range,
-                       struct bounds_space *space)
+                       struct scan_bounds_space *space)
 {
     struct bytes first = larger(range->prefix, range->start);
     if (!range->is_reverse) first = larger(first, range->after);
@@ -64,6 +58,15 @@ static void set_bounds(struct walk_state *state, const struct scan_range *range,
         memcpy(space->high, buffer, end.count);
         state->high.count = end.count;
     }
+}
+
+bool scan_range_find_bounds(const struct scan_range *range, struct scan_bounds *out_bounds)
+{
+    struct walk_state state;
+    set_bounds(&state, range, &out_bounds->space);
+    out_bounds->start = bytes_skip(state.low, 1);
+    out_bounds->end = bytes_skip(state.high, 1);
+    return bytes_compare(state.low, state.high) < 0;
 }
 
 static bool is_inside(const struct walk_state *state, struct bytes env_key)
@@ -237,7 +240,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
 void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
 {
     struct walk_state state;
-    struct bounds_space space;
+    struct scan_bounds_space space;
     set_bounds(&state, &page->range, &space);
     if (bytes_compare(state.low, state.high) >= 0) return;
     bool is_reverse = page->range.is_reverse;
@@ -263,7 +266,7 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
 
     struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
-    struct bounds_space space;
+    struct scan_bounds_space space;
     page->rows_count = 0;
     page->is_last = true;
     page->is_cut = false;

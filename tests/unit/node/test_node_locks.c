@@ -275,6 +275,7 @@ Test(node_locks, a_fetch_waits_only_for_exclusive_locks_on_its_keys)
     const struct command grant = {.type = COMMAND_GRANT, .ttl_s = 60};
     uint64_t lease = (uint64_t)run(site, grant).number, other = (uint64_t)run(site, grant).number;
     struct bytes key = bytes_of(KEY), before = bytes_of("s"), after = bytes_of("t");
+    struct bytes folder = bytes_of("sto"), delimiter = bytes_of("o"), last = bytes_of("\xff");
     (void)run(site, (struct command){.type = COMMAND_PUT, .key = key, .lease = lease});
     const struct {
         struct fetch fetch;
@@ -284,6 +285,10 @@ Test(node_locks, a_fetch_waits_only_for_exclusive_locks_on_its_keys)
         {{.kind = FETCH_PAGE, .rows_max = 1}, true},
         {{.kind = FETCH_PAGE, .rows_max = 1, .prefix = before}, true},
         {{.kind = FETCH_PAGE, .rows_max = 1, .prefix = after}, false},
+        {{.kind = FETCH_PAGE, .rows_max = 1, .after = folder}, true},
+        {{.kind = FETCH_PAGE, .rows_max = 1, .after = before, .delimiter = delimiter}, true},
+        {{.kind = FETCH_PAGE, .rows_max = 1, .after = folder, .delimiter = delimiter}, false},
+        {{.kind = FETCH_PAGE, .rows_max = 1, .after = last, .delimiter = last}, false},
         {{.kind = FETCH_COUNT, .start = key}, true},
         {{.kind = FETCH_COUNT, .end = key}, false},
         {{.kind = FETCH_COUNT, .after = before}, true},
