@@ -30,6 +30,7 @@
 #include "env/lmdb_env.h"
 #include "env/lmdb_library.h"
 #include "trilith/base/hash.h"
+#include "trilith/base/log.h"
 #include "trilith/store/table.h"
 #include "trilith/wire/formats.h"
 
@@ -251,6 +252,37 @@ static enum tl_err check_fs(const char *path, uint32_t *out_unknown_fs, struct t
     return TL_OK;
 }
 
+/* Refuses a log or a table that a mount or a symbolic link puts on another file system, because
+ * only the type and the free space of the directory's own are checked. A missing or forbidden
+ * directory or file is left to the step that opens it. */
+static enum tl_err check_one_fs(const char *path, struct tl_fault *fault)
+{
+    struct stat own, other;
+    DIR *stream = stat(path, &own) == 0 ? opendir(path) : NULL;
+    if (stream == NULL) {
+        return errno == ENOENT || errno == EACCES ? TL_OK : fail(path, "opendir", errno, fault);
+    }
+
+    static const char *const endings[] = {"", "/data.mdb"};
+    enum tl_err err = TL_OK;
+    for (const struct dirent *entry; err == TL_OK && (entry = readdir(stream)) != NULL;) {
+        const char *name = entry->d_name;
+        bool is_table = strncmp(name, NAME_KV_PREFIX, strlen(NAME_KV_PREFIX)) == 0;
+        if (!is_table && strcmp(name, "log") != 0) continue;
+        for (size_t i = 0; i < TL_COUNT_OF(endings) && err == TL_OK; i++) {
+            char part[PATH_MAX];
+            (void)text_format(part, sizeof part, "%s/%s%s", path, name, endings[i]);
+            if (stat(part, &other) != 0 || other.st_dev == own.st_dev) continue;
+            tl_fault_set(fault, part, UINT32_MAX, 0,
+                         "this is on another file system than the data directory; put the whole "
+                         "directory on one file system");
+            err = TL_ERR_INVALID;
+        }
+    }
+    (void)closedir(stream);
+    return err;
+}
+
 enum tl_err data_dir_check_path(const char *path, bool allow_any_fs, struct tl_fault *out_fault)
 {
     char copy[PATH_MAX];
@@ -263,8 +295,11 @@ enum tl_err data_dir_check_path(const char *path, bool allow_any_fs, struct tl_f
         nearest = dirname(nearest);
     }
     if (!S_ISDIR(status.st_mode)) return fail(nearest, "stat", ENOTDIR, out_fault);
+    if (allow_any_fs) return TL_OK;
+
     uint32_t unknown_fs;
-    return allow_any_fs ? TL_OK : check_fs(nearest, &unknown_fs, out_fault);
+    enum tl_err err = check_fs(nearest, &unknown_fs, out_fault);
+    return err == TL_OK ? check_one_fs(path, out_fault) : err;
 }
 
 /* ---- contents of the directory ---- */
@@ -685,6 +720,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     enum tl_err err = find_identity(dir->path, &is_made, fault);
     if (err == TL_OK) err = make_path(dir->path, !is_made, fault);
     if (err == TL_OK && !allow_any_fs) err = check_fs(dir->path, &dir->unknown_fs, fault);
+    if (err == TL_OK && !allow_any_fs) err = check_one_fs(dir->path, fault);
     if (err == TL_OK) err = check_ours(dir->path, fault);
     if (err == TL_OK && is_made) err = check_formats(dir->path, fault);
     if (err == TL_OK) err = lock(dir, fault);

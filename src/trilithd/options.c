@@ -309,6 +309,15 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
         }
         bool is_self = strcmp(entry.address, self->address) == 0;
         lists_self = lists_self || is_self;
+        /* The other nodes derive the port from the same entry, and do not know --peer-listen. */
+        if (is_self && strchr(view->text, ',') != NULL &&
+            peer_port_of(&entry, self_peer_port) != peer_port_of(&entry, 0)) {
+            refuse_bootstrap(options,
+                             "%s: %u is not the default peer port; name the port at which other "
+                             "nodes reach this node in every view, as %s/PEERPORT",
+                             settings->all[SETTING_PEER_LISTEN].source, (unsigned)self_peer_port,
+                             entry.address);
+        }
         view_add(settings, options, &entry, is_self ? self_peer_port : 0);
         at = comma == NULL ? NULL : comma + 1;
     }

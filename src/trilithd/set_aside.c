@@ -260,7 +260,7 @@ static const struct member *find_confirmation(const struct options *options,
     if (data_dir_has_set_aside(dir)) {
         reason = "the folder set-aside exists already";
     } else if (options->bootstrap_refusal[0] != '\0') {
-        reason = "a node without data cannot start with this --view or --join";
+        reason = "a node without data cannot start with these options";
     } else {
         member = ask_all(options, dir, marked, credentials);
     }

@@ -33,7 +33,7 @@ struct data_dir;
  * TL_ERR_DENIED        no permission, or a path that is too long or cannot be resolved.
  * TL_ERR_INVALID       a file in the place of a directory; or, unless `allow_any_fs`, a file system
  *                      where a flush does not make data durable on a device of this machine (in
- *                      memory, network, overlay, FUSE).
+ *                      memory, network, overlay, FUSE), or a log or table on another file system.
  * TL_ERR_FULL          the process may not open more files.
  * TL_ERR_IO, TL_ERR_NO_SPACE  the directory cannot be created, read or flushed.
  * *out_fault receives the message for the user.
@@ -44,7 +44,7 @@ TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, b
  * Returns true if the file exists, or if its existence cannot be checked. */
 bool data_dir_is_created(const char *path);
 /* Checks that the path is a directory, or can become one, on a file system that data_dir_open()
- * accepts. The check changes nothing, and does not read the directory. */
+ * accepts. The check changes nothing, and needs no permission to read the directory. */
 TL_MUST_CHECK enum tl_err data_dir_check_path(const char *path, bool allow_any_fs,
                                               struct tl_fault *out_fault);
 /* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.

@@ -464,6 +464,26 @@ Test(data_dir, a_file_system_whose_flush_reaches_no_device_of_this_machine_is_re
     }
 }
 
+Test(data_dir, a_log_or_table_on_another_file_system_is_refused)
+{
+    sys_fault_statfs_type(EXT4_SUPER_MAGIC);
+    open_dir();
+    (void)close_dir();
+    cr_assert_eq(mkdir(in_dir("kv.0.1"), 0700), 0);
+    cr_assert_eq(symlink("/proc", in_dir("backups")), 0);
+    cr_assert_eq(data_dir_check_path(path, false, &fault), TL_OK);
+
+    static const char *const names[] = {"log", "kv.1.1", "kv.0.1/data.mdb"};
+    for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
+        cr_assert_eq(symlink("/proc", in_dir(names[i])), 0);
+        cr_assert_eq(data_dir_check_path(path, true, &fault), TL_OK);
+        cr_assert_eq(data_dir_check_path(path, false, &fault), TL_ERR_INVALID, "%s", names[i]);
+        cr_assert_eq(data_dir_open(path, ADDRESS, false, &dir, &fault), TL_ERR_INVALID);
+        cr_assert_not_null(strstr(fault.reason, "another file system"));
+        cr_assert_eq(unlink(in_dir(names[i])), 0);
+    }
+}
+
 Test(data_dir, an_unknown_file_system_is_accepted_and_reported)
 {
     static const uint32_t known[] = {0xef53,     0x58465342, 0x9123683e, 0xf2f52010, 0x2fc12fc1,

@@ -116,7 +116,17 @@ Test(options, listening_elsewhere_does_not_change_what_others_know)
     cr_assert_eq(options.peer_listen.port, 91);
     cr_assert_str_eq(options.address, "b:81");
     cr_assert_str_eq(options.peer_address, "b:7000", "the view names it");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
+}
+
+Test(options, a_shared_view_must_name_a_peer_port_that_is_not_the_default)
+{
     cr_assert_eq(parse("--address b:81 --view a:80,b:81 --peer-listen 0.0.0.0:91"), TL_OK);
+    cr_assert_not_null(strstr(options.bootstrap_refusal, "b:81/PEERPORT"));
+    cr_assert_eq(parse("--address b:81 --view a:80,b:81 --peer-listen 0.0.0.0:10081"), TL_OK);
+    cr_assert_str_eq(options.bootstrap_refusal, "");
+    cr_assert_eq(parse("--address b:81 --join a:80 --peer-listen 0.0.0.0:91"), TL_OK);
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_str_eq(options.peer_address, "b:91", "the port it listens on");
 }
 
