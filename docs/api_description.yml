@@ -268,6 +268,7 @@ paths:
       operationId: deleteRange
       tags: [values]
       summary: Deletes a range of keys; a large range is deleted in several revisions
+      description: An empty prefix, start or end is refused, unless all keys are requested.
       parameters:
         - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
         - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}

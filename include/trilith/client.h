@@ -387,7 +387,7 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
 
 /* ---- ranges ---- */
 
-/* The keys that meet all bounds. A bound of 0 bytes is absent. */
+/* The keys that meet all bounds. A bound of 0 bytes is absent; in a deletion it must be NULL. */
 struct trilith_range {
     const void *prefix;
     size_t prefix_bytes;
@@ -397,8 +397,9 @@ struct trilith_range {
     size_t end_bytes;
 };
 
-/* Deletes the keys of a range; the response's body is {"deleted":N}. A range without bounds is
- * TRILITH_USAGE, so that an empty prefix cannot delete everything by accident: NULL means all keys.
+/* Deletes the keys of a range; the response's body is {"deleted":N}. A NULL range means all keys.
+ * A range without bounds, or with a bound of 0 bytes that is not NULL, is TRILITH_USAGE, so that an
+ * empty string cannot widen the range by accident.
  * A large range is deleted in several revisions, and needs a long timeout. After TRILITH_UNKNOWN,
  * some keys may be deleted. Only the idempotency key of the options is used. */
 enum trilith_status trilith_delete_range(struct trilith_client *client,

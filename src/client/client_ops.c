@@ -359,6 +359,13 @@ static enum trilith_status write_plain(struct trilith_client *client, const char
     return client_request(client, method, path, body, 0, headers, true, idle_s_min, out_response);
 }
 
+static bool has_empty_bound(const struct trilith_range *range)
+{
+    return (range->prefix != NULL && range->prefix_bytes == 0) ||
+           (range->start != NULL && range->start_bytes == 0) ||
+           (range->end != NULL && range->end_bytes == 0);
+}
+
 enum trilith_status trilith_delete_range(struct trilith_client *client,
                                          const struct trilith_range *range,
                                          const struct trilith_write_options *options,
@@ -366,6 +373,9 @@ enum trilith_status trilith_delete_range(struct trilith_client *client,
 {
     if (range != NULL && range_bytes(range) == 0) {
         return client_fail(out_response, TRILITH_USAGE, "the range has no bound");
+    }
+    if (range != NULL && has_empty_bound(range)) {
+        return client_fail(out_response, TRILITH_USAGE, "a prefix, start or end must not be empty");
     }
     char *path = malloc(SCAN_FIXED_BYTES + (range != NULL ? range_bytes(range) * 3 : 0));
     if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");

@@ -434,6 +434,10 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
 {
     const struct setting *join = &settings->all[SETTING_JOIN];
     if (join->text == NULL) {
+        if (join->has_empty_variable && settings->all[SETTING_VIEW].text == NULL) {
+            refuse_bootstrap(options, "variable TRILITH_JOIN is empty; name a member, or unset the "
+                                      "variable to form a new cluster");
+        }
         /* Otherwise each node of that view would form a cluster of its own. */
         if (settings->all[SETTING_VIEW].text == NULL && settings->ignored_view != NULL &&
             strstr(settings->ignored_view, options->address) != NULL) {
@@ -693,6 +697,10 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     };
 
     bool has_secret = settings->all[SETTING_SECRET_FILE].text != NULL;
+    if (!has_secret && settings->all[SETTING_SECRET_FILE].has_empty_variable) {
+        refuse_bootstrap(options, "variable TRILITH_SECRET_FILE is empty; name the file, or unset "
+                                  "the variable to start a node that is open to everyone");
+    }
     for (size_t i = 0; i < TL_COUNT_OF(files); i++) {
         const struct setting *file = &settings->all[files[i].id];
         if (file->text == NULL) continue;

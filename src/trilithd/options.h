@@ -103,7 +103,8 @@ struct options {
 };
 
 /* Reads all sources, in ascending order of precedence: file, other variables (SOCKET_ADDRESS and
- * the like), TRILITH_ variables, command line. An empty variable counts as not set.
+ * the like), TRILITH_ variables, command line. An empty variable counts as not set, but an empty
+ * TRILITH_SECRET_FILE or TRILITH_JOIN that nothing replaces sets bootstrap_refusal.
  *
  * environment   NULL-terminated NAME=VALUE texts, borrowed.
  * memory_bytes  the memory that the process may use, from which some defaults follow.

@@ -69,6 +69,7 @@ struct setting {
     char *owned;      /* the text if it comes from the file; otherwise NULL */
     /* The variable's name (static) if the rank is SETTING_OTHER; otherwise NULL. */
     const char *other_variable;
+    bool has_empty_variable; /* true if the TRILITH_ variable is set but empty */
     /* The value's origin, for messages: "--view", "variable TRILITH_VIEW" or "node.ini:3: view". */
     char source[OPTIONS_PATH_BYTES + 64];
 };

@@ -434,16 +434,23 @@ void settings_name_variable(enum setting_id id, char out_variable[SETTING_VARIAB
     }
 }
 
-/* Returns the variable's value, or NULL if the variable is unset or empty. */
-static const char *variable_find(char *const *environment, const char *name)
+/* Returns the variable's value, or NULL if the variable is unset. */
+static const char *variable_get(char *const *environment, const char *name)
 {
     size_t count = strlen(name);
     for (char *const *at = environment; *at != NULL; at++) {
         if (strncmp(*at, name, count) == 0 && (*at)[count] == '=') {
-            return (*at)[count + 1] == '\0' ? NULL : *at + count + 1;
+            return *at + count + 1;
         }
     }
     return NULL;
+}
+
+/* Returns the variable's value, or NULL if the variable is unset or empty. */
+static const char *variable_find(char *const *environment, const char *name)
+{
+    const char *text = variable_get(environment, name);
+    return text != NULL && text[0] != '\0' ? text : NULL;
 }
 
 /* Returns whether the node is started as by a script for the older APIs. Other nodes ignore the
@@ -470,6 +477,8 @@ static void collect_environment(struct settings *settings, char *const *environm
         char name[SETTING_VARIABLE_BYTES];
         settings_name_variable((enum setting_id)i, name);
         const char *text = variable_find(environment, name);
+        settings->all[i].has_empty_variable =
+            text == NULL && variable_get(environment, name) != NULL;
         if (text != NULL) {
             set_borrowed(settings, i, SETTING_VARIABLE, text, "variable ", name);
         }

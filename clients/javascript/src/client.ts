@@ -5,7 +5,7 @@ import {
   checkOptions, decodeBytes, decodeItem, decodeTxn, decodeWritten, encodeTxn, type JsonItem, keyPath, leaseId,
   parseEtag, parseJson, type Query, toBytes, toInteger, toKey, withQuery,
 } from "./encoding.js";
-import { ConflictError, ignore } from "./errors.js";
+import { ConflictError, errorOf, ignore } from "./errors.js";
 import { Lease, Lock } from "./leases.js";
 import { Mirror } from "./mirror.js";
 import type { Response } from "./pool.js";
@@ -193,6 +193,9 @@ export class Client implements Disposable {
   async deleteRange(options: Range & CallOptions & { all?: boolean }): Promise<number> {
     checkOptions(options, [...RANGE, "all", "signal"]);
     const { signal, ...query } = options;
+    if (!query.all && [query.prefix, query.start, query.end].some((bound) => bound?.length === 0)) {
+      throw errorOf("bad_request", "a prefix, start or end must not be empty");
+    }
     const call: Call = { method: "DELETE", path: withQuery("/v1/kv", query), signal, isWrite: true, isSlow: true };
     return this.#transport.call(call, ({ body }) => Number(toInteger(parseJson<{ deleted: number }>(body).deleted)));
   }

@@ -71,7 +71,9 @@ describe("a cluster", { concurrency: true }, () => {
     assert.deepEqual(await scan({ at }), keys);
     assert.deepEqual(await scan({ reverse: true, limit: 1001, keysOnly: true }), keys.slice(99).reverse());
     assert.deepEqual([await db.count({ prefix }), await db.count({ prefix, at })], [1050, 1100]);
-    await assert.rejects(db.deleteRange({ prefix: "" }), { code: "bad_request" });
+    for (const range of [{ prefix: "" }, { prefix, start: Buffer.alloc(0) }, { prefix, end: "" }]) {
+      await assert.rejects(db.deleteRange(range), { code: "bad_request", message: /must not be empty/ });
+    }
     await assert.rejects(db.get("k", { at: at.replace(/@.*/, "@0123456789abcdef") }), CompactedError);
   });
 

@@ -137,6 +137,8 @@ class Keys(Base):
         for key, value in ((1, ""), ("k", None), ("k", 1.5), ("k", True)):
             self.assertRaises(TypeError, self.db.put, key, value)
         self.assertRaises(ValueError, self.db.delete_range, prefix="")
+        self.assertRaises(ValueError, self.db.delete_range, prefix="", end="b")
+        self.assertRaises(ValueError, self.db.delete_range, start="a", end=b"")
         self.assertRaises(ValueError, self.db.put, "k", "", content_type="a/b\r\nIf-Match: *")
         self.assertRaises(ValueError, self.db.lock, "k", ttl=0.5)
         self.assertRaisesRegex(TypeError, "ttl must be", self.db.put, "k", "", ttl=0.5)

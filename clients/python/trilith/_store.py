@@ -279,9 +279,10 @@ class Store:
         all_keys: bool = False,
     ) -> int:
         """Deletes the keys of a range, not necessarily in one step, and returns their number."""
-        if bool(prefix or start or end) == all_keys:
+        bounds = [bound for bound in (prefix, start, end) if bound is not None]
+        if any(bounds) == all_keys or not (all_keys or all(bounds)):
             raise ValueError(
-                "delete_range needs either a prefix, start or end that is not empty, "
+                "delete_range needs either a prefix, start or end, none of which may be empty, "
                 "or all_keys=True"
             )
         url = target("/v1/kv", prefix=prefix, start=start, end=end, all=all_keys)

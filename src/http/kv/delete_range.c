@@ -92,6 +92,13 @@ static const struct failure *parse_request(struct exchange *exchange, struct sca
     if (exchange->options.condition != CONDITION_NONE) {
         return failure_of_refusal(REFUSAL_NO_CONDITION);
     }
+
+    /* An empty bound is probably an unset variable, and ignoring it would widen the range. */
+    for (size_t i = 0; i < 3 && !is_all; i++) {
+        if (params[i].is_present && params[i].value.count == 0) {
+            return failure_of_refusal(REFUSAL_DELETE_ALL);
+        }
+    }
     return is_all == scan_range_is_all(out_range) ? NULL : failure_of_refusal(REFUSAL_DELETE_ALL);
 }
 

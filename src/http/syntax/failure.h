@@ -145,8 +145,8 @@ struct failure {
     X(REFUSAL_NO_CONDITION, 400, "bad_request",                                                    \
       "If-Match and If-None-Match do not apply to this request")                                   \
     X(REFUSAL_DELETE_ALL, 400, "bad_request",                                                      \
-      "the request needs either a prefix, start or end that is not empty, or all=1 to delete all " \
-      "keys")                                                                                      \
+      "the request needs either a prefix, start or end, none of which may be empty, or all=1 to "  \
+      "delete all keys")                                                                           \
     X(REFUSAL_POSITION, 400, "bad_request",                                                        \
       "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
       "joined by dots; it may end with @ and the 16 digits of a cluster")                          \

@@ -112,6 +112,10 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd >= 0) (void)dup2(fd, STDERR_FILENO);
 
+    /* The command line ignores an empty variable, which a new node would refuse. */
+    const char *secret_file = getenv("TRILITH_SECRET_FILE");
+    if (secret_file != NULL && secret_file[0] == '\0') (void)unsetenv("TRILITH_SECRET_FILE");
+
     const char *optional[2] = {NULL, NULL}; /* the first NULL ends the arguments */
     size_t count = 0;
     if (cluster->shards_count > 0) optional[count++] = shards;

@@ -88,6 +88,7 @@ def test_kept_lease_outlives_its_ttl(cluster):
 def test_ranges_are_deleted(cluster):
     for key in ("d/a", "d/b", "d/c", "d0"):
         cluster.run("put", key, "v")
+    cluster.run("del", "--start", "d/", "--end", "", code=2, message="must not be empty")
     assert cluster.run("del", "--prefix", "d/", "--start", "d/c") == "1"
     assert (
         cluster.json("del", "--prefix", "d/") == {"deleted": 2} and cluster.run("get", "d0") == "v"
@@ -219,6 +220,7 @@ def test_shell_has_ttls_leases_watches_and_locks(cluster):
         "touch 'k'",
         "delete",
         "delete --prefix ''",
+        "delete --start 'z' --end ''",
         "delete --prefix 1",
         "delete 'k' --all",
         "watch 'k' --prefix 'p'",

@@ -733,8 +733,15 @@ Test(client, dangerous_arguments_are_refused_before_anything_is_sent)
 {
     struct trilith_client *client = trilith_client_create("127.0.0.1:1", 100);
     struct trilith_response response;
-    const struct trilith_range empty = {.prefix = ""};
-    cr_assert_eq(trilith_delete_range(client, &empty, NULL, &response), TRILITH_USAGE);
+    const struct trilith_range empty[] = {
+        {.prefix = NULL},
+        {.prefix = ""},
+        {.prefix = "", .end = "b", .end_bytes = 1},
+        {.start = "", .end = "b", .end_bytes = 1},
+        {.start = "a", .start_bytes = 1, .end = ""},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(empty); i++)
+        cr_assert_eq(trilith_delete_range(client, &empty[i], NULL, &response), TRILITH_USAGE);
     const struct trilith_write_options both = {.ttl_s = 1, .lease = 1};
     cr_assert_eq(trilith_touch(client, "k", 1, &both, &response), TRILITH_USAGE);
     struct trilith_lock lock = {.key = "k", .key_bytes = 1};

@@ -50,6 +50,9 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
         {"GET", "/v1/leases/"},
         {"DELETE", "/v1/kv"},
         {"DELETE", "/v1/kv?prefix="},
+        {"DELETE", "/v1/kv?prefix=&end=b"},
+        {"DELETE", "/v1/kv?start=a&end="},
+        {"DELETE", "/v1/kv?prefix=a&start"},
         {"DELETE", "/v1/kv?prefix=a&all=1"},
         {"DELETE", "/v1/kv?prefix=a&limit=1"},
     };

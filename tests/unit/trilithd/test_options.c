@@ -503,6 +503,20 @@ Test(options, empty_variable_counts_as_not_set)
     cr_assert_eq(options.seeds_count, 1);
 }
 
+Test(options, a_new_node_refuses_an_empty_secret_or_join_that_nothing_replaces)
+{
+    cr_assert_eq(parse_in(A, "TRILITH_SECRET_FILE="), TL_OK);
+    cr_assert_not_null(strstr(options.bootstrap_refusal, "TRILITH_SECRET_FILE is empty"));
+    cr_assert_eq(parse_in(A, "TRILITH_JOIN="), TL_OK);
+    cr_assert_not_null(strstr(options.bootstrap_refusal, "TRILITH_JOIN is empty"));
+
+    const char *both = "TRILITH_SECRET_FILE= TRILITH_JOIN=";
+    cr_assert_eq(parse_in(A "--secret-file s --join a:1", both), TL_OK);
+    cr_assert_str_eq(options.bootstrap_refusal, "");
+    cr_assert_eq(parse_in(A "--secret-file s --view 127.0.0.1:8085", both), TL_OK);
+    cr_assert_str_eq(options.bootstrap_refusal, "");
+}
+
 Test(options, wrong_value_of_a_variable_is_refused_by_its_name)
 {
     cr_assert_eq(parse_in("--address a:1", "TRILITH_LOG_RETAIN=much"), TL_ERR_INVALID);
