@@ -434,10 +434,17 @@ struct tls *tls_connect(struct tls_trust *trust, const char *host)
 {
     struct tls *tls = tls_create(trust->context, false);
     if (host == NULL) return tls;
-    bool is_set = X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls->ssl), host) == 1 ||
-                  (SSL_set1_host(tls->ssl, host) == 1 &&
-                   SSL_ctrl(tls->ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name,
-                            (void *)(uintptr_t)host) == 1);
+
+    /* As in libcurl, a final dot is ignored, and a wildcard must be a whole label. */
+    size_t count = strlen(host);
+    char *name = strndup(host, count > 1 && host[count - 1] == '.' ? count - 1 : count);
+    TL_ASSERT(name != NULL);
+    SSL_set_hostflags(tls->ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
+    bool is_set =
+        X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls->ssl), host) == 1 ||
+        (SSL_set1_host(tls->ssl, name) == 1 &&
+         SSL_ctrl(tls->ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name) == 1);
+    free(name);
     if (!is_set) fail(tls, "the host name is not valid");
     return tls;
 }

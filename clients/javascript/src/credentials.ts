@@ -100,7 +100,8 @@ export class Credentials {
     if (pems === this.#pems) return;
     if (ca !== undefined && !/-----END .*CERTIFICATE/.test(ca)) throw new TypeError("the CA file has no PEM certificate");
     if ((cert ?? key) !== undefined && !(cert && key)) throw new TypeError("a client certificate needs both cert and key");
-    if (this.usesTls) this.secureContext = createSecureContext({ ca, cert, key });
+    const options = { ca, cert, key, allowPartialTrustChain: ca !== undefined }; // A CA of the file need not be a root.
+    if (this.usesTls) this.secureContext = createSecureContext(options);
     this.#pems = pems;
   }
 }

@@ -3,6 +3,7 @@
 // The pool opens the sockets itself, and gives each to its own undici client. Therefore it knows whether a failed
 // request may have been sent, and undici cannot replace a checked connection with an unchecked one.
 
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import net from "node:net";
 import { Readable } from "node:stream";
@@ -65,6 +66,16 @@ interface Connection {
   socket: net.Socket;
   secureContext?: tls.SecureContext;
   http: Client;
+}
+
+/** Checks the host's name like the other clients. Node's own check also accepts a wildcard for a part of a label. */
+function checkServerIdentity(host: string, { raw }: tls.PeerCertificate): Error | undefined {
+  const certificate = new X509Certificate(raw);
+  const match = net.isIP(host)
+    ? certificate.checkIP(host.replace(/%.*/, ""))
+    : certificate.checkHost(host.replace(/\.$/, ""), { partialWildcards: false });
+  if (match) return undefined;
+  return Object.assign(new Error(`the certificate is not for ${host}`), { code: "ERR_TLS_CERT_ALTNAME_INVALID" });
 }
 
 function readBody(stream: Readable): Promise<Buffer> {
@@ -168,8 +179,9 @@ export class Pool {
     const { closed, onLoss, credentials: { secureContext } } = this.shared;
     const target = { host: this.ip ?? host, port };
     // The certificate is checked against `servername`, or against the IP address if that is empty.
+    const servername = net.isIP(host) ? "" : host;
     const socket = usesTls
-      ? tls.connect({ ...target, secureContext, servername: net.isIP(host) ? "" : host, rejectUnauthorized: true })
+      ? tls.connect({ ...target, secureContext, servername, checkServerIdentity, rejectUnauthorized: true })
       : net.connect(target);
     const close = () => socket.destroy(new Error("the client is closed"));
     const onEnd = () => {

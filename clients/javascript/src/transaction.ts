@@ -35,7 +35,7 @@ function apply(update: Update, before?: { value: Buffer; contentType?: string })
     return Buffer.concat(before ? [before.value, update.value] : [update.value]);
   }
   const text = before?.value.toString() ?? "0";
-  if (!/^[+-]?\d{1,20}$/.test(text) || !isInt64(BigInt(text))) {
+  if (!/^([+-]\d{1,19}|\d{1,20})$/.test(text) || !isInt64(BigInt(text))) {
     throw errorOf("not_integer", "the value is not a 64-bit integer");
   }
   const sum = BigInt(text) + update.by;

@@ -41,6 +41,10 @@ describe("a cluster", { concurrency: true }, () => {
     await assert.rejects(db.incr("number"), { code: "overflow", outcome: "not_executed" });
     const { results } = await db.txn({ then: [{ op: "incr", key: "number", by: -(2n ** 62n) - 1n }] });
     assert.equal(`${results[0].value}`, `${2n ** 62n - 2n}`);
+    await assert.rejects(db.transact((txn) => {
+      txn.put("number", `+${"0".repeat(20)}`);
+      txn.incr("number");
+    }), { code: "not_integer" });
   });
 
   test("conditions and metadata", async (t) => {

@@ -190,6 +190,8 @@ class Transactions(Base):
         self.assertEqual(values, [b"3", b"2", b"14", None])
         self.assertEqual(values, [self.db.get(key) for key in "abcd"])
         self.assertIsNotNone(self.db.get_item("a").ttl)
+        self.db.incr("d")
+        self.assertEqual(self.db.get_item("b").content_type, self.db.get_item("d").content_type)
         self.assertRaises(trilith.Closed, ended.put, "a", 1)
 
     def test_merged_increments_agree_with_the_node(self):

@@ -36,6 +36,7 @@ def _read_token(path: pathlib.Path) -> str:
 
 def _tls_context(files: Files) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # A trusted CA need not be a root.
     try:
         if files.ca is None:
             context.load_default_certs()

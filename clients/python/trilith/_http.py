@@ -40,7 +40,7 @@ class _Resolver(aiohttp.abc.AbstractResolver):
     async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[Any]:
         return [
             {
-                "hostname": host,
+                "hostname": host.rstrip("."),  # The names in certificates have no final dot.
                 "host": self._ip or host,
                 "port": port,
                 "family": family,

@@ -214,8 +214,10 @@ class Writer:
         earlier = self._draft.writes.get(key_bytes(key), txn.incr(key, 0)).json
         if earlier["op"] == "incr":
             self._draft.write(txn.incr(key, earlier["by"] + by))
+        elif earlier["op"] == "delete":
+            self.put(key, _add(None, by), content_type="text/plain")
         else:
-            value = _add(decode("value", earlier) if earlier["op"] == "put" else None, by)
+            value = _add(decode("value", earlier), by)
             self.put(
                 key, value, **{name: earlier.get(name) for name in ("ttl", "lease", "content_type")}
             )

@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from lib import client_programs
+from lib.certificate_cases import check_certificates
 from lib.client_libraries import JavaScriptLibrary
 from lib.cluster import program
 from lib.named_cluster import check_addresses, check_rotation
@@ -78,3 +79,8 @@ def test_mirror_leaves_a_hanging_address_of_a_name(library):
 @pytest.mark.needs("namespaces")
 def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
     check_rotation([*library.command("discovery"), "follow"])
+
+
+@pytest.mark.needs("namespaces", "openssl")
+def test_certificates_are_judged_as_by_other_clients(library, tmp_path):
+    check_certificates(tmp_path, library.command("certificates"))

@@ -17,6 +17,13 @@ OTHER_NAME = "other.trilith.test"
 HOSTS = ("127.0.0.11", "127.0.0.12", "127.0.0.13")
 
 
+def with_hosts(hosts_file, command):
+    """Returns a command line that runs the command with this file as its /etc/hosts."""
+    unshare = ["unshare", "--mount", *(USER_NAMESPACE if os.geteuid() else ())]
+    script = 'mount --bind "$0" /etc/hosts && exec "$@"'
+    return [*unshare, "sh", "-c", script, hosts_file, *command]
+
+
 class NamedCluster(Cluster):
     """The nodes have one port at the last addresses of HOSTS. Each client has a mount namespace
     with its own /etc/hosts."""
@@ -50,9 +57,7 @@ class NamedCluster(Cluster):
             replace(self.token_file, add_token(self.nodes[-1], "app", read=[""], write=[""]))
         env = client_environment(self, f"{name}:{self.port}")
         env.update(TRILITH_TOKEN_FILE=self.token_file, TRILITH_CA=self.ca_file, RESOLV_MULTI="on")
-        unshare = ["unshare", "--mount", *(USER_NAMESPACE if os.geteuid() else ())]
-        script = 'mount --bind "$0" /etc/hosts && exec "$@"'
-        return [*unshare, "sh", "-c", script, self.hosts_file, *command], env
+        return with_hosts(self.hosts_file, command), env
 
     def start_client(self, command):
         self.clients.append(Program(*self.prepare_client(command)))

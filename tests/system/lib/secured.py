@@ -274,7 +274,8 @@ class Certificate:
     """A key and its certificate in files. Without an issuer it is a CA. With negative days it has
     expired. `period` replaces `days` by the Unix times of the beginning and the end. `key_file`
     names an existing key. `kind` has the arguments of -newkey, `signing` further options for the
-    signature, and `extensions` further extensions."""
+    signature, and `extensions` further extensions. A host is an IP address, or has the prefix DNS:
+    or IP:."""
 
     def __init__(
         self,
@@ -301,7 +302,9 @@ class Certificate:
         if issuer is None:
             openssl(*request, "-x509", "-days", str(days))
             return
-        names = ",".join(f"IP:{host}" for host in hosts)
+        names = ",".join(
+            host if host.startswith(("DNS:", "IP:")) else f"IP:{host}" for host in hosts
+        )
         openssl(
             *request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}"
         )

@@ -20,6 +20,7 @@ import time
 
 import pytest
 
+from lib.certificate_cases import check_certificates
 from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
 from lib.named_cluster import NamedCluster, check_addresses, check_rotation
 from lib.secured import Certificate, ask, curve, read, wait_logged
@@ -613,6 +614,20 @@ def test_commands_authenticate_with_a_client_certificate(new_cluster, tmp_path):
         expect(code, message, *at(node), *root, *wrong, "get", "app/a")
     for half in (own[:2], own[2:]):
         expect(2, "must be given together", *at(node), *root, *half, "get", "app/a")
+
+
+@pytest.mark.parametrize("name", ["trilith", "trilith-bench"])
+def test_certificates_are_judged_as_by_other_clients(tmp_path, capfd, name):
+    words = (
+        "--timeout 60 -e $url get k"
+        if name == "trilith"
+        else "--connections 1 --seconds 60 -t $url"
+    )
+    script = f'while read url ca; do "$0" --ca $ca {words} || [ $? -lt 10 ] || exit; done'
+    count = check_certificates(tmp_path, ["sh", "-c", script, os.path.abspath(program(name))])
+    if name == "trilith-bench":
+        # Its first request uses libcurl. Only this message shows that its own TLS client agrees.
+        assert capfd.readouterr().err.count("HTTP 403") == count
 
 
 def test_common_certificate_algorithms_work(new_cluster, tmp_path):
