@@ -216,8 +216,8 @@ static void handle_failure(struct node_group *group, enum tl_err err, const stru
         if (err != TL_ERR_CANCELED) node_group_fail(group, err, fault);
         return;
     }
-    node_log(node, LOG_LEVEL_WARN, "rebuild_failed", "group=%u reason=\"%s\"", group->id,
-             node_snapshot_reason(err, fault));
+    node_log(node, LOG_LEVEL_WARN, "rebuild_failed", "group=%u dir=\"%s\" reason=\"%s\"", group->id,
+             node->snapshots.rebuild.dir, node_snapshot_reason(err, fault));
 }
 
 void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault)

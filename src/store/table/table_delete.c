@@ -50,6 +50,10 @@ enum tl_err table_delete(const char *dir, struct tl_fault *out_fault)
 {
     TL_ASSERT(dir[0] != '\0');
     CRASH_POINT("delete-before");
+    /* A symbolic link is not followed, because its target may have foreign files. */
+    struct stat status;
+    if (lstat(dir, &status) == 0 && S_ISLNK(status.st_mode) && unlink(dir) == 0) return TL_OK;
+
     DIR *stream = opendir(dir);
     if (stream == NULL) {
         return errno == ENOENT ? TL_OK

@@ -65,3 +65,11 @@ def test_a_hard_link_keeps_a_table_that_is_deleted_in_portions(node):
     expect(0, "", [node], "defrag")
     wait_for(lambda: not path.parent.exists(), 20, "the deletion of the old table")
     assert link.stat().st_size > 12 * 900_000
+
+
+def test_the_deletion_of_an_unused_table_follows_no_link(node, tmp_path):
+    node.kill()
+    (tmp_path / "foreign").touch()
+    Path(node.dir, "kv.1.99").symlink_to(tmp_path)
+    node.cluster.wait_ready([node.start(["--allow-any-fs"])])
+    assert (tmp_path / "foreign").exists()
