@@ -117,8 +117,6 @@ struct etcd_error {
       "the response would exceed 128 MiB; read the range in pages with a limit")                   \
     X(ETCD_MESSAGE_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                 \
       "the response would exceed 2 GiB; use RangeStream, or read the range in pages")              \
-    X(ETCD_RANGE_OUTDATED, GRPC_UNAVAILABLE,                                                       \
-      "the revision of the range was compacted while the response was sent; repeat the call")      \
     X(ETCD_STREAM_SORTED, GRPC_UNIMPLEMENTED, "RangeStream does not support custom sort orders")   \
     X(ETCD_STREAM_FILTERED, GRPC_UNIMPLEMENTED, "RangeStream does not support revision filters")   \
     X(ETCD_EXECUTED_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \

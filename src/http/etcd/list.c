@@ -23,7 +23,6 @@
 #define GRPC_MESSAGE_BYTES_MAX 2147483647u /* the limit of protobuf's libraries */
 #define FIELD_HEAD_BYTES 6u                /* a tag, and a length of five bytes */
 #define FIELD_RANGE_RESPONSE 1u
-#define FIELD_PADDING 15u /* a number that RangeResponse does not use */
 
 static const uint8_t zeros[HTTP_PIECE_BYTES];
 
@@ -37,7 +36,6 @@ struct list {
     struct bytes head; /* the bytes that precede `body` */
     struct bytes body;
     struct bytes tail; /* the end of a successful response */
-    uint64_t padding_bytes;
     uint8_t head_buffer[GRPC_PREFIX_BYTES + FIELD_HEAD_BYTES];
     bool has_sent_rows;
     /* These fields belong to the current batch, whose rows are in call->rows. */
@@ -93,8 +91,8 @@ static void send_piece(struct list *list, struct bytes *unsent, bool is_last)
     respond_piece(list->call->exchange, piece, is_last);
 }
 
-/* Ends the response with an error. Go's gRPC ignores the status after an incomplete message, and
- * its callers need the code to retry. So the message is filled up with an unknown field. */
+/* Ends the response with an error. Only RangeStream is between two messages, where a status can
+ * follow. The other forms are broken off, so that no client can decode a part as the whole. */
 static void fail(struct list *list, struct etcd_error error)
 {
     struct exchange *exchange = list->call->exchange;
@@ -103,15 +101,8 @@ static void fail(struct list *list, struct etcd_error error)
     list->rest->rows_count = 0;
 
     struct text tail = text_make(exchange->pool, FRAMING_BYTES);
-    if (list->form == LIST_ONE_MESSAGE) {
-        TL_ASSERT(list->tail.count >= FIELD_HEAD_BYTES); /* it has a revision and a count */
-        list->padding_bytes = list->rest->bytes + list->tail.count - FIELD_HEAD_BYTES;
-        put_field_head(list->head_buffer, FIELD_PADDING, list->padding_bytes);
-        list->head = bytes_make(list->head_buffer, FIELD_HEAD_BYTES);
-    } else if (list->form == LIST_JSON) {
-        text_printf(&tail, "\n%s\n", error.text);
-        exchange->is_body_broken = true;
-    }
+    if (list->form == LIST_JSON) text_printf(&tail, "\n%s\n", error.text);
+    exchange->is_body_broken = list->form != LIST_MESSAGES;
     list->tail = text_bytes(&tail);
     proceed(exchange);
 }
@@ -217,10 +208,6 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
         status = ETCD_NOT_EXECUTED;
     }
 
-    /* In etcd, only RangeStream reports as compacted a revision that the client has not named. */
-    if (status == ETCD_COMPACTED && request->revision <= 0 && list->form != LIST_MESSAGES)
-        status = ETCD_RANGE_OUTDATED;
-
     if (status != ETCD_OK) {
         fail(list, etcd_error_of(exchange, status));
     } else if (list->is_full) {
@@ -321,10 +308,6 @@ static void proceed(struct exchange *exchange)
         send_piece(list, &list->head, false);
     } else if (list->body.count > 0) {
         send_piece(list, &list->body, false);
-    } else if (list->padding_bytes > 0) {
-        struct bytes padding = bytes_make(zeros, TL_MIN(list->padding_bytes, sizeof zeros));
-        list->padding_bytes -= padding.count;
-        send_piece(list, &padding, false);
     } else if (list->rest->rows_count > 0) {
         request_batch(list);
     } else {

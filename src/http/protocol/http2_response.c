@@ -100,7 +100,6 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     struct http2_session *session = http2_session_of(context);
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || !call->has_piece) return NGHTTP2_ERR_DEFERRED;
-    if (call->exchange.is_body_broken) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE; /* a reset */
 
     size_t count = TL_MIN(capacity, call->piece.count);
     if (count > 0) memcpy(out_bytes, call->piece.data, count);
@@ -199,6 +198,19 @@ static void interleave(const struct http2_call *call)
                                                         1); /* a failure affects only the order */
 }
 
+/* Resets the stream of an incomplete response. Go's gRPC ignores trailers after an incomplete
+ * message, but REFUSED_STREAM means Unavailable, so etcd's clients repeat the call. That is safe,
+ * because only reads are broken off. The call lives until nghttp2 has sent the reset. */
+static void break_off(struct http2_call *call)
+{
+    struct http2_session *session = call->session;
+    bool is_grpc = call->exchange.trailers_count > 0;
+    uint32_t code = is_grpc ? NGHTTP2_REFUSED_STREAM : NGHTTP2_INTERNAL_ERROR;
+    if (nghttp2_submit_rst_stream(session->frames, NGHTTP2_FLAG_NONE, call->id, code) != 0)
+        http2_session_fail(session, NGHTTP2_INTERNAL_ERROR);
+    http2_session_wake(session);
+}
+
 static void send_piece(struct exchange *exchange, struct bytes piece, bool is_last)
 {
     static const nghttp2_data_provider provider = {.read_callback = read_piece};
@@ -206,6 +218,10 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
     struct http2_session *session = call->session;
     TL_ASSERT(!call->has_piece);
     if (session->connection->is_aborted) return;
+    if (exchange->is_body_broken) {
+        break_off(call);
+        return;
+    }
 
     call->piece = piece;
     call->is_last_piece = is_last;

@@ -316,13 +316,14 @@ def test_an_interrupted_list_fails(new_cluster, cause):
         Gateway(node, reader) as gateway,
     ):
         revision = client.must("range", key=b"a")["header"]["revision"]
-        calls = [begin(slow), begin(slow, revision=revision), begin(slow, "range_stream")]
+        ranges = [begin(slow), begin(slow, revision=revision)]
+        stream = begin(slow, "range_stream")
         chunked = gateway.send("range", to_json(PODS)).getresponse()
         fields = fields_of("POST", "/v3/kv/range", ("authorization", reader))
         number = slow.begin(fields, to_json(PODS))
         slow.read_until(lambda: slow.responses[number].headers)
 
-        codes = [UNAVAILABLE, OUT_OF_RANGE, OUT_OF_RANGE]
+        code = OUT_OF_RANGE
         client.must("put", key=keys[-1], value=NEW)
         if cause == "compact":
             client.must("compact", revision=revision + 1)
@@ -335,10 +336,15 @@ def test_an_interrupted_list_fails(new_cluster, cause):
             wait_for(is_lost, 30, "the history to be cut", node)
         else:
             assert node.request("DELETE", "/v1/tokens/reader").status == 200
-            codes = [UNAUTHENTICATED] * 3
+            code = UNAUTHENTICATED
 
-        for call, code in zip(calls, codes):
-            expect_error(merged(allow(call)), code)
+        for call in ranges:
+            slow.wait(allow(call).number)
+            assert not call.has_message(), "a part of the list can be taken for the whole"
+            expect_error(call.read(), UNAVAILABLE, "refused")
+        expect_error(merged(allow(stream)), code)
+        if cause != "token":  # The repeated call learns the cause.
+            expect_error(client.call("range", **PODS, revision=revision), code)
         with pytest.raises(http.client.IncompleteRead):
             chunked.read()
         slow.send(frame(WINDOW_UPDATE, 0, number, u32(1 << 30)))

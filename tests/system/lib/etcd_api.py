@@ -14,7 +14,7 @@ import time
 import urllib.parse
 
 from lib.cluster import ROOT
-from lib.http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
+from lib.http2 import DATA, END_STREAM, FRAME_BYTES, REFUSED_STREAM, Client, fields_of, frame, u32
 from lib.secured import MIB, PATIENCE, TIMEOUT
 
 # The status codes of gRPC.
@@ -116,7 +116,6 @@ CALLS |= AUTH_CALLS
 GRPC_CALLS = CALLS | {
     "range_stream": ("/etcdserverpb.KV/RangeStream", None, "RangeRequest", "RangeStreamResponse")
 }
-PADDING_FIELD = 15  # fills the message of a Range that has failed
 STREAMS = ("watch", "keepalive")
 
 
@@ -199,9 +198,6 @@ def decode(kind, data):
     while at < len(data):
         tag, at = read_varint(data, at)
         value, at = read_varint(data, at)
-        if (kind, tag >> 3) == ("RangeResponse", PADDING_FIELD):
-            assert at + value == len(data)
-            break
         name, field_kind, is_repeated = fields[tag >> 3]
         if tag & 7 == 2:
             value, at = data[at : at + value], at + value
@@ -307,6 +303,8 @@ class GrpcStream:
         response = self.response
         self.client.read_until(lambda: self.has_message() or response.has_ended)
         if not self.has_message():
+            if response.reset == REFUSED_STREAM:
+                return error_of(UNAVAILABLE, "the stream was refused")
             assert not response.body and "grpc-status" in response.headers, response
             return error_of(
                 int(response.headers["grpc-status"]),
