@@ -204,6 +204,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->awaiting);
     h2o_linklist_init_anchor(&server->sleeping);
     h2o_linklist_init_anchor(&server->streams);
+    h2o_linklist_init_anchor(&server->starved);
 
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK)

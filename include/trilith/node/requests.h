@@ -364,9 +364,10 @@ struct node_watch {
     /* The callback for the borrowed events of one or more whole revisions of group first_group +
      * place. It is called once after each node_watch_resume(), and may close the watch. */
     void (*on_events)(struct node_watch *watch, uint32_t place, struct bytes events);
-    /* An optional callback that is called before events are delivered. If it returns true, the last
-     * node_watch_resume() is revoked. */
-    bool (*is_blocked)(struct node_watch *watch);
+    /* An optional callback that is called with 0 before events are read, and with their size before
+     * they are delivered. If it returns true, the last node_watch_resume() is revoked, and the
+     * position stays. It must not close the watch. */
+    bool (*is_blocked)(struct node_watch *watch, size_t events_bytes);
     /* The callback that reports that the node has closed the watch. err is TL_ERR_COMPACTED if no
      * reachable replica has the next revision, TL_ERR_NO_LEADER if a group has not been known to be
      * current for 3 s, or an error of node_watch_open(). */

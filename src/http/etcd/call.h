@@ -233,6 +233,8 @@ void *call_stream_read(struct etcd_call *call, h2o_mem_pool_t *pool);
 bool call_stream_is_full(const struct etcd_call *call);
 /* Sends a response. If memory is short, the stream is stopped instead. */
 void call_stream_send(struct etcd_call *call, const void *response);
+/* Calls stream_await_memory() for the responses to events of this size. */
+bool call_stream_await_memory(struct etcd_call *call, size_t events_bytes);
 /* These functions are the two steps of call_stream_send(). Large responses that follow each other
  * should be encoded into one text, because each sending copies the queue. */
 void call_stream_encode(const struct etcd_call *call, struct text *text, const void *response);

@@ -13,13 +13,8 @@
 #include "call.h"
 
 #define BATCH_BYTES (256u * 1024u)
-#define ROW_OVERHEAD_BYTES 256u /* enough for the names and numbers of a row in JSON */
-#define FRAMING_BYTES 256u      /* the initial capacity of the texts around the rows */
-/* The free memory that a list waits for. It suffices for any batch, so that lists with small rows
- * do not overtake those with large rows. */
-#define ADMISSION_BYTES (2u * VALUE_BYTES_MAX)
-#define SPARED_MEMORY_SHARE 8u /* lists leave this fraction of --client-memory to other requests */
-#define MEMORY_WAIT_S 60u
+#define ROW_OVERHEAD_BYTES 256u            /* enough for the names and numbers of a row in JSON */
+#define FRAMING_BYTES 256u                 /* the initial capacity of the texts around the rows */
 #define GRPC_MESSAGE_BYTES_MAX 2147483647u /* the limit of protobuf's libraries */
 #define FIELD_HEAD_BYTES 6u                /* a tag, and a length of five bytes */
 #define FIELD_RANGE_RESPONSE 1u
@@ -251,10 +246,7 @@ static void begin_batch(struct list *list)
 /* Returns whether the list has got the memory for a batch. Slow clients may be disconnected. */
 static bool allocate_batch(struct list *list)
 {
-    struct exchange *exchange = list->call->exchange;
-    size_t bytes_max = list->server->options.held_bytes_max;
-    if (!exchange_reserve(exchange, ADMISSION_BYTES + bytes_max / SPARED_MEMORY_SHARE))
-        return false;
+    if (!exchange_reserve_sparing(list->call->exchange, HTTP_ADMISSION_BYTES)) return false;
     list->call->rows.is_refused = false;
     return text_reserve(&list->call->rows, list->batch_bytes);
 }
@@ -294,7 +286,7 @@ static void request_batch(struct list *list)
         begin_batch(list);
         return;
     }
-    list->wait_end_ns = http_now_ns() + MEMORY_WAIT_S * UINT64_C(1000000000);
+    list->wait_end_ns = http_now_ns() + HTTP_MEMORY_WAIT_S * UINT64_C(1000000000);
     list->server->lists_waiting_count++;
     exchange_sleep(list->call->exchange, on_woken);
 }

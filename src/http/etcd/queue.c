@@ -195,6 +195,12 @@ static void on_events(struct node_watch *watch, uint32_t place, struct bytes eve
     queue->on_events(queue, events);
 }
 
+static bool is_blocked(struct node_watch *watch, size_t events_bytes)
+{
+    struct etcd_call *call = TL_CONTAINER_OF(watch, struct queue, watch)->call;
+    return call->stream != NULL && call_stream_await_memory(call, events_bytes);
+}
+
 static void on_end(struct node_watch *watch, enum tl_err err)
 {
     struct queue *queue = TL_CONTAINER_OF(watch, struct queue, watch);
@@ -215,6 +221,7 @@ void queue_watch(struct queue *queue)
         .first_group = NODE_DATA_GROUP,
         .groups_count = 1,
         .on_events = on_events,
+        .is_blocked = is_blocked,
         .on_end = on_end,
     };
 

@@ -107,6 +107,14 @@ bool call_stream_is_full(const struct etcd_call *call)
     return queue != NULL && queue->count >= QUEUE_FULL_BYTES;
 }
 
+bool call_stream_await_memory(struct etcd_call *call, size_t events_bytes)
+{
+    /* Estimate what enqueue() reserves: JSON enlarges the events, and the queue may double. */
+    const struct buf *queue = call->exchange->kept;
+    size_t bytes = 2 * (events_bytes + (queue != NULL ? queue->count : 0)) + TEXT_BYTES;
+    return stream_await_memory(call->exchange, events_bytes > 0 ? bytes : 0);
+}
+
 /* ---- ending ---- */
 
 static void stop(struct exchange *exchange)

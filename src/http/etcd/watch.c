@@ -42,7 +42,7 @@ struct watches {
     struct etcd_call *call;
     void *by_id; /* the watches, in a tsearch() tree by id */
     h2o_linklist_t all;
-    h2o_linklist_t blocked; /* watches that wait until the stream is no longer full */
+    h2o_linklist_t blocked; /* watches that wait because the stream is full or lacks memory */
     size_t held_bytes;
     int64_t next_id;
     struct etcd_watch *created; /* the new watch that waits for `read`, or NULL */
@@ -253,10 +253,11 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
     h2o_mem_clear_pool(&pool);
 }
 
-static bool is_blocked(struct node_watch *node_watch)
+static bool is_blocked(struct node_watch *node_watch, size_t events_bytes)
 {
     struct etcd_watch *watch = TL_CONTAINER_OF(node_watch, struct etcd_watch, node_watch);
-    if (!call_stream_is_full(watch->watches->call)) return false;
+    struct etcd_call *call = watch->watches->call;
+    if (!call_stream_is_full(call) && !call_stream_await_memory(call, events_bytes)) return false;
     h2o_linklist_insert(&watch->watches->blocked, &watch->blocked);
     return true;
 }

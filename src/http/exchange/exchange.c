@@ -3,6 +3,7 @@
 #include "exchange.h"
 
 #define SLEEP_MS 10u
+#define SPARED_MEMORY_SHARE 8u /* lists and watches leave this fraction of --client-memory free */
 
 static void check(const struct exchange *exchange)
 {
@@ -196,6 +197,12 @@ bool exchange_reserve(const struct exchange *exchange, size_t bytes)
     return exchange_reserve_growth(exchange, 0, bytes);
 }
 
+bool exchange_reserve_sparing(const struct exchange *exchange, size_t bytes)
+{
+    size_t spared_bytes = exchange->server->options.held_bytes_max / SPARED_MEMORY_SHARE;
+    return exchange_reserve(exchange, bytes + spared_bytes);
+}
+
 bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes)
 {
     if (!exchange_reserve(exchange, bytes)) return false;
@@ -297,6 +304,7 @@ static void on_sleep_timer(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
     if (token_cache_confirm(server)) exchanges_wake_later(server);
+    if (streams_wake_starved(server)) exchanges_wake_later(server);
 
     /* Detach the list, so that an exchange that sleeps again waits for the next timer. */
     h2o_linklist_t sleeping;

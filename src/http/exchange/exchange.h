@@ -47,6 +47,10 @@
 /* The cost of a pipelined request, charged to HTTP_TURN_BYTES in addition to its body. Without this
  * charge one client could have hundreds of requests served in a turn while others wait. */
 #define HTTP_AHEAD_BYTES 2048u
+/* The free memory that lists and watches wait for. It suffices for any batch of a list, so that
+ * small rows do not overtake large rows. */
+#define HTTP_ADMISSION_BYTES (2u * VALUE_BYTES_MAX)
+#define HTTP_MEMORY_WAIT_S 60u            /* the limit of that wait */
 #define HTTP_PIECE_BYTES (64u * 1024u)    /* the size of the pieces of a large response */
 #define HTTP_STREAMED_BYTES (64u * 1024u) /* the maximum size of a message in a streamed body */
 /* A body may exceed the largest value by this much. A value may have JSON escapes, and a client
@@ -250,6 +254,7 @@ struct http_server {
     size_t strangers_bytes;
     uint32_t exchanges_waiting_count;
     uint32_t exchanges_writing_count;
+    h2o_linklist_t starved;       /* streams that wait for memory, longest wait first */
     uint32_t lists_waiting_count; /* large Ranges that wait for memory (etcd/list.c) */
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
     /* True once the node has a cluster; is_sharded and cluster_number are then valid. */
@@ -426,7 +431,7 @@ struct fetching {
 struct stream {
     /* Callbacks that the handler sets. on_sent and on_tick are called only while the stream is not
      * busy. */
-    exchange_on_resume on_sent; /* called when the previous piece has been sent */
+    exchange_on_resume on_sent; /* called after a piece was sent, and after a wait for memory */
     exchange_on_resume on_tick; /* called about a second after the last piece or tick */
     exchange_on_resume on_stop; /* the final call, in which the handler frees its resources */
     /* Called when more of a streamed request body, or its end, has arrived; may be NULL. */
@@ -437,6 +442,9 @@ struct stream {
     bool is_stopped;
     uint64_t tick_ns;
     h2o_linklist_t link;
+    h2o_linklist_t starved; /* the link in server->starved */
+    size_t wanted_bytes;    /* the memory that the stream waits for */
+    uint64_t wait_end_ns;   /* the limit of that wait; 0 once the stream has got the memory */
 };
 
 enum exchange_waiting {
@@ -792,6 +800,8 @@ bool exchange_reserve(const struct exchange *exchange, size_t bytes);
 /* Returns whether --client-memory allows a block that is counted with old_bytes to grow to
  * `bytes`. */
 bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes);
+/* Reserves memory for output that can wait, and leaves a part of the limit to other requests. */
+bool exchange_reserve_sparing(const struct exchange *exchange, size_t bytes);
 /* Reserves memory as exchange_reserve() does, and counts it as decoded copies of the body. */
 bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes);
 /* Takes a reference to the buffer, which may be NULL, and keeps it until the response begins or the
@@ -902,6 +912,12 @@ bool stream_is_busy(const struct exchange *exchange);
 /* Sends a copy of the piece. The stream must not be busy, and the caller has reserved the
  * memory. */
 void stream_send(struct exchange *exchange, struct bytes piece, bool is_last);
+/* Returns true if the stream has to wait for this much memory; on_sent is called when it should
+ * ask again. With 0 bytes, only returns whether the stream waits. Returns false after
+ * HTTP_MEMORY_WAIT_S in any case, so the caller must still reserve what it allocates. */
+bool stream_await_memory(struct exchange *exchange, size_t bytes);
+/* Continues the waiting streams for which there is memory. Returns whether others still wait. */
+bool streams_wake_starved(struct http_server *server);
 /* Moves the stream's next tick to less than a tenth of a second from now. */
 void stream_tick_soon(struct exchange *exchange);
 /* Makes the ticks of all streams due, so that their handlers notice that the server is closing. */

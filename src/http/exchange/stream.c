@@ -11,6 +11,7 @@
 #define TIMER_STEP_MS 50u   /* the timer's granularity; ticks within a step share a turn */
 #define TICK_COST_BYTES 64u /* the cost of a tick, charged to the turn's budget */
 #define SEND_COST_BYTES 1024u
+#define WAKES_MAX 256u /* the most streams whose wait for memory ends in one turn */
 
 static void schedule_tick(struct exchange *exchange)
 {
@@ -94,12 +95,56 @@ bool stream_is_busy(const struct exchange *exchange)
     return exchange->stream->piece != NULL || exchange->waiting == EXCHANGE_PAUSED;
 }
 
+bool stream_await_memory(struct exchange *exchange, size_t bytes)
+{
+    struct http_server *server = exchange->server;
+    struct stream *stream = exchange->stream;
+    if (h2o_linklist_is_linked(&stream->starved)) return true;
+    if (bytes == 0) return false;
+
+    /* A generous estimate must not make a stream wait for more than can become free. */
+    bytes = TL_MIN(bytes, server->options.held_bytes_max / 2);
+    bool was_woken = stream->wait_end_ns != 0;
+    bool is_next = was_woken || h2o_linklist_is_empty(&server->starved);
+    bool has_memory = bytes <= HTTP_SMALL_BYTES
+                          ? exchange_reserve(exchange, bytes)
+                          : is_next && exchange_reserve_sparing(exchange, bytes);
+    if (has_memory || (was_woken && http_now_ns() >= stream->wait_end_ns)) {
+        stream->wait_end_ns = 0;
+        return false;
+    }
+
+    stream->wanted_bytes = bytes;
+    if (!was_woken) stream->wait_end_ns = http_now_ns() + HTTP_MEMORY_WAIT_S * UINT64_C(1000000000);
+    h2o_linklist_insert(was_woken ? server->starved.next : &server->starved, &stream->starved);
+    exchanges_wake_later(server);
+    return true;
+}
+
+bool streams_wake_starved(struct http_server *server)
+{
+    size_t promised_bytes = 0; /* the woken streams allocate only in a later turn of the node */
+    for (uint32_t i = 0; i < WAKES_MAX && !h2o_linklist_is_empty(&server->starved); i++) {
+        struct stream *stream = TL_CONTAINER_OF(server->starved.next, struct stream, starved);
+        struct exchange *exchange = stream->exchange;
+        /* Streams wait for as much as lists do, so that neither kind starves the other. */
+        size_t bytes = promised_bytes + TL_MAX(stream->wanted_bytes, HTTP_ADMISSION_BYTES);
+        if (http_now_ns() < stream->wait_end_ns && !exchange_reserve_sparing(exchange, bytes))
+            break;
+        promised_bytes += stream->wanted_bytes;
+        h2o_linklist_unlink(&stream->starved);
+        if (!stream_is_busy(exchange)) stream->on_sent(exchange);
+    }
+    return !h2o_linklist_is_empty(&server->starved);
+}
+
 static void stop_handler(struct exchange *exchange)
 {
     struct stream *stream = exchange->stream;
     if (stream->is_stopped) return;
     stream->is_stopped = true;
     if (h2o_linklist_is_linked(&stream->link)) h2o_linklist_unlink(&stream->link);
+    if (h2o_linklist_is_linked(&stream->starved)) h2o_linklist_unlink(&stream->starved);
     stream->on_stop(exchange);
 }
 

@@ -111,6 +111,19 @@ static bool copy_positions(struct exchange *exchange, uint32_t skipped)
     return has_moved;
 }
 
+/* Returns the memory for a copy of the events, and for one piece of their text. */
+static size_t memory_of_events(size_t bytes)
+{
+    return bytes + TL_MIN(JSON_BYTES_PER_BYTE * bytes, HTTP_PIECE_BYTES + WATCH_STEP_BYTES_MAX);
+}
+
+static bool is_blocked(struct node_watch *node_watch, size_t events_bytes)
+{
+    if (events_bytes <= SMALL_EVENTS_BYTES) return false;
+    struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
+    return stream_await_memory(exchange, memory_of_events(events_bytes));
+}
+
 /* Sends new events. Events that are large, or that arrive while a progress line is being sent, are
  * copied and sent later. */
 static void on_events(struct node_watch *node_watch, uint32_t place, struct bytes events)
@@ -129,9 +142,7 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
         return;
     }
 
-    size_t piece_bytes =
-        TL_MIN(JSON_BYTES_PER_BYTE * events.count, HTTP_PIECE_BYTES + WATCH_STEP_BYTES_MAX);
-    if (!exchange_reserve(exchange, events.count + piece_bytes)) {
+    if (!exchange_reserve(exchange, memory_of_events(events.count))) {
         fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
@@ -363,7 +374,11 @@ void watch_serve(struct exchange *exchange)
     }
     exchange->watch = exchange_alloc(exchange, sizeof *exchange->watch);
     *exchange->watch = (struct watch){
-        .node_watch = {.on_events = on_events, .on_end = on_end, .context = exchange}};
+        .node_watch = {.on_events = on_events,
+                       .is_blocked = is_blocked,
+                       .on_end = on_end,
+                       .context = exchange},
+    };
     const struct failure *failure = parse_request(exchange);
     if (failure != NULL) {
         respond_failure(exchange, failure);

@@ -18,6 +18,7 @@
  */
 
 #include "protocol.h"
+#include "transfer.h"
 
 #include <fcntl.h>
 #include <malloc.h>
@@ -153,21 +154,54 @@ void http_connection_place(struct http_connection *connection, bool is_working)
     move_to_end(is_working ? &http1->streaming : &http1->connections, &connection->link);
 }
 
-/* Returns whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
-static bool is_slow(const struct http_connection *connection)
+/* Returns when the server began to wait for this client, or UINT64_MAX if it does not wait. */
+static uint64_t waiting_since_ms(const struct http_connection *connection)
 {
-    if (connection->http2 != NULL) {
-        uint64_t since_ms = http2_waiting_since_ms(connection->http2);
-        return since_ms != UINT64_MAX &&
-               uv_now(connection->server->loop) - since_ms >= HTTP_PATIENCE_MS;
-    }
+    if (connection->http2 != NULL) return http2_waiting_since_ms(connection->http2);
     const struct exchange *exchange = connection->exchange;
-    if (exchange != NULL && !exchange->has_responded) return false;
+    if (exchange != NULL && !exchange->has_responded) return UINT64_MAX;
     if (exchange != NULL && exchange->next_piece != NULL && !exchange->is_piece_unsent)
-        return false;
+        return UINT64_MAX;
     if (exchange != NULL && exchange->stream != NULL && exchange->stream->piece == NULL)
+        return UINT64_MAX;
+    return connection->waiting_since_ms;
+}
+
+/* Returns whether the connection's output waits behind that of other clients. */
+static bool awaits_turn(const struct http_connection *connection)
+{
+    if (connection->http2 != NULL) return http2_can_send(connection->http2);
+    return connection->exchange != NULL && connection->exchange->waiting == EXCHANGE_PAUSED;
+}
+
+/* Returns whether the client is slow, and otherwise records its progress. Completed writes would be
+ * too coarse a measure when many clients share a link, so the kernel's counters are used. They are
+ * read only here, so the first check of a wait also credits earlier bytes. */
+static bool check_slow(struct http_connection *connection)
+{
+    uint64_t now_ms = uv_now(connection->server->loop);
+    uint64_t since_ms = TL_MAX(waiting_since_ms(connection), connection->progress_ms);
+    if (since_ms == UINT64_MAX ||
+        now_ms - TL_MAX(since_ms, connection->checked_ms) < HTTP_PATIENCE_MS)
         return false;
-    return uv_now(connection->server->loop) - connection->waiting_since_ms >= HTTP_PATIENCE_MS;
+    uv_os_fd_t fd;
+    if (connection->held_bytes == 0 || uv_fileno((uv_handle_t *)&connection->tcp, &fd) != 0)
+        return true;
+
+    struct tcp_transfer transfer = tcp_transfer_of(fd);
+    uint64_t due_bytes = connection->held_bytes / HTTP_TRANSFER_S * (now_ms - since_ms) / 1000u;
+    if (transfer.idle_ms < HTTP_PATIENCE_MS &&
+        transfer.bytes > connection->progress_bytes + due_bytes) {
+        connection->progress_ms = now_ms - transfer.idle_ms;
+        connection->progress_bytes = transfer.bytes;
+    } else if ((transfer.is_congested || awaits_turn(connection)) &&
+               now_ms - since_ms < HTTP_CONGESTED_PATIENCE_S * 1000u) {
+        connection->checked_ms = now_ms;
+    } else {
+        return true;
+    }
+    move_to_end(&connection->server->http1->holding, &connection->holding);
+    return false;
 }
 
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max)
@@ -177,7 +211,7 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
         if (server->held_bytes - server->http1->aborted_bytes + bytes <= bytes_max) break;
         struct http_connection *connection = TL_CONTAINER_OF(link, struct http_connection, holding);
         link = link->next;
-        if (is_slow(connection)) http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
+        if (check_slow(connection)) http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     }
     size_t credit_bytes = TL_MIN(server->http1->aborted_bytes, (size_t)ABORTED_CREDIT_BYTES);
     return server->held_bytes - credit_bytes + bytes <= bytes_max;
@@ -685,7 +719,7 @@ static bool close_idlest(struct http_server *server)
         link = link->next;
         if (connection->remote.is_on_metrics_port) continue;
         bool has_owner = connection->socket != NULL || connection->http2 != NULL;
-        if (!has_owner || connection->is_aborted || !is_slow(connection)) continue;
+        if (!has_owner || connection->is_aborted || !check_slow(connection)) continue;
         http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
         return true;
     }

@@ -61,6 +61,11 @@ uint64_t http2_waiting_since_ms(const struct http2_session *session)
     return TL_MIN(since_ms, session->blocked_since_ms);
 }
 
+bool http2_can_send(const struct http2_session *session)
+{
+    return session->connection->records == NULL && nghttp2_session_want_write(session->frames);
+}
+
 /* ---- the end of a session ---- */
 
 void http2_session_wake(struct http2_session *session)

@@ -18,9 +18,13 @@
 
 #define HTTP_IDLE_TIMEOUT_MS 75000u
 #define HTTP_TCP_KEEPALIVE_S 60u
-/* A client is slow if the server has waited this long for it. Slow clients are disconnected when
- * memory or connections are short. */
+/* A client is slow if the server has waited HTTP_PATIENCE_MS for it, and at its rate in that time
+ * it would not transfer the memory that it holds within HTTP_TRANSFER_S. Slow clients are
+ * disconnected when memory or connections are short. */
 #define HTTP_PATIENCE_MS 2000u
+#define HTTP_TRANSFER_S 30u
+/* The patience while output waits for a congested link, or for its turn in this server. */
+#define HTTP_CONGESTED_PATIENCE_S 15u
 /* The kernel's limit of unsent bytes per socket. */
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES)
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
@@ -85,7 +89,10 @@ struct http_connection {
     size_t aborted_bytes;       /* the connection's part of http1->aborted_bytes */
     h2o_linklist_t failing;     /* the link in http1->failing */
     uint64_t waiting_since_ms;  /* when the server began to wait for the client */
-    struct exchange *exchange;  /* the current request, or NULL */
+    uint64_t checked_ms;        /* when the client was last excused because of congestion */
+    uint64_t progress_ms;    /* the time up to which the client is known to have been fast enough */
+    uint64_t progress_bytes; /* the bytes that the socket had transferred by then */
+    struct exchange *exchange; /* the current request, or NULL */
     h2o_socket_t *socket; /* h2o's socket; set from h2o_socket_read_start() to on_socket_closed() */
     size_t responded_bytes; /* bytes that were sent up to the end of the last response */
     uv_write_t rest;        /* the write of the bytes that the kernel did not accept at once */
@@ -277,6 +284,8 @@ size_t http2_held_bytes(const struct http2_session *session);
 /* Returns the time at which the server began to wait for the client, or UINT64_MAX if it is not
  * waiting. */
 uint64_t http2_waiting_since_ms(const struct http2_session *session);
+/* Returns whether the session has frames that the socket and the client's windows would accept. */
+bool http2_can_send(const struct http2_session *session);
 /* Ends the session in the next turn. May be called while a handler of the session is running. */
 void http2_abort(struct http2_session *session);
 /* Closes the connection in the next turn, without sending another frame. */

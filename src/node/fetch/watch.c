@@ -305,6 +305,16 @@ static void wake_waiting(struct node *node, raft_group id)
 
 /* ---- delivering events to watches that lag ---- */
 
+/* Suspends the watch and returns true if its owner cannot accept events of this size now. */
+static bool maybe_suspend(struct node *node, struct node_watch *watch, size_t events_bytes)
+{
+    if (watch->is_blocked == NULL || !watch->is_blocked(watch, events_bytes)) return false;
+    node->watches.work_left -= PART_WORK + (int64_t)(events_bytes / BYTES_PER_WORK);
+    watch->is_wanted = false;
+    relist(node, watch);
+    return true;
+}
+
 /* Advances the watch to revision `position` in one of its Raft groups, and delivers the watch
  * events, if any. The on_events callback may close the watch. */
 static void advance(struct node *node, struct watch_part *part, uint64_t position,
@@ -330,7 +340,8 @@ static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct f
     if (err != TL_OK) {
         bool is_silent = err == TL_ERR_TIMEOUT || err == TL_ERR_NO_QUORUM;
         end_later(node, part->watch, is_silent ? TL_ERR_NO_LEADER : err);
-    } else if (part->watch->outcome == TL_OK) {
+    } else if (part->watch->outcome == TL_OK &&
+               !maybe_suspend(node, part->watch, result->rows.count)) {
         advance(node, part, result->revision, result->rows);
     }
 }
@@ -386,6 +397,7 @@ static bool serve_part(struct node *node, struct watch_part *part)
                                        &position, &checked_count);
         node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
+        if (maybe_suspend(node, part->watch, events->count)) return true;
     }
 
     /* Waking a group's idle watches can take several iterations of the event loop (is_waking). No
@@ -424,12 +436,7 @@ static bool serve_ready(struct node *node)
             watch->on_end(watch, watch->outcome);
             continue;
         }
-        if (watch->is_blocked != NULL && watch->is_blocked(watch)) {
-            watches->work_left -= PART_WORK;
-            watch->is_wanted = false;
-            relist(node, watch);
-            continue;
-        }
+        if (maybe_suspend(node, watch, 0)) continue;
 
         list_remove(&watches->ready, watch);
         list_push(&watches->ready, watch);

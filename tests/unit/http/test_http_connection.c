@@ -48,6 +48,8 @@ static void assert_overloaded(int fd)
 static void make_slow(struct http_connection *connection)
 {
     connection->waiting_since_ms = 0;
+    connection->progress_ms = 0;
+    connection->progress_bytes = UINT32_MAX;
 }
 
 static struct http_connection *oldest_of(h2o_linklist_t *list, size_t offset)
@@ -96,6 +98,23 @@ Test(http_connection, an_upload_that_has_stalled_gives_way_to_a_new_one)
     char byte;
     cr_assert_lt(recv(fd, &byte, 1, MSG_DONTWAIT), 0, "the new one was refused");
     close_all(fds, UPLOADS_MAX);
+}
+
+Test(http_connection, a_long_upload_gives_way_only_when_it_makes_too_little_progress)
+{
+    int fd = stall("/v1/kv/k", "", 600000);
+    struct http_connection *connection =
+        oldest_of(&server->http1->holding, offsetof(struct http_connection, holding));
+    const size_t steps[] = {200000, 200000, 1000};
+    for (size_t i = 0; i < TL_COUNT_OF(steps); i++) {
+        size_t bytes = connection->socket->input->size + steps[i];
+        client_send(fd, zeros, steps[i]);
+        while (connection->socket->input->size < bytes) server_turn();
+        connection->waiting_since_ms = uv_now(server->loop) - HTTP_PATIENCE_MS;
+        connection->progress_ms = 0;
+        cr_assert_eq(http_reserve_memory(server, 1, server->held_bytes), steps[i] == 1000);
+    }
+    assert_overloaded(fd);
 }
 
 /* A request that waits for the node is not evicted to free memory, because its client is not

@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
+#include "src/http/exchange/exchange.h"
 #include "src/http/kv/watch_lines.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/tablet.h"
@@ -151,6 +152,33 @@ static void pass_deletion(uint64_t revision)
     fake.is_watch_resumed = false;
     fake.watch->on_events(fake.watch, 0, buf_bytes(events));
     buf_release(events);
+}
+
+Test(http_watch, large_events_wait_for_memory_in_order_and_for_a_limited_time)
+{
+    const size_t large = 500000;
+    const size_t used = server->options.held_bytes_max = 32u << 20;
+    int first_fd = open_watch();
+    struct node_watch *first = fake.watch;
+    int second_fd = open_watch();
+    struct node_watch *second = fake.watch;
+
+    server->held_bytes += used;
+    cr_assert(first->is_blocked(first, large));
+    cr_assert_not(second->is_blocked(second, 100));
+    server->held_bytes -= used;
+    cr_assert(second->is_blocked(second, large), "it has overtaken");
+    for (fake.is_watch_resumed = false; !fake.is_watch_resumed;) server_turn();
+    cr_assert_not(first->is_blocked(first, large));
+
+    server->held_bytes += used;
+    cr_assert(second->is_blocked(second, large));
+    TL_CONTAINER_OF(server->starved.next, struct stream, starved)->wait_end_ns = 1;
+    for (fake.is_watch_resumed = false; !fake.is_watch_resumed;) server_turn();
+    cr_assert_not(second->is_blocked(second, large));
+    server->held_bytes -= used;
+    (void)close(first_fd);
+    (void)close(second_fd);
 }
 
 Test(http_watch, an_error_follows_the_events_that_are_being_sent)
