@@ -159,6 +159,8 @@ static void open_site(uint32_t number, const char *directory, uint16_t shards_co
         log_fault("start_failed", &fault);
         exit(1);
     }
+    /* Keepalives are no cost of requests, and would fall into arbitrary measurements. */
+    (void)uv_timer_stop(&site->pump->transport.liveness_timer);
 }
 
 static bool is_busy(struct site *site)

@@ -4,8 +4,8 @@
  * issue #80713, requests stayed blocked on such a peer although there was a new leader). While a
  * connection is being set up, a timer limits the DNS lookup, the attempt to connect to each IP
  * address, and the handshake. Afterwards the kernel detects a dead connection: by keepalive when it
- * is idle, and by TCP_USER_TIMEOUT when sent bytes stay unacknowledged. Raft also has its own
- * timeouts.
+ * is idle, and by TCP_USER_TIMEOUT when sent bytes stay unacknowledged. That covers only the next
+ * hop, so peer.c also expects bytes from the peer itself. Raft has its own timeouts.
  *
  * The IP addresses of a host are tried in turn, beginning with the one that worked last.
  */
@@ -470,6 +470,7 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     if (connection->is_silenced || count == 0) return;
 
     connection_check(connection);
+    connection->silent_ticks = 0;
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
     if (connection->link != NULL)
         connection->link->peer->metrics.bytes_received_count += (uint64_t)count;

@@ -104,6 +104,7 @@ bool connection_queue(struct peer_connection *connection, enum connection_lane n
     }
 
     lane_push(lane, frame);
+    connection->idle_ticks = 0;
     transport_mark_dirty(connection->transport, connection);
     connection_check(connection);
     return true;

@@ -15,6 +15,7 @@ tests_unit_test_net_SOURCES = $(key_files_sources) tests/unit/net/main.c tests/u
     tests/lib/net_names.c tests/unit/net/net_world.c tests/unit/net/test_net_admission.c \
     tests/unit/net/test_net_faults.c tests/unit/net/test_net_log.c tests/unit/net/test_net_names.c \
     tests/unit/net/test_net_duplicates.c tests/unit/net/test_net_thread.c tests/unit/net/test_net_transport.c \
+    tests/unit/net/test_net_liveness.c \
     tests/unit/net/test_net_bootstrap.c tests/unit/net/test_net_turn.c tests/lib/net_names.h tests/unit/net/net_world.h
 tests_unit_test_net_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_net_LDADD = libnet.a libstore.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) $(UV_LIBS) $(XXHASH_LIBS) \

@@ -349,6 +349,8 @@ struct peer_connection {
     uint32_t formats; /* the newest format version of the peer; set by the handshake */
     uint16_t tag;     /* the tag of the peer's process; set by the handshake */
     uint64_t up_since_ns;
+    uint32_t silent_ticks; /* the calls of liveness_tick() since the last received byte */
+    uint32_t idle_ticks;   /* the calls of liveness_tick() since the last queued frame */
     /* True if a simulated network partition drops all frames of this connection. */
     bool is_silenced;
     /* This connection's entry in the list of accepted connections that have not completed the
@@ -572,6 +574,8 @@ void peer_on_probe_end(struct peer *peer, enum connection_end how);
 /* Handles a FRAME_PING or FRAME_PING_REPLY. Returns TL_ERR_INVALID if the payload is malformed. */
 TL_MUST_CHECK enum tl_err peer_on_ping(struct peer *peer, enum frame_type type,
                                        struct bytes payload);
+/* Sends the keepalives that are due, and ends silent connections. Called once per second. */
+void liveness_tick(struct transport *transport);
 
 /* ---- second processes of a store (duplicates.c) ---- */
 
@@ -605,6 +609,7 @@ struct transport {
     struct resolver resolver;
     uint32_t listeners_count;
     uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
+    uv_timer_t liveness_timer;
     bool is_closing;
 
     struct store_id self;

@@ -370,6 +370,65 @@ void peer_on_probe_end(struct peer *peer, enum connection_end how)
     peer_check(peer);
 }
 
+/* ---- silent connections ---- */
+
+/* TCP's acknowledgements come from the next hop, which may be a relay that outlives the peer. So a
+ * node sends a keepalive on each connection on which it has nothing else to send, and any received
+ * byte shows that the connection works. A keepalive is not requested, because on a slow link the
+ * request could wait behind a large frame.
+ *
+ * Time is counted in ticks of a timer. A pause of this node is one tick, however long it lasts.
+ *
+ * A Raft connection carries the members' reports, so it rarely needs keepalives. The two others
+ * are closed with it, and can therefore have longer intervals in a large cluster.
+ */
+
+/* Queues a ping or its reply with a time in the future, which measures no round trip. */
+static void send_untimed(struct peer_connection *connection, enum frame_type type)
+{
+    uint8_t never[sizeof(uint64_t)];
+    put_u64(never, UINT64_MAX);
+    /* A full queue has other bytes for the peer. */
+    (void)connection_queue(connection, LANE_URGENT,
+                           frame_create(type, bytes_make(never, sizeof never)));
+}
+
+/* Counts a tick, and sends a keepalive if one is due. Returns whether the link has been silent for
+ * too long. */
+static bool link_tick(struct link *link)
+{
+    struct peer_connection *connection = link->connection;
+    bool is_raft = link->class == PEER_CLASS_RAFT;
+    uint32_t scale = is_raft ? 1 : transport_scale(connection->transport);
+
+    if (connection->formats < FORMATS_KEEPALIVES) {
+        /* An older peer replies to pings, but only on the Raft connection. */
+        if (!is_raft) return false;
+        if (connection->silent_ticks == PUMP_KEEPALIVE_S) send_untimed(connection, FRAME_PING);
+    } else if (++connection->idle_ticks >= PUMP_KEEPALIVE_S * scale) {
+        send_untimed(connection, FRAME_PING_REPLY);
+    }
+    return !link_holds_back(connection) && ++connection->silent_ticks > PUMP_SILENCE_S * scale;
+}
+
+void liveness_tick(struct transport *transport)
+{
+    _Static_assert(PEER_CLASS_RAFT == 0, "the Raft connection is judged first");
+    for (uint32_t i = 0; i < transport->peers_count; i++) {
+        struct peer *peer = transport->peers[i];
+        bool is_peer_silent = false;
+        for (uint32_t k = 0; k < PEER_CLASSES_COUNT; k++) {
+            struct link *link = &peer->links[k];
+            if (link->connection == NULL || !(is_peer_silent || link_tick(link))) continue;
+            if (!is_peer_silent)
+                log_event(LOG_LEVEL_WARN, "peer_connection_silent", "member=%s",
+                          peer->member.address);
+            is_peer_silent |= k == PEER_CLASS_RAFT;
+            connection_end(link->connection, END_LOST);
+        }
+    }
+}
+
 /* ---- metrics ---- */
 
 const struct pump_peer_metrics *pump_get_peer_metrics(struct pump *pump, raft_id id)

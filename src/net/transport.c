@@ -12,6 +12,7 @@
 #include <string.h>
 
 #define REFUSAL_LOG_INTERVAL_NS 1000000000ull
+#define TICK_MS 1000u
 #define LISTEN_BACKLOG 1024 /* all peers connect at once after a restart */
 
 static void on_connection(uv_stream_t *listener, int status)
@@ -41,6 +42,12 @@ static enum tl_err listen_on(struct transport *transport, int *socket)
     return rc == 0 ? TL_OK : TL_ERR_FULL;
 }
 
+static void on_liveness_timer(uv_timer_t *timer)
+{
+    struct pump *pump = TL_CAST(pump, timer->data, PUMP_MAGIC);
+    liveness_tick(&pump->transport);
+}
+
 enum tl_err transport_start(struct transport *transport, struct listen_sockets *sockets)
 {
     struct node_status status;
@@ -48,6 +55,13 @@ enum tl_err transport_start(struct transport *transport, struct listen_sockets *
     transport->self = status.store_id;
     transport->tag = duplicates_choose_tag(transport->pump);
     resolver_open(transport);
+
+    int rc = uv_timer_init(transport->loop, &transport->liveness_timer);
+    TL_ASSERT(rc == 0);
+    pump_hold_handle(transport->pump, (uv_handle_t *)&transport->liveness_timer);
+    rc = uv_timer_start(&transport->liveness_timer, on_liveness_timer, TICK_MS, TICK_MS);
+    TL_ASSERT(rc == 0);
+
     for (uint32_t i = 0; i < sockets->count; i++) {
         enum tl_err err = listen_on(transport, &sockets->fds[i]);
         if (err != TL_OK) {
@@ -60,6 +74,7 @@ enum tl_err transport_start(struct transport *transport, struct listen_sockets *
 void transport_close(struct transport *transport)
 {
     transport->is_closing = true;
+    pump_close_handle(transport->pump, (uv_handle_t *)&transport->liveness_timer);
     for (uint32_t i = 0; i < transport->listeners_count; i++) {
         pump_close_handle(transport->pump, (uv_handle_t *)&transport->listeners[i]);
     }

@@ -29,6 +29,8 @@ struct uv_loop_s;
 #define PUMP_BACKOFF_MAX_MS 250u
 /* How long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). */
 #define PUMP_USER_TIMEOUT_MS 2000u
+#define PUMP_KEEPALIVE_S 4u /* the longest time for which a node sends nothing on a connection */
+#define PUMP_SILENCE_S 10u /* the time without a received byte after which a connection is closed */
 #define PUMP_HELLO_TIMEOUT_MS 1000u
 /* Timeout for the reply to a bootstrap message, after connecting. */
 #define PUMP_ASK_TIMEOUT_MS 1000u

@@ -18,6 +18,7 @@
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
 #define FORMATS_REDO 8u /* the first version with redo records and partial drains in the log */
+#define FORMATS_KEEPALIVES 8u /* the first version that sends keepalives to its peers */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

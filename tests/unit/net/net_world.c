@@ -11,6 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "src/net/net_internal.h"
 #include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/crash.h"
@@ -451,6 +452,8 @@ struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *po
     struct pump *pump = NULL;
     struct tl_fault fault = {.group = 0};
     cr_assert_eq(pump_open(&options, &world_loop, &pump, &fault), TL_OK, "%s", fault.reason);
+    /* Tests call liveness_tick() themselves, so that no keepalive arrives unexpectedly. */
+    cr_assert_eq(uv_timer_stop(&pump->transport.liveness_timer), 0);
     return pump;
 }
 
