@@ -93,8 +93,9 @@ static const struct failure *parse_request(struct exchange *exchange, struct sca
         return failure_of_refusal(REFUSAL_NO_CONDITION);
     }
 
-    /* An empty bound is probably an unset variable, and ignoring it would widen the range. */
-    for (size_t i = 0; i < 3 && !is_all; i++) {
+    /* An empty value is probably an unset variable, and must not widen the range. */
+    bool is_all_requested = is_all && params[3].value.count > 0;
+    for (size_t i = 0; i < TL_COUNT_OF(params) && !is_all_requested; i++) {
         if (params[i].is_present && params[i].value.count == 0) {
             return failure_of_refusal(REFUSAL_DELETE_ALL);
         }

@@ -134,7 +134,7 @@ def check_backup(cluster, *options):
     with restore_target(1, *options) as other:
         expect(0, f"Restored {len(KEYS)} keys", other.nodes, "restore", path)
         check_reads(other.nodes[0])
-        assert write(other, "DELETE", "/v1/kv?all")["deleted"] == len(KEYS)
+        assert write(other, "DELETE", "/v1/kv?all=1")["deleted"] == len(KEYS)
         with open(path + ".lines", "wb") as file:
             file.write(run_trilith(cluster.nodes, "export", "--backup", path).stdout)
         expect(0, "", other.nodes, "import", file.name)

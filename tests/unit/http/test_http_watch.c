@@ -50,6 +50,7 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
         {"POST", "/v1/leases/x"},
         {"GET", "/v1/leases/"},
         {"DELETE", "/v1/kv"},
+        {"DELETE", "/v1/kv?all="},
         {"DELETE", "/v1/kv?prefix="},
         {"DELETE", "/v1/kv?prefix=&end=b"},
         {"DELETE", "/v1/kv?start=a&end="},
