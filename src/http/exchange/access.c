@@ -50,7 +50,8 @@ bool access_allows_login(const struct http_server *server, struct tls *tls)
     if (tls == NULL || !credentials_status(credentials)->has_client_ca) return true;
     const char *name;
     enum client_certificate certificate = credentials_client_name(credentials, tls, &name);
-    if (certificate == CERTIFICATE_ABSENT || certificate == CERTIFICATE_UNVERIFIED) return false;
+    /* Several common names could hide a blocked one. */
+    if (certificate != CERTIFICATE_NAMED && certificate != CERTIFICATE_NAMELESS) return false;
 
     const struct stored_token *own = token_cache_find_certificate(&server->tokens, bytes_of(name));
     if (own != NULL) return !stored_token_has_expired(own);

@@ -146,12 +146,13 @@ def test_passwords_and_tickets_need_a_certificate(new_cluster):
         body = {"name": "root", "password": password}
         return ask(node, {}, "POST", "/v3/auth/authenticate", body, tls).json()
 
-    for tls in None, *map(site.context, ("/CN=other", "/O=nameless", "/CN=a/CN=b")):
+    for tls in None, *map(site.context, ("/CN=other", "/O=nameless")):
         ticket = log_in("p", tls)["token"]
         assert ask(node, bearer(ticket), "GET", "/v1/tokens", tls=tls).status == 200
 
     forged = Certificate(site.cluster.dir, "forged", subject="/CN=ca")
-    for tls in site.cluster.tls, site.context("/CN=other", forged), site.context("/CN=stolen"):
+    stolen = map(site.context, ("/CN=stolen", "/CN=stolen/CN=other"))
+    for tls in site.cluster.tls, site.context("/CN=other", forged), *stolen:
         for password in "p", "wrong":
             expect_error(log_in(password, tls), INVALID, "needs a valid client certificate")
         expect_error(log_in(ticket, tls), INVALID)
