@@ -273,7 +273,7 @@ paths:
         - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
         - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
-        - {name: all, in: query, description: Deletes all keys; required without a range, allowEmptyValue: true, schema: {type: boolean}}
+        - {name: all, in: query, description: Deletes all keys; required without a range, schema: {type: boolean}}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/Nonce'
