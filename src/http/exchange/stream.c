@@ -132,6 +132,7 @@ bool streams_wake_starved(struct http_server *server)
         if (http_now_ns() < stream->wait_end_ns && !exchange_reserve_sparing(exchange, bytes))
             break;
         promised_bytes += stream->wanted_bytes;
+        TL_ASSERT(h2o_linklist_is_linked(&stream->starved));
         h2o_linklist_unlink(&stream->starved);
         if (!stream_is_busy(exchange)) stream->on_sent(exchange);
     }
