@@ -93,17 +93,22 @@ def check_watches(cluster):
         assert sorted(seen) == [key for key in KEYS if len(key) == KEY_BYTES]
 
 
+def check_largest_page(page):
+    """Checks the page of LARGEST_SCAN, which may end after any long key when its time is up."""
+    last = decode(page, "next", "next_encoding") if page["next"] else KEYS[-1]
+    assert keys_of(page["items"]) == [key for key in (STEM + b"\0", STEM + b"\xfe") if key <= last]
+
+
 def check_reads(node):
     assert scan_in_pages(node, "") == KEYS and scan_in_pages(node, "&reverse") == KEYS[::-1]
     assert all(node.get(quote(key)).body == b"v" * 2000 for key in KEYS)
-    page = node.request("GET", LARGEST_SCAN).json()
-    assert keys_of(page["items"]) == [STEM + b"\0", STEM + b"\xfe"]
+    check_largest_page(node.request("GET", LARGEST_SCAN).json())
 
 
 def check_http2(node):
     key = STEM + b"\1"
     with Client(node) as client:
-        assert json.loads(client.request("GET", LARGEST_SCAN).body)["count"] == 2
+        check_largest_page(json.loads(client.request("GET", LARGEST_SCAN).body))
         watch = client.responses[client.begin(fields_of("GET", "/v1/watch?key=" + quote(key)))]
         client.read_until(lambda: watch.status != 0)
         assert client.request("PUT", f"/v1/kv/{quote(key)}?ttl=1", b"v").status == 201
