@@ -307,6 +307,7 @@ enum tl_err data_dir_check_path(const char *path, bool allow_any_fs, struct tl_f
 struct contents {
     bool has_identity;
     bool has_kv;
+    bool is_exchanging;
     bool is_moving;                  /* true if a move into the folder set-aside was interrupted */
     char foreign_name[NAME_MAX + 1]; /* a file name unexpected in a new data directory, or "" */
 };
@@ -314,6 +315,7 @@ struct contents {
 static void record_name(struct contents *contents, const char *name)
 {
     if (strcmp(name, NAME_ASIDE_PART) == 0) contents->is_moving = true;
+    if (strcmp(name, DATA_DIR_EXCHANGE) == 0) contents->is_exchanging = true;
     if (!data_dir_is_store_file(name) || strcmp(name, NAME_IDENTITY_TMP) == 0) return;
     if (strcmp(name, NAME_IDENTITY) == 0) {
         contents->has_identity = true;
@@ -323,6 +325,8 @@ static void record_name(struct contents *contents, const char *name)
     (void)snprintf(contents->foreign_name, sizeof contents->foreign_name, "%s", name);
 }
 
+/* Lists the directory. Every way to open a store passes this function, which therefore refuses an
+ * interrupted exchange; *out_contents is set in that case too. */
 static enum tl_err read_contents(const char *path, struct contents *out_contents,
                                  struct tl_fault *fault)
 {
@@ -340,7 +344,10 @@ static enum tl_err read_contents(const char *path, struct contents *out_contents
         return fail(path, "readdir", error, fault);
     }
     *out_contents = contents;
-    return TL_OK;
+    if (!contents.is_exchanging) return TL_OK;
+    tl_fault_set(fault, path, UINT32_MAX, 0,
+                 "a recovery was interrupted; keep all files, and repeat `trilith-backup recover`");
+    return TL_ERR_FOREIGN;
 }
 
 static enum tl_err check_ours(const char *path, struct tl_fault *fault)
@@ -800,6 +807,8 @@ static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
     err = check_formats(dir->path, fault);
     if (err == TL_ERR_IO && !needs_identity) err = TL_OK;
     if (err == TL_OK) err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
+    /* The lock's previous holder may have begun an exchange. */
+    if (err == TL_OK) err = read_contents(dir->path, &contents, fault);
     if (err == TL_OK) err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err != TL_OK) return err;
     err = identity_load(dir, path, needs_identity ? fault : identity_fault);
@@ -846,6 +855,21 @@ enum tl_err data_dir_open_to_read(const char *path, struct tl_fault *out_identit
                                   struct data_dir **out_dir, struct tl_fault *out_fault)
 {
     return open_existing(path, true, out_identity_fault, out_dir, out_fault);
+}
+
+enum tl_err data_dir_open_to_recover(const char *path, struct data_dir **out_dir,
+                                     struct tl_fault *out_fault)
+{
+    struct contents contents = {.has_identity = false};
+    enum tl_err err = read_contents(path, &contents, out_fault);
+    if (contents.is_exchanging || contents.is_moving) {
+        struct data_dir *dir = create(path, out_fault);
+        err = dir != NULL ? lock(dir, out_fault) : TL_ERR_DENIED;
+        if (err == TL_OK) err = data_dir_finish_move(dir, out_fault);
+        if (err == TL_OK) err = data_dir_finish_exchange(dir, out_fault);
+        data_dir_close(dir);
+    }
+    return err == TL_OK ? data_dir_open_to_inspect(path, out_dir, out_fault) : err;
 }
 
 void data_dir_close(struct data_dir *dir)

@@ -1,4 +1,4 @@
-/* data_dir_aside.h - internal declarations for setting a damaged store aside. */
+/* data_dir_aside.h - internal declarations for moving the files of a store. */
 
 #ifndef TL_DATA_DIR_ASIDE_H
 #define TL_DATA_DIR_ASIDE_H
@@ -16,5 +16,8 @@ bool data_dir_is_store_file(const char *name);
 /* Finishes an interrupted data_dir_set_aside(), if there is one. The caller holds the lock. */
 TL_MUST_CHECK enum tl_err data_dir_finish_move(const struct data_dir *dir,
                                                struct tl_fault *out_fault);
+/* Finishes an interrupted data_dir_exchange(), if there is one. The caller holds the lock. */
+TL_MUST_CHECK enum tl_err data_dir_finish_exchange(const struct data_dir *dir,
+                                                   struct tl_fault *out_fault);
 
 #endif

@@ -18,6 +18,11 @@
 #define DATA_DIR_FORMAT_FIRST 1u
 /* The file in which the server counts storage failures. The file is not part of the store. */
 #define DATA_DIR_FAILURES_NAME "storage-failures"
+/* The folder for old stores and the files of a disaster recovery, which a node ignores. */
+#define DATA_DIR_RECOVERY "recovery"
+/* The folder that marks an exchange of stores, and its subfolder with the new store. */
+#define DATA_DIR_EXCHANGE "exchange"
+#define DATA_DIR_EXCHANGE_NEW "new"
 
 struct data_dir;
 
@@ -26,7 +31,8 @@ struct data_dir;
  * address    this node's address; a directory created under another address is refused.
  *
  * TL_ERR_IN_USE        another process holds the lock.
- * TL_ERR_FOREIGN       not empty and without an identity file, or created for another address.
+ * TL_ERR_FOREIGN       not empty and without an identity file, created for another address, or in
+ *                      an interrupted data_dir_exchange().
  * TL_ERR_NEWER_FORMAT  written by a newer version.
  * TL_ERR_OLDER_FORMAT  has a format below FORMATS_OLDEST; no file has been changed.
  * TL_ERR_CORRUPT       the identity fails its checksum.
@@ -74,6 +80,16 @@ TL_MUST_CHECK enum tl_err data_dir_open_to_read(const char *path,
                                                 struct tl_fault *out_identity_fault,
                                                 struct data_dir **out_dir,
                                                 struct tl_fault *out_fault);
+
+/* Finishes an interrupted data_dir_exchange() or data_dir_set_aside(), and then opens the directory
+ * like data_dir_open_to_inspect(). */
+TL_MUST_CHECK enum tl_err data_dir_open_to_recover(const char *path, struct data_dir **out_dir,
+                                                   struct tl_fault *out_fault);
+/* Replaces the store by the closed store in WORK/exchange/new, on the same file system, and keeps
+ * the old store in DIR/recovery. The caller then closes the directory. After a
+ * crash or an error it has one complete store, or only data_dir_open_to_recover() opens it. */
+TL_MUST_CHECK enum tl_err data_dir_exchange(const struct data_dir *dir, const char *work,
+                                            struct tl_fault *out_fault);
 
 const struct store_id *data_dir_store_id(const struct data_dir *dir);
 /* Returns the number (statfs(2), f_type) of a file system on which a flush may not make data
