@@ -266,12 +266,15 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
     if (obstacle != NULL) {
         set_reason(out_readiness, obstacle);
     } else if (node_is_claimed(node)) {
+        /* A restored node may have the only copy of the data, and the caller is its old cluster. */
+        const char *remedy =
+            node->membership.restore.stage != RESTORE_NONE
+                ? "this node has recovered data, so stop that machine, and keep it off"
+                : "remove the address from that cluster, or save this node's keys with `trilith "
+                  "export --consistency local`, empty its data directory and start it with --join";
         (void)text_format(out_readiness->reason, sizeof out_readiness->reason,
-                          "%s belongs to another cluster that has this address as a member; remove "
-                          "the address from that cluster, or save this node's keys with `trilith "
-                          "export --consistency local`, empty its data directory and start it with "
-                          "--join",
-                          node->readiness.claimed_by);
+                          "%s belongs to another cluster that has this address as a member; %s",
+                          node->readiness.claimed_by, remedy);
     } else if ((data_groups & ~out_readiness->without_leader) == 0) {
         set_group_reason(out_readiness, data_groups);
     } else if (node->now_ns < node->readiness.check_ns) {
