@@ -20,7 +20,7 @@ libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c \
     src/trilith/common/output_file.c src/trilith/common/output_file.h \
     src/trilith/common/progress.c src/trilith/common/progress.h src/trilith/common/retry.c \
     src/trilith/common/retry.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
-    src/trilith/common/token_table.c
+    src/trilith/common/system.c src/trilith/common/token_table.c
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c \
     src/trilith/keys/txn.c src/trilith/keys/watch.c
@@ -82,6 +82,7 @@ trilith_backup_SOURCES = $(archive_file_sources) src/trilith/archive/log_source.
     src/trilith/backup_tool/list.c src/trilith/backup_tool/main.c \
     src/trilith/backup_tool/pipeline.c src/trilith/backup_tool/pipeline.h \
     src/trilith/backup_tool/reader.c src/trilith/backup_tool/reader.h \
+    src/trilith/backup_tool/recover.c src/trilith/backup_tool/recover.h \
     src/trilith/backup_tool/report.c src/trilith/backup_tool/report.h \
     src/trilith/backup_tool/restore.c src/trilith/backup_tool/run.c \
     src/trilith/backup_tool/settings.c src/trilith/backup_tool/settings.h \

@@ -208,6 +208,7 @@ LONG = [
     large("loop_latency", seconds=10),
     large("members", rounds=5),
     large("power_cut", "-k random_cuts", cuts=100),
+    large("recover", "-k kill", kills=1000),
     large("redo", "-k all_nodes", cuts=25),
     large("repair", "-k flipped", flips=100),
     large("resharding", kills=15),

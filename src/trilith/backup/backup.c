@@ -135,7 +135,7 @@ enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk)
     return err;
 }
 
-static bool commit(struct backup_output *output)
+bool backup_output_commit(struct backup_output *output)
 {
     progress_clear(&output->progress);
     if (backup_writer_finish(output->writer) == TL_OK) return output_file_commit(&output->file);
@@ -166,14 +166,16 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
     }
 }
 
-/* Returns whether the file would be in the directory, or below it. */
-static bool is_inside(const char *path, const char *directory)
+/* Returns whether the file would be in the folder `name` of the directory, or below it. */
+static bool is_inside(const char *path, const char *directory, const char *name)
 {
     char copy[PATH_MAX];
     char parent[PATH_MAX];
     char base[PATH_MAX];
     (void)snprintf(copy, sizeof copy, "%s", path); /* A longer path cannot be opened. */
-    if (realpath(dirname(copy), parent) == NULL || realpath(directory, base) == NULL) return false;
+    if (realpath(dirname(copy), parent) == NULL) return false;
+    (void)snprintf(copy, sizeof copy, "%s/%s", directory, name);
+    if (realpath(copy, base) == NULL) return false;
     size_t count = strlen(base);
     return strncmp(parent, base, count) == 0 && (parent[count] == '/' || parent[count] == '\0');
 }
@@ -193,8 +195,11 @@ int cli_backup(struct cli *cli)
                               "or a pipe\n");
         return TRILITH_USAGE;
     }
-    if (cli->dir != NULL && strcmp(path, "-") != 0 && is_inside(path, cli->dir)) {
-        (void)fprintf(stderr, "trilith: backup: %s: the file must be outside the data directory\n",
+    if (cli->dir != NULL && strcmp(path, "-") != 0 && is_inside(path, cli->dir, ".") &&
+        !is_inside(path, cli->dir, DATA_DIR_RECOVERY)) {
+        (void)fprintf(stderr,
+                      "trilith: backup: %s: the file must be outside the data directory, or in its "
+                      "folder " DATA_DIR_RECOVERY "\n",
                       path);
         return TRILITH_USAGE;
     }
@@ -209,7 +214,8 @@ int cli_backup(struct cli *cli)
 
     bool is_partial = false;
     int code = read_source(cli, &output, &is_partial);
-    if (code == TRILITH_OK && (backup_is_interrupted() || !commit(&output))) code = TRILITH_ERROR;
+    if (code == TRILITH_OK && (backup_is_interrupted() || !backup_output_commit(&output)))
+        code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);
     output_file_discard(&output.file);
     backup_writer_destroy(output.writer);

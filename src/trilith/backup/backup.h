@@ -12,7 +12,7 @@
 #include "../common/cli.h"
 #include "../common/output_file.h"
 #include "../common/progress.h"
-#include "../common/text.h"
+#include "trilith/store/data_dir.h"
 #include "trilith/wire/token.h"
 
 /* ---- backup.c ---- */
@@ -30,6 +30,8 @@ bool backup_output_check_new(const struct backup_output *output);
 void backup_output_begin(struct backup_output *output, struct backup_head head);
 /* Adds a chunk like backup_writer_add(), and draws the progress bar. It reports TL_ERR_IO. */
 TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
+/* Completes the backup, and gives the file its name. */
+bool backup_output_commit(struct backup_output *output);
 /* Returns whether a signal has asked the backup to release its resources and end. */
 bool backup_is_interrupted(void);
 
@@ -49,6 +51,8 @@ struct json_t *backup_groups_json(uint32_t groups);
  * data or unavailable groups, they succeed and set *out_is_partial. */
 int backup_from_cluster(struct cli *cli, struct backup_output *output, bool *out_is_partial);
 int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial);
+/* Saves a directory that the caller has locked. Fails if any of its data is damaged. */
+bool backup_save_dir(struct data_dir *dir, const char *path);
 
 /* Runs a function in a child process, which leaves no core dump. Returns the child's wait status,
  * or -1 with errno set. */

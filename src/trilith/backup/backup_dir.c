@@ -384,11 +384,39 @@ static void suggest_salvage(const struct rescue *rescue)
                   "trilith: backup: --salvage saves what is intact in a damaged directory\n");
 }
 
+static bool save(struct rescue *rescue, struct backup_output *output)
+{
+    bool has_tablets = data_dir_has_tablets(data_dir_path(rescue->dir));
+    rescue->head = (struct backup_head){.data_groups_count = has_tablets ? TABLETS_COUNT : 1,
+                                        .has_journals = true};
+    if (rescue->is_salvaging) catch_crashes();
+    bool is_ok = make_temporary(rescue);
+    if (is_ok) {
+        is_ok = replay_all(rescue) && write_all(rescue, output);
+        remove_temporary(rescue);
+    }
+
+    if (rescue->has_damage) suggest_salvage(rescue);
+    backup_losses_clear(&rescue->losses);
+    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) buf_release(rescue->journals[i]);
+    return is_ok;
+}
+
+bool backup_save_dir(struct data_dir *dir, const char *path)
+{
+    struct rescue rescue = {.dir = dir, .stop_indexes = (raft_index[BACKUP_GROUPS_MAX]){0}};
+    struct backup_output output = {.writer = NULL};
+    if (!output_file_open(&output.file, "backup", path)) return false;
+    bool is_saved = save(&rescue, &output) && !rescue.is_partial;
+    if (is_saved) is_saved = backup_output_commit(&output);
+    output_file_discard(&output.file);
+    backup_writer_destroy(output.writer);
+    return is_saved;
+}
+
 int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial)
 {
-    struct rescue rescue = {.head = {.data_groups_count = 1, .has_journals = true},
-                            .stop_indexes = cli->stop_indexes,
-                            .is_salvaging = cli->is_salvaging};
+    struct rescue rescue = {.stop_indexes = cli->stop_indexes, .is_salvaging = cli->is_salvaging};
     struct tl_fault fault, identity = {.group = UINT32_MAX};
     enum tl_err err =
         data_dir_open_to_read(cli->dir, cli->is_salvaging ? &identity : NULL, &rescue.dir, &fault);
@@ -405,17 +433,7 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
 
-    if (data_dir_has_tablets(cli->dir)) rescue.head.data_groups_count = TABLETS_COUNT;
-    if (rescue.is_salvaging) catch_crashes();
-    bool is_ok = make_temporary(&rescue);
-    if (is_ok) {
-        is_ok = replay_all(&rescue) && write_all(&rescue, output);
-        remove_temporary(&rescue);
-    }
-
-    if (rescue.has_damage) suggest_salvage(&rescue);
-    backup_losses_clear(&rescue.losses);
-    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) buf_release(rescue.journals[i]);
+    bool is_ok = save(&rescue, output);
     data_dir_close(rescue.dir);
     *out_is_partial = rescue.is_partial;
     return is_ok ? TRILITH_OK : TRILITH_ERROR;

@@ -17,7 +17,6 @@
 #include "replay_taint.h"
 #include "trilith/base/current_entry.h"
 #include "trilith/store/log_store.h"
-#include "trilith/wire/placement.h"
 #include "trilith/wire/restore.h"
 
 #define FLUSH_PAGES_MAX 16384u           /* LMDB keeps the pages of a flush in memory */
@@ -102,6 +101,7 @@ static void record_genesis(struct replay_result *result, const struct genesis *g
     result->cluster_id = genesis->cluster_id;
     result->is_sharded = genesis_is_sharded(genesis);
     result->has_genesis = true;
+    if (result->placement != NULL) placement_from_genesis(result->placement, genesis);
 }
 
 /* Finds the cluster's genesis, which is the first entry and the first configuration of each group
@@ -137,16 +137,16 @@ static struct bytes read_value(const struct replay *replay, const char *key)
     return is_read ? row_value(row, &header) : bytes_make(NULL, 0);
 }
 
-/* Reads from group 0 whether a restore is in progress, and the genesis if it is still unknown.
- * After the first membership change, the placement contains the genesis. */
+/* Reads from group 0 whether a restore is in progress, and the placement, which exists after the
+ * first membership change and contains the genesis. */
 static void read_group_0(const struct replay *replay)
 {
     if (replay->rows == NULL || kv_table_begin(replay->rows) != TL_OK) return;
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
-    if (!replay->result->has_genesis &&
-        placement_decode(read_value(replay, PLACEMENT_KEY), placement) == TL_OK) {
+    if (placement_decode(read_value(replay, PLACEMENT_KEY), placement) == TL_OK) {
         record_genesis(replay->result, &placement->genesis);
+        if (replay->result->placement != NULL) *replay->result->placement = *placement;
     }
     free(placement);
     struct restore restore;

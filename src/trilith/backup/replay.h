@@ -17,10 +17,12 @@
 #include "trilith/store/key_ranges.h"
 #include "trilith/store/snapshot.h"
 #include "trilith/wire/event.h"
+#include "trilith/wire/placement.h"
 
 /* The result of replay_group(). Each field is set as soon as it is known, so the result is useful
  * even after a crash. */
 struct replay_result {
+    struct placement *placement; /* the caller's memory for the members in group 0, or NULL */
     bool is_log_open;
     bool has_replica; /* true if the node has a non-empty replica of the group */
     bool has_genesis; /* true if cluster_id and is_sharded are valid */

@@ -8,7 +8,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "reader.h"
+#include "recover.h"
 #include "report.h"
 #include "version.h"
 #include "writer.h"
@@ -28,12 +28,15 @@ static const char usage[] =
     "  verify [TARGET]          replay and check the target, without a cluster\n"
     "  cat [TARGET]             write the target to standard output, as a backup\n"
     "  restore [TARGET]         restore the target into a new cluster\n"
+    "  recover [FILE...]        after a lost majority, make this stopped node a cluster of one,\n"
+    "                           from its data, the archive and these backups\n"
     "\n"
     "TARGET is a name that list prints, --until TIME or --until-revision N; the default is the\n"
     "newest restore point. cat and verify also take --all-entries, for the entries after it.\n"
     "--since TIME and --until TIME limit changes and list --points.\n"
     "--identity FILE names the private key of encrypted files.\n"
     "--cluster ID and --timeline N choose one of several histories at the destination.\n"
+    "recover also takes --dir DIR, --temp-dir DIR, --no-archive and --yes.\n"
     "The settings are in /etc/trilith/backup.conf or in the environment; see trilith-backup(1).";
 
 /* The options, as bits that are above all characters. */
@@ -49,7 +52,12 @@ enum {
     OPTION_SINCE = 1 << 16,
     OPTION_PREFIX = 1 << 17,
     OPTION_POINTS = 1 << 18,
-    ARGUMENT_NAME = 1 << 19,
+    OPTION_DIR = 1 << 19,
+    OPTION_TEMP_DIR = 1 << 20,
+    OPTION_NO_ARCHIVE = 1 << 21,
+    OPTION_YES = 1 << 22,
+    ARGUMENT_NAME = 1 << 23,
+    OF_RECOVER = OPTION_DIR | OPTION_TEMP_DIR | OPTION_NO_ARCHIVE | OPTION_YES,
     OF_HISTORY = OPTION_CLUSTER | OPTION_TIMELINE,
     OF_PERIOD = OPTION_SINCE | OPTION_UNTIL,
     OF_MOMENT = ARGUMENT_NAME | OPTION_UNTIL | OPTION_UNTIL_REVISION,
@@ -70,6 +78,10 @@ static const struct option options[] = {
     {"since", required_argument, NULL, OPTION_SINCE},
     {"prefix", required_argument, NULL, OPTION_PREFIX},
     {"points", no_argument, NULL, OPTION_POINTS},
+    {"dir", required_argument, NULL, OPTION_DIR},
+    {"temp-dir", required_argument, NULL, OPTION_TEMP_DIR},
+    {"no-archive", no_argument, NULL, OPTION_NO_ARCHIVE},
+    {"yes", no_argument, NULL, OPTION_YES},
     {0},
 };
 
@@ -87,12 +99,14 @@ static const struct verb verbs[] = {
     {"verify", OF_HISTORY | OF_TARGET | OPTION_IDENTITY, verb_verify},
     {"cat", OF_HISTORY | OF_TARGET | OPTION_IDENTITY, verb_cat},
     {"restore", OF_HISTORY | OF_MOMENT | OPTION_IDENTITY, verb_restore},
+    {"recover", OF_RECOVER | OPTION_TIMELINE | OPTION_IDENTITY, NULL},
 };
 
 struct arguments {
     int given; /* the set of options */
     const char *config_file;
     struct read_options read;
+    struct recover_options recover;
 };
 
 /* Parses a time in any form that date(1) reads. */
@@ -118,19 +132,13 @@ static bool parse_number(const char *option, const char *text, uint64_t most, ui
            report_error("%s takes a positive number, not '%s'", option, text);
 }
 
-/* Sets the file of the private key. age reads that file for each segment, so a key from a pipe is
- * kept in memory. */
+/* Copies the private key into memory. age reads the key for each segment, which a pipe does not
+ * allow, and may run as a user who cannot read the file. */
 static bool set_identity(struct read_options *read, const char *path)
 {
     static char copy_path[32];
-    struct stat status;
-    if (strcmp(path, "-") == 0) path = "/dev/stdin";
-    read->identity = path;
-    if (strcmp(path, "/dev/stdin") != 0 && (stat(path, &status) != 0 || !S_ISFIFO(status.st_mode)))
-        return true;
-
-    int input = open(path, O_RDONLY | O_CLOEXEC),
-        copy = input >= 0 ? memfd_create("identity", 0) : -1;
+    int input = strcmp(path, "-") == 0 ? dup(STDIN_FILENO) : open(path, O_RDONLY);
+    int copy = input >= 0 ? memfd_create("identity", 0) : -1;
     if (copy < 0 || !stage_copy(input, copy, NULL, NULL))
         return report_error("%s: %s", path, strerror(errno));
     (void)close(input);
@@ -149,6 +157,12 @@ static bool set_value(struct arguments *arguments, int key, const char *text)
         return true;
     case OPTION_IDENTITY:
         return set_identity(read, text);
+    case OPTION_DIR:
+        arguments->recover.dir = text;
+        return true;
+    case OPTION_TEMP_DIR:
+        arguments->recover.temp_dir = text;
+        return true;
     case OPTION_PREFIX:
         read->prefix = text;
         return true;
@@ -194,11 +208,16 @@ static bool check_options(const struct verb *verb, int given)
 /* Returns the verb of the words after the options, or NULL after it has printed an error. */
 static const struct verb *parse_words(struct arguments *arguments, char *const *words, int count)
 {
-    if (count == 2) {
+    if (count > 1 && count <= (int)RECOVER_FILES_MAX + 1 && strcmp(words[0], "recover") == 0) {
+        arguments->recover.files = words + 1;
+        arguments->recover.files_count = (uint32_t)count - 1;
+        count = 1;
+    } else if (count == 2) {
         arguments->given |= ARGUMENT_NAME;
         arguments->read.target.path = words[1];
     }
     arguments->read.target.has_all_entries = (arguments->given & OPTION_ALL_ENTRIES) != 0;
+    arguments->recover.is_confirmed = (arguments->given & OPTION_YES) != 0;
     arguments->read.shows_points = (arguments->given & OPTION_POINTS) != 0;
     for (size_t i = 0; i < TL_COUNT_OF(verbs) && (count == 1 || count == 2); i++) {
         if (strcmp(words[0], verbs[i].name) == 0)
@@ -208,14 +227,25 @@ static const struct verb *parse_words(struct arguments *arguments, char *const *
     return NULL;
 }
 
+static int run_recover(const struct arguments *arguments, struct settings *settings)
+{
+    /* An operator who gives an option of the archive expects that the archive is used. */
+    bool has_option = (arguments->given & ~OF_RECOVER) != 0;
+    if ((arguments->given & OPTION_NO_ARCHIVE) != 0 || (!has_option && !settings_exist()))
+        return verb_recover(&arguments->recover, NULL, &arguments->read);
+    if (!settings_read(settings, arguments->config_file, false)) return TRILITH_USAGE;
+    return verb_recover(&arguments->recover, settings, &arguments->read);
+}
+
 static int run_verb(const struct verb *verb, const struct arguments *arguments,
                     struct settings *settings)
 {
+    if (strcmp(verb->name, "recover") == 0) return run_recover(arguments, settings);
     if (!settings_read(settings, arguments->config_file, verb->read == NULL)) return TRILITH_USAGE;
     if (verb->read != NULL) {
         /* /tmp may be in memory, and /var/tmp may be read-only in a container. */
         const char *dir = verb->read == verb_list ? "/tmp" : "/var/tmp";
-        return reader_run(verb->read, settings, &arguments->read, dir);
+        return reader_run(verb->read, settings, &arguments->read, dir, STDOUT_FILENO);
     }
     if (strcmp(verb->name, "archive") == 0) return verb_archive(settings, arguments->config_file);
     return verb_run(settings, (arguments->given & OPTION_FORCE) != 0);
@@ -247,7 +277,7 @@ int main(int argc, char **argv)
 
     pipeline_catch_signals();
     pipeline_inherit_descriptors();
-    struct settings settings;
+    struct settings settings = {.exported = NULL};
     int code = run_verb(verb, &arguments, &settings);
     settings_clear(&settings);
     return code;

@@ -4,7 +4,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -14,18 +13,6 @@
 #include "report.h"
 
 /* ---- local copies ---- */
-
-static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *place)
-{
-    (void)status, (void)type, (void)place;
-    (void)remove(path); /* The other entries are removed nevertheless. */
-    return 0;
-}
-
-static void remove_tree(const char *path)
-{
-    (void)nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
-}
 
 int reader_open_copy(const struct archive_reader *reader, const char *path)
 {
@@ -68,7 +55,7 @@ static bool check_copy(const struct archive_reader *reader, struct catalog_file 
 bool reader_fetch(struct archive_reader *reader, struct catalog_file *const *files, size_t count,
                   bool has_contents)
 {
-    remove_tree(reader->downloads);
+    cli_remove_tree(reader->downloads);
     if (mkdir(reader->downloads, 0700) != 0)
         return report_error("%s: %s", reader->downloads, strerror(errno));
 
@@ -218,6 +205,7 @@ bool reader_choose_history(struct archive_reader *reader)
     if (reader->options->target.path != NULL)
         return open_history_of(reader, reader->options->target.path);
     if (!reader_find_histories(reader) || !keep_candidates(reader)) return false;
+    if (reader->histories_count > 1 && reader->narrow != NULL) reader->narrow(reader);
     if (reader->histories_count > 1) return refuse_several(reader);
     if (reader->histories_count == 1) return reader_open_history(reader, reader->histories);
     bool is_narrowed = reader->options->cluster[0] != '\0' || reader->options->timeline != 0;
@@ -244,7 +232,7 @@ static int run_task(void *context)
 }
 
 int reader_run(bool (*verb)(struct archive_reader *reader), const struct settings *settings,
-               const struct read_options *options, const char *default_dir)
+               const struct read_options *options, const char *default_dir, int output)
 {
     const char *parent = getenv("TMPDIR");
     if (parent == NULL || parent[0] == '\0') parent = default_dir;
@@ -263,10 +251,10 @@ int reader_run(bool (*verb)(struct archive_reader *reader), const struct setting
     reader->source = (struct catalog_source){list_folder, read_manifest, reader, &settings->keys};
 
     struct pipeline pipeline = {{{.run = run_task, .context = &task}}, .count = 1};
-    pipeline_start(&pipeline, -1, STDOUT_FILENO);
+    pipeline_start(&pipeline, -1, output);
     int code = pipeline_wait(&pipeline);
     if (code != TRILITH_OK && pipeline_is_interrupted())
         (void)report_error("interrupted by a signal");
-    remove_tree(dir);
+    cli_remove_tree(dir);
     return code;
 }

@@ -40,14 +40,16 @@ struct archive_reader {
     char downloads[PATH_MAX];
     struct history *histories; /* the result of reader_find_histories(), in ascending order */
     size_t histories_count;
+    void (*narrow)(struct archive_reader *reader); /* a filter for several histories, or NULL */
     struct catalog catalog;
     struct plan plan;
     bool is_misused; /* true if the failure is due to a missing or wrong option */
 };
 
-/* Runs a verb, and returns the exit code. `default_dir` is used unless TMPDIR is set. */
+/* Runs a verb, and returns the exit code. `default_dir` is used unless TMPDIR is set. The
+ * borrowed descriptor `output` becomes the verb's standard output. */
 int reader_run(bool (*verb)(struct archive_reader *reader), const struct settings *settings,
-               const struct read_options *options, const char *default_dir);
+               const struct read_options *options, const char *default_dir, int output);
 
 /* Lists the clusters and timelines that match the options. */
 bool reader_find_histories(struct archive_reader *reader);

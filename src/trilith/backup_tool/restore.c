@@ -2,12 +2,14 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <jansson.h>
 #include <unistd.h>
 
 #include "reader.h"
 #include "report.h"
 
 #define RESTORE_TIMEOUT_MS 30000u /* the default of `trilith restore` */
+#define STATUS_TIMEOUT_MS 2000u
 
 /* ---- choosing ---- */
 
@@ -145,8 +147,34 @@ bool verb_cat(struct archive_reader *reader)
     return write_target(reader, stdout);
 }
 
+/* Chooses the running cluster if the destination also has the files of others, as after every
+ * restore. A regular check thus continues with the backups that matter. */
+static void prefer_running_cluster(struct archive_reader *reader)
+{
+    const struct history *first = reader->histories, *last = first + reader->histories_count - 1;
+    if (strcmp(first->cluster, last->cluster) == 0) return;
+    struct cli cli = {.timeout_ms = STATUS_TIMEOUT_MS};
+    struct trilith_credentials_options credentials = {.token = NULL};
+    struct trilith_response response = {.body = NULL};
+    enum trilith_status status;
+    json_t *root = NULL;
+    if (cli_open(&cli, NULL, &credentials))
+        root = cli_get_json(cli.client, "/v1/status", &response, &status);
+
+    size_t count = 0;
+    for (const struct history *history = first; history <= last; history++) {
+        if (strncmp(history->cluster, cli_json_text(root, "cluster_id"), CLUSTER_DIGITS) == 0)
+            reader->histories[count++] = *history;
+    }
+    if (count > 0) reader->histories_count = count;
+    json_decref(root);
+    trilith_response_clear(&response);
+    cli_close(&cli);
+}
+
 bool verb_verify(struct archive_reader *reader)
 {
+    reader->narrow = prefer_running_cluster;
     struct cli cli = {.format = CLI_FORMAT_TABLE};
     if (!run_on_target(reader, cli_verify, &cli)) return false;
 

@@ -241,6 +241,12 @@ static bool check_writing(const struct settings *settings)
                         "could not be restored otherwise");
 }
 
+bool settings_exist(void)
+{
+    return getenv("BACKUP_DESTINATION") != NULL || access(DEFAULT_PATH, F_OK) == 0 ||
+           errno != ENOENT;
+}
+
 bool settings_read(struct settings *out_settings, const char *path, bool is_writing)
 {
     struct settings *settings = out_settings;

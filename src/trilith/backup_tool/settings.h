@@ -43,6 +43,8 @@ struct settings {
     uint32_t files_count;
 };
 
+/* Returns whether the default file or the environment has settings. */
+bool settings_exist(void);
 /* Reads the settings and the keys. `path` is the configuration file, or NULL for the default.
  * Returns false after it has printed an error, which quotes no value, because that may be a
  * credential. The caller clears the settings in both cases. */

@@ -200,6 +200,17 @@ void cli_stay_at_node(const struct cli *cli, const struct trilith_response *resp
 void cli_member_endpoint(const struct cli *cli, const char *address,
                          char out_endpoint[CLI_ENDPOINT_BYTES]);
 
+/* ---- system.c ---- */
+
+/* Removes a directory with its contents, without following links. Reports a failure. */
+void cli_remove_tree(const char *path);
+/* Finds trilithd in this program's directory, or else leaves the search to PATH. The buffer has
+ * PATH_MAX bytes. */
+void cli_find_server(char *out_path);
+/* Reads a line of standard input, and returns whether the line says yes. Later lines remain for the
+ * shell. */
+bool cli_read_yes(void);
+
 /* ---- output ---- */
 
 /* Prints why a request failed, one line on stderr, and returns its exit code. */

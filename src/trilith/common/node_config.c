@@ -65,6 +65,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
                     {"listen", &config->listen},
                     {"view", &config->view},
                     {"join", &config->join},
+                    {"data-dir", &config->data_dir},
                     {"secret-file", &config->secret_file},
                     {"tls-cert", &config->certificate_file}};
     if (section[0] != '\0' && strcmp(section, "trilithd") != 0) return 0;
@@ -233,6 +234,7 @@ void node_config_clear(struct node_config *config)
     text_clear(&config->listen);
     text_clear(&config->view);
     text_clear(&config->join);
+    text_clear(&config->data_dir);
     text_clear(&config->secret_file);
     text_clear(&config->certificate_file);
 }

@@ -19,6 +19,7 @@ struct node_config {
     struct text listen;
     struct text view;
     struct text join;
+    struct text data_dir;
     struct text secret_file;
     struct text certificate_file;
 };

@@ -277,21 +277,14 @@ static const char *check_range(const struct cli *cli, const struct trilith_range
     return has_bound || cli->is_all ? NULL : "this would delete all keys, which requires --all";
 }
 
-/* Asks for confirmation of `delete --all`, but only on a terminal. Reads single bytes, so that the
- * next input line remains for the shell. */
+/* Asks for confirmation of `delete --all`, but only on a terminal. */
 static bool confirm_all(const struct cli *cli)
 {
     if (cli->is_confirmed || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
     (void)fprintf(stderr, "Delete all keys of the cluster at %s? [y/N] ",
                   trilith_client_endpoint(cli->client));
-    char reply[sizeof "yes" + 1] = ""; /* A longer reply is cut off, and then matches nothing. */
-    size_t count = 0;
-    char c = '\0';
-    while (read(STDIN_FILENO, &c, 1) == 1 && c != '\n') {
-        if (count < sizeof reply - 1) reply[count++] = c;
-    }
-    if (c == '\n' && (strcasecmp(reply, "y") == 0 || strcasecmp(reply, "yes") == 0)) return true;
-    (void)fprintf(stderr, "%strilith: delete: nothing was deleted\n", c == '\n' ? "" : "\n");
+    if (cli_read_yes()) return true;
+    (void)fputs("trilith: delete: nothing was deleted\n", stderr);
     return false;
 }
 

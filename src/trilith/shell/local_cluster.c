@@ -4,7 +4,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <netinet/in.h>
 #include <poll.h>
 #include <signal.h>
@@ -85,14 +84,6 @@ static bool choose_ports(struct local_cluster *cluster)
 
     (void)fprintf(stderr, "trilith: there are no %u free ports\n", cluster->nodes_count);
     return false;
-}
-
-/* Finds trilithd in this program's directory, or else leaves the search to PATH. */
-static void find_program(char *out_path)
-{
-    ssize_t count = readlink("/proc/self/exe", out_path, PATH_MAX - sizeof "d");
-    if (count > 0) memcpy(out_path + count, "d", sizeof "d");
-    if (count <= 0 || access(out_path, X_OK) != 0) memcpy(out_path, "trilithd", sizeof "trilithd");
 }
 
 /* Executes node `i` in a child of the keeper. exec closes the keeper's other descriptors. */
@@ -211,14 +202,6 @@ static void keep_nodes(struct keeper *keeper)
     }
 }
 
-static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *place)
-{
-    (void)status;
-    (void)type;
-    (void)place;
-    return remove(path);
-}
-
 /* Kills the nodes and removes their directory. Their data is discarded, so they need no clean
  * shutdown. */
 static void end_nodes(struct keeper *keeper)
@@ -228,10 +211,7 @@ static void end_nodes(struct keeper *keeper)
     }
     while (wait(NULL) > 0) {
     }
-    if (nftw(keeper->cluster.directory, remove_entry, 16, FTW_DEPTH | FTW_PHYS) != 0) {
-        (void)fprintf(stderr, "trilith: %s could not be removed: %s\n", keeper->cluster.directory,
-                      strerror(errno));
-    }
+    cli_remove_tree(keeper->cluster.directory);
 }
 
 /* Makes the directory, and enters it. */
@@ -276,7 +256,7 @@ _Noreturn static void run_keeper(struct keeper *keeper)
     for (size_t i = 0; i < TL_COUNT_OF(signals); i++) (void)signal(signals[i], SIG_IGN);
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     if (null < 0 || dup2(null, STDIN_FILENO) < 0 || dup2(null, STDOUT_FILENO) < 0) _exit(1);
-    find_program(keeper->program);
+    cli_find_server(keeper->program);
     if (!choose_ports(cluster) || !make_directory(cluster->directory)) _exit(1);
     if ((!cluster->is_secure || make_keys()) && start_nodes(keeper) &&
         send(keeper->user, cluster, sizeof *cluster, MSG_NOSIGNAL) == sizeof *cluster) {

@@ -138,6 +138,7 @@ def start_empty(manual, kind):
     package.in_parallel(
         lambda machine: machine.run(
             f"""sudo systemctl stop {kind.units}; sudo find {kind.data} -mindepth 1 -delete
+        sudo install -d -o trilith -g trilith /var/lib/trilith /var/lib/trilith/recovery
         grep -q ^await-restore {kind.options} || echo 'await-restore = true' | sudo tee -a {kind.options}"""
         ),
         manual.cluster,

@@ -1,12 +1,10 @@
 """Tests the choice among the files of survivors and of the archive, and follows the procedures of
-docs/operations/disaster-recovery.md after a lost majority and a lost shard."""
+docs/operations/disaster-recovery.md on secured clusters with signed and encrypted backups."""
 
 import contextlib
 import json
-import os
 import re
 import shutil
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -24,15 +22,21 @@ from lib.backups import (
     torn_keys,
     verify,
 )
-from lib.cluster import BUILD, ROOT, wait_for
+from lib.cluster import ROOT, wait_for
 from lib.damage import NO_RESPONSE, put_all
 from lib.engine import blocks_of
 from lib.log_archive import Archiver, new_site
+from lib.manual_machine import PAGE, Machine
 from lib.transactions import Bank, Worker, Workers, increments, keys_on_two_nodes
 
-pytestmark = [pytest.mark.needs("age", "age-keygen", "zstd"), pytest.mark.slow]
+pytestmark = [
+    pytest.mark.needs("age", "age-keygen", "openssl", "zstd"),
+    pytest.mark.private_network,
+    pytest.mark.slow,
+]
 
-PAGE = "disaster-recovery.md"
+
+LARGE = "x" * 200_000  # more than the system disk of a Machine holds
 
 
 def values(node):
@@ -122,7 +126,7 @@ def test_a_regular_backup_of_a_drill_does_not_win_by_its_term():
         site.cluster.wait_ready([node.start()])
         node.kill()
         site.cluster.wait_ready([node.start()])
-        shell(site, node, f"trilith backup {drill}")
+        site.trilith("backup", drill)
         expect(1, "different histories", [], "restore", "--allow-torn", regular, drill)
         expect(1, "archive have different", [], "restore", "--allow-torn", archive, drill)
 
@@ -130,67 +134,112 @@ def test_a_regular_backup_of_a_drill_does_not_win_by_its_term():
 # ---- the procedures ----
 
 
-def shell(site, node, command, code=0):
-    """Runs a command of the page as root on the node's machine, and returns its output. Only
-    directories are replaced."""
-    command = command.replace("/var/tmp", str(site.dir)).replace("/var/lib/trilith", node.dir)
-    script = f"""sudo() {{ if [ "$1" = -u ]; then shift 2; fi; "$@"; }}
-                 systemctl() {{ kill {node.process.pid}; }}
-                 trilith-backup() {{ command trilith-backup --config backup.conf "$@"; }}
-                 exec 2>&1
-                 {command}"""
-    env = {
-        "PATH": f"{os.path.abspath(BUILD)}:{os.environ['PATH']}",
-        "TMPDIR": site.dir,
-        "TRILITH_ENDPOINTS": node.address,
-        "TRILITH_CA": node.cluster.keys.ca_file,
-        "TRILITH_TOKEN_FILE": node.cluster.keys.token_file,
-    }
-    done = subprocess.run(
-        ["bash", "-ec", script], env=env, cwd=site.dir, capture_output=True, text=True, timeout=300
-    )
-    assert done.returncode == code, (command, done.returncode, done.stdout)
-    return done.stdout
-
-
 def begin_archive(site):
-    subprocess.run(["age-keygen", "-o", site.dir / "backup.key"], check=True, capture_output=True)
+    """Signs and encrypts the backups, configures the machines, and starts an archiver."""
+    site.settings |= site.create_signing_key("signing")
+    site.settings["BACKUP_RECIPIENTS"] = site.create_identity("backup.key")
+    for node in site.cluster.nodes:
+        configure(site, node)
     return site.begin()
 
 
-def wait_entry(site, key):
+def configure(site, node):
+    machine = Machine(node)
+    shutil.copy(site.dir / "signing.key", machine.config)
+    (machine.config / "backup.conf").write_text(
+        f"BACKUP_DESTINATION={site.store}\nBACKUP_SIGNING_KEY=/etc/trilith/signing.key\n"
+        f"BACKUP_RECIPIENTS={site.settings['BACKUP_RECIPIENTS']}\n"
+    )
+    return machine
+
+
+def wait_entry(site, key, *words):
     """Waits until the archive has the key, with or without a restore point."""
 
     def has_key():
         time.sleep(0.3)
-        (site.dir / "probe").write_bytes(finish(site.start("cat", "--all-entries")))
+        cat = site.start("cat", "--all-entries", "--identity=backup.key", *words)
+        (site.dir / "probe").write_bytes(finish(cat))
         return any(row[0] == key.encode() for row in rows_of_file(site.dir / "probe"))
 
     wait_for(has_key, 60, f"{key} to be archived")
 
 
-def test_a_lost_majority_loses_no_archived_write():
-    stop, save, cat, restore = blocks_of(PAGE)["After a lost majority"]
+def cluster_id(node):
+    return node.request("GET", "/v1/status").json()["cluster_id"][:16]
+
+
+def check_backup(machine):
+    output = machine.follow("Check a backup")
+    assert re.search(f"Verifying .*/{cluster_id(machine.node)}/.*age", output), output
+
+
+def test_a_survivor_serves_again_and_new_machines_join_it():
     with new_site(3) as site:
-        *lost, survivor = site.cluster.nodes
-        archiver = begin_archive(site)
-        assert survivor.put("early", "1").status == 201 and survivor.get("early").status == 200
-        shell(site, survivor, stop)
-        survivor.wait_exit(0, timeout=120)
-        put_all(site.cluster, {f"late/{number}": "1" for number in range(99)})
-        assert site.node.put("last", "1").status == 201
-        wait_entry(site, "last")
+        cluster, login = site.cluster, json.dumps({"name": "ada", "password": "granite"})
+        *lost, survivor = cluster.nodes
+        archiver, machine = begin_archive(site), Machine(survivor)
+        assert survivor.request("POST", "/v3/auth/user/add", login).status == 200
+        assert survivor.put("large", LARGE).status == 201
+        survivor.kill()
+        assert site.node.put("only-archived", "1").status == 201
+        wait_entry(site, "only-archived")
         rows = values(site.node)
+        for node in lost:
+            node.kill()
+        machine.systemctl("start")
+
+        assert "--identity" in machine.run("systemctl stop; trilith-backup recover", 1)
+        machine.systemctl("start")
+        output = machine.follow("After a lost majority")
+        assert "From the archive: 2 keys" in output and "will be lost" in output, output
+        cluster.wait_ready([survivor])
+        assert values(survivor) == rows
+        assert survivor.request("POST", "/v3/auth/authenticate", login).status == 200
+        check_backup(machine)
+
+        # The archiver has run all the time, with a token of the old cluster.
+        assert survivor.put("new", "1").status == 201
+        wait_entry(site, "new", f"--cluster={cluster_id(survivor)}")
         archiver.kill()
+
+        def readiness():
+            return survivor.request("GET", "/readyz", repeats=False).body
+
+        cluster.wait_ready([node.start() for node in lost])
+        wait_for(lambda: b"stop that machine" in readiness(), 60, "the call of an old member")
+        assert survivor.get("new", repeats=False).status == 503 and b"empty" not in readiness()
+
         for node in lost:
             node.kill()
             node.empty()
+        cluster.wait_ready([node.start() for node in lost])
+        cluster.wait_members(cluster.nodes)
+        assert values(lost[0]) == {**rows, "new": "1"}
 
-        assert "Saved 1 key " in shell(site, survivor, save)
-        shell(site, survivor, cat)
-        with site.new_node() as (node, _):
-            assert "Restored 101 keys." in shell(site, node, restore)
-            assert values(node) == rows
+
+def test_the_kept_files_suffice_after_everything_is_lost():
+    with new_site() as site:
+        node, archiver, machine = site.node, begin_archive(site), Machine(site.node)
+        assert node.put("large", LARGE).status == 201
+        wait_entry(site, "large")
+        archiver.kill()
+        [keep] = blocks_of("backup.md")["What to keep elsewhere"]
+        machine.run(f"{keep}mv etc-trilith.tar {site.dir}")
+        node.kill()
+        node.empty()
+        shutil.rmtree(machine.config)
+
+        machine.run(f"sudo tar -x -C /etc < {site.dir}/etc-trilith.tar")
+        machine.follow("Restoring a backup", 1, 2, page="backup.md")
+        assert "warning" not in machine.follow("Restoring a scheduled backup", page="backup.md")
+        assert values(node) == {"large": LARGE}
+        check_backup(machine)
+
+        # The data of a used machine stays on its volume.
+        machine.follow("Restoring a backup", 1, 2, page="backup.md")
+        assert node.get("large", repeats=False).status == 503
+        assert "Saved 1 key" in machine.run_on_volume("trilith backup --dir old-*/log/.. file")
 
 
 class Triples(Worker):
@@ -268,31 +317,33 @@ def test_a_lost_shard_lists_the_torn_transfers(seed):
                 node.kill()
                 node.empty()
 
-        for node in survivors:
-            shell(site, node, stop[0])
-        for node in survivors:
-            node.wait_exit(0, timeout=120)
+        first, *others = machines = [Machine(node) for node in survivors]
+        for machine in machines:
+            machine.run_on_volume(stop[0])
         surviving_keys = set()
-        for node, name in zip(survivors, ("db1.backup", "db2.backup", "db3.backup")):
-            shell(site, node, save[0].replace("db1.backup", name))
-            surviving_keys |= {row[0].decode() for row in rows_of_file(site.dir / name)}
-        shell(site, survivors[0], cat[0])
+        for machine, name in zip(machines, ("db1.backup", "db2.backup", "db3.backup")):
+            machine.run_on_volume(save[0].replace("db1.backup", name))
+            surviving_keys |= {row[0].decode() for row in rows_of_file(machine.work / name)}
+        first.collect(*others)
+        first.run_on_volume(cat[0])
 
         # The refusal must leave the cluster open for another restore.
         with site.new_node("--shards", "1") as (node, _):
-            assert shell(site, node, refused[0], 1).splitlines()[-2:] == refused[1][-2:]
-            report = json.loads(shell(site, node, f"{refused[0]} -o json 2>/dev/null", 1))
+            machine = configure(site, node)
+            machine.collect(first)
+            shutil.copy(site.dir / "backup.key", node.cluster.dir)
+            assert machine.run_on_volume(refused[0], 1).splitlines()[-2:] == refused[1][-2:]
+            report = json.loads(machine.run_on_volume(f"{refused[0]} -o json 2>/dev/null", 1))
             assert (report["one_moment"], report["unchecked_groups"]) == (False, [])
-            shell(site, node, single[0])
+            machine.run_on_volume(single[0])
             bank.check_state(values(node), began, archive_end)
             assert lost_key not in values(node)
 
         with site.new_node("--shards", "1") as (node, _):
-            shell(site, node, newest[0])
+            Machine(node).collect(first)
+            output = Machine(node).run_on_volume(f"{newest[0]}; cat restore.txt")
             rows = values(node)
-        listed = set(
-            re.findall("May be torn .* key '(.*)'", (site.dir / "restore.txt").read_text())
-        )
+        listed = set(re.findall("May be torn .* key '(.*)'", output))
         assert listed == torn_keys(report) and lost_key in rows
         check_triples(listed, rows, triples)
         check_transfers(listed, surviving_keys, bank, archive_end)

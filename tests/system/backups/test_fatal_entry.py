@@ -1,16 +1,11 @@
 """Ends all nodes with one log entry (poison.c), and saves their data with the commands of
-docs/operations/disaster-recovery.md.
-
-Only the names of directories and files and the entry's position are replaced in these commands.
-Functions of the shell stand in for sudo, journalctl and systemctl.
+docs/operations/disaster-recovery.md. Only the names of files and the entry's position are replaced.
 """
 
 import contextlib
 import json
-import os
 import re
 import signal
-import subprocess
 
 import pytest
 
@@ -18,8 +13,11 @@ from lib import transcripts
 from lib.backups import expect, flush, restore_target
 from lib.cluster import BUILD, ROOT, Cluster, program, wait_for
 from lib.damage import NO_RESPONSE, put_all
+from lib.manual_machine import Machine
 from lib.server_process import ABORTED, EXIT_STORAGE
 from lib.transactions import increments, tablet_of
+
+pytestmark = pytest.mark.private_network
 
 POISONED = f"{BUILD}/tests/system/poisoned"
 JSON = {"Content-Type": "application/json"}
@@ -34,41 +32,16 @@ def documented_commands():
     return [part for part in transcripts.parse(section) if not isinstance(part, str)]
 
 
-def shell(node, command, code=0, cwd=None):
-    """Runs a command as if on the node's machine, and returns its output."""
-    stop = f"kill {node.process.pid} || true" if node.running else ":"
-    command = command.replace("/var/tmp", node.cluster.dir).replace("/var/lib/trilith", node.dir)
-    script = f"""sudo() {{ if [ "$1" = -u ]; then shift 2; fi; "$@"; }}
-                 journalctl() {{ cat {node.log}; }}
-                 systemctl() {{ {stop}; }}
-                 {command}"""
-    env = {
-        **os.environ,
-        **node.cluster.env,
-        "PATH": f"{POISONED}:{os.environ['PATH']}",
-        "TRILITH_ENDPOINTS": node.address,
-    }
-    done = subprocess.run(
-        ["bash", "-c", script],
-        env=env,
-        cwd=cwd or node.cluster.dir,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=300,
-    )
-    assert done.returncode == code or (code is None and done.returncode != 0), (
-        command,
-        done.returncode,
-        done.stdout,
-    )
-    return done.stdout
+def shell(node, command, code=0):
+    return Machine(node, POISONED).run_on_volume(command, code)
 
 
 @contextlib.contextmanager
 def poisoned(count, *options, env=None):
     """Yields a cluster with ROWS, of which some are only in the log."""
-    with Cluster(count, ["--start-timeout", "0s", *options], env=env, start=False) as cluster:
+    with Cluster(
+        count, ["--start-timeout", "0s", *options], env=env, start=False, secured=True
+    ) as cluster:
         for node in cluster.nodes:
             node.program = program("tests/system/poisoned/trilithd")
             node.allow_exit(0, ABORTED, -signal.SIGSEGV, EXIT_STORAGE)
@@ -103,7 +76,6 @@ def follow_manual(cluster, rows, *options):
     )
     for node in cluster.nodes:
         shell(node, stop[0])
-        node.wait(120)
 
     names = [f"db{n + 1}.backup" for n in range(len(cluster.nodes))]
     for node, name in zip(cluster.nodes, names):
@@ -116,10 +88,10 @@ def follow_manual(cluster, rows, *options):
 
     with restore_target(1, *options) as restored:
         (node,) = restored.nodes
+        Machine(node).collect(*map(Machine, cluster.nodes))
         output = shell(
             node,
             restore[0].replace("db1.backup db2.backup db3.backup", " ".join(names)),
-            cwd=cluster.dir,
         )
         assert restore[1][0].replace("2000", str(len(rows))) in output, output
         restored.wait_ready()
@@ -137,7 +109,7 @@ def test_the_data_survives_a_fatal_put(how, count):
         # The backup dies of the same entry, and names it.
         node = next(node for node in cluster.nodes if "apply_failed" in node.log_text())
         backup, option = (
-            "TMPDIR=/var/tmp trilith backup --dir /var/lib/trilith",
+            "trilith backup --dir /var/lib/trilith",
             f"--stop-before {group}:{index}",
         )
         output = shell(node, f"{backup} whole.backup", 1)
@@ -170,7 +142,7 @@ def check_options(node, index):
         )
 
     back_up(1, "omit --stop-before", "1:2")
-    back_up(1, "does not replace a file", f"1:{index}", path=f"{node.cluster.dir}/db1.backup")
+    back_up(1, "does not replace a file", f"1:{index}", path=f"{node.dir}/recovery/db1.backup")
     back_up(0, "because the log ends at", f"1:{index + 100}")
     back_up(0, "because the node has no replica", f"1:{index}", "2:5")
     back_up(2, "twice", "1:5", "1:6")

@@ -19,6 +19,7 @@ import types
 import pytest
 
 from lib.cluster import ROOT, Node, base_directory, trusting, wait_for
+from lib.engine import blocks_of
 
 pytestmark = [pytest.mark.tier(4), pytest.mark.timing("default"), pytest.mark.needs("docker")]
 
@@ -229,6 +230,17 @@ def test_the_documented_secured_cluster_works(image):
                 run("docker", *compose, "logs", "--tail", "20").stdout,
             )
             check_secured(os.path.join(place, "private"))
+
+            [recovery] = blocks_of("containers.md")["After a lost majority"]
+            variables = {**os.environ, "COMPOSE_PROJECT_NAME": PROJECT}
+            subprocess.run(
+                ["bash", "-ec", recovery], cwd=place, env=variables, check=True, timeout=600
+            )
+            assert "old-" in docker("exec", "node1", "ls", "/var/lib/trilith/recovery")
+            assert (
+                docker("exec", "node3", "trilith", "-e", "node3:8080", "get", "shop/stone").strip()
+                == "granite"
+            )
         finally:
             docker(*compose, "down", "-v")
 

@@ -292,6 +292,17 @@ def test_the_archiver_pod_matches_the_backup_pod():
     assert pod == job
 
 
+def test_the_recovery_pod_sees_the_data_as_a_node_does():
+    *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    model = nodes["spec"]["template"]["spec"]
+    pod = yaml.safe_load(read("deploy/kubernetes-recover.yml"))["spec"]["template"]["spec"]
+    [container], [node] = pod["containers"], model["containers"]
+    assert pod["securityContext"] == model["securityContext"]
+    assert container["securityContext"] == node["securityContext"]
+    assert container["volumeMounts"][0] == node["volumeMounts"][0]
+    assert container["env"][-1] in node["env"]
+
+
 def rate_unit(directory, name, text):
     """Verifies a systemd unit and returns its security rating. The program is replaced by
     /bin/true, because `systemd-analyze verify` requires it to exist."""

@@ -264,11 +264,34 @@ def restore_a_point_in_time(manual):
     manual.follow("undelete.md", "From the log archive", 2, settings=f"moment={deleted}\n")
     assert manual.trilith("get shop/stone") == "shale"
     first.run("sudo systemctl stop trilith-archive")
-    manual.follow("disaster-recovery.md", "After a lost majority", 3)
-    assert "is intact" in first.run("trilith verify archive.backup")
     manual.follow("backup.md", "Restoring a backup", 1, 2)
     manual.follow("backup.md", "Restoring a point in time", settings=moment)
     assert manual.trilith("get shop/stone") == "shale"
+
+
+def recover_a_survivor(manual):
+    """Continues with the settings of restore_a_point_in_time(), and then ends the backups."""
+    first, *lost = manual.cluster
+    manual.follow("disaster-recovery.md", "Check a backup")
+    manual.trilith("put shop/stone marble")
+    first.wait(
+        "trilith -e db1:8080 --secret-file /etc/trilith/secret get --consistency local "
+        "shop/stone | grep marble"
+    )
+    for machine in lost:
+        machine.run("sudo systemctl stop trilith; sudo find /var/lib/trilith -mindepth 1 -delete")
+    first.run("sudo rm -r /var/lib/trilith/recovery")
+    replies = 'sudo() { command sudo "$@" <<<yes; }\n'
+    manual.follow("disaster-recovery.md", "After a lost majority", settings=replies)
+    assert first.run("sudo find /var/lib/trilith ! -user trilith") == ""
+    assert "is intact" in manual.follow("disaster-recovery.md", "Check a backup")
+    assert manual.trilith("get shop/stone") == "marble"
+    for machine in lost:
+        machine.run("sudo systemctl start trilith")
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8080")
+
+    shell = manual.use_block("disaster-recovery.md", "Work on the data volume", 1)
+    first.run(f"sudo bash -ec '{shell}trilith backup --dir old-* db1.backup'")
     for machine in manual.cluster:
         machine.run("sudo rm /etc/trilith/{backup.conf,rclone.conf,signing.key}")
 
@@ -281,22 +304,8 @@ def back_up_and_restore(manual):
     manual.trilith("put shop/stone basalt")
     manual.follow("backup.md", "Restoring a backup")
     assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
-
-    manual.trilith("backup - > archive.backup")  # This cluster has no scheduled backups.
-    manual.trilith("put shop/stone marble")
-    first.wait(
-        "trilith -e db1:8080 --secret-file /etc/trilith/secret get --consistency local "
-        "shop/stone | grep marble"
-    )
-    for machine in manual.cluster[1:]:
-        machine.run("sudo systemctl stop trilith; sudo find /var/lib/trilith -mindepth 1 -delete")
-    manual.follow("disaster-recovery.md", "After a lost majority", 1, 2)
-    assert (
-        first.run("sudo find /var/lib/trilith ! -user trilith; stat -c %a survivor.backup") == "600"
-    )
-    manual.follow("backup.md", "Restoring a backup", 1, 2)
-    manual.follow("disaster-recovery.md", "After a lost majority", 4)
-    assert manual.trilith("get shop/stone") == "marble"
+    manual.follow("backup.md", "What to keep elsewhere")
+    recover_a_survivor(manual)
 
 
 def change_members(manual):

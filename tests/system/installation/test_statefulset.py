@@ -10,6 +10,7 @@ import json
 import os
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -27,6 +28,7 @@ pytestmark = [
 
 NAMESPACE = "trilith"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
+BATCH = f"/apis/batch/v1/namespaces/{NAMESPACE}"
 NODE_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith"
 STATEFULSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/trilith"
 # This shell code emulates `kubectl -n NAMESPACE exec POD -- COMMAND...`, which would otherwise need
@@ -311,22 +313,22 @@ def check_budget(page):
     page.check_cluster(3)
 
 
-def check_backup(page):
-    """Runs the pod of the backup CronJob, with a directory in the pod as the rclone remote."""
-    page.run(r"printf '[store]\ntype = alias\nremote = /tmp\n' >rclone.conf")
-    page.follow("Backups")
-    job = page.plane.get(f"/apis/batch/v1/namespaces/{NAMESPACE}/cronjobs/trilith-backup")["spec"][
-        "jobTemplate"
-    ]
-    pod, kubelet = job["spec"]["template"]["spec"], page.kubelet
+def run_job(kubelet, job):
+    """Runs the pod of a Job, with a directory at /remote for the rclone remote."""
+    pod = job["spec"]["template"]["spec"]
     [container], user = pod["containers"], pod["securityContext"]
     paths = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     mounts = [
         f"--tmpfs={paths[volume['name']]}"
         if "emptyDir" in volume
-        else f"--volume={kubelet.prepare_volume(volume, user['fsGroup'])}:{paths[volume['name']]}:ro"
+        else f"--volume={kubelet.prepare_volume(volume, user['fsGroup'])}:{paths[volume['name']]}:nocopy"
+        + ",ro" * ("secret" in volume)
         for volume in pod["volumes"]
     ]
+    remote = os.path.join(kubelet.plane.dir, "remote")
+    os.makedirs(remote, exist_ok=True)
+    os.chmod(remote, 0o777)
+    mounts.append(f"--volume={remote}:/remote")
     docker(
         *["run", "--rm", "--network", kubelet.network.name, "--read-only", "--cap-drop=ALL"],
         *mounts,
@@ -338,6 +340,32 @@ def check_backup(page):
         *["--entrypoint=", kubelet.image],
         *container["command"],
     )
+
+
+def check_recovery(page):
+    def run_pod():
+        path = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith-recover"
+        page.plane.wait_for(paced(lambda: page.plane.get(path)["items"]), 120, "the Job's pod")
+        page.wait_pods(0)
+        run_job(page.kubelet, page.plane.get(f"{BATCH}/jobs/trilith-recover"))
+        name = page.plane.get(path)["items"][0]["metadata"]["name"]
+        status = {"status": {"phase": "Succeeded"}}
+        expect(page.plane.request("PATCH", f"{CORE}/pods/{name}/status", status), 200)
+
+    volumes = len(page.kubelet.volumes)
+    with ThreadPoolExecutor() as pool:
+        commands = pool.submit(page.follow, "After a lost majority")
+        run_pod()
+        commands.result()
+    page.wait_pods(3)
+    assert len(page.kubelet.volumes) == volumes + 2
+    page.check_cluster(3)
+
+
+def check_backup(page):
+    page.run(r"printf '[store]\ntype = alias\nremote = /remote\n' >rclone.conf")
+    page.follow("Backups")
+    run_job(page.kubelet, page.plane.get(f"{BATCH}/cronjobs/trilith-backup")["spec"]["jobTemplate"])
     page.plane.wait_for(
         lambda: "store:backups/trilith" in page.client("status"), 30, "the record of the backup"
     )
@@ -414,6 +442,7 @@ def check_page(page):
     assert len(page.kubelet.volumes) == volumes + 1
     page.check_cluster(3)
 
+    check_recovery(page)
     check_growth(page)
     check_zones(page)
     assert not page.blocks, f"commands that were not run: {list(page.blocks)}"
