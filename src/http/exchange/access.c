@@ -169,7 +169,9 @@ static enum refusal identify_certificate(struct http_server *server, const struc
     if (certificate == CERTIFICATE_ABSENT) return REFUSAL_NO_TOKEN;
 
     enum refusal refusal = find_certificate_token(server, certificate, bytes_of(name), out_token);
-    if (refusal == REFUSAL_TOKENS_STARTING) return refusal;
+    bool lacks_token =
+        refusal == REFUSAL_UNKNOWN_CERTIFICATE || refusal == REFUSAL_NAMELESS_CERTIFICATE;
+    if (refusal == REFUSAL_TOKENS_STARTING || (lacks_token && claim->is_optional)) return refusal;
     if (refusal != REFUSAL_NONE && refusal != claim->remote->certificate_refusal) {
         audit_certificate(server, claim->remote, name,
                           refusal == REFUSAL_BAD_CERTIFICATE

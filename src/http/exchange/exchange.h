@@ -644,6 +644,7 @@ struct claim {
     struct bytes authorization; /* the value of one Authorization header, or of gRPC's `token` */
     bool is_scrape;             /* true for GET and HEAD of /metrics */
     bool is_password;           /* true if `authorization` is a password, whose login is audited */
+    bool is_optional;           /* true if the request goes on after a refusal, as a login does */
 };
 
 bool request_is_grpc(const struct http_request *request); /* checks method and Content-Type */

@@ -599,19 +599,19 @@ static void maybe_check_caller(struct http_connection *connection)
         return;
     }
 
+    /* A chunked body may turn out to be small, and may belong to a login, which has no token. */
+    bool may_be_small =
+        head->is_chunked && connection->socket->input->size <= head->bytes + HEAD_SMALL_BODY_BYTES;
     const struct claim claim = {
         .remote = &connection->remote,
         .tls = connection->tls,
         .authorizations_count = head->authorizations_count,
         .authorization = bytes_make(connection->socket->input->bytes + head->authorization_at,
                                     head->authorization_bytes),
+        .is_optional = may_be_small,
     };
     struct stored_token *caller;
     enum refusal refusal = access_identify(connection->server, &claim, &caller);
-
-    /* A chunked body may turn out to be small, and may belong to a login, which has no token. */
-    bool may_be_small =
-        head->is_chunked && connection->socket->input->size <= head->bytes + HEAD_SMALL_BODY_BYTES;
     if (refusal != REFUSAL_NONE && may_be_small) return;
 
     connection->is_caller_checked = true;

@@ -147,7 +147,8 @@ enum refusal http_stranger_identify(struct http_connection *connection,
                                     const struct http_request *request)
 {
     if (connection->is_admitted) return REFUSAL_NONE;
-    const struct claim claim = claim_of(request);
+    struct claim claim = claim_of(request);
+    claim.is_optional = true; /* the router decides */
     struct stored_token *caller;
     enum refusal refusal = access_identify(connection->server, &claim, &caller);
     if (refusal == REFUSAL_NONE) http_stranger_admit(connection);

@@ -232,9 +232,10 @@ static enum need need_of(const struct exchange *exchange, const struct route *ro
 
 /* Authenticates the request and sets exchange->caller. Returns why the caller is refused, or
  * REFUSAL_NONE. */
-static enum refusal admit(struct exchange *exchange)
+static enum refusal admit(struct exchange *exchange, enum need need)
 {
-    const struct claim claim = claim_of(&exchange->request);
+    struct claim claim = claim_of(&exchange->request);
+    claim.is_optional = need == NEED_NONE;
     enum refusal refusal = access_identify(exchange->server, &claim, &exchange->caller);
     if (exchange->caller != NULL) exchange->caller->refs_count++;
     exchange->is_admitted = refusal == REFUSAL_NONE;
@@ -257,7 +258,7 @@ static enum refusal check_anonymous(const struct exchange *exchange)
 static enum refusal check_access(struct exchange *exchange, enum need need)
 {
     struct http_server *server = exchange->server;
-    enum refusal refusal = admit(exchange);
+    enum refusal refusal = admit(exchange, need);
     if (need == NEED_NONE) {
         /* Refuse plain HTTP, so that a browser never sends a token from a page loaded without
          * TLS. */

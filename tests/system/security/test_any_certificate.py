@@ -5,7 +5,16 @@ import pytest
 from lib.backups import expect
 from lib.cluster import trusting, wait_for
 from lib.etcd_api import INVALID, PRECONDITION, UNAVAILABLE, Grpc, add_user, expect_error
-from lib.secured import Certificate, Session, add_token, ask, bearer, listed_token, token_names
+from lib.secured import (
+    Certificate,
+    Session,
+    add_token,
+    ask,
+    bearer,
+    listed_token,
+    token_names,
+    wait_logged,
+)
 
 pytestmark = pytest.mark.needs("openssl", "py:hpack")
 
@@ -149,6 +158,10 @@ def test_passwords_and_tickets_need_a_certificate(new_cluster):
     for tls in None, *map(site.context, ("/CN=other", "/O=nameless")):
         ticket = log_in("p", tls)["token"]
         assert ask(node, bearer(ticket), "GET", "/v1/tokens", tls=tls).status == 200
+    # The first line about a certificate is that of a request which is refused.
+    assert site.rights("/CN=unknown") is None
+    wait_logged(node, "event=audit_certificate_refused .*name=unknown")
+    assert node.log_text().count("event=audit_certificate_refused") == 1
 
     forged = Certificate(site.cluster.dir, "forged", subject="/CN=ca")
     stolen = map(site.context, ("/CN=stolen", "/CN=stolen/CN=other"))
