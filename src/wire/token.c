@@ -476,7 +476,7 @@ static const struct grant *next_grant(struct grant_cursor *cursor)
     }
 }
 
-static bool allows_some_key(const struct token *token, enum right right)
+bool token_allows_some_key(const struct token *token, enum right right)
 {
     struct grant_cursor cursor = grants_of(token, right);
     return token->is_admin || next_grant(&cursor) != NULL;
@@ -489,7 +489,7 @@ bool token_may_back_up(const struct token *token)
 
 bool token_may_write(const struct token *token)
 {
-    return allows_some_key(token, RIGHT_WRITE);
+    return token_allows_some_key(token, RIGHT_WRITE);
 }
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key)
@@ -549,7 +549,7 @@ bool token_allows_txn(const struct token *token, const struct txn *txn)
         }
     }
     /* A transaction without keys still appends a log entry, so it needs some grant. */
-    return allows_some_key(token, RIGHT_READ);
+    return token_allows_some_key(token, RIGHT_READ);
 }
 
 /* Returns whether the exclusive bound `end` is at most the end of the range of keys with the

@@ -156,6 +156,7 @@ void grant_to_range(const struct grant *grant, uint8_t *buffer, struct bytes *ou
 /* ---- rights, which include those of the resolved roles ---- */
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key);
+bool token_allows_some_key(const struct token *token, enum right right);
 /* Returns whether the token has the right to all keys. */
 bool token_allows_all(const struct token *token, enum right right);
 /* Returns whether the token may read snapshots, and change the backup schedule. */

@@ -216,12 +216,12 @@ static const struct role *expect_role(struct exchange *exchange)
 
 /* ---- AuthEnable, AuthDisable and AuthStatus: the secret file decides ---- */
 
-/* The caller concludes from a success that a certificate alone no longer opens all keys. */
+/* The caller concludes from a success that a certificate alone no longer opens any key. */
 static void confirm_enabled(struct exchange *exchange)
 {
     const struct stored_token *any = exchange->server->tokens.any_certificate;
     if (any != NULL && !stored_token_has_expired(any) &&
-        (token_allows_all(&any->token, RIGHT_READ) || token_may_back_up(&any->token))) {
+        (token_allows_some_key(&any->token, RIGHT_READ) || token_may_back_up(&any->token))) {
         call_fail(exchange->etcd_call, ETCD_ANY_CERTIFICATE);
     } else {
         respond_done(exchange);

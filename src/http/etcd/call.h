@@ -91,7 +91,7 @@ struct etcd_error {
     X(ETCD_CLUSTER_SECURED, GRPC_FAILED_PRECONDITION,                                              \
       "only the secret file can disable authentication; see docs/security.md")                     \
     X(ETCD_ANY_CERTIFICATE, GRPC_FAILED_PRECONDITION,                                              \
-      "the token for any certificate still gives every certificate access to all keys; find it "   \
+      "the token for any certificate still gives every certificate access to keys; find it "       \
       "with `trilith token list`, and remove it with `trilith token remove NAME`")                 \
     X(ETCD_BAD_PASSWORD, GRPC_INVALID_ARGUMENT,                                                    \
       "a password must have 1 to 1024 bytes, and must not be given as a hash")                     \

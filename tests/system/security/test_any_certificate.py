@@ -179,15 +179,21 @@ def test_passwords_and_tickets_need_a_certificate(new_cluster):
         expect_error(watch.read(), UNAVAILABLE, "invalid auth token")
 
 
-def test_auth_enable_fails_while_every_certificate_has_all_keys(site):
+def test_auth_enable_fails_while_every_certificate_has_keys(site):
     with Grpc(site.node, site.cluster.keys.root) as admin:
-        for rights in ("--write", ""), ("--read", ""), ("--backup",), ("--admin",):
+        for rights in (
+            ("--write", ""),
+            ("--write", "/"),
+            ("--read", "a"),
+            ("--backup",),
+            ("--admin",),
+        ):
             site.token("add", "any", "--any-certificate", *rights)
             expect_error(admin.call("enable"), PRECONDITION, "trilith token remove")
             site.token("remove", "any")
             admin.must("enable")
 
-        site.trust_all()
+        site.token("add", "any", "--any-certificate")
         admin.must("enable")
         admin.must("user_grant", user="any", role="root")
         expect_error(admin.call("enable"), PRECONDITION)
