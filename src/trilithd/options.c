@@ -289,11 +289,26 @@ static void view_add(const struct settings *settings, struct options *options,
     format_peer_address(entry->address, peer_port, member->peer_address);
 }
 
+/* Refuses to advertise the port of --peer-listen if other nodes may use another port. They derive
+ * it from a shared view, and a translated HTTP port suggests a translated peer port. */
+static void check_peer_port(const struct settings *settings, struct options *options,
+                            const struct view_entry *self, bool is_view_shared)
+{
+    if (!is_view_shared && options->listen.port == self->port) return;
+    if (peer_port_of(self, options->peer_listen.port) == peer_port_of(self, 0)) return;
+    refuse_bootstrap(options,
+                     "%s: %u is not the default peer port; name the port at which other nodes "
+                     "reach this node in %s, as %s/PEERPORT",
+                     settings->all[SETTING_PEER_LISTEN].source, (unsigned)options->peer_listen.port,
+                     is_view_shared ? "every view" : "--view", self->address);
+}
+
 static enum tl_err get_view(struct settings *settings, struct options *options,
                             const struct view_entry *self, uint32_t self_peer_port)
 {
     const struct setting *view = &settings->all[SETTING_VIEW];
     if (view->text == NULL) {
+        check_peer_port(settings, options, self, false);
         view_add(settings, options, self, self_peer_port);
         return TL_OK;
     }
@@ -309,15 +324,7 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
         }
         bool is_self = strcmp(entry.address, self->address) == 0;
         lists_self = lists_self || is_self;
-        /* The other nodes derive the port from the same entry, and do not know --peer-listen. */
-        if (is_self && strchr(view->text, ',') != NULL &&
-            peer_port_of(&entry, self_peer_port) != peer_port_of(&entry, 0)) {
-            refuse_bootstrap(options,
-                             "%s: %u is not the default peer port; name the port at which other "
-                             "nodes reach this node in every view, as %s/PEERPORT",
-                             settings->all[SETTING_PEER_LISTEN].source, (unsigned)self_peer_port,
-                             entry.address);
-        }
+        if (is_self) check_peer_port(settings, options, &entry, strchr(view->text, ',') != NULL);
         view_add(settings, options, &entry, is_self ? self_peer_port : 0);
         at = comma == NULL ? NULL : comma + 1;
     }
@@ -412,7 +419,8 @@ static enum tl_err get_addresses(struct settings *settings, struct options *opti
     struct view_entry self = {.port = options->listen.port};
     (void)text_format(self.address, sizeof self.address, "%s", address->text);
     (void)text_format(options->address, sizeof options->address, "%s", address->text);
-    if (settings->all[SETTING_PEER_LISTEN].text != NULL) {
+    err = get_listen(settings, options);
+    if (err == TL_OK && settings->all[SETTING_PEER_LISTEN].text != NULL) {
         err = get_address(settings, SETTING_PEER_LISTEN, &options->peer_listen);
     }
     if (err == TL_OK) {
@@ -423,8 +431,7 @@ static enum tl_err get_addresses(struct settings *settings, struct options *opti
     }
 
     find_peer_address(options, &self);
-    err = get_listen(settings, options);
-    if (err == TL_OK && settings->all[SETTING_METRICS_LISTEN].text != NULL) {
+    if (settings->all[SETTING_METRICS_LISTEN].text != NULL) {
         err = get_address(settings, SETTING_METRICS_LISTEN, &options->metrics_listen);
     }
     return err == TL_OK ? check_ports(settings, options) : err;
@@ -446,9 +453,10 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
         }
         return TL_OK;
     }
-    if (settings->all[SETTING_VIEW].text != NULL) {
-        refuse_bootstrap(options, "%s: a node that joins takes no view (%s)", join->source,
-                         settings->all[SETTING_VIEW].source);
+    const struct setting *view = &settings->all[SETTING_VIEW];
+    if (view->text != NULL && (options->seeds_count > 1 || strchr(view->text, '/') == NULL)) {
+        refuse_bootstrap(options, "%s: a node that joins takes no view (%s) except %s/PEERPORT",
+                         join->source, view->source, options->address);
     }
 
     struct member *member = &options->join;

@@ -130,6 +130,22 @@ Test(options, a_shared_view_must_name_a_peer_port_that_is_not_the_default)
     cr_assert_str_eq(options.peer_address, "b:91", "the port it listens on");
 }
 
+#define BEHIND_NAT "--address b:81 --listen 0.0.0.0:90 --peer-listen 0.0.0.0:91"
+
+Test(options, a_node_with_translated_ports_must_name_its_outer_peer_port)
+{
+    const char *const lines[] = {BEHIND_NAT, BEHIND_NAT " --view b:81", BEHIND_NAT " --join a:80"};
+    for (size_t i = 0; i < TL_COUNT_OF(lines); i++) {
+        cr_assert_eq(parse(lines[i]), TL_OK);
+        cr_assert_not_null(strstr(options.bootstrap_refusal, "--view, as b:81/PEERPORT"));
+    }
+    cr_assert_eq(parse(BEHIND_NAT " --join a:80 --view b:81/82"), TL_OK);
+    cr_assert_str_eq(options.bootstrap_refusal, "");
+    cr_assert_str_eq(options.peer_address, "b:82");
+    cr_assert_eq(parse(BEHIND_NAT " --join a:80 --view a:80,b:81/82"), TL_OK);
+    cr_assert_not_null(strstr(options.bootstrap_refusal, "takes no view"));
+}
+
 Test(options, high_ports_need_a_named_peer_port)
 {
     cr_assert_eq(parse("--address h:55535"), TL_OK);
