@@ -7,6 +7,8 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #include "env/lmdb_env.h"
 #include "trilith/store/table.h"
@@ -53,6 +55,17 @@ enum tl_err data_dir_table_make(const struct data_dir *dir, struct data_dir_tabl
     char name[NAME_BYTES_MAX];
     format_name(table, name);
     return data_dir_sub(dir, name, out_path, path_bytes, out_fault);
+}
+
+enum tl_err data_dir_table_make_new(const struct data_dir *dir, struct data_dir_table table,
+                                    char *out_path, size_t path_bytes, struct tl_fault *out_fault)
+{
+    enum tl_err err = data_dir_table_path(dir, table, out_path, path_bytes, out_fault);
+    if (err != TL_OK) return err;
+    struct stat status;
+    if (lstat(out_path, &status) == 0 && S_ISLNK(status.st_mode) && unlink(out_path) != 0)
+        return lmdb_env_fail(errno, "unlink", out_path, table.group, out_fault);
+    return data_dir_table_make(dir, table, out_path, path_bytes, out_fault);
 }
 
 static enum tl_err list_tables(const char *path, struct data_dir_table *out_tables,

@@ -216,6 +216,12 @@ enum tl_err data_dir_table_make(const struct data_dir *dir, struct data_dir_tabl
     return err;
 }
 
+enum tl_err data_dir_table_make_new(const struct data_dir *dir, struct data_dir_table table,
+                                    char *out_path, size_t path_bytes, struct tl_fault *out_fault)
+{
+    return data_dir_table_make(dir, table, out_path, path_bytes, out_fault);
+}
+
 static bool parse_table(const struct data_dir *dir, const char *path,
                         struct data_dir_table *out_table)
 {

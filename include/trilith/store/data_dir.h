@@ -191,6 +191,10 @@ TL_MUST_CHECK enum tl_err data_dir_table_path(const struct data_dir *dir,
 TL_MUST_CHECK enum tl_err data_dir_table_make(const struct data_dir *dir,
                                               struct data_dir_table table, char *out_path,
                                               size_t path_bytes, struct tl_fault *out_fault);
+/* Creates the directory of a new table in the same way, but replaces a symbolic link. */
+TL_MUST_CHECK enum tl_err data_dir_table_make_new(const struct data_dir *dir,
+                                                  struct data_dir_table table, char *out_path,
+                                                  size_t path_bytes, struct tl_fault *out_fault);
 
 /* Lists the existing tables, in any order. Stores at most tables_max of them in out_tables, and
  * their total number in *out_count. */

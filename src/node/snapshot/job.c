@@ -253,8 +253,8 @@ static enum tl_err read_chunk(struct node_snapshot_job *job, struct tl_fault *ou
 
 static enum tl_err stage(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
-    enum tl_err err =
-        data_dir_table_make(job->data_dir, job->table_name, job->dir, sizeof job->dir, out_fault);
+    enum tl_err err = data_dir_table_make_new(job->data_dir, job->table_name, job->dir,
+                                              sizeof job->dir, out_fault);
     if (err != TL_OK) return err;
     const struct snapshot_stage_options options = {
         .dir = job->dir,
@@ -280,8 +280,8 @@ static enum tl_err open_table(struct node_snapshot_job *job, struct tl_fault *ou
 
 static enum tl_err open_new(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
-    enum tl_err err =
-        data_dir_table_make(job->data_dir, job->table_name, job->dir, sizeof job->dir, out_fault);
+    enum tl_err err = data_dir_table_make_new(job->data_dir, job->table_name, job->dir,
+                                              sizeof job->dir, out_fault);
     if (err != TL_OK) return err;
     CRASH_POINT("create-begun");
     err = open_table(job, out_fault);
@@ -317,8 +317,8 @@ static enum tl_err rebuild(struct node_snapshot_job *job, struct tl_fault *out_f
         .is_stopped = cut_is_stopped,
         .context = job,
     };
-    enum tl_err err =
-        data_dir_table_make(job->data_dir, job->table_name, job->dir, sizeof job->dir, out_fault);
+    enum tl_err err = data_dir_table_make_new(job->data_dir, job->table_name, job->dir,
+                                              sizeof job->dir, out_fault);
     if (err != TL_OK) return err;
 
     err = table_rebuild(job->reader, job->memtable, &options, out_fault);

@@ -73,3 +73,19 @@ def test_the_deletion_of_an_unused_table_follows_no_link(node, tmp_path):
     Path(node.dir, "kv.1.99").symlink_to(tmp_path)
     node.cluster.wait_ready([node.start(["--allow-any-fs"])])
     assert (tmp_path / "foreign").exists()
+
+
+@pytest.mark.parametrize("name", ["", "data.mdb"])
+def test_a_new_table_follows_no_link(node, name):
+    put_all(node, KEYS[:1], "a")
+    flush(node, 1)
+    foreign = Path(node.cluster.dir, "foreign")
+    foreign.mkdir()
+    (foreign / "data.mdb").write_bytes(b"foreign")
+    [old] = Path(node.dir).glob("kv.1.*")
+    link = old.with_suffix(f".{int(old.suffix[1:]) + 1}") / name
+    link.parent.mkdir(exist_ok=True)
+    link.symlink_to(foreign / name)
+    expect(0, "", [node], "defrag")
+    assert not link.is_symlink()
+    assert [path.read_bytes() for path in foreign.iterdir()] == [b"foreign"]
