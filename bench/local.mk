@@ -1,6 +1,6 @@
 # trilith-bench, and scripts that measure and compare. The load generator is in src/trilith/load.
 bin_PROGRAMS += trilith-bench
-trilith_bench_SOURCES = bench/trilith_bench.c $(load_sources)
+trilith_bench_SOURCES = bench/trilith_bench.c bench/protocols.c bench/protocols.h $(load_sources)
 trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS)
 bench/trilith_bench-trilith_bench.$(OBJEXT): version.h
 trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \

@@ -7,8 +7,8 @@
 #include <string.h>
 
 #include "load/load.h"
+#include "protocols.h"
 #include "version.h"
-#include "load/protocol.h"
 
 const char *argp_program_version = "trilith-bench " TL_VERSION;
 
@@ -68,9 +68,18 @@ static uint32_t parse_count(struct argp_state *state, const char *text, uint32_t
     return (uint32_t)value;
 }
 
+static const struct load_family other_families[] = {
+    {"key-value-store", "/key-value-store/bench-", "{\"value\":\"", "\"}", NULL, "bench-"},
+    {"kvs", "/kvs?key=bench_", "value=", "", NULL, "bench_"},
+    {"redis", "bench/", "", "", &redis_protocol, NULL},
+    {"etcd", "bench/", "", "", &etcd_protocol, NULL},
+    {.name = NULL},
+};
+
 static const struct load_family *parse_family(struct argp_state *state, const char *text)
 {
-    const struct load_family *family = load_families;
+    if (strcmp(text, load_kv_family.name) == 0) return &load_kv_family;
+    const struct load_family *family = other_families;
     while (family->name != NULL && strcmp(text, family->name) != 0) family++;
     if (family->name == NULL) {
         argp_error(state, "--family is kv, key-value-store, kvs, redis or etcd");

@@ -3,7 +3,7 @@ trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/lite
     src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c \
     src/trilith/common/text.c src/trilith/common/text.h
 load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
-    src/trilith/load/load.h src/trilith/load/protocol.c src/trilith/load/protocol.h
+    src/trilith/load/load.h src/trilith/load/protocol.h
 archive_file_sources = src/trilith/archive/catalog.c src/trilith/archive/catalog.h \
     src/trilith/archive/file_name.c src/trilith/archive/file_name.h src/trilith/archive/manifest.c \
     src/trilith/archive/manifest.h src/trilith/archive/plan.c src/trilith/archive/plan.h \

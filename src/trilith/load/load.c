@@ -54,14 +54,7 @@
  * headers. */
 #define TRANSFER_BYTES_MAX 256u
 
-const struct load_family load_families[] = {
-    {"kv", "/v1/kv/bench/", "", "", NULL, "bench/"},
-    {"key-value-store", "/key-value-store/bench-", "{\"value\":\"", "\"}", NULL, "bench-"},
-    {"kvs", "/kvs?key=bench_", "value=", "", NULL, "bench_"},
-    {"redis", "bench/", "", "", &redis_protocol, NULL},
-    {"etcd", "bench/", "", "", &etcd_protocol, NULL},
-    {.name = NULL},
-};
+const struct load_family load_kv_family = {"kv", "/v1/kv/bench/", "", "", NULL, "bench/"};
 
 struct target {
     struct sockaddr_storage address;

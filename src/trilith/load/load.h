@@ -42,8 +42,7 @@ struct load_family {
     const struct protocol *protocol;
     const char *key; /* the part of `path` that belongs to the key; NULL if keys are not routed */
 };
-/* The supported APIs; the last element has a NULL name. */
-extern const struct load_family load_families[];
+extern const struct load_family load_kv_family; /* the API /v1/kv */
 
 struct load_settings {
     /* The nodes to spread connections over, as HOST:PORT,... */
@@ -71,7 +70,7 @@ struct load_settings {
      .seconds = 10,               \
      .keys_count = 100000,        \
      .value_bytes = 256,          \
-     .family = &load_families[0], \
+     .family = &load_kv_family,   \
      .query = "",                 \
      .seed = 1}
 

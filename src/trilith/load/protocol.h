@@ -1,7 +1,7 @@
 /* protocol.h - requests and responses of other stores, for comparisons with them.
  *
- * Role:       The bytes of a put or a get, and where its response ends: RESP (Redis), and gRPC on
- *             HTTP/2 without TLS (etcd). One request at a time on a connection.
+ * Role:       The bytes of a put or a get, and where its response ends; see bench/protocols.c.
+ *             One request at a time on a connection.
  * Thread:     one.
  */
 
@@ -43,8 +43,5 @@ struct protocol {
     /* Consumes received bytes. Returns true if the response is complete. */
     bool (*consume)(struct response *response, const char *data, size_t count);
 };
-
-extern const struct protocol redis_protocol;
-extern const struct protocol etcd_protocol;
 
 #endif

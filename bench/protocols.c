@@ -1,6 +1,6 @@
-/* protocol.c - encodes requests and parses responses of Redis and etcd for the load generator. */
+/* protocols.c - encodes requests and parses responses of Redis and etcd for trilith-bench. */
 
-#include "protocol.h"
+#include "protocols.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,0 +1,11 @@
+/* protocols.h - clients for other stores: RESP (Redis), and gRPC on HTTP/2 without TLS (etcd). */
+
+#ifndef TL_BENCH_PROTOCOLS_H
+#define TL_BENCH_PROTOCOLS_H
+
+#include "load/protocol.h"
+
+extern const struct protocol redis_protocol;
+extern const struct protocol etcd_protocol;
+
+#endif
