@@ -14,6 +14,8 @@ SYS_FAULT_WRAPS = -Wl,--wrap=open -Wl,--wrap=pwrite -Wl,--wrap=pread -Wl,--wrap=
     -Wl,--wrap=ftruncate -Wl,--wrap=flock -Wl,--wrap=statfs -Wl,--wrap=access -Wl,--wrap=opendir \
     -Wl,--wrap=getrandom -Wl,--wrap=fcntl
 
+EXTRA_DIST += tests/lib/raft_names.h
+
 if HAVE_CRITERION
 check_LIBRARIES += libunit.a
 libunit_a_SOURCES = tests/lib/unit.c tests/lib/unit.h

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 #include "trilith/wire/frame.h"
+#include "../lib/raft_names.h"
 
 static struct ghost_entry *ghost_at(struct ghost_log *ghost, raft_index index)
 {

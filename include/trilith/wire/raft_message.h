@@ -98,6 +98,4 @@ void raft_message_encode(const struct raft_message *message, struct buf *buf);
 TL_MUST_CHECK enum tl_err raft_message_decode(struct reader *reader,
                                               struct raft_message *out_message);
 
-const char *raft_message_type_name(enum raft_message_type type);
-
 #endif

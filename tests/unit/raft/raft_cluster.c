@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "tests/lib/unit.h"
+#include "../../lib/raft_names.h"
 
 #define CONF_TEXT_BYTES 1024u /* the buffer size for the largest Raft configuration as text */
 

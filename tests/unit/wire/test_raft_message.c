@@ -5,6 +5,7 @@
 
 #include "tests/lib/unit.h"
 #include "wire_samples.h"
+#include "../../lib/raft_names.h"
 
 static bool accepts_raft_message(struct bytes source)
 {
