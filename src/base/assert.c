@@ -2,7 +2,6 @@
 
 #include "trilith/base/assert.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "trilith/base/log.h"

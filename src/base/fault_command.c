@@ -4,7 +4,6 @@
 
 #include <string.h>
 
-#include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 

@@ -33,11 +33,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "client_state.h"
 #include "client_tls.h"
+#include "trilith/base/clock.h"
 #include "trilith/client/client_credentials.h"
 
 /* A request for one specific node fails after this many responses from other nodes, or after
@@ -88,19 +88,6 @@ struct request {
     /* True if this attempt goes directly to a leader, on an already verified connection. */
     bool is_routed;
 };
-
-static uint64_t clock_ms(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
-}
-
-static void pause_ms(uint32_t ms)
-{
-    struct timespec time = {.tv_sec = ms / 1000, .tv_nsec = (long)(ms % 1000) * 1000000L};
-    (void)nanosleep(&time, NULL); /* waking early is harmless */
-}
 
 /* Returns true if client->node names the only node that may respond, and another has responded. An
  * error without a node name (from authentication or a proxy) does not count as another node. */
@@ -168,7 +155,7 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     if (!client->stream->consume(client->stream, data, size * count)) return 0;
     /* Restart the idle timer only now, so that a slow consumer is not mistaken for an idle node. */
     client->idle_deadline_ms =
-        clock_ms() +
+        clock_monotonic_ms() +
         (client->stream->has_progress ? CLIENT_PROGRESS_IDLE_MS : client->stream->idle_ms);
     return size * count;
 }
@@ -186,7 +173,7 @@ static size_t on_stream_header(char *data, size_t size, size_t count, void *cont
 
 static bool is_idle(const struct trilith_client *client)
 {
-    return client->idle_deadline_ms != 0 && clock_ms() >= client->idle_deadline_ms;
+    return client->idle_deadline_ms != 0 && clock_monotonic_ms() >= client->idle_deadline_ms;
 }
 
 /* libcurl progress callback: returns 1 to abort if the HTTP request is idle or the client is
@@ -199,7 +186,7 @@ static int on_progress(void *context, curl_off_t download_bytes, curl_off_t down
     struct trilith_client *client = context;
     if (client->idle_ms != 0 && downloaded_bytes + uploaded_bytes != client->moved_bytes) {
         client->moved_bytes = downloaded_bytes + uploaded_bytes;
-        client->idle_deadline_ms = clock_ms() + client->idle_ms;
+        client->idle_deadline_ms = clock_monotonic_ms() + client->idle_ms;
     }
     return is_idle(client) || client_is_stopped(client);
 }
@@ -253,7 +240,8 @@ static uint32_t idle_timeout_s(const struct trilith_client *client, const struct
     uint32_t share_s = (uint32_t)(left_ms / 1000 / shares_count(client));
     uint32_t idle_s = share_s > request->idle_s_min ? share_s : request->idle_s_min;
     if (!request->is_write || request->is_once || client->is_single_attempt) return idle_s;
-    return client_write_idle_s(idle_s, clock_ms() - request->begin_ms, client->timeout_ms);
+    return client_write_idle_s(idle_s, clock_monotonic_ms() - request->begin_ms,
+                               client->timeout_ms);
 }
 
 /* Returns the socket of the last transfer, or CURL_SOCKET_BAD if libcurl has closed the socket. */
@@ -297,7 +285,7 @@ static int on_connected(void *context, char *remote_ip, char *local_ip, int remo
     (void)remote_port;
     struct trilith_client *client = context;
     if (!block_ended_connection(client, local_port)) client->sends_count++;
-    if (client->idle_ms != 0) client->idle_deadline_ms = clock_ms() + client->idle_ms;
+    if (client->idle_ms != 0) client->idle_deadline_ms = clock_monotonic_ms() + client->idle_ms;
     return CURL_PREREQFUNC_OK;
 }
 
@@ -307,7 +295,7 @@ static void set_stream(struct trilith_client *client, const struct request *requ
 {
     uint64_t idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
     client->response = response;
-    client->idle_deadline_ms = clock_ms() + (idle_ms < left_ms ? idle_ms : left_ms);
+    client->idle_deadline_ms = clock_monotonic_ms() + (idle_ms < left_ms ? idle_ms : left_ms);
     (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEFUNCTION, on_stream);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEDATA, client);
@@ -319,7 +307,7 @@ static void set_request(struct trilith_client *client, const struct request *req
                         struct trilith_response *response, const char *url)
 {
     CURL *curl = client->curl;
-    uint64_t now = clock_ms();
+    uint64_t now = clock_monotonic_ms();
     uint64_t left_ms = request->deadline_ms > now ? request->deadline_ms - now : 1;
 
     curl_easy_reset(curl); /* clears the options, but keeps open connections */
@@ -420,7 +408,7 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
         code == CURLE_WRITE_ERROR || (code == CURLE_ABORTED_BY_CALLBACK && !is_idle(client));
     bool is_lost = request->stream != NULL ? !is_deliberate : code != CURLE_OK;
     if (is_lost || client->sends_count > 1) client->session.sequence = 0;
-    client->kept_ms = last_socket(client) != CURL_SOCKET_BAD ? clock_ms() : 0;
+    client->kept_ms = last_socket(client) != CURL_SOCKET_BAD ? clock_monotonic_ms() : 0;
 
     if (client->sends_count > 0) {
         client->slow_handshakes_count = 0;
@@ -446,15 +434,16 @@ static enum client_verdict transfer(struct trilith_client *client, struct target
 {
     /* A single attempt cannot be repeated with new credentials, so it always reads the files. */
     if (client->credentials != NULL &&
-        (client->is_single_attempt || clock_ms() >= client->credentials->check_ms)) {
-        client_credentials_reload(client->credentials, clock_ms());
+        (client->is_single_attempt || clock_monotonic_ms() >= client->credentials->check_ms)) {
+        client_credentials_reload(client->credentials, clock_monotonic_ms());
     }
 
     for (uint32_t left = client_names_count(target.names, target.index);; left--) {
         response->message[0] = '\0';
         enum client_verdict verdict = transfer_once(client, target, request, response);
         if (verdict != CLIENT_NOT_EXECUTED || client->sends_count > 0 || left == 1 ||
-            clock_ms() + PAUSE_MS_MIN >= request->deadline_ms || client_is_stopped(client)) {
+            clock_monotonic_ms() + PAUSE_MS_MIN >= request->deadline_ms ||
+            client_is_stopped(client)) {
             return verdict;
         }
         client_names_advance(target.names, target.index);
@@ -479,7 +468,8 @@ static enum client_verdict check_credentials(struct trilith_client *client,
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     if (status != 401 && verdict != CLIENT_TLS_FAILED) {
         if (status != 0 && status < 500) client_credentials_record_success(client->credentials);
-    } else if (client_credentials_may_retry(client->credentials, status != 401, clock_ms())) {
+    } else if (client_credentials_may_retry(client->credentials, status != 401,
+                                            clock_monotonic_ms())) {
         return client->sends_count > 1 ? CLIENT_MAYBE_EXECUTED : CLIENT_NOT_EXECUTED;
     }
     return verdict;
@@ -532,14 +522,14 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
 static bool are_others_in(struct trilith_client *client, const char *id, uint64_t deadline_ms,
                           struct trilith_response *response)
 {
-    uint64_t now_ms = clock_ms();
+    uint64_t now_ms = clock_monotonic_ms();
     uint64_t left_ms = deadline_ms > now_ms ? deadline_ms - now_ms : 0;
     uint64_t share_ms = left_ms / 2 / client->endpoints_count;
     if (share_ms > COMPARE_MS_MAX) share_ms = COMPARE_MS_MAX;
 
     for (uint32_t i = 0; i < client->endpoints_count; i++) {
         if (i == client->endpoint || client->is_silent[i]) continue;
-        uint64_t until_ms = clock_ms() + share_ms;
+        uint64_t until_ms = clock_monotonic_ms() + share_ms;
         uint32_t resolved = i;
         if (!client_names_await(client->names, &resolved, until_ms) || resolved != i) continue;
 
@@ -609,7 +599,8 @@ static enum client_verdict send_to_node(struct trilith_client *client, struct re
         client_names_advance(client->names, client->endpoint);
         memcpy(other, response->node, sizeof other);
         response_begin(response);
-        if (may_be_executed || clock_ms() >= request.deadline_ms || client_is_stopped(client))
+        if (may_be_executed || clock_monotonic_ms() >= request.deadline_ms ||
+            client_is_stopped(client))
             break;
     }
 
@@ -628,7 +619,7 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
 {
     struct request limited = *whole;
     const struct request *request = &limited;
-    uint64_t limit_ms = clock_ms() + client->attempt_ms;
+    uint64_t limit_ms = clock_monotonic_ms() + client->attempt_ms;
     if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
     response_begin(response);
 
@@ -714,7 +705,7 @@ static enum client_verdict send_to_leader(struct trilith_client *client,
     (void)snprintf(endpoint, sizeof endpoint, "%s%s",
                    uses_tls_now(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, leader->address);
 
-    uint64_t check_ms = clock_ms() + CHECK_MS_MAX;
+    uint64_t check_ms = clock_monotonic_ms() + CHECK_MS_MAX;
     if (check_ms > request->deadline_ms) check_ms = request->deadline_ms;
     struct target target = {endpoint, leader->names, 0};
     if (!client_names_await(leader->names, &target.index, check_ms)) return CLIENT_NOT_EXECUTED;
@@ -732,7 +723,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
                                           struct trilith_response *response)
 {
     if (!may_route(client, whole)) return CLIENT_NOT_EXECUTED;
-    uint64_t begin_ms = clock_ms();
+    uint64_t begin_ms = clock_monotonic_ms();
     struct client_leader *leader = client_routes_find(&client->routes, whole->tablet, begin_ms);
     if (leader == NULL) return CLIENT_NOT_EXECUTED;
 
@@ -744,7 +735,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
 
     int status = response->http_status;
     if (status == 0) {
-        uint64_t now_ms = clock_ms();
+        uint64_t now_ms = clock_monotonic_ms();
         client_names_advance(leader->names, 0);
         client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
         return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
@@ -787,7 +778,7 @@ static bool is_refusal_final(const struct trilith_client *client, const struct r
                              const struct refusal *refusal, bool is_round_over)
 {
     if (refusal->waited_ms == 0) return false;
-    uint64_t now_ms = clock_ms();
+    uint64_t now_ms = clock_monotonic_ms();
     uint64_t left_ms = request->deadline_ms > now_ms ? request->deadline_ms - now_ms : 0;
     return left_ms <= refusal->waited_ms * shares_count(client) ||
            (client->is_single_round && is_round_over);
@@ -825,7 +816,7 @@ static void pause_after_round(struct trilith_client *client, const struct trilit
 {
     if (client->on_waiting != NULL) client->on_waiting(last->message);
     client->on_waiting = NULL;
-    pause_ms(ms);
+    clock_sleep_ms(ms);
 }
 
 /* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
@@ -841,7 +832,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
     char tls_failure[TRILITH_MESSAGE_BYTES] = "";
     if (!client->is_single_attempt) memset(client->tls_failures, 0, sizeof client->tls_failures);
     for (uint32_t tried = 1;; tried++) {
-        uint64_t asked_ms = clock_ms();
+        uint64_t asked_ms = clock_monotonic_ms();
         enum client_verdict verdict = attempt(client, request, response);
         if (response->http_status != 0) client->on_waiting = NULL;
         if (record_tls(client, verdict)) {
@@ -867,7 +858,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         if (verdict == CLIENT_NOT_EXECUTED)
-            record_refusal(&refusal, response, clock_ms() - asked_ms);
+            record_refusal(&refusal, response, clock_monotonic_ms() - asked_ms);
 
         fail_over(client);
         bool is_round_over = tried % round_count(client) == 0;
@@ -878,7 +869,8 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             return TRILITH_UNAVAILABLE;
         }
 
-        uint64_t elapsed_ms = clock_ms() - request->begin_ms + (is_round_over ? pause : 0);
+        uint64_t elapsed_ms =
+            clock_monotonic_ms() - request->begin_ms + (is_round_over ? pause : 0);
         bool is_refused = request->is_write && !is_unknown && response->http_status == 429;
         if (client->is_single_attempt || (request->is_once && is_unknown) ||
             client_is_stopped(client) ||
@@ -908,7 +900,7 @@ static bool detect_copy(struct trilith_client *client)
     /* An idle connection that is readable has been closed or reset. */
     if (client->kept_ms != 0) {
         struct pollfd idle = {.fd = last_socket(client), .events = POLLIN};
-        bool is_old = clock_ms() - client->kept_ms >= KEPT_MS_MAX;
+        bool is_old = clock_monotonic_ms() - client->kept_ms >= KEPT_MS_MAX;
         if (is_old || idle.fd < 0 || poll(&idle, 1, 0) != 0) client->session.sequence = 0;
     }
 
@@ -954,7 +946,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     }
 
     /* A hung node is abandoned after the idle timeout, even if the client's timeout is longer. */
-    uint64_t limit_ms = clock_ms() + CLIENT_WATCH_IDLE_MS;
+    uint64_t limit_ms = clock_monotonic_ms() + CLIENT_WATCH_IDLE_MS;
     if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
     static char tie[] = "Trilith-Tie-Positions: true";
     static char progress[] = CLIENT_PROGRESS_HEADER;
@@ -986,7 +978,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     }
     bool was_compacted = following->compacted[client->endpoint] > 0;
     if (stream->has_served && !(is_compacted && was_compacted)) {
-        following->deadline_ms = clock_ms() + client->timeout_ms;
+        following->deadline_ms = clock_monotonic_ms() + client->timeout_ms;
     }
 
     following->tried++;
@@ -1012,7 +1004,8 @@ static bool follow_once(struct trilith_client *client, struct following *followi
 enum trilith_status client_follow(struct trilith_client *client, struct client_stream *stream,
                                   struct trilith_response *out_response)
 {
-    struct following following = {.stream = stream, .deadline_ms = clock_ms() + client->timeout_ms};
+    struct following following = {.stream = stream,
+                                  .deadline_ms = clock_monotonic_ms() + client->timeout_ms};
     if (!detect_copy(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     *out_response = (struct trilith_response){.attempts_count = 0};
     memset(client->tls_failures, 0, sizeof client->tls_failures);
@@ -1024,7 +1017,7 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
         if (following.tried % round_count(client) == 0) {
             pause_after_round(client, out_response, PAUSE_MS_MAX);
         }
-        if (clock_ms() < following.deadline_ms) continue;
+        if (clock_monotonic_ms() < following.deadline_ms) continue;
         if (!following.has_compacted) return TRILITH_UNAVAILABLE;
 
         /* This differs from "compacted", because an unavailable node may still have the changes. */
@@ -1067,10 +1060,10 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
 
     /* The time of this lookup does not count toward the request's timeout. */
     if (client->lookup_s > 0) {
-        uint64_t until_ms = clock_ms() + (uint64_t)client->lookup_s * 1000u;
+        uint64_t until_ms = clock_monotonic_ms() + (uint64_t)client->lookup_s * 1000u;
         (void)client_names_await(client->names, &client->endpoint, until_ms);
     }
-    request->begin_ms = clock_ms();
+    request->begin_ms = clock_monotonic_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;
 
     /* A renewal is safe to repeat, and a write with is_once is not repeated after an unknown
@@ -1092,12 +1085,12 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
         /* Only this code proves that no attempt was executed, so that a new session may repeat the
      * write. */
         if (strcmp(out_response->code, "session_copied") != 0) return status;
-        uint64_t elapsed_ms = clock_ms() - request->begin_ms + PAUSE_MS_MIN;
+        uint64_t elapsed_ms = clock_monotonic_ms() - request->begin_ms + PAUSE_MS_MIN;
         if (client->is_single_attempt || client_is_stopped(client) ||
             client_is_retry_too_late(elapsed_ms, client->timeout_ms)) {
             return TRILITH_UNAVAILABLE;
         }
-        pause_ms(PAUSE_MS_MIN);
+        clock_sleep_ms(PAUSE_MS_MIN);
     }
 }
 

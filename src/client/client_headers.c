@@ -4,9 +4,9 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/random.h>
-#include <time.h>
 
 #include "client_internal.h"
+#include "trilith/base/clock.h"
 
 bool client_has_header(const struct trilith_header *headers, const char *name)
 {
@@ -50,9 +50,7 @@ static bool append_nonce(struct curl_slist **list)
 {
     uint64_t number;
     if (getrandom(&number, sizeof number, 0) != (ssize_t)sizeof number) return false;
-    struct timespec now;
-    (void)clock_gettime(CLOCK_REALTIME, &now); /* cannot fail with a valid clock and pointer */
-    number ^= (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+    number ^= clock_wall_ns();
 
     char nonce[24];
     (void)snprintf(nonce, sizeof nonce, "%llu", (unsigned long long)(number % INT64_MAX + 1));

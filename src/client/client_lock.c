@@ -23,18 +23,16 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "client_internal.h"
+#include "trilith/base/clock.h"
 
 #define LATE_RENEWALS_MAX 8u /* number of slow renewals after which acquiring a lock fails */
 
 uint64_t trilith_lock_clock_ms(void)
 {
-    struct timespec now;
-    (void)clock_gettime(CLOCK_BOOTTIME, &now); /* cannot fail with a valid clock and pointer */
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
+    return clock_boottime_ns() / 1000000u;
 }
 
 /* Renews the lock by resetting the TTL of its key. A repeated or delayed request is harmless: it

@@ -21,6 +21,7 @@
 #include <time.h>
 
 #include "client_internal.h"
+#include "trilith/base/clock.h"
 
 #define ADDRESSES_MAX CLIENT_ENDPOINTS_MAX
 #define FRESH_MS 60000u /* age at which addresses are resolved again; they stay in use meanwhile */
@@ -172,13 +173,6 @@ static void name_update(struct name *name, const struct addresses *found)
     name->addresses = merged;
 }
 
-static uint64_t clock_ms(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
-}
-
 static void *lookup_main(void *context)
 {
     struct lookup *lookup = context;
@@ -191,7 +185,7 @@ static void *lookup_main(void *context)
     (void)pthread_mutex_lock(&names->lock);
     name->is_looking_up = false;
     name->has_failed = found.count == 0;
-    name->looked_up_ms = clock_ms();
+    name->looked_up_ms = clock_monotonic_ms();
     if (!name->has_failed) name_update(name, &found);
     (void)pthread_cond_broadcast(&names->changed);
     names_release(names);
@@ -222,7 +216,7 @@ static void lookup_start(struct client_names *names, uint32_t place)
 static void name_want(struct client_names *names, uint32_t place, uint64_t age_ms)
 {
     const struct name *name = &names->names[place];
-    bool is_fresh = name->addresses.count > 0 && clock_ms() - name->looked_up_ms < age_ms;
+    bool is_fresh = name->addresses.count > 0 && clock_monotonic_ms() - name->looked_up_ms < age_ms;
     if (name->is_needed && !name->is_looking_up && !is_fresh) lookup_start(names, place);
 }
 
@@ -244,11 +238,11 @@ static bool wait_until(struct client_names *names, uint64_t time_ms)
 static bool names_choose(struct client_names *names, uint32_t *place, uint64_t deadline_ms)
 {
     uint32_t wanted = *place;
-    uint64_t alone_ms = clock_ms() + HEAD_START_MS;
+    uint64_t alone_ms = clock_monotonic_ms() + HEAD_START_MS;
     name_want(names, wanted, FRESH_MS);
     while (!is_usable(&names->names[wanted])) {
-        if (names->names[wanted].has_failed || clock_ms() >= deadline_ms) return false;
-        bool is_alone = clock_ms() < alone_ms;
+        if (names->names[wanted].has_failed || clock_monotonic_ms() >= deadline_ms) return false;
+        bool is_alone = clock_monotonic_ms() < alone_ms;
         for (uint32_t i = 0; i < names->count && !is_alone; i++) {
             if (names->names[i].addresses.count == 0) name_want(names, i, FRESH_MS);
             if (!is_usable(&names->names[i])) continue;

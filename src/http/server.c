@@ -15,8 +15,6 @@
 #include "overview/overview.h"
 #include "status/metrics.h"
 
-#include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -62,7 +60,7 @@ static void on_turn(uv_prepare_t *watch)
 static void on_sample_timer(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     if (now_ns >= server->saturation.sampled_ns + SATURATION_PERIOD_NS)
         saturation_add(&server->saturation, now_ns, pump_get_disk_times(server->pump));
 
@@ -197,7 +195,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     server->node = pump_node(pump);
     server->body_bytes_max = TL_MAX((size_t)options->value_bytes_max * 2, (size_t)TXN_BYTES_MAX) +
                              HTTP_BODY_OVERHEAD_BYTES;
-    server->opened_ns = http_now_ns();
+    server->opened_ns = clock_boottime_ns();
     h2o_linklist_init_anchor(&server->paused_small);
     h2o_linklist_init_anchor(&server->paused_large);
     h2o_linklist_init_anchor(&server->paused_pieces);

@@ -3,7 +3,6 @@
 #include "trilith/kv/kv_prefetch.h"
 
 #include "kv_internal.h"
-#include "trilith/wire/restore.h"
 #include "trilith/wire/snapshot_chunk.h"
 
 #define SMALL_TXN_KEYS_MAX 8u

@@ -5,7 +5,6 @@
 #include <poll.h>
 #include <stddef.h>
 #include <sys/socket.h>
-#include <time.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -126,14 +125,6 @@ struct admission_entry *admission_choose_holder(const struct admission *admissio
 }
 
 /* ---- time ---- */
-
-uint64_t clock_thread_cpu_ns(void)
-{
-    struct timespec now;
-    int rc = clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
-    TL_ASSERT(rc == 0);
-    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
 
 void admission_begin_turn(struct admission *admission, uint64_t now_ns)
 {

@@ -9,8 +9,6 @@
 
 #include "net_internal.h"
 
-#include "trilith/store/log_store.h"
-
 void background_execute(struct worker *worker, struct job_list *jobs)
 {
     struct background *background = TL_CONTAINER_OF(worker, struct background, worker);

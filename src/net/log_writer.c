@@ -8,8 +8,6 @@
 
 #include "net_internal.h"
 
-#include <time.h>
-
 #include "trilith/store/log_store.h"
 #include "trilith/store/read_depth.h"
 
@@ -56,9 +54,8 @@ static void scatter(const struct log_writer *writer, const struct job_list *part
  * the delays do not add up to the 20 s after which the node considers its disk stuck and exits. */
 static void apply_delay(const struct log_writer *writer, uint64_t since_ns)
 {
-    const struct timespec slice = {.tv_nsec = 1000000};
     while (clock_boottime_ns() - since_ns < atomic_load(&writer->delay_ms) * 1000000ull) {
-        (void)nanosleep(&slice, NULL); /* a sleep that a signal interrupts is harmless */
+        clock_sleep_ms(1);
     }
 }
 

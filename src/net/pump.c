@@ -17,7 +17,6 @@
 #include "net_internal.h"
 
 #include <stdlib.h>
-#include <string.h>
 
 #include "trilith/net/faults.h"
 

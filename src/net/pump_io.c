@@ -6,7 +6,6 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/random.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "trilith/store/crash.h"
@@ -44,11 +43,7 @@ static uint64_t io_now_ns(void *context)
 static uint64_t io_clock_us(void *context)
 {
     (void)context;
-    struct timespec now;
-    int rc = clock_gettime(CLOCK_REALTIME, &now);
-    TL_ASSERT(rc == 0);
-    if (now.tv_sec < 0) return 0; /* a time before 1970 would wrap around to the far future */
-    return (uint64_t)now.tv_sec * 1000000u + (uint64_t)now.tv_nsec / 1000u;
+    return clock_wall_ns() / 1000u;
 }
 
 static void io_random(void *context, void *out_bytes, size_t count)

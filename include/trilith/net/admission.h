@@ -105,7 +105,6 @@ struct admission_entry *admission_choose_holder(const struct admission *admissio
 
 /* ---- time ---- */
 
-uint64_t clock_thread_cpu_ns(void); /* returns the calling thread's CPU time */
 /* Begins a turn of the loop. now_ns is the time of a monotonic clock. */
 void admission_begin_turn(struct admission *admission, uint64_t now_ns);
 /* Charges CPU time that the loop thread has spent on a connection, even if its entry has been

@@ -51,7 +51,7 @@ bool access_change_lags(const struct exchange *exchange, const struct node_statu
 void access_change_end(struct exchange *exchange)
 {
     struct access_change *change = exchange->access_change;
-    if (change->until_ns == 0) change->until_ns = http_now_ns() + MEMBERS_WAIT_NS;
+    if (change->until_ns == 0) change->until_ns = clock_boottime_ns() + MEMBERS_WAIT_NS;
 
     struct node_status status;
     node_get_status(exchange->server->node, &status);
@@ -59,7 +59,7 @@ void access_change_end(struct exchange *exchange)
     for (uint32_t i = 0; i < status.members_count; i++)
         lags |= access_change_lags(exchange, &status, i);
 
-    if (lags && http_now_ns() < change->until_ns && exchange->server->state == SERVER_OPEN) {
+    if (lags && clock_boottime_ns() < change->until_ns && exchange->server->state == SERVER_OPEN) {
         exchange_sleep(exchange, access_change_end);
     } else {
         change->on_done(exchange);
@@ -73,7 +73,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     struct access_change *change = exchange->access_change;
     bool has_conflict =
         err == TL_OK && (result->status == KV_CONDITION_FAILED || result->status == KV_NOT_FOUND);
-    if (has_conflict && http_now_ns() >= exchange_deadline(exchange)) err = TL_ERR_TIMEOUT;
+    if (has_conflict && clock_boottime_ns() >= exchange_deadline(exchange)) err = TL_ERR_TIMEOUT;
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
         return;

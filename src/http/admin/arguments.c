@@ -68,7 +68,7 @@ bool admin_parse_wait(struct exchange *exchange, bool *out_is_dry_run, uint64_t 
 
     if (out_is_dry_run != NULL) *out_is_dry_run = is_dry_run;
     if (is_dry_run) exchange->audited_action = "dry_run";
-    *out_until_ns = waits && !is_dry_run ? http_now_ns() + seconds * 1000000000ull : 0;
+    *out_until_ns = waits && !is_dry_run ? clock_boottime_ns() + seconds * 1000000000ull : 0;
     return true;
 }
 

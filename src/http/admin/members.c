@@ -142,7 +142,8 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
         respond_failure(exchange, &undone);
     } else if (is_reported_ready(round, change->address)) {
         respond_complete(exchange);
-    } else if (http_now_ns() < change->await_until_ns && exchange->server->state == SERVER_OPEN) {
+    } else if (clock_boottime_ns() < change->await_until_ns &&
+               exchange->server->state == SERVER_OPEN) {
         exchange_sleep(exchange, await_ready);
     } else {
         admin_respond_in_progress(exchange, change->address, "is not ready");
@@ -186,7 +187,7 @@ static void start_for_older_api(struct exchange *exchange, struct node_change *c
                                 exchange_on_changed on_done)
 {
     change->is_older_api = true;
-    change->await_until_ns = http_now_ns() + AWAIT_NS;
+    change->await_until_ns = clock_boottime_ns() + AWAIT_NS;
     exchange_change(exchange, change, on_done);
 }
 

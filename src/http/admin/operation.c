@@ -2,8 +2,6 @@
 
 #include "admin.h"
 
-#include <stdlib.h>
-
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/txn.h"
 

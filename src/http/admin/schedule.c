@@ -37,7 +37,7 @@ static void respond_done(struct exchange *exchange)
 
 static void read_again(struct exchange *exchange)
 {
-    if (http_now_ns() < exchange_deadline(exchange)) {
+    if (clock_boottime_ns() < exchange_deadline(exchange)) {
         exchange_sleep(exchange, read_schedules);
     } else {
         respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));

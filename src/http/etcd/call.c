@@ -207,7 +207,7 @@ static void count_end(struct exchange *exchange, enum grpc_code code)
 
     /* The wait for a lock says nothing about the node, and would raise etcd's alert. */
     if (exchange->is_unlimited || strcmp(counters->type, "unary") != 0) return;
-    histogram_add(&counters->duration_us, (http_now_ns() - exchange->begun_ns) / 1000u);
+    histogram_add(&counters->duration_us, (clock_boottime_ns() - exchange->begun_ns) / 1000u);
 }
 
 /* ---- responses ---- */

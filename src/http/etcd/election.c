@@ -62,7 +62,7 @@ static enum tl_err write_ticket(struct ticket *ticket, struct command *command)
     ticket->write = (struct node_write){
         .group = NODE_DATA_GROUP,
         .entry = command_encode(command),
-        .deadline_ns = http_now_ns() + ticket->timeout_ns,
+        .deadline_ns = clock_boottime_ns() + ticket->timeout_ns,
         .may_resend = ticket->contender == NULL, /* a withdrawal may be repeated */
         .awaits_leader = ticket->contender == NULL,
         .on_done = on_ticket_written,

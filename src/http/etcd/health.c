@@ -28,7 +28,7 @@ static bool can_read_locally(const struct exchange *exchange)
     if (exchange->server->state != SERVER_OPEN || !has_api(exchange)) return false;
     struct node_read read = {.group = NODE_DATA_GROUP,
                              .consistency = NODE_LOCAL,
-                             .deadline_ns = http_now_ns(),
+                             .deadline_ns = clock_boottime_ns(),
                              .on_ready = on_read_ready};
     bool is_ready;
     if (node_read(node, &read, &is_ready) != TL_OK) return false;

@@ -290,7 +290,7 @@ static void start_batch(struct etcd_call *call, struct batch *batch, struct byte
 
     batch->write = (struct node_write){
         .group = NODE_DATA_GROUP,
-        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .deadline_ns = clock_boottime_ns() + server->options.request_timeout_ns,
         .may_resend = true,
         .needs_leader = true,
         .on_done = on_renewed,

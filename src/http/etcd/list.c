@@ -138,7 +138,7 @@ static bool is_slice_over(void *context)
     struct list *list = context;
     if (list->is_full || ++list->steps_count >= list->call->exchange->prefetch.items_max)
         return true;
-    return list->steps_count % STEPS_PER_CLOCK_READ == 0 && http_now_ns() >= list->limit_ns;
+    return list->steps_count % STEPS_PER_CLOCK_READ == 0 && clock_boottime_ns() >= list->limit_ns;
 }
 
 static void describe_batch(struct exchange *exchange, struct prefetch *prefetch)
@@ -169,7 +169,7 @@ static enum etcd_status read_slice(struct list *list, struct view_reader *reader
 
     bool is_done;
     size_t old_bytes = call->rows.count;
-    list->limit_ns = http_now_ns() + SLICE_NS;
+    list->limit_ns = clock_boottime_ns() + SLICE_NS;
     list->steps_count = 0;
     status = reads_scan(call, &list->scan, reader, &is_done);
     if (call->rows.is_refused) return ETCD_OVERLOADED;
@@ -196,7 +196,8 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
 
     enum etcd_status status = read_slice(list, reader);
     if (status == ETCD_COMPACTED && reads_expect_history(list->call, request->revision)) {
-        if (http_now_ns() < exchange_deadline(exchange) && list->server->state == SERVER_OPEN) {
+        if (clock_boottime_ns() < exchange_deadline(exchange) &&
+            list->server->state == SERVER_OPEN) {
             exchange_sleep(exchange, exchange_pause_view);
             return;
         }
@@ -265,7 +266,7 @@ static void on_woken(struct exchange *exchange)
     if (allocate_batch(list)) {
         end_wait(list);
         begin_batch(list);
-    } else if (is_open && http_now_ns() < list->wait_end_ns) {
+    } else if (is_open && clock_boottime_ns() < list->wait_end_ns) {
         exchange_sleep(exchange, on_woken);
     } else {
         end_wait(list);
@@ -286,7 +287,7 @@ static void request_batch(struct list *list)
         begin_batch(list);
         return;
     }
-    list->wait_end_ns = http_now_ns() + HTTP_MEMORY_WAIT_S * UINT64_C(1000000000);
+    list->wait_end_ns = clock_boottime_ns() + HTTP_MEMORY_WAIT_S * UINT64_C(1000000000);
     list->server->lists_waiting_count++;
     exchange_sleep(list->call->exchange, on_woken);
 }

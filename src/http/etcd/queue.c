@@ -83,7 +83,7 @@ static void start_fetch(struct queue *queue, struct fetch fetch)
     fetch.group = NODE_DATA_GROUP;
     queue->fetch = (struct node_fetch){
         .fetch = fetch,
-        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .deadline_ns = clock_boottime_ns() + server->options.request_timeout_ns,
         .awaits_leader = queue->awaits_leader,
         .on_done = on_fetched,
     };

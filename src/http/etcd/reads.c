@@ -86,7 +86,7 @@ static bool is_time_up(void *context)
         reads->slice_bytes = SLICE_BYTES;
     if (reads->slice_bytes >= SLICE_BYTES) return true;
     if (++reads->steps_count % STEPS_PER_CLOCK_READ != 0) return false;
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     if (now_ns >= reads->limit_ns) reads->slice_bytes = SLICE_BYTES;
     return now_ns >= reads->limit_ns;
 }
@@ -515,7 +515,8 @@ static void restart(struct exchange *exchange)
 {
     struct etcd_call *call = exchange->etcd_call;
     struct reads *reads = call->reads;
-    if (http_now_ns() >= exchange_deadline(exchange) || exchange->server->state != SERVER_OPEN) {
+    if (clock_boottime_ns() >= exchange_deadline(exchange) ||
+        exchange->server->state != SERVER_OPEN) {
         call_fail(call, ETCD_OVERLOADED);
     } else if (!exchange_reserve(exchange, reads->wanted_bytes)) {
         exchange_sleep(exchange, restart);
@@ -532,7 +533,8 @@ static void restart(struct exchange *exchange)
 static void on_history_wait(struct exchange *exchange)
 {
     struct etcd_call *call = exchange->etcd_call;
-    if (http_now_ns() >= exchange_deadline(exchange) || exchange->server->state != SERVER_OPEN) {
+    if (clock_boottime_ns() >= exchange_deadline(exchange) ||
+        exchange->server->state != SERVER_OPEN) {
         call_fail(call, ETCD_NOT_EXECUTED);
     } else if (reads_expect_history(call, call->reads->awaited_revision)) {
         exchange_sleep(exchange, on_history_wait);
@@ -639,7 +641,7 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
     }
 
     if (reads->revision == 0) reads->revision = exchange->revision;
-    reads->limit_ns = http_now_ns() + SLICE_NS;
+    reads->limit_ns = clock_boottime_ns() + SLICE_NS;
     reads->slice_bytes = reads->steps_count = reads->slice_rows_count = 0;
     bool is_prefetched = reads->prefetched_end > 0;
     uint32_t reads_end = is_prefetched ? reads->prefetched_end : reads->count;

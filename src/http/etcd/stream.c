@@ -160,8 +160,8 @@ static void check_leader(struct etcd_call *call)
     if (!etcd_requires_leader(call->exchange) || !etcd_lacks_leader(call->exchange->server)) {
         stream->leaderless_ns = 0;
     } else if (stream->leaderless_ns == 0) {
-        stream->leaderless_ns = http_now_ns();
-    } else if (http_now_ns() >= stream->leaderless_ns + STREAM_LEADER_WAIT_NS) {
+        stream->leaderless_ns = clock_boottime_ns();
+    } else if (clock_boottime_ns() >= stream->leaderless_ns + STREAM_LEADER_WAIT_NS) {
         call_stream_end(call, ETCD_NOT_EXECUTED);
     }
 }

@@ -246,7 +246,7 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
 
     resume(watch);
     if (text.count > 0) {
-        watch->sent_ns = http_now_ns();
+        watch->sent_ns = clock_boottime_ns();
         add_events_response(watch, &responses, bytes_skip(text_bytes(&text), begin), false);
         call_stream_send_encoded(call, text_bytes(&responses));
     }
@@ -295,7 +295,7 @@ static bool is_notification_due(const struct etcd_watch *watch, uint64_t positio
 
 static void maybe_notify(struct watches *watches)
 {
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     if (now_ns < watches->notify_ns) return;
     watches->notify_ns = now_ns + NOTIFY_NS;
     if (!check_caller(watches->call) || !check_rights(watches)) return;
@@ -358,7 +358,7 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
     TL_ASSERT(inserted != NULL);
     h2o_linklist_insert(&watches->all, &watch->link);
 
-    watch->sent_ns = http_now_ns();
+    watch->sent_ns = clock_boottime_ns();
     if (watch->start == 0) watch->start = (int64_t)state->revision + 1;
     Etcd__WatchResponse response = make_response(watches, watch->id, state->revision);
     response.created = true;
@@ -401,7 +401,7 @@ static bool begin_read(struct watches *watches, enum node_consistency consistenc
         .group = NODE_DATA_GROUP,
         .consistency = consistency,
         .causal_token_us = causal_token_us,
-        .deadline_ns = http_now_ns() + STREAM_LEADER_WAIT_NS,
+        .deadline_ns = clock_boottime_ns() + STREAM_LEADER_WAIT_NS,
         .awaits_leader = true,
         .on_ready = on_read_ready,
     };

@@ -16,7 +16,7 @@ void audit_maybe_end_intervals(struct http_server *server)
     for (enum audit_kind kind = 0; kind < AUDIT_KINDS_COUNT; kind++) {
         struct audit_limit *limit = &server->audit[kind];
         if (limit->events_count == 0) continue;
-        if (server->state == SERVER_OPEN && http_now_ns() < limit->end_ns) continue;
+        if (server->state == SERVER_OPEN && clock_boottime_ns() < limit->end_ns) continue;
         if (limit->events_count > AUDIT_REFUSALS_MAX) {
             log_event(LOG_LEVEL_WARN, "audit_suppressed", "kind=%s count=%llu", names[kind],
                       (unsigned long long)(limit->events_count - AUDIT_REFUSALS_MAX));
@@ -28,7 +28,7 @@ void audit_maybe_end_intervals(struct http_server *server)
 /* Counts an event, and returns whether it may be logged. */
 static bool count_event(struct audit_limit *limit)
 {
-    if (limit->events_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
+    if (limit->events_count == 0) limit->end_ns = clock_boottime_ns() + AUDIT_INTERVAL_NS;
     return ++limit->events_count <= AUDIT_REFUSALS_MAX;
 }
 

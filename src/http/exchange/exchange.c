@@ -98,7 +98,7 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
     exchange->protocol = protocol;
     exchange->pool = pool;
     exchange->request = *request;
-    exchange->begun_ns = http_now_ns();
+    exchange->begun_ns = clock_boottime_ns();
     exchange->is_position_hidden = !http_is_open(server); /* until the caller is admitted */
     exchange->group = http_is_sharded(server) ? GROUP_NONE : NODE_DATA_GROUP;
     check(exchange);
@@ -224,7 +224,7 @@ void exchange_keep(struct exchange *exchange, struct buf *buf)
 uint64_t exchange_deadline(struct exchange *exchange)
 {
     if (exchange->deadline_ns == 0) {
-        exchange->deadline_ns = http_now_ns() + exchange->server->options.request_timeout_ns;
+        exchange->deadline_ns = clock_boottime_ns() + exchange->server->options.request_timeout_ns;
     }
     return exchange->deadline_ns;
 }
@@ -280,7 +280,7 @@ static void resume_awaiting(struct http_server *server)
 {
     while (!h2o_linklist_is_empty(&server->awaiting)) {
         struct exchange *exchange = TL_CONTAINER_OF(server->awaiting.next, struct exchange, paused);
-        uint64_t now_ns = http_now_ns();
+        uint64_t now_ns = clock_boottime_ns();
         bool is_over = http_has_cluster(server) || server->state != SERVER_OPEN ||
                        now_ns >= exchange->deadline_ns;
         if (!is_over || !http_turn_has_budget(server)) {

@@ -18,6 +18,7 @@
 #include "../syntax/syntax.h"
 #include "renewal.h"
 #include "saturation.h"
+#include "trilith/base/clock.h"
 #include "trilith/net/faults.h"
 #include "trilith/http/http_server.h"
 #include "trilith/net/listener.h"
@@ -588,7 +589,6 @@ struct exchange {
 
 /* ---- shared.c: what the exchanges of a server share ---- */
 
-uint64_t http_now_ns(void);   /* returns the node's monotonic clock */
 uint64_t http_clock_ms(void); /* returns the wall clock */
 /* Returns whether the requests of a family read or write keys. */
 bool http_family_uses_keys(enum http_family family);

@@ -202,7 +202,7 @@ enum tl_err lease_check_begin(struct exchange *exchange, const struct command *c
         .exchange = exchange,
         .on_checked = on_checked,
         .context = context,
-        .deadline_ns = http_now_ns() + exchange->server->options.request_timeout_ns,
+        .deadline_ns = clock_boottime_ns() + exchange->server->options.request_timeout_ns,
         .revision = UINT64_MAX,
         .needs_keys = command->type == COMMAND_REVOKE,
         .count = txn != NULL ? 0 : ids_max,

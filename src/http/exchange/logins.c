@@ -96,7 +96,7 @@ static size_t verdict_index(const uint8_t attempt[SHA256_BYTES])
  * keep the thread of a slow machine busy. */
 static void count_failure(struct login_source *source, uint64_t hash_ns)
 {
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     uint64_t cost_ns = TL_MAX(FAILURE_INTERVAL_NS, THREAD_SHARES * hash_ns);
     source->forgotten_ns = TL_MAX(source->forgotten_ns, now_ns) + TL_MIN(cost_ns, LIMITED_WAIT_NS);
 }
@@ -184,7 +184,7 @@ static void on_job_done(uv_work_t *work, int status)
     if (job->err == TL_OK && !job->is_new)
         memcpy(logins->accepted[index], job->attempt, SHA256_BYTES);
     if (job->err == TL_ERR_DENIED) memcpy(logins->refused[index], job->attempt, SHA256_BYTES);
-    if (job->err != TL_OK) count_failure(source, http_now_ns() - job->began_ns);
+    if (job->err != TL_OK) count_failure(source, clock_boottime_ns() - job->began_ns);
 
     /* The source takes its next turn after those that have arrived during the job. */
     h2o_linklist_unlink(&source->link);
@@ -204,7 +204,7 @@ static void start_job(struct http_server *server, struct login *login)
     job->source = login->source;
     job->source->owes_hash = false;
     job->login = login;
-    job->began_ns = http_now_ns();
+    job->began_ns = clock_boottime_ns();
     job->is_new = login->name.count == 0;
     job->password_bytes = login->password.count;
     memcpy(job->password, login->password.data, login->password.count);
@@ -277,7 +277,7 @@ bool logins_on_turn(struct http_server *server)
 {
     struct logins *logins = server->logins;
     if (logins == NULL || logins->count == 0) return false;
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     uint32_t steps_count = 0;
 
     for (h2o_linklist_t *link = logins->active.next; link != &logins->active;) {
@@ -335,7 +335,7 @@ static void enqueue(struct exchange *exchange, uint32_t source_index, struct log
     h2o_linklist_insert(&source->waiting, &login->link);
     if (!h2o_linklist_is_linked(&source->link)) {
         bool is_suspect =
-            source->forgotten_ns != 0 && http_now_ns() < source->forgotten_ns + SUSPICION_NS;
+            source->forgotten_ns != 0 && clock_boottime_ns() < source->forgotten_ns + SUSPICION_NS;
         h2o_linklist_insert(is_suspect ? &logins->active : logins->active.next, &source->link);
     }
     source->count++;

@@ -141,7 +141,7 @@ static void view_now(struct exchange *exchange)
         return;
     }
 
-    uint64_t began_ns = http_now_ns();
+    uint64_t began_ns = clock_boottime_ns();
     raft_index applied;
     struct tl_fault fault;
     enum tl_err err = view_begin(reader, &applied, &fault);
@@ -156,7 +156,7 @@ static void view_now(struct exchange *exchange)
     exchange->applied = applied;
     exchange->on_view(exchange, TL_OK, reader);
     view_end(reader);
-    server->turn_bytes += (http_now_ns() - began_ns) / HTTP_VIEW_NS_PER_BYTE;
+    server->turn_bytes += (clock_boottime_ns() - began_ns) / HTTP_VIEW_NS_PER_BYTE;
 }
 
 static void describe_view(struct node_prefetch *request, struct prefetch *prefetch)

@@ -51,7 +51,7 @@ static void add_local(struct exchange *exchange)
 static void add_server_timing(struct exchange *exchange)
 {
     const struct node_write *write = &exchange->write;
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     uint64_t submitted_ns = write->submitted_ns > 0 ? write->submitted_ns : now_ns;
     uint64_t proposed_ns = write->proposed_ns > 0 ? write->proposed_ns : now_ns;
     uint64_t committed_ns = write->committed_ns > 0 ? write->committed_ns : now_ns;
@@ -144,7 +144,7 @@ static void count_traffic(struct exchange *exchange, int status)
     } else {
         return;
     }
-    histogram_add(&traffic->latency_us, (http_now_ns() - exchange->begun_ns) / 1000u);
+    histogram_add(&traffic->latency_us, (clock_boottime_ns() - exchange->begun_ns) / 1000u);
 }
 
 static void count_response(struct exchange *exchange, int status)

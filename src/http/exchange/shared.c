@@ -2,22 +2,9 @@
 
 #include "exchange.h"
 
-#include <time.h>
-
-uint64_t http_now_ns(void)
-{
-    struct timespec now;
-    int err = clock_gettime(CLOCK_BOOTTIME, &now);
-    TL_ASSERT(err == 0);
-    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
-
 uint64_t http_clock_ms(void)
 {
-    struct timespec now;
-    int err = clock_gettime(CLOCK_REALTIME, &now);
-    TL_ASSERT(err == 0);
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
+    return clock_wall_ns() / 1000000u;
 }
 
 bool http_family_uses_keys(enum http_family family)

@@ -17,7 +17,7 @@ static void schedule_tick(struct exchange *exchange)
 {
     struct stream *stream = exchange->stream;
     if (h2o_linklist_is_linked(&stream->link)) h2o_linklist_unlink(&stream->link);
-    stream->tick_ns = http_now_ns() + TICK_NS;
+    stream->tick_ns = clock_boottime_ns() + TICK_NS;
     h2o_linklist_insert(&exchange->server->streams, &stream->link);
 }
 
@@ -25,7 +25,7 @@ void stream_tick_soon(struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     struct stream *stream = exchange->stream;
-    uint64_t tick_ns = http_now_ns() + SOON_NS;
+    uint64_t tick_ns = clock_boottime_ns() + SOON_NS;
     if (stream->is_stopped || stream->tick_ns <= tick_ns) return;
     h2o_linklist_unlink(&stream->link);
     h2o_linklist_t *later = server->streams.next;
@@ -55,7 +55,7 @@ bool streams_tick(struct http_server *server)
 {
     if (h2o_linklist_is_empty(&server->streams)) return false;
 
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     while (!h2o_linklist_is_empty(&server->streams)) {
         struct stream *stream = TL_CONTAINER_OF(server->streams.next, struct stream, link);
         if (stream->tick_ns > now_ns) {
@@ -109,13 +109,14 @@ bool stream_await_memory(struct exchange *exchange, size_t bytes)
     bool has_memory = bytes <= HTTP_SMALL_BYTES
                           ? exchange_reserve(exchange, bytes)
                           : is_next && exchange_reserve_sparing(exchange, bytes);
-    if (has_memory || (was_woken && http_now_ns() >= stream->wait_end_ns)) {
+    if (has_memory || (was_woken && clock_boottime_ns() >= stream->wait_end_ns)) {
         stream->wait_end_ns = 0;
         return false;
     }
 
     stream->wanted_bytes = bytes;
-    if (!was_woken) stream->wait_end_ns = http_now_ns() + HTTP_MEMORY_WAIT_S * UINT64_C(1000000000);
+    if (!was_woken)
+        stream->wait_end_ns = clock_boottime_ns() + HTTP_MEMORY_WAIT_S * UINT64_C(1000000000);
     h2o_linklist_insert(was_woken ? server->starved.next : &server->starved, &stream->starved);
     exchanges_wake_later(server);
     return true;
@@ -129,7 +130,7 @@ bool streams_wake_starved(struct http_server *server)
         struct exchange *exchange = stream->exchange;
         /* Streams wait for as much as lists do, so that neither kind starves the other. */
         size_t bytes = promised_bytes + TL_MAX(stream->wanted_bytes, HTTP_ADMISSION_BYTES);
-        if (http_now_ns() < stream->wait_end_ns && !exchange_reserve_sparing(exchange, bytes))
+        if (clock_boottime_ns() < stream->wait_end_ns && !exchange_reserve_sparing(exchange, bytes))
             break;
         promised_bytes += stream->wanted_bytes;
         TL_ASSERT(h2o_linklist_is_linked(&stream->starved));

@@ -303,7 +303,7 @@ static void start_read(struct http_server *server)
     cache->read = (struct node_read){
         .group = 0,
         .consistency = NODE_LINEARIZABLE,
-        .deadline_ns = http_now_ns() + READ_TIMEOUT_NS,
+        .deadline_ns = clock_boottime_ns() + READ_TIMEOUT_NS,
         .awaits_leader = true,
         .on_ready = on_read_ready,
         .context = cache,
@@ -320,8 +320,9 @@ bool token_cache_confirm(struct http_server *server)
     struct token_cache *cache = &server->tokens;
     if (cache->state == TOKENS_CONFIRMED || server->state != SERVER_OPEN) return false;
     if (!http_has_cluster(server)) return true;
-    if (cache->wait_deadline_ns == 0) cache->wait_deadline_ns = http_now_ns() + CONFIRM_TIMEOUT_NS;
-    if (cache->state == TOKENS_WAITING && http_now_ns() >= cache->wait_deadline_ns) {
+    if (cache->wait_deadline_ns == 0)
+        cache->wait_deadline_ns = clock_boottime_ns() + CONFIRM_TIMEOUT_NS;
+    if (cache->state == TOKENS_WAITING && clock_boottime_ns() >= cache->wait_deadline_ns) {
         cache->state = TOKENS_UNCONFIRMED;
         log_event(LOG_LEVEL_WARN, "tokens_unconfirmed", "reason=\"%s\"", TOKENS_UNCONFIRMED_TEXT);
     }

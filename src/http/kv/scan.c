@@ -16,7 +16,6 @@
 
 #include "kv.h"
 #include "merge.h"
-#include "trilith/wire/formats.h"
 
 #define LIMIT_DEFAULT 100u
 #define LIMIT_MAX 1000u
@@ -199,7 +198,7 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
 static bool is_time_up(void *context)
 {
     const struct scan *scan = context;
-    return scan->text.is_refused || http_now_ns() >= scan->limit_ns;
+    return scan->text.is_refused || clock_boottime_ns() >= scan->limit_ns;
 }
 
 /* Writes the end of the response, after the items. */
@@ -220,7 +219,7 @@ static enum tl_err run(struct exchange *exchange, struct view_reader *reader, ui
 {
     struct scan *scan = exchange->scan;
     struct tl_fault fault;
-    scan->limit_ns = http_now_ns() + time_ns;
+    scan->limit_ns = clock_boottime_ns() + time_ns;
     scan->page.lease_time_us = node_lease_time_us(exchange->server->node, exchange->group);
     enum tl_err err = scan_run(reader, &scan->page, &fault);
     return err == TL_OK ? TL_OK : exchange_view_failed(exchange, err, &fault);
@@ -296,7 +295,7 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
      * the count so far, and `next` to continue from. */
     exchange_use_turn(exchange, HTTP_TURN_BYTES);
     scan->rows_count += page->rows_count;
-    if (page->is_last || http_now_ns() >= exchange->read.deadline_ns) {
+    if (page->is_last || clock_boottime_ns() >= exchange->read.deadline_ns) {
         respond_scan(exchange, scan->rows_count);
         return;
     }

@@ -41,7 +41,7 @@ static void send_text(struct exchange *exchange, void (*add)(struct watch *, str
     h2o_mem_init_pool(&pool);
     struct text text = text_make(&pool, TEXT_BYTES);
     add(exchange->watch, &text);
-    exchange->watch->sent_ns = http_now_ns();
+    exchange->watch->sent_ns = clock_boottime_ns();
     stream_send(exchange, text_bytes(&text), is_last);
     h2o_mem_clear_pool(&pool);
 }
@@ -163,7 +163,7 @@ static void on_tick(struct exchange *exchange)
     if (!is_still_allowed(exchange)) return;
     bool has_moved = copy_positions(exchange, UINT32_MAX);
     /* Ticks are a second apart, so the time is rounded to the nearest second. */
-    uint64_t silence_s = (http_now_ns() - exchange->watch->sent_ns + NS_PER_S / 2) / NS_PER_S;
+    uint64_t silence_s = (clock_boottime_ns() - exchange->watch->sent_ns + NS_PER_S / 2) / NS_PER_S;
     if (has_moved || silence_s >= exchange->watch->progress_s) {
         send_text(exchange, add_progress, false);
     }

@@ -64,7 +64,7 @@ struct inquiring {
 
 static uint64_t ms_since(uint64_t time_ns)
 {
-    return (http_now_ns() - time_ns) / NS_PER_MS;
+    return (clock_boottime_ns() - time_ns) / NS_PER_MS;
 }
 
 static void round_forget_merged(struct round *round)
@@ -183,7 +183,7 @@ static void respondent_end(struct round *round, struct respondent *respondent, e
     respondent->reply = reply;
     respondent->samples = samples;
     respondent->raft = raft;
-    respondent->replied_ns = http_now_ns();
+    respondent->replied_ns = clock_boottime_ns();
 }
 
 static void passed_end(struct passed *passed, enum inquiry_end end, struct bytes reply)
@@ -263,7 +263,7 @@ static void round_begin(struct http_server *server, struct round *round,
     round_list_members(server, round);
     round->kind = inquiring->kind;
     round->group = inquiring->group;
-    round->begun_ns = http_now_ns();
+    round->begun_ns = clock_boottime_ns();
     round->is_outdated = false;
     /* A client that sees a higher events_count in a report must find the event. */
     if (round->kind == INQUIRY_REPORT) server->inquirer->rounds[ROUND_EVENTS].is_outdated = true;
@@ -278,7 +278,7 @@ static void respondent_ask(struct http_server *server, struct round *round,
     const struct inquiry inquiry = {.kind = round->kind, .group = round->group};
     if (ms_since(respondent->asked_ns) > SLOW_KEPT_MS) respondent->is_slow = false;
     respondent->is_queued = false;
-    respondent->asked_ns = http_now_ns();
+    respondent->asked_ns = clock_boottime_ns();
     respondent->group = round->group;
     if (respondent->id == node_self(server->node)) {
         respondent_end(round, respondent, INQUIRY_REPLIED,

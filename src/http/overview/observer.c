@@ -228,7 +228,7 @@ void observer_record_stop(struct http_server *server, raft_id id)
            "%s was shut down on request.", address);
     if (is_own) return;
     if (at == observer->stops_count) observer->stops_count++;
-    observer->stops[at] = (struct stop){.id = id, .announced_ns = http_now_ns()};
+    observer->stops[at] = (struct stop){.id = id, .announced_ns = clock_boottime_ns()};
 }
 
 /* ---- batches ---- */
@@ -327,7 +327,7 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
     if (address == NULL) return;
     struct batch *batch = batch_find(server, kind, subject);
     uint64_t bit = UINT64_C(1) << status->group;
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
 
     /* A repeat for the same group is a new occurrence. */
     if ((batch->groups & bit) != 0) batch_end(server, batch);
@@ -352,7 +352,7 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
 static void batches_end_due(struct http_server *server)
 {
     struct observer *observer = server->observer;
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     observer->due_ns = 0;
     for (uint32_t i = 0; i < BATCHES_MAX; i++) {
         struct batch *batch = &observer->batches[i];
@@ -449,7 +449,7 @@ static void check_stops(struct observer *observer, const struct node_status *nod
         if (at < node->members_count && !describe_is_live(node, at)) {
             stop->has_left = true;
         } else if (at == node->members_count || stop->has_left ||
-                   http_now_ns() - stop->announced_ns > STOP_NS_MAX) {
+                   clock_boottime_ns() - stop->announced_ns > STOP_NS_MAX) {
             *stop = observer->stops[--observer->stops_count];
         }
     }
@@ -566,9 +566,9 @@ static void check_refusals(struct http_server *server)
 {
     struct observer *observer = server->observer;
     unsigned long long count = server->counters.records_refusals_count - observer->refusals_count;
-    if (count == 0 || http_now_ns() < observer->refusals_due_ns) return;
+    if (count == 0 || clock_boottime_ns() < observer->refusals_due_ns) return;
     observer->refusals_count += count;
-    observer->refusals_due_ns = http_now_ns() + REFUSALS_REPORT_NS;
+    observer->refusals_due_ns = clock_boottime_ns() + REFUSALS_REPORT_NS;
     log_event(LOG_LEVEL_WARN, "idempotency_limit",
               "refused=%llu see=\"Trilith-Sequence, --idempotency-records\"", count);
     record(observer, KIND_RECORDS_FULL, make_event(KIND_RECORDS_FULL),
@@ -581,7 +581,7 @@ static void check_refusals(struct http_server *server)
 static void ignore_silence_after_pause(struct observer *observer, struct node_status *node)
 {
     const uint64_t pause_ns = UINT64_C(2000000) * SAMPLE_INTERVAL_MS; /* two sample intervals */
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     if (now_ns - observer->checked_ns > pause_ns) observer->resumed_ns = now_ns;
     observer->checked_ns = now_ns;
     for (uint32_t i = 0; now_ns - observer->resumed_ns < pause_ns && i < node->members_count; i++) {
@@ -613,7 +613,7 @@ void observer_on_turn(struct http_server *server)
 {
     struct observer *observer = server->observer;
     uint64_t count = pump_get_metrics(server->pump)->node_events_count;
-    bool is_due = observer->due_ns != 0 && observer->due_ns <= http_now_ns();
+    bool is_due = observer->due_ns != 0 && observer->due_ns <= clock_boottime_ns();
     if (count == observer->node_events_count && !is_due) return;
     observer->node_events_count = count;
     observer_check(server);
@@ -623,7 +623,7 @@ void observer_create(struct http_server *server)
 {
     server->observer = calloc(1, sizeof *server->observer);
     TL_ASSERT(server->observer != NULL);
-    server->observer->checked_ns = http_now_ns();
+    server->observer->checked_ns = clock_boottime_ns();
     if (server->options.data_dir != NULL) {
         server->observer->file = event_file_create(server->options.data_dir);
         load_events(server->observer);

@@ -60,7 +60,7 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
         }
 
         item_add_number(&text,
-                        ",\"age_ms\":", (http_now_ns() - respondent->replied_ns) / NS_PER_MS);
+                        ",\"age_ms\":", (clock_boottime_ns() - respondent->replied_ns) / NS_PER_MS);
         text_add_string(&text, ",\"report\":");
         text_add(&text, buf_bytes(respondent->reply));
         text_add_string(&text, "}");

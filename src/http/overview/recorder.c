@@ -103,7 +103,7 @@ static struct replica_state make_state(const struct recorder *recorder,
     const struct raft_status *raft = &status->raft;
     struct replica_state state = {
         .time_ms = http_clock_ms(),
-        .recorded_ns = http_now_ns(),
+        .recorded_ns = clock_boottime_ns(),
         .role = raft->role,
         .term = raft->term,
         .leader = raft->leader,
@@ -180,7 +180,7 @@ void recorder_sample(struct http_server *server)
 
     size_t memory_bytes = 0;
     (void)uv_resident_set_memory(&memory_bytes); /* stays 0 if /proc is not mounted */
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     uint64_t span_ms = TL_MAX((now_ns - recorder->sampled_ns) / NS_PER_MS, SAMPLE_INTERVAL_MS);
     const struct http_traffic *traffic = &server->traffic;
     const struct histogram commits_us = sample_commits(server);
@@ -282,7 +282,7 @@ static void add_history(struct text *text, const struct http_server *server, raf
     const struct replica_ring *ring = server->recorder->replicas[group];
     uint64_t end = ring != NULL ? ring->count : 0;
     uint64_t begin = end - TL_MIN(end, (uint64_t)STATES_MAX);
-    uint64_t now_ns = http_now_ns();
+    uint64_t now_ns = clock_boottime_ns();
     while (begin + 1 < end &&
            now_ns - ring->states[(begin + 1) % STATES_MAX].recorded_ns > HISTORY_NS) {
         begin++;

@@ -3,7 +3,6 @@
 #include "status.h"
 
 #include <jansson.h>
-#include <stdlib.h>
 
 #define DOCUMENT_BYTES 4096u /* the initial capacity of a response */
 

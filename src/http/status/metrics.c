@@ -911,7 +911,7 @@ static void add_process(struct text *text, const struct http_server *server)
     (void)uv_resident_set_memory(&resident_bytes); /* 0 where /proc is not mounted */
     add_gauge(text, "resident_memory_bytes", "Resident memory.", resident_bytes);
     add_gauge(text, "uptime_seconds", "Time since the HTTP server started.",
-              (http_now_ns() - server->opened_ns) / 1000000000u);
+              (clock_boottime_ns() - server->opened_ns) / 1000000000u);
     add_head(text, "build_info", "gauge", "Always 1; the label has the program's version.");
     char labels[LABELS_BYTES_MAX];
     (void)text_format(labels, sizeof labels, "version=\"%.50s\"", server->options.version);

@@ -72,9 +72,8 @@ void process_metrics_init(struct http_server *server)
 {
     (void)process_list_fds(server); /* the first scrape may find too many connections for that */
     struct process_stat process;
-    struct timespec uptime;
-    if (!process_read_stat(&process) || clock_gettime(CLOCK_BOOTTIME, &uptime) != 0) return;
-    uint64_t uptime_ms = (uint64_t)uptime.tv_sec * 1000u + (uint64_t)uptime.tv_nsec / 1000000u;
+    if (!process_read_stat(&process)) return;
+    uint64_t uptime_ms = clock_boottime_ns() / 1000000u;
     server->process_start_ms = http_clock_ms() - uptime_ms + process.start_ms;
 }
 

@@ -15,7 +15,7 @@
 
 static uint64_t uptime_s(const struct http_server *server)
 {
-    return (http_now_ns() - server->opened_ns) / 1000000000u;
+    return (clock_boottime_ns() - server->opened_ns) / 1000000000u;
 }
 
 /* ---- /v1/status ---- */

@@ -2,8 +2,6 @@
 
 #include "parse.h"
 
-#include <strings.h>
-
 #include "trilith/base/duration.h"
 #include "trilith/base/codec.h"
 

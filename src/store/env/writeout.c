@@ -9,6 +9,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "trilith/base/clock.h"
+
 #define MEAN_PORTIONS_COUNT 32u /* the number of portions over which their time is averaged */
 #define MEAN_NS_MIN 2000000u    /* the mean time of a portion below which a disk needs no pauses */
 #define PORTION_NS_MAX 100000000u /* the most that a single stall adds to the mean */
@@ -20,13 +22,6 @@
 static _Thread_local int watched_fd = -1;
 static _Thread_local struct writeout watched;
 static _Thread_local uint64_t mean_ns;
-
-static uint64_t monotonic_ns(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
 
 /* Spreads the thread's portions evenly over time. An I/O limit grants a quota for each slice of
  * time, such as 100 ms, and a writer that used the quota at once would stall the log for the rest
@@ -54,9 +49,9 @@ int writeout_step(struct writeout *writeout, int fd, uint64_t bytes)
 
     if (writeout->is_canceled != NULL && atomic_load(writeout->is_canceled)) return ECANCELED;
     *writeout = (struct writeout){.is_canceled = writeout->is_canceled};
-    uint64_t began_ns = monotonic_ns();
+    uint64_t began_ns = clock_monotonic_ns();
     if (sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0) {
-        spread(monotonic_ns() - began_ns);
+        spread(clock_monotonic_ns() - began_ns);
         return 0;
     }
 

@@ -11,8 +11,6 @@
 
 #include "history_table.h"
 
-#include <stdlib.h>
-
 #include "table_internal.h"
 
 #define SEGMENT_BYTES (64u * 1024u) /* size at which a segment ends with the current revision */

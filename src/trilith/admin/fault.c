@@ -6,16 +6,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "../common/cli.h"
-
-static uint64_t clock_ms(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
-}
+#include "trilith/base/clock.h"
 
 /* Creates a client for the first endpoint only, so that a failover cannot inject the fault into
  * another node. */
@@ -64,7 +57,7 @@ int cli_fault(struct cli *cli)
 
     const void *body = command.body[0] != '\0' ? command.body : NULL;
     bool is_write = strcmp(command.method, "GET") != 0;
-    uint64_t begin_ms = clock_ms();
+    uint64_t begin_ms = clock_monotonic_ms();
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(client, command.method, command.path, body, strlen(command.body), headers,
@@ -73,7 +66,7 @@ int cli_fault(struct cli *cli)
     /* A node that the fault has killed sends no response. It differs from a node that hangs in that
      * the request ends before the timeout. */
     bool is_cut_off = status == TRILITH_UNKNOWN && response.http_status == 0 &&
-                      clock_ms() - begin_ms < cli->timeout_ms;
+                      clock_monotonic_ms() - begin_ms < cli->timeout_ms;
     int code = TRILITH_OK;
     if (command.ends_process && is_cut_off) {
         print_text(cli, "The process died");

@@ -8,26 +8,18 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "../cluster/cluster.h"
 #include "../common/retry.h"
+#include "trilith/base/clock.h"
 
-#define POLL_NS 50000000L
+#define POLL_MS 50u
 #define ERROR_BYTES 640u
 #define MIB (1024.0 * 1024.0)
 
-static void pause_between_polls(void)
-{
-    static const struct timespec pause = {.tv_nsec = POLL_NS};
-    (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
-}
-
 static unsigned long long clock_s(void)
 {
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with these arguments */
-    return (unsigned long long)now.tv_sec;
+    return clock_monotonic_ms() / 1000u;
 }
 
 /* Sends a POST request, and returns the response's JSON or NULL. The requests of this file are safe
@@ -268,7 +260,7 @@ static int scrub_members(const struct cli *cli, const struct cli_survey *survey)
         job_begin(cli, &survey->members[i], "/v1/scrub", "{}", &jobs[i]);
 
     for (size_t over_count = 0; over_count < count;) {
-        pause_between_polls();
+        clock_sleep_ms(POLL_MS);
         over_count = 0;
         for (size_t i = 0; i < count; i++) over_count += is_scrub_over(&jobs[i]);
     }
@@ -334,7 +326,7 @@ static json_t *await_rewrite(struct job *job)
         } else if (!json_is_true(json_object_get(report, "running"))) {
             return json_incref(report);
         }
-        pause_between_polls();
+        clock_sleep_ms(POLL_MS);
     }
     return NULL;
 }

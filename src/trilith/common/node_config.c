@@ -11,7 +11,6 @@
 #include <glob.h>
 #include <ini.h>
 #include <stdarg.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 

@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "trilith/base/buf.h"
+#include "trilith/base/assert.h"
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP, SIGXFSZ};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];

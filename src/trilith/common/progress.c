@@ -4,9 +4,9 @@
 
 #include <stdarg.h>
 #include <stdio.h>
-#include <string.h>
-#include <time.h>
 #include <unistd.h>
+
+#include "trilith/base/clock.h"
 
 #define WHAT_COLUMNS 20
 #define BAR_CELLS 40
@@ -17,17 +17,11 @@
 #define INTERVAL_MS 100u
 #define ESTIMATE_MS 1000u /* the elapsed time before the remaining time is estimated */
 
-static uint64_t clock_ms(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
-}
-
 struct progress progress_begin(uint64_t first, const char *format, ...)
 {
-    struct progress progress = {
-        .is_terminal = isatty(STDERR_FILENO) != 0, .first = first, .begun_ms = clock_ms()};
+    struct progress progress = {.is_terminal = isatty(STDERR_FILENO) != 0,
+                                .first = first,
+                                .begun_ms = clock_monotonic_ms()};
     va_list args;
     va_start(args, format);
     (void)vsnprintf(progress.what, sizeof progress.what, format, args);
@@ -53,7 +47,7 @@ static void format_time_left(uint64_t spent_ms, uint64_t part, uint64_t all,
 static bool is_redraw_due(struct progress *progress, bool is_last)
 {
     if (!progress->is_terminal) return false;
-    uint64_t now_ms = clock_ms();
+    uint64_t now_ms = clock_monotonic_ms();
     if (!is_last && now_ms - progress->drawn_ms < INTERVAL_MS) return false;
     progress->drawn_ms = now_ms;
     return true;

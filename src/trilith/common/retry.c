@@ -2,33 +2,24 @@
 
 #include "retry.h"
 
-#include <time.h>
-
 #include "cli.h"
+#include "trilith/base/clock.h"
 
-#define PAUSE_NS 100000000L
-
-static uint64_t clock_ms(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with these arguments */
-    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
-}
+#define PAUSE_MS 100u
 
 struct retry retry_begin(uint32_t timeout_ms)
 {
-    return (struct retry){.deadline_ms = clock_ms() + timeout_ms};
+    return (struct retry){.deadline_ms = clock_monotonic_ms() + timeout_ms};
 }
 
 bool retry_is_over(const struct retry *retry)
 {
-    return clock_ms() >= retry->deadline_ms;
+    return clock_monotonic_ms() >= retry->deadline_ms;
 }
 
 bool retry_pause(const struct retry *retry)
 {
-    const struct timespec pause = {.tv_nsec = PAUSE_NS};
-    (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
+    clock_sleep_ms(PAUSE_MS);
     return !retry_is_over(retry);
 }
 

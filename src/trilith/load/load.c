@@ -33,6 +33,7 @@
 #include "leaders.h"
 #include "protocol.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/clock.h"
 #include "trilith/base/prng.h"
 #include "trilith/client/client_credentials.h"
 #include "trilith/security/tls.h"
@@ -137,13 +138,6 @@ static struct {
     size_t latencies_count;
     struct load_result result;
 } bench;
-
-static uint64_t clock_ns(void)
-{
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
-    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
 
 /* Returns whether the load must end. With is_once there is no time limit. */
 static bool is_over(uint64_t now_ns)
@@ -334,14 +328,14 @@ static void begin_credentials(void)
         if (bench.credentials == NULL) err(1, "malloc");
     }
     use_credentials();
-    refresh_credentials(clock_ns());
+    refresh_credentials(clock_monotonic_ns());
 }
 
 /* Records a 401 response or a TLS failure, and returns whether the load may continue. */
 static bool tolerate_refusal(bool is_tls_failure)
 {
     if (bench.credentials == NULL) return false;
-    bench.refused_ns = clock_ns();
+    bench.refused_ns = clock_monotonic_ns();
     bool may_retry = client_credentials_may_retry(bench.credentials, is_tls_failure,
                                                   bench.refused_ns / MILLISECOND_NS);
     refresh_credentials(bench.refused_ns);
@@ -434,7 +428,7 @@ static void write_request(struct connection *c)
                                     c->mode == LOAD_PUT ? bench.body : NULL, bench.body_bytes);
     }
     c->request_sent = 0;
-    c->sent_ns = clock_ns();
+    c->sent_ns = clock_monotonic_ns();
 }
 
 /* Chooses the next key in order. Returns false if no key is left. */
@@ -569,7 +563,7 @@ static uint64_t next_due_ns(void)
 
 static void begin_request(struct connection *c)
 {
-    if (is_over(clock_ns()) || !choose_request(c)) {
+    if (is_over(clock_monotonic_ns()) || !choose_request(c)) {
         end_connection(c);
         return;
     }
@@ -632,7 +626,7 @@ static void connect_start(struct connection *c)
 static void connect_again(struct connection *c)
 {
     bench.result.failed_count++;
-    if (is_over(clock_ns())) {
+    if (is_over(clock_monotonic_ns())) {
         end_connection(c);
         return;
     }
@@ -692,7 +686,7 @@ static void record_unsent(uint64_t end_ns, uint64_t now_ns)
 
 static void count_response(struct connection *c)
 {
-    uint64_t now = clock_ns();
+    uint64_t now = clock_monotonic_ns();
     int status = c->response.status;
     bench.responded_ns = now;
     bench.result.responses_count++;
@@ -849,7 +843,7 @@ static int wait_events(struct epoll_event *events, int events_max)
 {
     if (bench.waiting_count == 0) return epoll_wait(bench.epoll, events, events_max, 1000);
     /* The timeout of epoll_wait() is too coarse. */
-    uint64_t now_ns = clock_ns();
+    uint64_t now_ns = clock_monotonic_ns();
     uint64_t wait_ns = TL_MAX(next_due_ns(), now_ns) - now_ns;
     const struct timespec timeout = {.tv_nsec = (long)TL_MIN(wait_ns, SECOND_NS - 1)};
     int count = ppoll(&(struct pollfd){.fd = bench.epoll, .events = POLLIN}, 1, &timeout, NULL);
@@ -860,7 +854,7 @@ static int wait_events(struct epoll_event *events, int events_max)
  * denial. */
 static bool run(void)
 {
-    bench.start_ns = bench.responded_ns = bench.checked_ns = clock_ns();
+    bench.start_ns = bench.responded_ns = bench.checked_ns = clock_monotonic_ns();
     bench.end_ns = bench.start_ns + WARMUP_NS + bench.settings->seconds * SECOND_NS;
     begin_connections();
 
@@ -879,7 +873,7 @@ static bool run(void)
             }
         }
 
-        uint64_t now = clock_ns();
+        uint64_t now = clock_monotonic_ns();
         begin_due_requests(now);
         drop_silent(now);
         if (bench.result.failed_count > FAILURES_MAX || bench.result.denial[0] != '\0')
@@ -906,7 +900,7 @@ static uint32_t quantile_us(unsigned permille)
 
 static void sum_up(struct load_result *out_result)
 {
-    uint64_t now = clock_ns();
+    uint64_t now = clock_monotonic_ns();
     uint64_t begin_ns = bench.start_ns + (bench.settings->is_once ? 0 : WARMUP_NS);
     uint64_t end_ns = bench.settings->is_once ? now : TL_MIN(now, bench.end_ns);
     record_unsent(end_ns, now);

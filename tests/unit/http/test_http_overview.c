@@ -56,9 +56,9 @@ Test(http_overview, clients_share_one_round)
     fake.inquiry_reply = bytes_of(GOOD_REPLY);
     server_turn();
     cr_assert_eq(fake.inquiries_count, 0u);
-    uint64_t begun_ns = http_now_ns();
+    uint64_t begun_ns = clock_boottime_ns();
     for (int i = 0; i < 10; i++) cr_assert(shows("/v1/overview", "\"report\":" GOOD_REPLY));
-    uint64_t rounds_count = 1 + (http_now_ns() - begun_ns) / 1000000u / ROUND_FRESH_MS;
+    uint64_t rounds_count = 1 + (clock_boottime_ns() - begun_ns) / 1000000u / ROUND_FRESH_MS;
     cr_assert_leq(fake.inquiries_count, PEERS_COUNT * rounds_count);
 }
 
@@ -120,10 +120,11 @@ Test(http_overview, a_large_cluster_is_asked_in_batches)
 {
     enlarge();
     fake.are_peers_silent = true;
-    uint64_t begun_ns = http_now_ns();
+    uint64_t begun_ns = clock_boottime_ns();
     cr_assert(shows("/v1/overview", "\"reachable\":false"));
     uint64_t batches_count = SHARDED_MEMBERS_MAX / ROUND_BATCH_MAX;
-    cr_assert_geq((http_now_ns() - begun_ns) / 1000000u, (batches_count - 1) * ROUND_BATCH_WAIT_MS);
+    cr_assert_geq((clock_boottime_ns() - begun_ns) / 1000000u,
+                  (batches_count - 1) * ROUND_BATCH_WAIT_MS);
     cr_assert_eq(fake.inquiries_count, SHARDED_MEMBERS_MAX - 1);
 }
 
@@ -157,9 +158,9 @@ Test(http_overview, a_malformed_fault_of_a_peer_is_refused)
 
 static void expect_event(const char *sentence)
 {
-    uint64_t begun_ns = http_now_ns();
+    uint64_t begun_ns = clock_boottime_ns();
     for (; !shows("/v1/events", sentence); inquirer_outdate(server)) {
-        cr_assert_lt(http_now_ns() - begun_ns, UINT64_C(20000000000), "%s", sentence);
+        cr_assert_lt(clock_boottime_ns() - begun_ns, UINT64_C(20000000000), "%s", sentence);
     }
 }
 
