@@ -7,6 +7,7 @@
  */
 
 #include "kv_internal.h"
+#include "trilith/base/ascii.h"
 
 static struct bytes text_plain(void)
 {
@@ -34,15 +35,10 @@ static void add_part(struct kv_value *value, struct bytes part)
 
 /* ---- JSON shapes ---- */
 
-static bool is_json_space(uint8_t c)
-{
-    return c == ' ' || c == '\t' || c == '\n' || c == '\r';
-}
-
 static size_t skip_space(struct bytes text, size_t at)
 {
     TL_ASSERT(at <= text.count);
-    while (at < text.count && is_json_space(text.data[at])) at++;
+    while (at < text.count && ascii_is_json_space(text.data[at])) at++;
     return at;
 }
 
@@ -63,16 +59,10 @@ static bool is_json_type(struct bytes content_type)
     }
 
     size_t at = json.count;
-    while (at < content_type.count &&
-           (content_type.data[at] == ' ' || content_type.data[at] == '\t')) {
+    while (at < content_type.count && ascii_is_blank(content_type.data[at])) {
         at++;
     }
     return at == content_type.count || content_type.data[at] == ';';
-}
-
-static bool is_hex_digit(uint8_t c)
-{
-    return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F');
 }
 
 /* Returns the end of the escape sequence whose backslash is at `at`, or 0 if it is malformed. */
@@ -92,7 +82,7 @@ static size_t escape_end(struct bytes text, size_t at)
         return 0;
     }
     for (size_t i = at + 2; i < at + 6; i++) {
-        if (!is_hex_digit(text.data[i])) {
+        if (hex_digit(text.data[i]) < 0) {
             return 0;
         }
     }
@@ -129,7 +119,7 @@ static bool find_array(struct bytes text, size_t *out_close_at, bool *out_is_emp
 {
     size_t open_at = skip_space(text, 0);
     size_t end = text.count;
-    while (end > open_at && is_json_space(text.data[end - 1])) end--;
+    while (end > open_at && ascii_is_json_space(text.data[end - 1])) end--;
     if (end < open_at + 2 || text.data[open_at] != '[' || text.data[end - 1] != ']') {
         return false;
     }

@@ -69,12 +69,6 @@ raft_group node_group_of_key(const struct node *node, struct bytes key)
     return node_is_sharded(node) ? tablet_of_key(key) : NODE_DATA_GROUP;
 }
 
-raft_id node_tablet_leader(const struct node *node, raft_group tablet)
-{
-    const struct node_group *group = node_find_route(node, tablet);
-    return group != NULL ? group->leader.id : RAFT_ID_NONE;
-}
-
 const struct restore *node_get_restore(const struct node *node)
 {
     return &node->membership.restore;

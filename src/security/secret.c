@@ -14,6 +14,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "trilith/base/ascii.h"
+
 #define OPEN_LINE "open"
 
 __attribute__((format(printf, 2, 3))) static bool refuse(char out_message[SECRET_MESSAGE_BYTES],
@@ -28,20 +30,10 @@ __attribute__((format(printf, 2, 3))) static bool refuse(char out_message[SECRET
 
 /* ---- keys ---- */
 
-static void format_hex(const uint8_t *bytes, size_t count, char *out_text)
-{
-    static const char digits[] = "0123456789abcdef";
-    for (size_t i = 0; i < count; i++) {
-        out_text[2 * i] = digits[bytes[i] >> 4];
-        out_text[2 * i + 1] = digits[bytes[i] & 15];
-    }
-    out_text[2 * count] = '\0';
-}
-
 static void format_token(const uint8_t key[SECRET_KEY_BYTES], char out_text[TOKEN_TEXT_BYTES])
 {
     memcpy(out_text, TOKEN_TEXT_PREFIX, sizeof TOKEN_TEXT_PREFIX);
-    format_hex(key, SECRET_KEY_BYTES, out_text + strlen(TOKEN_TEXT_PREFIX));
+    hex_format(key, SECRET_KEY_BYTES, out_text + strlen(TOKEN_TEXT_PREFIX));
 }
 
 static bool derive_key(const uint8_t secret[SECRET_KEY_BYTES], const char *label,
@@ -63,7 +55,7 @@ static bool derive_keys(const uint8_t secret[SECRET_KEY_BYTES], struct secret *o
         !derive_key(secret, "trilith peer id", id) || !derive_key(secret, "trilith root", root)) {
         return false;
     }
-    format_hex(id, SECRET_ID_BYTES / 2, out_secret->id);
+    hex_format(id, SECRET_ID_BYTES / 2, out_secret->id);
     format_token(root, out_secret->root_token);
     OPENSSL_cleanse(root, sizeof root);
     return true;
@@ -73,7 +65,7 @@ bool secret_generate(char out_text[SECRET_TEXT_BYTES])
 {
     uint8_t key[SECRET_KEY_BYTES];
     if (RAND_priv_bytes(key, sizeof key) != 1) return false;
-    format_hex(key, sizeof key, out_text);
+    hex_format(key, sizeof key, out_text);
     OPENSSL_cleanse(key, sizeof key);
     return true;
 }

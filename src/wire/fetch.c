@@ -108,13 +108,6 @@ struct event_filter fetch_filter(const struct fetch *fetch)
     };
 }
 
-static struct buf *frame_begin(size_t payload_bytes)
-{
-    struct buf *frame = buf_create(FRAME_HEADER_BYTES + payload_bytes);
-    frame->count = FRAME_HEADER_BYTES;
-    return frame;
-}
-
 static void write_key(struct buf *frame, struct bytes key)
 {
     TL_ASSERT(key.count <= KEY_BYTES_MAX);

@@ -43,14 +43,6 @@ _Static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYT
 _Static_assert(RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_ENCODED_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any message");
 
-/* Returns a new frame with capacity for the payload, positioned after the header. */
-static struct buf *frame_begin(size_t payload_bytes)
-{
-    struct buf *frame = buf_create(FRAME_HEADER_BYTES + payload_bytes);
-    frame->count = FRAME_HEADER_BYTES;
-    return frame;
-}
-
 static size_t payload_bytes_max(uint8_t type)
 {
     bool is_part = type == FRAME_PART_FIRST || type == FRAME_PART_NEXT;

@@ -2,6 +2,7 @@
 
 #include "trilith/wire/genesis.h"
 
+#include "trilith/base/ascii.h"
 #include "trilith/wire/row.h"
 
 #define GENESIS_FORMAT 1u
@@ -25,19 +26,9 @@ int store_id_compare(const struct store_id *a, const struct store_id *b)
     return memcmp(a->bytes, b->bytes, sizeof a->bytes);
 }
 
-static void format_hex(const uint8_t *bytes, size_t count, char *out_text)
-{
-    static const char digits[] = "0123456789abcdef";
-    for (size_t i = 0; i < count; i++) {
-        out_text[2 * i] = digits[bytes[i] >> 4];
-        out_text[2 * i + 1] = digits[bytes[i] & 15];
-    }
-    out_text[2 * count] = 0;
-}
-
 void store_id_format(const struct store_id *id, char out_text[HASH_TEXT_BYTES])
 {
-    format_hex(id->bytes, sizeof id->bytes, out_text);
+    hex_format(id->bytes, sizeof id->bytes, out_text);
 }
 
 raft_id store_id_raft(const struct store_id *id)
@@ -49,7 +40,7 @@ void raft_id_format(raft_id id, char out_text[RAFT_ID_TEXT_BYTES])
 {
     uint8_t bytes[sizeof id];
     put_u64(bytes, id);
-    format_hex(bytes, sizeof bytes, out_text);
+    hex_format(bytes, sizeof bytes, out_text);
 }
 
 raft_id raft_id_of_replica(raft_id store, uint64_t joined)

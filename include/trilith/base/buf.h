@@ -62,6 +62,13 @@ static inline int bytes_compare(struct bytes a, struct bytes b)
     return (a.count > b.count) - (a.count < b.count);
 }
 
+/* Returns whether a scan in the given direction reaches `a` before `b`. */
+static inline bool bytes_precede(bool is_reverse, struct bytes a, struct bytes b)
+{
+    int order = bytes_compare(a, b);
+    return is_reverse ? order > 0 : order < 0;
+}
+
 /* Returns whether start <= bytes < end. An empty `end` is no bound. */
 static inline bool bytes_are_within(struct bytes bytes, struct bytes start, struct bytes end)
 {

@@ -59,6 +59,15 @@ void frame_header_encode(enum frame_type type, struct bytes payload,
 /* Fills the first FRAME_HEADER_BYTES of `frame` with the header. The payload must already be in
  * place after them. */
 void frame_seal(struct buf *frame, enum frame_type type);
+
+/* Returns a new frame with capacity for the payload, positioned after the header. */
+static inline struct buf *frame_begin(size_t payload_bytes)
+{
+    struct buf *frame = buf_create(FRAME_HEADER_BYTES + payload_bytes);
+    frame->count = FRAME_HEADER_BYTES;
+    return frame;
+}
+
 /* Returns a sealed frame with a copy of `payload`. Meant for infrequent frames, such as bootstrap
  * messages. */
 struct buf *frame_create(enum frame_type type, struct bytes payload);

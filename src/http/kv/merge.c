@@ -30,12 +30,6 @@ static struct run run_begin(struct bytes rows)
     return run;
 }
 
-static bool is_before(const struct merge *merge, struct bytes a, struct bytes b)
-{
-    int order = bytes_compare(a, b);
-    return merge->is_reverse ? order > 0 : order < 0;
-}
-
 static struct bytes last_of(const struct merge_source *source)
 {
     return key_copy_bytes(&source->last);
@@ -52,7 +46,8 @@ static struct run *choose(const struct merge *merge, struct run *old, struct run
 {
     /* Several tablets may have the same folder. */
     if (old->has_row && new->has_row && bytes_equal(old->key, new->key)) run_next(new);
-    if (old->has_row && new->has_row) return is_before(merge, new->key, old->key) ? new : old;
+    if (old->has_row && new->has_row)
+        return bytes_precede(merge->is_reverse, new->key, old->key) ? new : old;
     if (old->has_row) return old;
     return new->has_row ? new : NULL;
 }
@@ -101,7 +96,7 @@ bool merge_needs(const struct merge *merge, uint32_t source)
     const struct merge_source *from = &merge->sources[source];
     if (from->is_complete) return false;
     if (from->last.count == 0) return true;
-    return !is_full(merge) || is_before(merge, last_of(from), merge->last);
+    return !is_full(merge) || bytes_precede(merge->is_reverse, last_of(from), merge->last);
 }
 
 uint32_t merge_find_limiting(const struct merge *merge)
@@ -112,7 +107,7 @@ uint32_t merge_find_limiting(const struct merge *merge)
         if (source->is_complete) continue;
         if (source->last.count == 0) return i;
         if (found == TABLETS_COUNT ||
-            is_before(merge, last_of(source), last_of(&merge->sources[found]))) {
+            bytes_precede(merge->is_reverse, last_of(source), last_of(&merge->sources[found]))) {
             found = i;
         }
     }
@@ -128,7 +123,7 @@ uint32_t merge_count_certain(const struct merge *merge)
     if (end.count == 0) return 0;
     uint32_t count = 0;
     for (struct run run = run_begin(merge->rows); run.has_row; run_next(&run)) {
-        if (is_before(merge, end, run.key)) break;
+        if (bytes_precede(merge->is_reverse, end, run.key)) break;
         count++;
     }
     return count;

@@ -3,6 +3,7 @@
 #include "head.h"
 
 #include "../syntax/parse.h"
+#include "trilith/base/ascii.h"
 
 /* A summary of the header fields that determine where the request ends, which host it is for, and
  * who sends it. */
@@ -15,11 +16,6 @@ struct head_fields {
     uint32_t authorizations_count;
     struct bytes authorization;
 };
-
-static bool is_blank(uint8_t byte)
-{
-    return byte == ' ' || byte == '\t';
-}
 
 static bool is_field(struct bytes line, const char *name)
 {
@@ -94,10 +90,10 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
     for (;;) {
         if (!read_line(&rest, &line)) return refuse_line(received, rest);
         if (line.count == 0) break;
-        bool is_folded = is_blank(line.data[0]);
+        bool is_folded = ascii_is_blank(line.data[0]);
         if (is_folded) return failure_of_refusal(REFUSAL_HEAD_LINE);
         count_field(line, &fields);
-        fields.has_trailing_blanks |= is_blank(line.data[line.count - 1]);
+        fields.has_trailing_blanks |= ascii_is_blank(line.data[line.count - 1]);
     }
 
     *out_head =
@@ -122,7 +118,7 @@ static void move_blanks(uint8_t *line, size_t count)
     if (colon == NULL) return; /* h2o refuses the line */
     size_t blanks_count = 0;
     /* Stops at the colon at the latest. */
-    while (is_blank(line[count - 1 - blanks_count])) blanks_count++;
+    while (ascii_is_blank(line[count - 1 - blanks_count])) blanks_count++;
     uint8_t *value = colon + 1;
     memmove(value + blanks_count, value, (size_t)(line + count - value) - blanks_count);
     memset(value, ' ', blanks_count);

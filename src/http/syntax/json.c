@@ -17,10 +17,7 @@ struct scan {
 
 static void skip_blanks(struct scan *scan)
 {
-    while (scan->at < scan->end &&
-           (*scan->at == ' ' || *scan->at == '\t' || *scan->at == '\n' || *scan->at == '\r')) {
-        scan->at++;
-    }
+    while (scan->at < scan->end && ascii_is_json_space(*scan->at)) scan->at++;
 }
 
 /* Steps over `byte` if it is next. */

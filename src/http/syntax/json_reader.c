@@ -19,10 +19,7 @@ static uint8_t peek(const struct json_reader *reader)
 
 static void skip_blanks(struct json_reader *reader)
 {
-    while (reader->at < reader->end && (*reader->at == ' ' || *reader->at == '\t' ||
-                                        *reader->at == '\n' || *reader->at == '\r')) {
-        reader->at++;
-    }
+    while (reader->at < reader->end && ascii_is_json_space(*reader->at)) reader->at++;
 }
 
 /* Skips blanks, then consumes and returns the next byte. */

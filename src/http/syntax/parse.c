@@ -5,19 +5,6 @@
 #include "trilith/base/duration.h"
 #include "trilith/base/codec.h"
 
-/* Uses a table, because the hex digits in a large form value are random, and branches on them would
- * often be mispredicted. */
-int hex_digit(uint8_t byte)
-{
-    static const uint8_t digits[UINT8_MAX + 1] = {
-        ['0'] = 1,  ['1'] = 2,  ['2'] = 3,  ['3'] = 4,  ['4'] = 5,  ['5'] = 6,
-        ['6'] = 7,  ['7'] = 8,  ['8'] = 9,  ['9'] = 10, ['a'] = 11, ['b'] = 12,
-        ['c'] = 13, ['d'] = 14, ['e'] = 15, ['f'] = 16, ['A'] = 11, ['B'] = 12,
-        ['C'] = 13, ['D'] = 14, ['E'] = 15, ['F'] = 16,
-    };
-    return digits[byte] - 1;
-}
-
 /* Decodes source from *at up to `end`, or to the end of an escape that begins before `end`. A '+'
  * is decoded as `plus`. */
 static bool decode(struct bytes source, size_t *at, size_t end, uint8_t plus, uint8_t *out_bytes,
@@ -250,17 +237,12 @@ bool parse_consistency(struct bytes text, enum node_consistency *out_consistency
     return false;
 }
 
-static bool is_blank(uint8_t byte)
-{
-    return byte == ' ' || byte == '\t';
-}
-
 struct bytes text_trim(struct bytes text)
 {
     size_t begin = 0;
     size_t end = text.count;
-    while (begin < end && is_blank(text.data[begin])) begin++;
-    while (end > begin && is_blank(text.data[end - 1])) end--;
+    while (begin < end && ascii_is_blank(text.data[begin])) begin++;
+    while (end > begin && ascii_is_blank(text.data[end - 1])) end--;
     return slice(text, begin, end);
 }
 
@@ -281,7 +263,7 @@ bool media_type_is_valid(struct bytes content_type)
     size_t slash = find_byte(type, '/');
     if (slash == 0 || slash + 1 >= type.count) return false;
     for (size_t i = 0; i < type.count; i++) {
-        if (is_blank(type.data[i]) || (type.data[i] == '/' && i != slash)) return false;
+        if (ascii_is_blank(type.data[i]) || (type.data[i] == '/' && i != slash)) return false;
     }
     for (size_t i = 0; i < content_type.count; i++) {
         uint8_t byte = content_type.data[i];

@@ -9,11 +9,9 @@
 #define TL_HTTP_PARSE_H
 
 #include "trilith/node/requests.h"
+#include "trilith/base/ascii.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
-
-/* Returns the value of a hex digit, or -1 if the byte is not a hex digit. */
-int hex_digit(uint8_t byte);
 
 /* Decodes %XX once; '+' stays as it is. out_bytes holds source.count bytes and may be the source.
  * Returns false if a '%' is not followed by two hex digits. */

@@ -394,13 +394,6 @@ static bool is_damaged_everywhere(struct node *node, const struct node_fetch *fe
     return true;
 }
 
-/* Returns the group's known leader or RAFT_ID_NONE, whether or not this node has a replica. */
-static raft_id leader_of(const struct node *node, raft_group id)
-{
-    const struct node_group *route = node_find_route(node, id);
-    return route != NULL ? route->leader.id : RAFT_ID_NONE;
-}
-
 /* Chooses the peer to send the read request to, or returns RAFT_ID_NONE. The leader is tried first,
  * because a follower would have to ask the leader for the read index. The other replicas follow in
  * round-robin order. */
@@ -411,7 +404,7 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     raft_group group = fetch->fetch.group;
     uint32_t count = node_list_stores(node, group, stores);
     if (count == 0) return RAFT_ID_NONE;
-    raft_id leader = leader_of(node, group);
+    raft_id leader = node_tablet_leader(node, group);
     if (fetch->asked == RAFT_ID_NONE && may_ask(node, fetch, leader)) return leader;
     uint32_t first = (uint32_t)(node->forwards.sequence % count);
     for (uint32_t i = 0; i < count; i++) {
@@ -615,7 +608,7 @@ static bool awaits_frames(struct node *node, const struct node_fetch *fetch)
 {
     raft_group group = fetch->fetch.group;
     if (fetch->is_inbound || !node_is_sharded(node)) return false;
-    raft_id leader = leader_of(node, group);
+    raft_id leader = node_tablet_leader(node, group);
     node_pace_need(node, leader);
     if (group == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];

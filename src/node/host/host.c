@@ -705,3 +705,9 @@ bool node_is_low_on_space(struct node *node)
     uint64_t free_bytes_min = node->options.free_bytes_min;
     return node_space_now(node)->free_bytes / LOW_FACTOR < free_bytes_min;
 }
+
+raft_id node_tablet_leader(const struct node *node, raft_group tablet)
+{
+    const struct node_group *group = node_find_route(node, tablet);
+    return group != NULL ? group->leader.id : RAFT_ID_NONE;
+}

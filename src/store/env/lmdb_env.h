@@ -103,4 +103,9 @@ static inline uint64_t native_u64(const uint8_t *at)
     return value;
 }
 
+static inline struct bytes bytes_of_val(const MDB_val *val)
+{
+    return bytes_make(val->mv_data, val->mv_size);
+}
+
 #endif

@@ -135,7 +135,7 @@ static enum tl_err load_records(const struct log_access *load, struct log_state 
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "reading the hard state", 0);
     }
-    if (log_hard_state_decode(group, log_val_bytes(&value), &state->hard_state) != TL_OK) {
+    if (log_hard_state_decode(group, bytes_of_val(&value), &state->hard_state) != TL_OK) {
         return load_corrupt(load, 0, "the hard state fails its checksum");
     }
 
@@ -143,7 +143,7 @@ static enum tl_err load_records(const struct log_access *load, struct log_state 
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "reading the base", 0);
     }
-    if (log_base_decode(group, log_val_bytes(&value), &state->base) != TL_OK) {
+    if (log_base_decode(group, bytes_of_val(&value), &state->base) != TL_OK) {
         return load_corrupt(load, 0, "the base fails its checksum");
     }
     return TL_OK;
@@ -159,7 +159,7 @@ static enum tl_err load_record(const struct log_access *load, MDB_dbi dbi, const
     MDB_val value = {.mv_size = 0};
     int rc = mdb_get(load->txn, dbi, &key, &value);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return load_fail(load, rc, what, 0);
-    *out_record = rc == MDB_SUCCESS ? log_val_bytes(&value) : bytes_make(NULL, 0);
+    *out_record = rc == MDB_SUCCESS ? bytes_of_val(&value) : bytes_make(NULL, 0);
     return TL_OK;
 }
 
@@ -315,7 +315,7 @@ static enum tl_err load_confs_of(const struct log_access *load, MDB_cursor *curs
     while (rc == MDB_SUCCESS) {
         raft_group found_group;
         raft_index index;
-        if (!log_conf_key_decode(log_val_bytes(&key), &found_group, &index) || index == 0) {
+        if (!log_conf_key_decode(bytes_of_val(&key), &found_group, &index) || index == 0) {
             return load_corrupt(load, 0, "a key of the configurations is malformed");
         }
         if (found_group != group) {
@@ -323,7 +323,7 @@ static enum tl_err load_confs_of(const struct log_access *load, MDB_cursor *curs
         }
 
         struct bytes payload;
-        if (log_conf_decode(log_val_bytes(&key), log_val_bytes(&value), &payload) != TL_OK) {
+        if (log_conf_decode(bytes_of_val(&key), bytes_of_val(&value), &payload) != TL_OK) {
             return load_corrupt(load, index, "a configuration fails its checksum");
         }
         if (state->confs_count == 0) {
@@ -488,7 +488,7 @@ static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, uin
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "reading the format stamp", UINT32_MAX, 0, fault);
     }
-    enum tl_err err = log_format_stamp_decode(log_val_bytes(&value), out_format);
+    enum tl_err err = log_format_stamp_decode(bytes_of_val(&value), out_format);
     if (err == TL_ERR_NEWER_FORMAT) {
         tl_fault_set(fault, store->path, UINT32_MAX, 0,
                      "the log was written by a newer version of trilithd");
@@ -733,9 +733,9 @@ static enum tl_err read_base_conf(const struct log_access *load, raft_index base
     raft_group group;
     raft_index index;
     struct bytes payload;
-    if (rc != MDB_SUCCESS || !log_conf_key_decode(log_val_bytes(&key), &group, &index) ||
+    if (rc != MDB_SUCCESS || !log_conf_key_decode(bytes_of_val(&key), &group, &index) ||
         group != load->group->group ||
-        log_conf_decode(log_val_bytes(&key), log_val_bytes(&value), &payload) != TL_OK) {
+        log_conf_decode(bytes_of_val(&key), bytes_of_val(&value), &payload) != TL_OK) {
         return load_corrupt(load, base, "the configuration at the log's base is missing");
     }
     *out_conf = buf_copy(payload);

@@ -231,7 +231,7 @@ static enum tl_err seek_conf(const struct log_commit *commit, MDB_cursor *cursor
         return log_commit_fail(commit, rc, "reading the configurations", index);
     }
     raft_group group;
-    bool is_key = log_conf_key_decode(log_val_bytes(&key), &group, out_index);
+    bool is_key = log_conf_key_decode(bytes_of_val(&key), &group, out_index);
     TL_ASSERT(is_key); /* log_conf_seek() has validated the key */
     return TL_OK;
 }
@@ -472,10 +472,10 @@ static enum tl_err delete_first(const struct log_commit *commit, struct log_op *
         return TL_OK;
     }
 
-    if (commit->store->tail.exists) lmdb_request_value(log_val_bytes(&value));
+    if (commit->store->tail.exists) lmdb_request_value(bytes_of_val(&value));
     struct entry_header header;
     if (!log_key_index(&key, &found) || found != index ||
-        log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
+        log_entry_check_chain(commit->store, commit->group->group, index, bytes_of_val(&value),
                               state->base.hash, &header, NULL) != TL_OK) {
         op->out_damaged_index = index;
         return TL_OK;
@@ -598,14 +598,14 @@ static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_inta
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(commit, rc, "reading the log's first record", index);
     }
-    if (!can_drop(&key, log_val_bytes(&value), index)) {
+    if (!can_drop(&key, bytes_of_val(&value), index)) {
         return log_commit_corrupt(commit, index, "a page of the log is damaged");
     }
 
     /* The new base is taken from the record first, because the deletion invalidates its bytes. */
     struct entry_header header = {.index = 0};
     *out_is_intact =
-        log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
+        log_entry_check_chain(commit->store, commit->group->group, index, bytes_of_val(&value),
                               base->hash, &header, NULL) == TL_OK;
     *base = (struct raft_base){
         .index = index, .term = header.term, .hash = header.hash, .time_us = header.time_us};

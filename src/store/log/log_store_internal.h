@@ -33,6 +33,7 @@
 #include <stdatomic.h>
 
 #include "../env/lmdb_crash.h"
+#include "../env/lmdb_env.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/formats.h"
@@ -257,11 +258,6 @@ uint64_t log_conf_checksum(const uint8_t key[LOG_CONF_KEY_BYTES], struct bytes p
 /* Checks a record of the database `conf`, and returns its payload, which borrows from `value`. */
 TL_MUST_CHECK enum tl_err log_conf_decode(struct bytes key, struct bytes value,
                                           struct bytes *out_payload);
-
-static inline struct bytes log_val_bytes(const MDB_val *value)
-{
-    return bytes_make(value->mv_data, value->mv_size);
-}
 
 /* Decodes the index in a key of a log database. Returns false if the key has the wrong length. */
 bool log_key_index(const MDB_val *key, raft_index *out_index);

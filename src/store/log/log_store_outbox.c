@@ -191,9 +191,9 @@ static enum tl_err load_record(const MDB_val *mdb_key, const MDB_val *value, str
 {
     raft_index key; /* outbox keys have the same encoding as log indexes */
     if (!log_key_index(mdb_key, &key)) return TL_ERR_CORRUPT;
-    if (key == HEAD_KEY) return load_head(log_val_bytes(value), outbox);
-    return key % 2 == 0 ? load_entry(key, log_val_bytes(value), outbox)
-                        : load_move(key, log_val_bytes(value), outbox);
+    if (key == HEAD_KEY) return load_head(bytes_of_val(value), outbox);
+    return key % 2 == 0 ? load_entry(key, bytes_of_val(value), outbox)
+                        : load_move(key, bytes_of_val(value), outbox);
 }
 
 static enum tl_err load_all(struct log_store *store, MDB_txn *txn, struct outbox *outbox,

@@ -76,7 +76,7 @@ static enum tl_err read_base(struct read *read)
     if (rc != MDB_SUCCESS) {
         return fail(read, rc, "reading the base", 0);
     }
-    if (log_base_decode(group, log_val_bytes(&value), &read->base) != TL_OK) {
+    if (log_base_decode(group, bytes_of_val(&value), &read->base) != TL_OK) {
         return log_store_corrupt(read->access.store, group, 0, "the base fails its checksum",
                                  read->access.fault);
     }

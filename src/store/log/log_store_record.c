@@ -217,7 +217,7 @@ int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index, MDB_va
     if (rc == MDB_NOTFOUND) {
         rc = mdb_cursor_get(cursor, &key, out_value, MDB_LAST);
     } else if (rc == MDB_SUCCESS &&
-               !bytes_equal(log_val_bytes(&key), bytes_make(wanted, sizeof wanted))) {
+               !bytes_equal(bytes_of_val(&key), bytes_make(wanted, sizeof wanted))) {
         rc = mdb_cursor_get(cursor, &key, out_value, MDB_PREV);
     }
     if (rc != MDB_SUCCESS) {
@@ -227,7 +227,7 @@ int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index, MDB_va
     /* All groups share the database, so that key may belong to a lower group. */
     raft_group found_group;
     raft_index found_index;
-    if (!log_conf_key_decode(log_val_bytes(&key), &found_group, &found_index)) {
+    if (!log_conf_key_decode(bytes_of_val(&key), &found_group, &found_index)) {
         return MDB_CORRUPTED;
     }
     *out_key = key;

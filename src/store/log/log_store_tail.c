@@ -71,7 +71,7 @@ static enum tl_err next_of_group(struct log_walk *walk, struct bytes *out_record
     if (!log_key_index(&key, &index) || index != walk->index) {
         return walk_corrupt(walk, "a log record is missing");
     }
-    *out_record = log_val_bytes(&value);
+    *out_record = bytes_of_val(&value);
     return TL_OK;
 }
 
@@ -89,7 +89,7 @@ static enum tl_err next_of_tail(struct log_walk *walk, struct bytes *out_record)
         /* A record is skipped only if neither its key nor its entry claims to be wanted. Otherwise
          * a damaged key could make the log end early without an error. */
         struct entry_header header;
-        bool is_decoded = entry_decode(log_val_bytes(&value), &header) == TL_OK;
+        bool is_decoded = entry_decode(bytes_of_val(&value), &header) == TL_OK;
         bool is_wanted = group_of(&key) == group && index_of(&key) >= walk->index;
         if (!is_wanted && !(is_decoded && header.group == group && header.index >= walk->index)) {
             continue;
@@ -98,7 +98,7 @@ static enum tl_err next_of_tail(struct log_walk *walk, struct bytes *out_record)
             return walk_corrupt(walk, "a log record is missing");
         }
 
-        *out_record = log_val_bytes(&value);
+        *out_record = bytes_of_val(&value);
         return TL_OK;
     }
     return rc == MDB_NOTFOUND ? TL_OK : walk_fail(walk, rc, "reading the tail");
@@ -178,7 +178,7 @@ int log_tail_open(struct log_store *store, MDB_txn *txn)
     rc = mdb_get(txn, store->dbi_main, &key, &value);
     if (rc != MDB_SUCCESS) return rc == MDB_NOTFOUND ? MDB_SUCCESS : rc;
     enum tl_err err =
-        log_number_decode(UINT32_MAX, log_val_bytes(&value), &store->tail.copied_count);
+        log_number_decode(UINT32_MAX, bytes_of_val(&value), &store->tail.copied_count);
     return err == TL_OK ? MDB_SUCCESS : MDB_CORRUPTED;
 }
 

@@ -78,20 +78,10 @@ void spool_destroy(struct spool *spool)
 enum tl_err spool_append(struct spool *spool, struct bytes source, struct tl_fault *out_fault)
 {
     TL_ASSERT(spool->fd >= 0);
-    size_t done = 0;
-    while (done < source.count) {
-        ssize_t count =
-            pwrite(spool->fd, source.data + done, source.count - done, (off_t)spool->bytes);
-        if (count < 0 && errno == EINTR) {
-            continue;
-        }
-        if (count <= 0) {
-            return fail(spool, "pwrite", count < 0 ? errno : ENOSPC, out_fault);
-        }
-        done += (size_t)count;
-        spool->bytes += (size_t)count;
-    }
-    int error = writeout_step(&spool->writeout, spool->fd, source.count);
+    int error = lmdb_env_write_at(spool->fd, source, spool->bytes);
+    if (error != 0) return fail(spool, "pwrite", error, out_fault);
+    spool->bytes += source.count;
+    error = writeout_step(&spool->writeout, spool->fd, source.count);
     return error == 0 ? TL_OK : fail(spool, "write-back", error, out_fault);
 }
 

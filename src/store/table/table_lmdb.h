@@ -9,6 +9,7 @@
 #include <stdatomic.h>
 
 #include "../env/lmdb_crash.h"
+#include "../env/lmdb_env.h"
 #include "table_internal.h"
 
 struct table {
@@ -50,11 +51,6 @@ struct table_reader {
 static inline MDB_val val_of(struct bytes bytes)
 {
     return (MDB_val){.mv_size = bytes.count, .mv_data = (void *)(uintptr_t)bytes.data};
-}
-
-static inline struct bytes bytes_of_val(const MDB_val *val)
-{
-    return bytes_make(val->mv_data, val->mv_size);
 }
 
 /* These two wrappers, which all page reads use, attribute a crash inside LMDB to the table. Damaged

@@ -28,18 +28,12 @@ struct slice {
     bool lacks_row;  /* true if the history in use does not have the row of the next key */
 };
 
-static bool precedes(const struct revision_scan *scan, struct bytes key, struct bytes other)
-{
-    int order = bytes_compare(key, other);
-    return scan->is_reverse ? order > 0 : order < 0;
-}
-
 /* Returns whether the key is in the rest of the range. */
 static bool is_ahead(const struct revision_scan *scan, struct bytes key)
 {
     if (scan->is_last_folder && bytes_have_prefix(key, scan->last)) return false;
     return bytes_are_within(key, scan->start, scan->end) &&
-           (scan->last.count == 0 || precedes(scan, scan->last, key));
+           (scan->last.count == 0 || bytes_precede(scan->is_reverse, scan->last, key));
 }
 
 /* Returns the env key at which a walk over the rest of the range begins. */
@@ -75,7 +69,7 @@ void revision_scan_skip(struct revision_scan *scan, struct bytes key)
     TL_ASSERT(key.count <= KEY_BYTES_MAX);
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
     bool is_folder = !scan->is_reverse && key_is_folder(key, scan->prefix_bytes, scan->delimiter);
-    if (bound.count > 0 && precedes(scan, key, bound) &&
+    if (bound.count > 0 && bytes_precede(scan->is_reverse, key, bound) &&
         !(is_folder && bytes_have_prefix(bound, key)))
         return;
     scan->last = key;
@@ -206,7 +200,7 @@ static bool pass_change(struct slice *slice)
 static bool pass_changes(struct slice *slice, struct bytes key)
 {
     while (slice->change.key.count > 0 &&
-           (key.count == 0 || !precedes(slice->scan, key, slice->change.key))) {
+           (key.count == 0 || !bytes_precede(slice->scan->is_reverse, key, slice->change.key))) {
         if (!pass_change(slice)) return false;
         find_change(slice);
     }

@@ -18,13 +18,6 @@ struct walk {
     struct table_cursor table;
 };
 
-/* Returns whether `key` comes before `other` on this walk. */
-static bool comes_before(const struct walk *walk, struct bytes key, struct bytes other)
-{
-    int order = bytes_compare(key, other);
-    return walk->is_reverse ? order > 0 : order < 0;
-}
-
 /* Finds the next key among all cursors. Returns false if all cursors are at their end. */
 static bool next_key(const struct walk *walk, struct bytes *out_key)
 {
@@ -32,7 +25,8 @@ static bool next_key(const struct walk *walk, struct bytes *out_key)
     if (is_any) *out_key = walk->table.env_key;
     for (uint32_t i = 0; i < walk->memtables_count; i++) {
         const struct memtable_cursor *cursor = &walk->memtables[i];
-        if (walk->is_found[i] && (!is_any || comes_before(walk, cursor->env_key, *out_key))) {
+        if (walk->is_found[i] &&
+            (!is_any || bytes_precede(walk->is_reverse, cursor->env_key, *out_key))) {
             *out_key = cursor->env_key;
             is_any = true;
         }

@@ -17,6 +17,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "trilith/base/ascii.h"
+
 __attribute__((format(printf, 3, 4))) static enum import_step explain(enum import_step step,
                                                                       char *reason,
                                                                       const char *format, ...)
@@ -29,11 +31,6 @@ __attribute__((format(printf, 3, 4))) static enum import_step explain(enum impor
 }
 
 /* ---- bytes ---- */
-
-static bool is_space(int c)
-{
-    return c == ' ' || c == '\t' || c == '\n' || c == '\r';
-}
 
 static void advance(struct import_input *input)
 {
@@ -76,7 +73,7 @@ static enum import_step check_end(struct import_input *input, const struct impor
                        " lines are before it",
                        line, end->keys_count, line - 1);
     }
-    while (is_space(input->next)) advance(input);
+    while (ascii_is_json_space(input->next)) advance(input);
     if (input->next == EOF) return IMPORT_STEP_END;
     return explain(IMPORT_STEP_FAILED, reason,
                    "line %" PRIu64 " ends the export, but more follows and is not imported", line);
@@ -113,7 +110,7 @@ static enum import_step next_line(struct import_input *input, struct import_row 
 /* Skips white space, and then this character if it is next. */
 static bool skip_token(struct import_input *input, int c)
 {
-    while (is_space(input->next)) advance(input);
+    while (ascii_is_json_space(input->next)) advance(input);
     if (input->next != c) return false;
     if (c != EOF) advance(input);
     return true;
@@ -135,12 +132,12 @@ static bool read_value(struct import_input *input)
 {
     uint64_t depth = 0;
     begin_item(input);
-    while (is_space(input->next)) advance(input);
+    while (ascii_is_json_space(input->next)) advance(input);
 
     while (input->next != EOF) {
         int c = input->next;
         bool is_closing = c == '}' || c == ']';
-        if (depth == 0 && (is_closing || c == ',' || c == ':' || is_space(c))) break;
+        if (depth == 0 && (is_closing || c == ',' || c == ':' || ascii_is_json_space(c))) break;
         if (c == '{' || c == '[') depth++;
         if (is_closing) depth--;
         if (c == '"') {
@@ -289,7 +286,7 @@ static void read_head(struct import_input *input, char out_tokens[sizeof input->
     input->head_count = fread(input->head, 1, sizeof input->head, input->in);
     size_t count = 0;
     for (size_t i = 0; i < input->head_count; i++) {
-        if (!is_space(input->head[i])) out_tokens[count++] = (char)input->head[i];
+        if (!ascii_is_json_space(input->head[i])) out_tokens[count++] = (char)input->head[i];
     }
     out_tokens[count] = '\0';
 }

@@ -11,14 +11,6 @@
 
 #define PAUSE_MS 100u
 
-static void print_compact(const json_t *root)
-{
-    char *text = json_dumps(root, JSON_COMPACT);
-    if (text != NULL) cli_write_json(text);
-    (void)putchar('\n');
-    free(text);
-}
-
 /* Prints the response as JSON, as a table, or in raw format only its member `raw_name`. */
 static int finish(const struct cli *cli, enum trilith_status status,
                   struct trilith_response *response, const char *raw_name)
@@ -30,7 +22,7 @@ static int finish(const struct cli *cli, enum trilith_status status,
     bool is_revoked = json_object_get(root, "deleted") != NULL;
     unsigned long long number = cli_json_number(root, is_revoked ? "deleted" : "ttl");
     if (cli->format == CLI_FORMAT_JSON) {
-        print_compact(root);
+        cli_print_json_line(root);
     } else if (cli->format == CLI_FORMAT_TABLE) {
         static struct cli_table table;
         cli_table_begin(&table, (const char *const[]){"LEASE", is_revoked ? "DELETED" : "TTL"}, 2);
@@ -131,7 +123,7 @@ static void print_lease(const struct cli *cli, json_t *root)
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_object_del(root, "next");
         (void)json_object_del(root, "next_encoding");
-        print_compact(root);
+        cli_print_json_line(root);
         return;
     }
 

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "literal_internal.h"
+#include "trilith/base/ascii.h"
 
 #define FLOAT_DIGITS_MAX 17            /* enough for any double */
 #define DOUBLE_INTEGER_DIGITS_MAX 309u /* no integer with more digits fits into a double */
@@ -16,10 +17,7 @@
 
 static int digit_of(uint8_t c)
 {
-    if (c >= '0' && c <= '9') return c - '0';
-    if (c >= 'a' && c <= 'f') return c - 'a' + 10;
-    if (c >= 'A' && c <= 'F') return c - 'A' + 10;
-    return 16;
+    return hex_digit(c) < 0 ? 16 : hex_digit(c);
 }
 
 /* Returns whether a double can represent the integer exactly, and sets *out_value to that double.

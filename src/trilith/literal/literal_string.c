@@ -8,6 +8,8 @@
 
 #include <unictype.h>
 
+#include "trilith/base/ascii.h"
+
 #define SURROGATE_FIRST 0xd800u
 #define SURROGATE_LOW_FIRST 0xdc00u
 #define SURROGATE_LAST 0xdfffu
@@ -102,13 +104,6 @@ bool literal_is_string(const struct literal_reader *reader)
 {
     struct prefix prefix;
     return find_prefix(reader, &prefix);
-}
-
-static int hex_digit(uint8_t c)
-{
-    if (c >= '0' && c <= '9') return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
 /* Appends the character that an escape denotes; in a bytes literal, a single byte. */
