@@ -15,10 +15,7 @@ static void on_read(struct exchange *exchange, enum tl_err err, struct view_read
     (void)reader;
     exchange->has_position = false;
     if (err == TL_OK && !token_cache_refresh(exchange->server)) err = TL_ERR_STARTING;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
 
     /* The request may have waited for a long time, and a revoked admin must change nothing. */
     enum refusal refusal = exchange_identify_again(exchange);
@@ -74,10 +71,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     bool has_conflict =
         err == TL_OK && (result->status == KV_CONDITION_FAILED || result->status == KV_NOT_FOUND);
     if (has_conflict && clock_boottime_ns() >= exchange_deadline(exchange)) err = TL_ERR_TIMEOUT;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
 
     if (!has_conflict) {
         change->revision = result->group_revision;

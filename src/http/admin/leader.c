@@ -66,10 +66,7 @@ static bool parse_body(const json_t *root, struct node_leader_transfer *out_tran
 
 void leader_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
     struct node_leader_transfer *transfer = exchange_alloc(exchange, sizeof *transfer);
     memset(transfer, 0, sizeof *transfer);
     if (!exchange_parse_dry_run(exchange, &transfer->is_dry_run)) return;

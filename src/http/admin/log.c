@@ -197,10 +197,7 @@ static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_
 {
     (void)reader;
     exchange->has_position = false;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
 
     struct node_log_query *query = &exchange->raw_log_read->query;
     struct node_group_status group;

@@ -49,10 +49,7 @@ static void on_members_read(struct exchange *exchange, enum tl_err err, struct v
 {
     (void)reader;
     exchange->has_position = false;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
 
     struct node_status status;
     node_get_status(exchange->server->node, &status);

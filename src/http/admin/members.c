@@ -285,10 +285,7 @@ static bool parse_body(struct exchange *exchange, json_t **out_root, struct byte
 
 void members_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
     json_t *root = NULL;
     struct bytes address;
     if (!parse_body(exchange, &root, &address)) {
@@ -345,10 +342,7 @@ static uint32_t parse_shards_count(struct exchange *exchange)
 
 void reshard_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
 
     uint32_t shards_count = parse_shards_count(exchange);
     if (shards_count == 0) {

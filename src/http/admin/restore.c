@@ -48,10 +48,7 @@ static void on_state_read(struct exchange *exchange, enum tl_err err, struct vie
 static struct restore_step *create_step(struct exchange *exchange, bool has_group)
 {
     struct query_param group = {.name = "group"};
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return NULL;
-    }
+    if (!exchange_expect_post(exchange)) return NULL;
     if (!exchange_expect_query(exchange, &group, has_group ? 1 : 0)) return NULL;
 
     /* The number of data groups is not known before the node has a cluster. */
@@ -108,10 +105,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
 {
     (void)at;
     struct restore_step *step = exchange->restore_step;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     step->written_count += result->revision != node_unwritten_revision(exchange->server->node);
     if (exchange->waiting == EXCHANGE_IDLE) step->run(exchange);
 }
@@ -212,10 +206,7 @@ void restore_begin_serve(struct exchange *exchange)
 
 static void on_loaded(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     json_t *root = json_object();
     json_put_bool(root, "loaded", result->status == KV_CREATED);
     respond_document(exchange, 200, root);

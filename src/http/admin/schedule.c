@@ -98,10 +98,7 @@ static void on_read(struct exchange *exchange, enum tl_err err, struct view_read
 {
     (void)reader;
     exchange->has_position = false;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     struct schedule_change *change = exchange->schedule_change;
     struct node_status status;
     node_get_status(exchange->server->node, &status);

@@ -78,10 +78,7 @@ void snapshots_serve(struct exchange *exchange)
     struct node *node = exchange->server->node;
     enum tl_err err = checkpoint != 0 ? node_backup_register(node, group, checkpoint, &id)
                                       : node_backup_begin(node, group, &id);
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
 
     char text[ID_DIGITS + 1];
     (void)text_format(text, sizeof text, "%016llx", (unsigned long long)id);

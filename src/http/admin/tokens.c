@@ -578,10 +578,7 @@ void restore_token_serve(struct exchange *exchange)
     struct query_param names[ACCESS_KINDS_COUNT] = {[ACCESS_BLOCKED] = {.name = "blocked"},
                                                     [ACCESS_ROLE] = {.name = "role"},
                                                     [ACCESS_TOKEN] = {.name = "name"}};
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
     if (!exchange_expect_query(exchange, names, ACCESS_KINDS_COUNT)) return;
     enum access_kind kind = 0;
     while (kind < ACCESS_TOKEN && !names[kind].is_present) kind++;

@@ -48,10 +48,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         respond_empty(exchange, 404);
         return;
     }
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     if (!media_type_is(row->content_type, CONTENT_TYPE) || !json_is_string_list(row->value)) {
         respond_empty(exchange, 400);
         return;
@@ -70,10 +67,7 @@ static void serve_get(struct exchange *exchange)
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     if (result->status == KV_NOT_LIST) {
         refuse(exchange, bad_value);
     } else if (result->status == KV_CONDITION_FAILED) {

@@ -461,10 +461,7 @@ static enum etcd_status admit(const struct exchange *exchange, const struct meth
 
 void etcd_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
 
     const struct method *method = find_method(exchange);
     struct etcd_call *call = exchange_alloc(exchange, sizeof *call);

@@ -903,6 +903,21 @@ void respond_condition_failed(struct exchange *exchange, uint64_t revision);
 void respond_operation_failed(struct exchange *exchange, const struct failure *failure,
                               const char *branch, uint64_t position);
 
+/* Returns whether `err` is TL_OK, and otherwise responds with its failure. */
+static inline bool exchange_expect_ok(struct exchange *exchange, enum tl_err err)
+{
+    if (err != TL_OK) respond_failure(exchange, failure_of_err(err));
+    return err == TL_OK;
+}
+
+/* Returns whether the method is POST, and otherwise responds with 405. */
+static inline bool exchange_expect_post(struct exchange *exchange)
+{
+    if (exchange->method == METHOD_POST) return true;
+    respond_method(exchange, "POST");
+    return false;
+}
+
 /* ---- stream.c ---- */
 
 /* Begins a response with the status 200. `stream` is in the pool. The caller sends the first piece

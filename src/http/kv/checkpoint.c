@@ -30,10 +30,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
                         const struct fetch_result *result)
 {
     (void)at;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     exchange->has_position = true;
     exchange->revision = result->revision;
     exchange->causal_token_us = result->time_us;
@@ -66,10 +63,7 @@ static const struct failure *check_request(struct exchange *exchange)
 
 void checkpoint_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
     const struct failure *failure = check_request(exchange);
     if (failure != NULL) {
         respond_failure(exchange, failure);

@@ -36,10 +36,7 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     if (result->status == KV_CONDITION_FAILED) {
         respond_condition_failed(exchange, result->revision);
         return;

@@ -112,10 +112,7 @@ static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
                        const struct fetch_result *result)
 {
     (void)at;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     exchange->has_position = true;
     exchange->revision = result->revision;
     exchange->causal_token_us = result->time_us;
@@ -130,10 +127,7 @@ static void describe_lease(struct exchange *exchange, struct prefetch *prefetch)
 
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     struct buf *page = buf_create(LEASE_PAGE_BYTES_MAX);
     struct tl_fault fault;
     uint64_t now_us = node_lease_time_us(exchange->server->node, NODE_DATA_GROUP);
@@ -196,10 +190,7 @@ void leases_serve(struct exchange *exchange)
 {
     struct query_param params[] = {{.name = "ttl"}, {.name = "tag"}};
     const struct query_param *ttl = &params[0], *tag = &params[1];
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
 
     if (!parse_request(exchange, params, TL_COUNT_OF(params))) return;
     if (!exchange_authorize_leases(exchange)) return;

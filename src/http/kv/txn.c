@@ -216,10 +216,7 @@ static void begin_response(struct exchange *exchange, const struct kv_result *re
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
+    if (!exchange_expect_ok(exchange, err)) return;
     if (!kv_status_is_recorded(result->status)) {
         respond_failure(exchange, failure_of_outcome(result->status));
         return;
@@ -279,10 +276,7 @@ static void start_write(struct exchange *exchange)
 
 void txn_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_POST) {
-        respond_method(exchange, "POST");
-        return;
-    }
+    if (!exchange_expect_post(exchange)) return;
 
     if (!exchange_expect_query(exchange, NULL, 0)) return;
     const struct failure *failure = exchange_parse_options(exchange, NULL);
