@@ -80,6 +80,7 @@ include src/http/local.mk
 include src/client/local.mk
 include src/trilithd/local.mk
 include src/trilith/local.mk
+include tests/unit/local.mk
 include tests/sim/local.mk
 include tests/random/local.mk
 include tests/system/local.mk

@@ -13,14 +13,3 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     include/trilith/base/fault_command.h include/trilith/base/hash.h \
     include/trilith/base/histogram.h include/trilith/base/log.h include/trilith/base/prng.h \
     include/trilith/base/std_streams.h include/trilith/base/utf8.h
-
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_base
-tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/test_buf.c \
-    tests/unit/base/test_codec.c tests/unit/base/test_crash_point.c tests/unit/base/test_error.c \
-    tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c \
-    tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
-    tests/unit/base/test_std_streams.c
-tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_base_LDADD = libbase.a $(UNIT_LIBS)
-endif

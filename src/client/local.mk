@@ -29,14 +29,3 @@ uninstall-local:
 pkgconfigdir = $(libdir)/pkgconfig
 pkgconfig_DATA = src/client/trilith.pc
 EXTRA_DIST += src/client/exports.map clients/cases.json
-
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_client
-tests_unit_test_client_SOURCES = tests/lib/net_names.c tests/unit/client/test_client.c \
-    tests/unit/client/scene.c tests/unit/client/scene.h tests/unit/client/test_cases.c \
-    tests/unit/client/test_credentials.c tests/unit/client/test_routes.c tests/lib/net_names.h
-tests_unit_test_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/src/client \
-    $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_client_LDADD = libtrilith.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(XXHASH_LIBS) $(OPENSSL_LIBS) $(UNIT_LIBS) -lpthread
-endif

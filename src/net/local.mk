@@ -8,16 +8,3 @@ libnet_a_SOURCES = src/net/address_list.c src/net/admission.c src/net/background
     include/trilith/net/inquiries.h include/trilith/net/listener.h include/trilith/net/log_relay.h \
     include/trilith/net/pump.h src/net/net_internal.h
 libnet_a_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS)
-
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_net
-tests_unit_test_net_SOURCES = $(key_files_sources) tests/unit/net/main.c tests/unit/net/test_net_tls.c \
-    tests/lib/net_names.c tests/unit/net/net_world.c tests/unit/net/test_net_admission.c \
-    tests/unit/net/test_net_faults.c tests/unit/net/test_net_log.c tests/unit/net/test_net_names.c \
-    tests/unit/net/test_net_duplicates.c tests/unit/net/test_net_thread.c tests/unit/net/test_net_transport.c \
-    tests/unit/net/test_net_liveness.c \
-    tests/unit/net/test_net_bootstrap.c tests/unit/net/test_net_turn.c tests/lib/net_names.h tests/unit/net/net_world.h
-tests_unit_test_net_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_net_LDADD = libnet.a libstore.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) $(UV_LIBS) $(XXHASH_LIBS) \
-    $(UNIT_LIBS) -lpthread
-endif

@@ -4,24 +4,6 @@ libraft_a_SOURCES = src/raft/raft.c src/raft/raft_append.c src/raft/raft_conf.c 
     src/raft/raft_read.c src/raft/raft_replication.c src/raft/raft_snapshot.c \
     src/raft/raft_transfer.c include/trilith/raft/raft.h src/raft/raft_internal.h
 
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_raft
-tests_unit_test_raft_SOURCES = tests/unit/raft/raft_cluster.c tests/unit/raft/test_raft_conf.c \
-    tests/unit/raft/test_raft_conf_change.c tests/unit/raft/test_raft_election.c \
-    tests/unit/raft/test_raft_links.c tests/unit/raft/test_raft_membership.c \
-    tests/unit/raft/test_raft_paper.c tests/unit/raft/test_raft_random.c \
-    tests/unit/raft/test_raft_read.c tests/unit/raft/test_raft_replication.c \
-    tests/unit/raft/test_raft_restart.c tests/unit/raft/test_raft_scenario.c \
-    tests/unit/raft/test_raft_snapshot.c tests/unit/raft/test_raft_transfer.c \
-    tests/unit/raft/raft_cluster.h
-tests_unit_test_raft_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
-    -DTL_SOURCE_DIR='"$(srcdir)"'
-tests_unit_test_raft_LDADD = libraft.a libwire.a libbase.a $(UNIT_LIBS)
-
-# Writes what the scenarios come to into the source tree: read the diff.
-scenario-rewrite: tests/unit/test_raft$(EXEEXT)
-	srcdir='$(srcdir)' SCENARIO_REWRITE=1 tests/unit/test_raft --filter 'raft_scenario/*'
-endif
 .PHONY: scenario-rewrite
 
 RAFT_SCENARIOS = async_storage_writes async_storage_writes_append_aba_race campaign \

@@ -47,8 +47,6 @@ EXTRA_DIST += src/store/FORMAT.md
 # The store and the libraries that it needs.
 STORE_LIBS = libstore.a libwire.a libsecurity.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS)
 
-include tests/lib/local.mk
-
 noinst_PROGRAMS += tests/lib/page_shim.so
 tests_lib_page_shim_so_SOURCES = tests/lib/page_shim.c
 tests_lib_page_shim_so_CFLAGS = $(AM_CFLAGS) -fPIC -Wno-pedantic
@@ -60,71 +58,3 @@ tests_unit_test_view_threads_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
     tests/unit/store/test_view_threads.c tests/lib/rows.h tests/lib/tmpdir.h
 tests_unit_test_view_threads_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib
 tests_unit_test_view_threads_LDADD = $(STORE_LIBS)
-
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_log_store
-tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries.c \
-    tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/log_store_fixture.c \
-    tests/unit/store/test_data_dir.c tests/unit/store/test_log_store.c \
-    tests/unit/store/test_log_store_damage.c tests/unit/store/test_log_store_fault.c \
-    tests/unit/store/test_log_store_rebuild.c tests/unit/store/test_log_store_tail.c \
-    tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
-    tests/unit/store/test_commit_delay.c tests/unit/store/test_read_depth.c \
-    tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
-    tests/unit/store/log_store_fixture.h
-tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) $(LMDB_CFLAGS) \
-    $(CRITERION_CFLAGS)
-tests_unit_test_log_store_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
-tests_unit_test_log_store_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
-
-check_PROGRAMS += tests/unit/test_log_redo
-tests_unit_test_log_redo_SOURCES = tests/lib/log_entries.c tests/lib/sector_disk.c \
-    tests/lib/sector_disk.h tests/lib/tmpdir.c tests/unit/store/log_store_fixture.c \
-    tests/unit/store/test_log_redo.c
-tests_unit_test_log_redo_CPPFLAGS = $(tests_unit_test_log_store_CPPFLAGS)
-tests_unit_test_log_redo_LDADD = $(tests_unit_test_log_store_LDADD)
-
-check_PROGRAMS += tests/unit/test_memtable
-tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests/lib/sys_fault.c \
-    tests/lib/tmpdir.c tests/unit/store/test_memtable.c tests/unit/store/test_kv_table.c \
-    tests/unit/store/test_history.c tests/unit/store/test_revision_scan.c \
-    tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
-    tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \
-    tests/lib/large_pages.c tests/lib/large_pages.h tests/unit/store/test_page_size.c \
-    tests/lib/sys_fault.h tests/lib/tmpdir.h
-tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
-    $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_memtable_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
-tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS) -Wl,--wrap=lmdb_env_create_file
-
-check_PROGRAMS += tests/unit/test_prefetch
-tests_unit_test_prefetch_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
-    tests/unit/store/test_prefetch.c tests/lib/rows.h tests/lib/tmpdir.h
-tests_unit_test_prefetch_CPPFLAGS = $(tests_unit_test_memtable_CPPFLAGS)
-tests_unit_test_prefetch_LDADD = $(tests_unit_test_memtable_LDADD)
-tests_unit_test_prefetch_LDFLAGS = -Wl,--wrap=madvise
-
-check_PROGRAMS += tests/unit/test_snapshot
-tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \
-    tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/test_snapshot.c \
-    tests/unit/store/test_file_check.c tests/unit/store/test_salvage.c tests/unit/store/test_long_keys.c \
-    tests/unit/store/test_page_split.c \
-    tests/unit/store/test_table_verify.c tests/lib/full_table.h tests/lib/lmdb_fault.h \
-    tests/lib/sys_fault.h tests/lib/tmpdir.h
-tests_unit_test_snapshot_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
-    $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_snapshot_LDADD = $(STORE_LIBS) $(UNIT_LIBS)
-tests_unit_test_snapshot_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
-
-check_PROGRAMS += tests/unit/test_store_durable
-tests_unit_test_store_durable_SOURCES = tests/lib/full_table.c tests/lib/log_entries.c \
-    tests/lib/rows.c tests/lib/sync_trace.c tests/lib/tmpdir.c \
-    tests/unit/store/log_store_fixture.c tests/unit/store/test_store_durable.c \
-    tests/lib/full_table.h tests/lib/log_entries.h tests/lib/rows.h tests/lib/sync_trace.h \
-    tests/lib/tmpdir.h tests/unit/store/log_store_fixture.h
-tests_unit_test_store_durable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib $(LMDB_CFLAGS) \
-    $(CRITERION_CFLAGS)
-# sync_trace.c overrides functions of the C library, and defines open() without a prototype.
-tests_unit_test_store_durable_CFLAGS = $(AM_CFLAGS) -Wno-missing-prototypes -Wno-pedantic
-tests_unit_test_store_durable_LDADD = $(STORE_LIBS) $(UNIT_LIBS) -ldl
-endif

@@ -12,18 +12,3 @@ trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwi
     libsecurity.a libbase.a $(OPENSSL_LIBS) \
     $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(INIH_LIBS) \
     $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) -lpthread -lm -ldl
-
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_options
-tests_unit_test_options_SOURCES = src/trilithd/options.c src/trilithd/settings.c \
-    tests/unit/trilithd/test_options.c
-tests_unit_test_options_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    $(INIH_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_options_LDADD = libwire.a libbase.a $(INIH_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
-check_PROGRAMS += tests/unit/test_machine
-tests_unit_test_machine_SOURCES = src/trilithd/backoff.c src/trilithd/machine.c \
-    tests/unit/trilithd/test_machine.c tests/lib/tmpdir.c
-tests_unit_test_machine_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
-tests_unit_test_machine_LDADD = libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
-endif

@@ -20,19 +20,3 @@ libwire_a_SOURCES = src/wire/attempt.c include/trilith/wire/attempt.h \
     include/trilith/wire/row.h include/trilith/wire/snapshot_chunk.h include/trilith/wire/tablet.h \
     include/trilith/wire/txn.h
 EXTRA_DIST += src/wire/FORMAT.md
-
-if HAVE_CRITERION
-check_PROGRAMS += tests/unit/test_wire
-tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/wire/test_command.c \
-    tests/unit/wire/test_conf_entry.c tests/unit/wire/test_entry.c tests/unit/wire/test_fetch.c \
-    tests/unit/wire/test_frame.c tests/unit/wire/test_frame_parts.c tests/unit/wire/test_genesis.c \
-    tests/unit/wire/test_placement.c tests/unit/wire/test_raft_message.c \
-    tests/unit/wire/test_row.c tests/unit/wire/test_snapshot_chunk.c tests/unit/wire/test_tablet.c \
-    tests/unit/wire/test_attempt.c tests/unit/wire/test_inquiry.c tests/unit/wire/test_token.c \
-    tests/unit/wire/test_schedule.c tests/unit/wire/test_quorum.c \
-    tests/unit/wire/test_txn.c tests/unit/wire/test_wire_fuzz.c tests/unit/wire/wire_samples.c \
-    tests/fuzz/fuzz_wire.h tests/unit/wire/wire_samples.h
-tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
-    -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_wire_LDADD = libwire.a libbase.a $(UNIT_LIBS)
-endif
