@@ -489,6 +489,8 @@ class TestSecured:
         shop.fails("permission denied", "watch", "secret")
         Etcdctl(secured.nodes, f"--user=root:{token}").fails("authentication failed", "get", "a")
         Etcdctl(secured.nodes).fails("user name is empty", "get", "a")
+        # Without --once, etcdctl reports every error of the stream as an expired lease.
+        Etcdctl(secured.nodes).fails("user name is empty", "lease", "keep-alive", "--once", "1")
 
     @pytest.mark.usefixtures("token")
     def test_etcdctl_logs_in_with_a_certificate(self, secured, node):
