@@ -16,6 +16,8 @@
  *   3. The shards and their tablets stay the same, and only a lost member leaves its shard.
  *   4. An absent member is demoted if another member can vote in its place. It keeps its data until
  *      it is lost, and gets its votes back when it is healthy. No group shrinks below three voters.
+ *   5. A returner need not be healthy to get votes that raise a group's tolerance. If it fails
+ *      again, it is no returner until it has been healthy, which bounds the changes that it causes.
  *
  * In a cluster that was not formed with --shards, only votes move.
  */
@@ -46,6 +48,8 @@ struct heal_outlook {
     /* The recovering members that have caught up, and that are on probation only because they are
      * new. They may get the votes of an absent member. */
     struct member_set joiners;
+    /* The members that have caught up after their only absence since they were last healthy. */
+    struct member_set returners;
     enum heal_state states[CLUSTER_MEMBERS_MAX];
     /* The number of each member's recent losses. Members with fewer losses are preferred. */
     uint32_t losses_counts[CLUSTER_MEMBERS_MAX];

@@ -128,11 +128,16 @@ static void predict(const struct member_outlook *present, uint64_t ahead_ns,
         out_outlook->losses_counts[i] = health->losses_count;
         out_outlook->reserve_bytes[i] = peer->reported.reserve_bytes;
 
+        if (peer->id != node->self && peer->placement_epoch != node->placement->epoch) continue;
         bool has_failed = health->fault != MEMBER_FAULT_NONE || health->losses_count > 0 ||
                           node->placement->members[i].is_replaced;
-        if (!has_failed &&
-            (peer->id == node->self || peer->placement_epoch == node->placement->epoch))
-            member_set_add(&out_outlook->joiners, i);
+        if (!has_failed) member_set_add(&out_outlook->joiners, i);
+
+        /* A leader that has restarted knows of the absence only from the placement. */
+        bool was_absent =
+            health->fault == MEMBER_FAULT_DOWN ||
+            (health->fault == MEMBER_FAULT_NONE && node->placement->members[i].is_demoted);
+        if (was_absent && health->relapses_count == 0) member_set_add(&out_outlook->returners, i);
     }
 }
 

@@ -18,6 +18,7 @@ struct healer {
     struct member_set lost;
     struct member_set absent;    /* the members that are absent or lost */
     struct member_set available; /* the members that may get the votes of an absent member */
+    struct member_set returners; /* the outlook's returners that work */
     struct heal_step *step;
 };
 

@@ -161,6 +161,8 @@ void healer_restore_replicas(struct healer *healer)
     struct member_set returned = member_set_both(plan->demoted, healer->at_least[HEAL_RECOVERING]);
     MEMBER_SET_FOR_EACH (member, returned) {
         bool is_trusted = member_set_has(healer->at_least[HEAL_TRUSTED], member);
+        bool is_returner = member_set_has(healer->returners, member) &&
+                           healer->outlook->losses_counts[member] <= 1;
         bool is_done = true;
         for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
             /* With --replicas, no other step gives a member the new tablets of its shard. */
@@ -171,8 +173,11 @@ void healer_restore_replicas(struct healer *healer)
 
             /* A member that still votes needs no probation: the copy to its stand-in just ends. */
             bool may_return = is_trusted || member_set_has(plan->filled[i], member);
-            is_done &= may_return && plan_try_replicas(plan, healer->placement, i,
-                                                       restore_replica(healer, i, member));
+            /* An early return deletes the stand-in's copy, and so must gain tolerance. */
+            struct member_set next = restore_replica(healer, i, member);
+            may_return |= is_returner && healer_compare(healer, next, plan->replicas[i],
+                                                        HEAL_RECOVERING, TABLET_REPLICAS_MAX) > 0;
+            is_done &= may_return && plan_try_replicas(plan, healer->placement, i, next);
         }
         if (is_done) member_set_remove(&plan->demoted, member);
     }
@@ -254,17 +259,34 @@ static struct member_set restore_voter(const struct healer *healer, struct membe
     return next;
 }
 
-static struct member_set choose_without_shards(struct healer *healer, struct member_set voters)
+static struct member_set choose_without_shards(const struct healer *healer,
+                                               struct member_set voters)
 {
-    struct plan *plan = &healer->plan;
-    struct member_set electorate = member_set_union(voters, plan->demoted);
+    const struct plan *plan = &healer->plan;
     struct member_set returned = member_set_both(plan->demoted, healer->at_least[HEAL_HEALTHY]);
     if (healer->outlook->demotes) voters = drop_absent(healer, voters, returned);
 
     returned = member_set_minus(returned, voters);
     MEMBER_SET_FOR_EACH (member, returned) voters = restore_voter(healer, voters, member);
-    plan->demoted = member_set_minus(electorate, voters);
     return voters;
+}
+
+/* Returns the voters that result if the returners count as healthy, provided that they tolerate
+ * more than `usual` or only give demoted members their votes back. Otherwise returns `usual`. */
+static struct member_set choose_early(const struct healer *healer, struct member_set voters,
+                                      struct member_set usual)
+{
+    if (member_set_contains(usual, healer->returners)) return usual;
+    struct healer lenient = *healer;
+    lenient.at_least[HEAL_HEALTHY] =
+        member_set_union(healer->at_least[HEAL_HEALTHY], healer->returners);
+    bool has_shards = healer->plan.shards != 0;
+    struct member_set early =
+        has_shards ? choose_with_shards(&lenient, voters) : choose_without_shards(&lenient, voters);
+
+    if (!has_shards && member_set_contains(early, usual)) return early;
+    int32_t gain = healer_compare(healer, early, usual, HEAL_RECOVERING, CLUSTER_MEMBERS_MAX);
+    return gain > 0 ? early : usual;
 }
 
 struct member_set healer_choose_voters(struct healer *healer)
@@ -272,6 +294,10 @@ struct member_set healer_choose_voters(struct healer *healer)
     struct member_set voters = zones_voters_of(healer->placement, 0);
     struct member_set next = healer->plan.shards != 0 ? choose_with_shards(healer, voters)
                                                       : choose_without_shards(healer, voters);
+    next = choose_early(healer, voters, next);
+
+    struct member_set electorate = member_set_union(voters, healer->plan.demoted);
+    if (healer->plan.shards == 0) healer->plan.demoted = member_set_minus(electorate, next);
     healer->step->promoted = member_set_minus(next, voters);
     healer->step->demoted = member_set_minus(voters, next);
     return next;

@@ -23,6 +23,7 @@ static void healer_init(struct healer *healer, const struct placement *placement
 
     healer->lost = member_set_minus(plan->members, healer->at_least[HEAL_ABSENT]);
     healer->absent = member_set_minus(plan->members, healer->at_least[HEAL_FAULTY]);
+    healer->returners = member_set_both(outlook->returners, healer->at_least[HEAL_RECOVERING]);
     if (outlook->demotes) {
         struct member_set joiners =
             member_set_both(outlook->joiners, healer->at_least[HEAL_RECOVERING]);

@@ -220,7 +220,7 @@ Test(node_demote, an_earlier_joiner_counts_in_a_cluster_that_has_shrunk)
     ASSERT_VOTERS(cluster, 1, "125");
 
     site_start(&cluster->sites[0]);
-    cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[0]));
+    cr_assert(cluster_run(cluster, MARGIN_NS, is_ready, &cluster->sites[0]));
     ASSERT_VOTERS(cluster, 1, "0125");
     cluster_destroy(cluster);
 }
@@ -238,6 +238,74 @@ Test(node_demote, a_return_does_not_give_a_zone_half_of_the_votes)
     cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
     ASSERT_VOTERS(cluster, 1, "023");
     cluster_destroy(cluster);
+}
+
+/* Returns a healthy cluster that has grown from three to five nodes. Zone a has the nodes 0 and 3.
+ * With a shard, the nodes 3 and 4 are spares. */
+static struct cluster *start_grown(uint16_t shards_count)
+{
+    struct cluster *cluster = start(create(3, shards_count, "abcab"));
+    for (uint32_t i = 3; i < 5; i++) cr_assert(join(cluster, i, MARGIN_NS));
+    cluster_pass(cluster, MINUTE_NS + MARGIN_NS);
+    ASSERT_VOTERS(cluster, 0, "01234");
+    return cluster;
+}
+
+/* Cuts zone a off until it has lost its votes, and then lets it catch up. */
+static void interrupt_zone(struct cluster *cluster, uint64_t span_ns)
+{
+    cluster_isolate(cluster, 0);
+    cluster_isolate(cluster, 3);
+    cluster_pass(cluster, span_ns);
+    ASSERT_VOTERS(cluster, 0, "124");
+    ASSERT_VOTERS(cluster, 1, "124");
+    cluster_heal(cluster);
+    cluster_pass(cluster, 8 * CLUSTER_S);
+}
+
+static void fail_two_zones_in_turn(struct cluster *cluster)
+{
+    interrupt_zone(cluster, MINUTE_NS + MARGIN_NS);
+    site_kill(&cluster->sites[1]);
+    site_kill(&cluster->sites[4]);
+    cluster_pass(cluster, MARGIN_NS);
+    ASSERT_VOTERS(cluster, 0, "01234");
+    struct kv_result result;
+    cr_assert_eq(site_put(&cluster->sites[0], "key", "value", &result), TL_OK);
+    cluster_destroy(cluster);
+}
+
+Test(node_demote, another_zone_may_fail_soon_after_a_zone_has_returned)
+{
+    fail_two_zones_in_turn(start_grown(0));
+}
+
+Test(node_demote, another_zone_of_a_shard_may_fail_soon_after_a_zone_has_returned)
+{
+    fail_two_zones_in_turn(start_grown(1));
+}
+
+Test(node_demote, a_flapping_zone_returns_early_only_once_until_it_has_been_healthy)
+{
+    for (uint16_t shards_count = 0; shards_count <= 1; shards_count++) {
+        struct cluster *cluster = start_grown(shards_count);
+        interrupt_zone(cluster, MINUTE_NS + MARGIN_NS);
+        ASSERT_VOTERS(cluster, 0, "01234");
+
+        interrupt_zone(cluster, 2 * MARGIN_NS);
+        uint64_t epoch = leader_of(cluster, 0)->node->placement->epoch;
+        for (uint32_t i = 0; i < 3; i++) {
+            ASSERT_VOTERS(cluster, 0, "124");
+            interrupt_zone(cluster, i == 1 ? MINUTE_NS + MARGIN_NS : MARGIN_NS);
+        }
+        cr_assert_eq(leader_of(cluster, 0)->node->placement->epoch, epoch);
+
+        cluster_pass(cluster, MINUTE_NS);
+        ASSERT_VOTERS(cluster, 0, "01234");
+        interrupt_zone(cluster, MINUTE_NS + MARGIN_NS);
+        ASSERT_VOTERS(cluster, 0, "01234");
+        cluster_destroy(cluster);
+    }
 }
 
 Test(node_demote, no_vote_moves_in_a_pause_or_without_replacements)
@@ -286,6 +354,7 @@ Test(node_demote, a_member_of_a_shard_returns_to_its_own_replicas)
 
     site_start(&cluster->sites[0]);
     cluster_pass(cluster, MARGIN_NS);
+    ASSERT_VOTERS(cluster, 1, "123"); /* an early return would gain no tolerance */
     struct kv_result result;
     cr_assert_eq(site_put(&cluster->sites[0], "key", "value", &result), TL_OK);
     cr_assert(cluster_run(cluster, MINUTE_NS + MARGIN_NS, is_ready, &cluster->sites[0]));

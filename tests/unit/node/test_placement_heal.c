@@ -27,6 +27,8 @@ static struct world {
     uint16_t voters[1 + TABLETS_COUNT]; /* the current voters of each Raft group */
     enum heal_state states[NODES_MAX];
     uint32_t joiners;                  /* the nodes that have joined, and have not failed since */
+    uint32_t failed;                   /* the nodes that have failed since they were last trusted */
+    uint32_t returners;                /* the nodes that have failed exactly once in that time */
     uint32_t sizes[1 + TABLETS_COUNT]; /* the most voters that each group is configured to have */
     char history[200];                 /* the simulated events, printed if the test fails */
 } world;
@@ -186,8 +188,11 @@ static void complete_moves(void)
 static bool apply_step(void)
 {
     if (!is_majority_alive(world.voters[0])) return false;
-    struct heal_outlook outlook = {
-        .plan = &plan, .moves_replicas = true, .demotes = true, .joiners = {{world.joiners}}};
+    struct heal_outlook outlook = {.plan = &plan,
+                                   .moves_replicas = true,
+                                   .demotes = true,
+                                   .joiners = {{world.joiners}},
+                                   .returners = {{world.returners}}};
     memcpy(outlook.states, world.states, sizeof world.states);
     uint16_t before[1 + TABLETS_COUNT];
     uint32_t shards[NODES_MAX];
@@ -206,6 +211,7 @@ static bool apply_step(void)
               (group == 0 && has_too_many(before[0], without_replicas())));
 
         uint32_t added = after & ~(before[group] | world.joiners | world.voters[group]);
+        added &= ~(world.returners & alive());
         for (; added != 0; added &= added - 1)
             CHECK(world.states[__builtin_ctz(added)] == HEAL_TRUSTED);
         /* A member of the shard that is only absent keeps its data, unless the zones improve. */
@@ -358,6 +364,11 @@ static bool apply_event(uint32_t number, const char *joining_zones)
     world.joiners &= ~(1u << number);
     bool dies = world.states[number] >= HEAL_RECOVERING;
     record(dies ? "die-" : "return-", (char)('0' + number));
+    if (dies) {
+        uint32_t node = 1u << number;
+        world.returners = (world.returners & ~node) | (node & ~world.failed);
+        world.failed |= node;
+    }
     world.states[number] = dies ? HEAL_FAULTY : HEAL_RECOVERING;
     return true;
 }
@@ -379,7 +390,8 @@ static bool is_explored(uint32_t events_count)
                                      (uint32_t)member->is_demoted << 24 | member->shard << 16 |
                                      (uint32_t)member->member.zone[0] << 8 | (world.states[i] + 1);
     }
-    uint64_t hash = XXH3_64bits(key, sizeof key) >> 8;
+    uint64_t hash =
+        XXH3_64bits_withSeed(key, sizeof key, world.failed << NODES_MAX | world.returners) >> 8;
     uint64_t *slot = &seen[hash % SEEN_SLOTS];
     if (*slot >> 8 == hash && (*slot & 0xff) >= events_count) return true;
     *slot = hash << 8 | events_count;
@@ -409,6 +421,8 @@ static void explore(uint32_t events_count, const char *joining_zones, bool has_o
         }
         (void)change_states(HEAL_RECOVERING, HEAL_TRUSTED);
         (void)change_states(HEAL_ABSENT, HEAL_LOST);
+        world.failed &= ~alive();
+        world.returners &= ~alive();
         record("due", '\0');
         bool has_step = apply_step();
         if (has_step && has_overlaps) explore(events_count - 1, joining_zones, true);
