@@ -420,7 +420,9 @@ void cli_print_can_lose(const json_t *cluster)
         (void)printf("Too few replicas are both reachable and intact: writes are refused.\n");
     } else if (cli_lacks_quorum(cluster) && !cli_is_sharded(cluster)) {
         (void)printf("No quorum: writes are refused.\n");
-    } else if (can_lose <= 0) {
+    } else if (can_lose < 0) {
+        (void)printf("At least one group has no quorum.\n");
+    } else if (can_lose == 0) {
         (void)printf("Cannot lose another node.\n");
     } else {
         (void)printf("Can lose %lld more node%s.\n", can_lose, can_lose == 1 ? "" : "s");

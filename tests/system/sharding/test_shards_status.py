@@ -243,7 +243,7 @@ def test_commands_show_a_dead_node_and_a_shard_without_quorum(nodes):
     repeated(check_one_lost, asked)
     lost[1].kill()
     repeated(check_both_lost, asked, lost)
-    texts = ("Shard 2 has no quorum", "After a lost shard", "Cannot lose another node.")
+    texts = ("Shard 2 has no quorum", "After a lost shard", "At least one group has no quorum.")
     wait_status(asked, *texts, code=5)
 
     for node in lost:
