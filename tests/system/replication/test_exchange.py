@@ -1,27 +1,37 @@
 """Tests that machines can be exchanged by automation that sees only exit codes and readiness.
 
-The settings and commands are those of docs/operations/autoscaling.md. Clients write during all
-exchanges, and no acknowledged write may be lost.
+The settings and commands are those of docs/operations/autoscaling.md, and run unchanged: the
+clusters are secured, and each machine has its own /etc. Clients write during all exchanges, and no
+acknowledged write may be lost.
 """
 
 import contextlib
 import itertools
 import os
 import re
+import shutil
 import subprocess
 import textwrap
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
-from lib.cluster import BUILD, ROOT, wait_for, wait_output
+from lib.cluster import BUILD, ROOT, Node, wait_for, wait_output
 from lib.load import Load
-from lib.old_version import expect, groups_of, wait_equal
+from lib.old_version import groups_of, wait_equal
 from lib.scale import PROBES, ZONES, view_of
 
-pytestmark = [pytest.mark.needs("curl"), pytest.mark.timing("default"), pytest.mark.slow]
+pytestmark = [
+    pytest.mark.needs("curl"),
+    pytest.mark.timing("default"),
+    pytest.mark.slow,
+    pytest.mark.private_network,
+]
+
+HOSTS = iter([f"127.1.{i}.{k}" for i in range(4) for k in range(1, 255)])
 
 
 class Settings:
@@ -36,34 +46,59 @@ class Group:
             blocks = re.findall(r"```\w+\n(.*?) *```", page.read(), re.DOTALL)
         self.settings, self.launch_hook, self.termination_hook = map(textwrap.dedent, blocks)
 
-        self.cluster = new_cluster(3 * max(shards, 1), options, start=False)
+        self.cluster = new_cluster(0, options, start=False, secured=True)
+        self.credentials = ["--secret-file", self.cluster.keys.secret_file]
+        view = ",".join(self.add_machine().address for _ in range(3 * max(shards, 1)))
         if zones:
             self.cluster.spread_over(*ZONES)
+        settings = re.sub(r"join = .*", f"view = {view}", self.settings)
         for node in self.cluster.nodes:
-            node.start(["--shards", str(shards)] if shards else [])
+            self.boot(node, settings + (f"shards = {shards}\n" if shards else ""))
         self.cluster.wait_ready()
         self.is_sharded = shards > 0
         self.name = f"shards={shards} zones={zones}"
         wait_for(lambda: self.shape()["can_lose"] == 1, 20, "the first leaders")
         self.first_shape = self.shape()
 
-    def expand(self, text, node):
-        text = text.replace("trilith.internal:8080", self.cluster.nodes[0].address)
-        return text.replace("$ADDRESS", node.address)
+    def add_machine(self):
+        """Returns the node of a new machine, which the group's name lists from now on."""
+        node = Node(self.cluster, 8080, next(HOSTS))
+        with open(f"{self.cluster.dir}/hosts", "a") as hosts:
+            print(node.host, "trilith.internal", file=hosts)
+
+        etc = Path(f"{node.dir}.etc")
+        (etc / "trilith").mkdir(parents=True)
+        (etc / "hosts").symlink_to(os.path.abspath(hosts.name))
+        (etc / "host.conf").write_text("multi on\n")
+        (etc / "nsswitch.conf").write_text("hosts: files\n")
+        shutil.copy("/etc/ld.so.cache", etc)
+        shutil.copy(self.cluster.keys.secret_file, etc / "trilith")
+        shutil.copy(f"{ROOT}/debian/trilith.conf", etc / "trilith")
+        script = 'mount --bind "$0" /etc && exec "$@"'
+        node.wrapper = ["unshare", "--mount", "sh", "-c", script, str(etc)]
+        self.cluster.nodes.append(node)
+        return node
+
+    def boot(self, node, settings):
+        with open(f"{node.dir}.etc/trilith/trilith.conf", "a") as file:
+            file.write(settings.replace("$ADDRESS", node.address))
+        command = [*node.wrapper, node.program, "--config", "/etc/trilith/trilith.conf"]
+        command += ["--data-dir", node.dir, *self.cluster.options]
+        return node.spawn(command, env={**os.environ, **node.env})
 
     def run_hook(self, hook, node):
-        env = {**os.environ, "PATH": f"{BUILD}:{os.environ['PATH']}"}
-        command = ["sh", "-c", self.expand(hook, node)]
+        """Runs a hook on the node's machine, or on the newest machine if the node has ended."""
+        machine = node if node in self.cluster.nodes else self.cluster.nodes[-1]
+        env = {**os.environ, "PATH": f"{BUILD}:{os.environ['PATH']}", "ADDRESS": node.address}
+        command = [*machine.wrapper, "sh", "-c", 'sudo() { "$@"; }\n' + hook]
         done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=300)
         assert done.returncode == 0, done
 
     def launch(self, like):
         """Starts a new machine in the zone of the node `like`, and waits for the launch hook."""
-        node = self.cluster.add(self.cluster.nodes[0])
+        node = self.add_machine()
         node.env.update(like.env)
-        with open(f"{node.dir}.conf", "w") as file:
-            file.write(self.expand(self.settings, node))
-        self.run_hook(self.launch_hook, node.start(["--config", file.name]))
+        self.run_hook(self.launch_hook, self.boot(node, self.settings))
         return node
 
     def end(self, node, has_hook=False):
@@ -144,7 +179,9 @@ def test_a_second_machine_may_end_when_the_new_one_is_ready(new_cluster):
             group.launch(first)
             group.end(second)
             group.write_everywhere()
-        wait_output(group.cluster.nodes, ["status"], 0, f"{first.address} is demoted")
+        wait_output(
+            group.cluster.nodes, [*group.credentials, "status"], 0, f"{first.address} is demoted"
+        )
         group.run_hook(group.termination_hook, first)
 
     at_once(scenario, [[Group(new_cluster, shards)] for shards in (0, 1)])
@@ -163,10 +200,13 @@ def test_a_waiting_joiner_is_not_listed_as_a_voter(cluster):
 def test_all_spares_may_end_at_once(new_cluster):
     group = Group(new_cluster, 1)
     spares = [group.launch(node) for node in list(group.cluster.nodes)]
+    group.run_hook(
+        "trilith -e trilith.internal:8080 --secret-file /etc/trilith/secret members", spares[0]
+    )
     for spare in spares:
         group.end(spare)
     for spare in spares:
-        expect(0, "", group.cluster.nodes, "members", "remove", spare.address)
+        group.run_hook(group.termination_hook, spare)
     group.wait_first_shape()
 
 
