@@ -83,6 +83,14 @@ groups:
           summary: "The state of {{ $labels.instance }} in group {{ $labels.group }} differs from that of other replicas"
           description: "A memory error, a disk error or a bug has changed the data of a node. See `Replicas that are not alike` in docs/operations/troubleshoot.md."
 
+      - alert: TrilithOtherClusterCalls
+        expr: trilith_called_by_other_cluster == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another cluster keeps calling {{ $labels.instance }} as its member"
+          description: "After a recovery, old machines have returned and may accept writes. `trilith status` names them. Stop them, and keep them off."
+
       - alert: TrilithStoreSetAside
         expr: trilith_set_aside > 0
         labels: {severity: warning}

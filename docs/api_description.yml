@@ -1343,7 +1343,7 @@ paths:
                   stage: {$ref: '#/components/schemas/Stage'}
                   ready: {type: boolean}
                   reason: {type: string, description: Why the node is not ready}
-                  warning: {type: string, description: The addresses of --view that are not members or a store that was set aside or peers with another secret}
+                  warning: {type: string, description: The nodes of another cluster that keeps calling or the addresses of --view that are not members or a store that was set aside or peers with another secret}
                   waits_for: {type: string}
                   without_leader:
                     type: array
@@ -3566,7 +3566,7 @@ components:
               replay_left: {type: integer}
               digests: {type: string, enum: [agree, differ, diverged]}
               space: {$ref: '#/components/schemas/Space'}
-              warning: {type: string, nullable: true, description: Low free space or a --view that differs from the members or a store that was set aside or peers with another secret}
+              warning: {type: string, nullable: true, description: Low free space or calls of another cluster or a --view that differs from the members or a store that was set aside or peers with another secret}
               tokens: {type: string, description: A warning that the node may still accept removed tokens}
               can_lose: {type: integer, description: Absent until the cluster has formed}
     ToDashboard:

@@ -233,6 +233,10 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     node_bootstrap_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
     if (node->placement == NULL) return;
     node_describe_non_members(node, out_status->warning, sizeof out_status->warning);
+    out_status->is_called_by_other_cluster =
+        node_monotonic_ns(node) < node->readiness.called_until_ns;
+    if (out_status->is_called_by_other_cluster)
+        memcpy(out_status->warning, node->readiness.callers_warning, sizeof out_status->warning);
     if (out_status->has_set_aside && out_status->warning[0] == '\0') {
         (void)text_format(out_status->warning, sizeof out_status->warning,
                           "the folder set-aside in the data directory holds a damaged store; check "

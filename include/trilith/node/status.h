@@ -199,9 +199,10 @@ struct node_status {
     bool is_log_commit_slow; /* true if a log commit has run longer than NODE_LOG_COMMIT_SLOW_NS */
     /* A sentence that says what a node without a cluster waits for; "" once it has a cluster. */
     char waits_for[NODE_TEXT_BYTES];
-    /* A warning about addresses of --view that are not members, or else about the folder set-aside
-     * in the data directory; "" if there is nothing to warn about. */
+    /* A warning about calls of another cluster, addresses of --view that are not members, or the
+     * folder set-aside in the data directory, in this order; "" if there is none. */
     char warning[NODE_TEXT_BYTES];
+    bool is_called_by_other_cluster; /* true while `warning` names that cluster's nodes */
     bool has_set_aside; /* true if the data directory contains the files of a damaged store */
 };
 void node_get_status(const struct node *node, struct node_status *out_status);

@@ -343,6 +343,9 @@ static void add_node(struct text *text, const struct http_server *server,
     add_gauge(text, "members", "Members of the cluster, including those that are leaving.",
               node->members_count);
     add_gauge(text, "members_removed", "Removed stores that are remembered.", node->removed_count);
+    add_gauge(text, "called_by_other_cluster",
+              "1 while another cluster calls this address as its member.",
+              node->is_called_by_other_cluster);
     add_gauge(text, "placement_epoch", "Changes of the placement so far.", node->placement_epoch);
     add_counter(text, "confs_proposed_total", "Configurations proposed by this node as a leader.",
                 metrics->confs_proposed_count);

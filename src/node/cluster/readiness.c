@@ -35,6 +35,8 @@
  * MEMBER_ASK_INTERVAL_NS. */
 #define CLAIM_WAIT_NS (MEMBER_ASK_INTERVAL_NS * 3 / 2)
 #define CLAIM_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 5)
+/* How long a node warns of such a message. A large cluster calls only a few members at a time. */
+#define CALL_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 15)
 /* The longest wait of a starting node for votes that are due to it, in probation times. */
 #define VOTE_WAIT_PROBATIONS 3u
 
@@ -313,15 +315,42 @@ void node_describe_non_members(const struct node *node, char *out_text, size_t t
     }
 }
 
+/* Begins or prolongs the warning of another cluster that has this node's address as a member. The
+ * warning lists all its other members, because only the leader calls while there is a leader. */
+static void warn_of_caller(struct node *node, const char *caller, const struct placement *theirs)
+{
+    char *text = node->readiness.callers_warning;
+    size_t at =
+        text_format(text, NODE_TEXT_BYTES,
+                    "another cluster keeps calling this address as its member, and may serve "
+                    "clients too; if that cluster is still needed, remove the address from it; "
+                    "otherwise stop its nodes and keep them off: %s",
+                    caller);
+    for (uint32_t i = 0; i < theirs->members_count; i++) {
+        const char *address = theirs->members[i].member.address;
+        /* An address that this cluster has taken over must not be stopped. */
+        if (strcmp(address, caller) == 0 || placement_holder(node->placement, address) != NULL)
+            continue;
+        bool fits = at + strlen(address) + sizeof ", , ..." <= NODE_TEXT_BYTES;
+        at += text_format(text + at, NODE_TEXT_BYTES - at, ", %s", fits ? address : "...");
+        if (!fits) break;
+    }
+
+    if (node->now_ns >= node->readiness.called_until_ns)
+        node_log(node, LOG_LEVEL_WARN, "called_by_other_cluster", "member=%s", caller);
+    node->readiness.called_until_ns = node->now_ns + CALL_KEPT_NS;
+}
+
 void node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count > 0);
-    if (node->peers_count > 1 || message->placement.count == 0) return;
+    if (message->placement.count == 0) return;
     struct placement *theirs = node_placement_copy(node);
     bool is_listed = placement_decode(message->placement, theirs) == TL_OK &&
                      placement_holder(theirs, node->options.address) != NULL;
+    if (is_listed) warn_of_caller(node, message->address, theirs);
     free(theirs);
-    if (!is_listed) return;
+    if (!is_listed || node->peers_count > 1) return;
     if (!node_is_claimed(node)) {
         node_log(node, LOG_LEVEL_ERROR, "other_cluster",
                  "member=%s reason=\"its cluster has this address as a member\"", message->address);

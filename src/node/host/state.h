@@ -1050,7 +1050,9 @@ struct node_readiness_state {
     uint64_t led_since_ns;        /* when the starting node first knew a leader of group 0, or 0 */
     uint64_t check_ns;            /* the earliest time of the starting node's next check */
     char reason[NODE_TEXT_BYTES]; /* why the node is not ready until check_ns */
-    uint64_t alone_since_ns;      /* when this process formed a one-node cluster */
+    uint64_t called_until_ns;     /* the end of callers_warning */
+    char callers_warning[NODE_TEXT_BYTES]; /* the warning of another cluster's calls */
+    uint64_t alone_since_ns;               /* when this process formed a one-node cluster */
     /* until when this node assumes that it belongs to another cluster, which has contacted it and
      * lists its address as a member */
     uint64_t claimed_until_ns;

@@ -5,8 +5,9 @@ import time
 
 import pytest
 
-from lib.cluster import Cluster, run_trilith, wait_for
+from lib.cluster import Cluster, Keys, run_trilith, wait_for, wait_output
 from lib.limits import at_most
+from lib.secured import SECRET_REFUSALS, wait_metric
 
 pytestmark = [pytest.mark.tier(1), pytest.mark.slow]
 
@@ -141,3 +142,30 @@ def test_a_view_does_not_move_a_node_with_data_to_another_cluster(cluster, new_c
     stranger.start(view=f"{stranger.address},{member.address}")
     other.wait_ready()
     assert stranger.get("theirs").body == b"x" and member.get("theirs").status == 404
+
+
+@pytest.mark.tier(2)
+def test_status_warns_of_old_machines_that_return_after_a_recovery(new_cluster):
+    cluster = new_cluster(3, secured=True)
+    survivor, *old = cluster.nodes
+    for node in cluster.nodes:
+        node.kill()
+    survivor.empty()
+    cluster.wait_ready([survivor.start(view=survivor.address), cluster.add(survivor).start()])
+    gauge = "trilith_called_by_other_cluster"
+
+    # Callers without the secret cause no warning. These two have a leader, which calls at once.
+    strangers = Keys(f"{cluster.dir}/strangers")
+    for node in old:
+        node.start(env={"TRILITH_SECRET_FILE": strangers.secret_file})
+    wait_output(old, ["--secret-file", strangers.secret_file, "put", "key", "value"], 0)
+    wait_metric(survivor, SECRET_REFUSALS, survivor.metrics()[SECRET_REFUSALS] + 1)
+    assert survivor.metrics()[gauge] == 0
+
+    for node in old:
+        node.kill()
+        node.start()
+    status = ["--secret-file", cluster.keys.secret_file, "status"]
+    texts = (f"{survivor.address} warns: another cluster", "stop its nodes")
+    wait_output([survivor], status, 0, *texts, *(node.address for node in old))
+    assert survivor.metrics()[gauge] == 1

@@ -47,6 +47,7 @@ CAUSES = {
     "TrilithDependsOnZone": {r"^trilith_survives_zone_loss\{": ZERO},
     "TrilithReplicaLags": {r"_applied_index\{.*group=\"1\"": ZERO},
     "TrilithReplicasDiffer": {r"_digest_differing_members\{": ONE},
+    "TrilithOtherClusterCalls": {r"^trilith_called_by_other_cluster\{": ONE},
     "TrilithStoreSetAside": {r"^trilith_set_aside\{": ONE},
     "TrilithTableDamaged": {r"^trilith_tables_damaged_total\{": RISES},
     "TrilithDiskDamaged": {r"^trilith_pages_rewritten_total\{": RISES},

@@ -196,6 +196,42 @@ Test(node_readiness, an_emptied_founder_that_forms_a_new_cluster_is_never_ready)
     cluster_destroy(cluster);
 }
 
+Test(node_readiness, a_recovered_cluster_warns_while_old_members_call)
+{
+    struct cluster *cluster = cluster_create(3);
+    struct site *sites = cluster->sites;
+    cluster_form(cluster);
+    for (uint32_t i = 0; i < 3; i++) site_kill(&sites[i]);
+    site_empty_disk(&sites[0]);
+    sites[0].options.seeds_count = 1;
+    site_start(&sites[0]);
+    site_join(&sites[3], &sites[0]);
+    site_start(&sites[3]);
+    await_ready(&sites[3]);
+
+    /* The old cluster has a leader, then a single node, and then none. */
+    site_start(&sites[1]);
+    site_start(&sites[2]);
+    struct node_status status;
+    for (uint32_t i = 1; i <= 2; i++) {
+        cluster_pass(cluster, 20 * CLUSTER_S);
+        node_get_status(sites[0].node, &status);
+        cr_assert(status.is_called_by_other_cluster && is_ready(&sites[0]));
+        for (uint32_t k = 0; k < 4; k++)
+            cr_assert_eq(strstr(status.warning, sites[k].options.address) != NULL,
+                         k == 1 || k == 2);
+        node_get_status(sites[i].node, &status);
+        cr_assert_not(status.is_called_by_other_cluster);
+        site_kill(&sites[i]);
+    }
+
+    cluster_pass(cluster, 20 * CLUSTER_S);
+    node_get_status(sites[0].node, &status);
+    cr_assert_not(status.is_called_by_other_cluster);
+    cr_assert_str_eq(status.warning, "");
+    cluster_destroy(cluster);
+}
+
 Test(node_readiness, a_view_that_names_strangers_causes_a_warning)
 {
     struct cluster *cluster = cluster_create(1);
