@@ -219,6 +219,11 @@ static bool apply_step(void)
             const struct placement_member *member = &world.placement.members[__builtin_ctz(gone)];
             if (world.states[__builtin_ctz(gone)] != HEAL_ABSENT || member->member.zone[0] != '\0')
                 continue;
+            /* An idle member of a large shard may be the stand-in of a member that returns. */
+            raft_id store = store_id_raft(&member->member.store_id);
+            bool has_returner = (after & ~before[group] & world.returners) != 0;
+            if (has_returner && placement_replica(&world.placement, group, store)->joined != 0)
+                continue;
             CHECK(member->is_demoted || member->shard != world.placement.tablets[group - 1].shard);
         }
     }
