@@ -57,7 +57,6 @@ static const struct {
     {"log", OPTION_LIMIT, "show N entries (20)"},
     {"log", OPTION_GROUP, "the Raft group (1)"},
     {"lock", OPTION_TTL, "how long the lock outlasts a holder that has died (10s)"},
-    {"schedule", OPTION_TTL, "how long the turn lasts unless it is renewed (60s)"},
     {"token", OPTION_BACKUP, "the token may make backups"},
 };
 

@@ -1,12 +1,10 @@
-/* schedule.c - the verb schedule, with which several machines take turns at making backups. */
+/* schedule.c - the verb schedule, which records a backup or forgets a destination. */
 
 #include <jansson.h>
 #include <stdlib.h>
-#include <time.h>
 
 #include "backup.h"
 #include "trilith/wire/schedule.h"
-#include "trilith/wire/token.h"
 
 static bool is_action(const struct cli *cli, const char *action)
 {
@@ -18,10 +16,7 @@ static const char *put_name(json_t *body, const struct cli *cli)
 {
     const char *name = cli->schedule.name;
     if (is_action(cli, "forget") && cli->args_count > 1) name = cli->args[1];
-    if (name == NULL) {
-        bool is_archive = cli->schedule.is_archive || is_action(cli, "archived");
-        return is_archive ? "the name of the archive is missing" : NULL;
-    }
+    if (name == NULL) return cli->schedule.is_archive ? "the name of the archive is missing" : NULL;
     if (!schedule_name_is_valid(bytes_of(name)))
         return "the name must have 1 to 400 printable ASCII characters";
     cli_json_put(body, "name", json_string(name));
@@ -32,24 +27,15 @@ static const char *put_name(json_t *body, const struct cli *cli)
 static const char *describe_request(json_t *body, const struct cli *cli)
 {
     const struct cli_schedule *options = &cli->schedule;
-    if (is_action(cli, "archived")) {
-        uint64_t time_ms;
-        if (!cli_parse_positive(cli->args[1], TOKEN_TIME_MS_MAX, &time_ms))
-            return "the argument must be a Unix time in milliseconds";
-        cli_json_put(body, "time_ms", json_integer((json_int_t)time_ms));
-    } else if (!is_action(cli, "forget")) {
+    if (is_action(cli, "record")) {
         json_t *text = json_string(cli->args[1]);
         if (text == NULL) return "the argument must be text in UTF-8";
-        cli_json_put(body, is_action(cli, "record") ? "destination" : "holder", text);
-    }
-
-    if (is_action(cli, "record")) {
+        cli_json_put(body, "destination", text);
         cli_json_put(body, "bytes", json_integer(options->bytes));
         cli_json_put(body, "duration", json_integer(options->duration_s));
     }
     if (options->is_archive) cli_json_put(body, "archive", json_true());
     if (options->interval_s != 0) cli_json_put(body, "interval", json_integer(options->interval_s));
-    if (cli->write.ttl_s != 0) cli_json_put(body, "ttl", json_integer(cli->write.ttl_s));
     return put_name(body, cli);
 }
 
@@ -65,22 +51,6 @@ enum trilith_status schedule_post(const struct cli *cli, const char *action, con
         trilith_request(cli->client, "POST", path, text, strlen(text), headers, true, out_response);
     free(text);
     return status;
-}
-
-/* Prints a name for the claimed backup, which consists of the cluster's time and id. */
-static int print_name(const json_t *claim)
-{
-    time_t seconds = (time_t)(cli_json_number(claim, "time_ms") / 1000);
-    const char *id = cli_json_text(claim, "cluster_id");
-    struct tm time;
-    char text[BACKUP_TIME_TEXT_BYTES];
-    if (strspn(id, "0123456789abcdef") < 16 || gmtime_r(&seconds, &time) == NULL ||
-        strftime(text, sizeof text, "%Y%m%dT%H%M%SZ", &time) == 0) {
-        (void)fputs("trilith: schedule: the response lacks the time or the cluster id\n", stderr);
-        return TRILITH_ERROR;
-    }
-    (void)printf("%s-%.16s\n", text, id);
-    return TRILITH_OK;
 }
 
 int cli_schedule(struct cli *cli)
@@ -100,11 +70,7 @@ int cli_schedule(struct cli *cli)
     json_t *root = NULL;
     int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, "schedule");
     if (code == TRILITH_OK) root = cli_parse_json(&response);
-    if (root != NULL && cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else if (code == TRILITH_OK && is_action(cli, "claim")) {
-        code = print_name(root);
-    }
+    if (root != NULL && cli->format == CLI_FORMAT_JSON) cli_print_json(root);
 
     json_decref(root);
     trilith_response_clear(&response);

@@ -154,7 +154,7 @@ def check_options(node, index):
 def test_the_data_survives_a_fatal_entry_in_group_0():
     with poisoned(1) as cluster:
         (node,) = cluster.nodes
-        shell(node, "trilith --timeout 2s schedule claim poison:assertion", None)
+        shell(node, "trilith --timeout 2s schedule record poison:assertion --bytes 1", None)
         assert node.wait(120) != 0
         assert follow_manual(cluster, ROWS)[0] == 0
 

@@ -57,7 +57,7 @@ def check_bank(site, settings, seed):
             time.sleep(chooser.random())
             archiver.kill()
             # This saves the wait for the claim's expiry.
-            site.schedule("release", archiver.holder, "--archive")
+            site.schedule("release", archiver.holder, archive=True)
             archiver = Archiver(site)
             site.wait_due()
             finish(site.start("run", "--force"))

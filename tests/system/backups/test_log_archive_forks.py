@@ -76,7 +76,7 @@ def test_two_archivers_continue_the_same_segment(site):
     site.wait_recorded(site.write("common")[1] + 0.5)
     original.process.send_signal(signal.SIGSTOP)
     swap = copy_disk(site)
-    site.schedule("release", original.holder, "--archive")
+    site.schedule("release", original.holder, archive=True)
     copy = Archiver(site)
     drill, _ = [site.write(f"drill{number}") for number in range(2)][-1]
     copy.stop()

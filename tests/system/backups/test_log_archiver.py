@@ -38,7 +38,7 @@ def test_two_archivers_may_overlap(site):
     assert site.node.put("twice", "value").status == 201
     wait_for((site.dir / "paused").exists, 30, "the upload")
     first.process.send_signal(signal.SIGSTOP)
-    site.schedule("release", first.holder, "--archive")
+    site.schedule("release", first.holder, archive=True)
     second = Archiver(site)
     rows, _ = site.write("once")
     (site.dir / "paused").unlink()

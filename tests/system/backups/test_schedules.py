@@ -14,7 +14,7 @@ from lib.cluster import Cluster, wait_for
 pytestmark = pytest.mark.needs("promtool")
 
 SCHEDULES_MAX = 16
-USAGE, NOT_FOUND, REFUSED = 2, 3, 4  # exit codes
+USAGE, NOT_FOUND = 2, 3  # exit codes
 ARCHIVE_ALERT = "TrilithArchiveOverdue"
 # The longest name, with characters that a label must escape.
 FAR = 's3:a "b" \\n{c}%s'.ljust(400, "\\")
@@ -31,6 +31,12 @@ def schedule(node, *words, code=0, text=""):
 
 def post(node, action, body):
     return node.request("POST", f"/v1/schedule/{action}", json.dumps(body))
+
+
+def send(node, action, status=200, text="", **fields):
+    response = post(node, action, fields)
+    assert response.status == status and text in response.body.decode(), response.body
+    return response.json()
 
 
 def overdue(node, kind="backups"):
@@ -68,42 +74,32 @@ def test_invalid_requests_create_no_schedule(node):
         assert post(node, "archived", body).status == 400, body
     assert post(node, "forget", []).status == 400
     for words in (
-        ("claim", "a", "--name", ""),
-        ("claim", "a", "--archive"),
-        ("archived", "1"),
-        ("archived", "now", "--name", "a"),
+        ("record", "a", "--bytes", "1", "--name", ""),
+        ("forget", "--archive"),
         ("forget", ""),
     ):
         schedule(node, *words, code=USAGE)
-    assert (
-        b"upgraded"
-        not in expect(1, "holder", [node], "schedule", "claim", "a b", "--name", "a").stderr
-    )
-    schedule(node, "release", "a", "--name", "unknown")
+    send(node, "claim", 400, "holder", holder="a b", name="a")
+    send(node, "release", holder="a", name="unknown")
     assert overdue(node) == overdue(node, "archives") == {}
     expect_alert(node.metrics(), True)
 
 
 def check_claims(node):
-    selections = ((), ("--name", "near"), ("--name", FAR), ("--name", FAR, "--archive"))
+    selections = ({}, {"name": "near"}, {"name": FAR}, {"name": FAR, "archive": True})
     for number, selection in enumerate(selections):
-        schedule(node, "claim", f"run{number}", "--ttl", "1h", *selection)
+        send(node, "claim", holder=f"run{number}", ttl=3600, **selection)
     for number, selection in enumerate(selections):
-        schedule(node, "release", "rival", *selection)
-        schedule(node, "claim", "rival", *selection, code=REFUSED, text="backup_running")
-        schedule(node, "release", f"run{number}", *selection)
-        schedule(node, "claim", "a", *selection)
+        send(node, "release", holder="rival", **selection)
+        send(node, "claim", 412, "backup_running", holder="rival", **selection)
+        send(node, "release", holder=f"run{number}", **selection)
+        send(node, "claim", holder="a", **selection)
 
 
 def check_records(node):
     schedule(node, "record", "/near/1", "--name", "near", "--bytes", "5")
-    schedule(
-        node,
-        *["claim", "a", "--name", "near", "--interval", "365d"],
-        code=REFUSED,
-        text="backup_not_due",
-    )
-    schedule(node, "claim", "a", "--name", FAR, "--interval", "365d")
+    send(node, "claim", 412, "backup_not_due", holder="a", name="near", interval=365 * 86400)
+    send(node, "claim", holder="a", name=FAR, interval=365 * 86400)
     expect(0, f"in /near/1\nNo backup has been recorded for {FAR}.\n", [node], "status")
     expect_alert(node.metrics(), True)
     for interval, is_overdue in (("1h", True), ("1d", False)):
@@ -125,10 +121,9 @@ def check_records(node):
 def check_archive(node):
     expect(0, f"Log archive for {FAR}: nothing has been archived.", [node], "status")
     expect_alert(node.metrics(), True, ARCHIVE_ALERT)
-    claim = json.loads(schedule(node, "claim", "a", "--name", FAR, "--archive", "-o", "json"))
-    now_ms = claim["time_ms"]
+    now_ms = send(node, "claim", holder="a", name=FAR, archive=True)["time_ms"]
     for ahead_s, is_overdue in ((-400, True), (8 * 3600, True), (0, False)):
-        schedule(node, "archived", str(now_ms + 1000 * ahead_s), "--name", FAR)
+        send(node, "archived", time_ms=now_ms + 1000 * ahead_s, name=FAR)
         assert post(node, "archived", {"name": FAR, "indexes": [1, 0]}).status == 200
         expect(0, " old (overdue).\n" if is_overdue else " old.\n", [node], "status")
         expect_alert(node.metrics(), is_overdue, ARCHIVE_ALERT)
@@ -162,7 +157,7 @@ def check_restart_and_restore(node):
 
 
 def check_forget(node):
-    schedule(node, "archived", "1", "--name", "near")
+    send(node, "archived", time_ms=1, name="near")
     schedule(node, "forget", FAR, "--archive")
     schedule(node, "forget", FAR, "--archive", code=NOT_FOUND)
     schedule(node, "forget", "near")
@@ -195,7 +190,7 @@ def test_concurrent_claims_respect_the_limit(node):
     schedule(
         node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="schedule forget"
     )
-    schedule(node, "claim", "a", "--name", "more", code=1, text="too_many_schedules")
-    schedule(node, "claim", "a")
+    send(node, "claim", 409, "too_many_schedules", holder="a", name="more")
+    send(node, "claim", holder="a")
     schedule(node, "forget", "d3")
-    schedule(node, "claim", "a", "--name", "more")
+    send(node, "claim", holder="a", name="more")

@@ -108,8 +108,14 @@ class Site:
         assert done.returncode == 0, done
         return done.stdout
 
-    def schedule(self, *words):
-        self.trilith("schedule", *words, "--name", self.store)
+    def schedule(self, action, holder, archive=False):
+        """Takes or releases a claim."""
+        body = json.dumps({"name": str(self.store), "holder": holder, "archive": archive})
+        wait_for(
+            lambda: self.node.request("POST", f"/v1/schedule/{action}", body).status == 200,
+            15,
+            f"the {action} of {holder}",
+        )
 
     def start(self, *words, faults=(), options=None, wrapper=(), **settings):
         """Starts trilith-backup, and returns its process. `options` are those of Popen."""
