@@ -141,3 +141,8 @@ bool day_name_parse(const char *text, struct day_name *out_name)
     day_name_format(out_name, formatted);
     return strcmp(formatted, text) == 0;
 }
+
+bool path_has_cluster(const char *path)
+{
+    return strspn(path, "0123456789abcdef") == CLUSTER_DIGITS && path[CLUSTER_DIGITS] == '/';
+}

@@ -66,6 +66,9 @@ struct day_name {
 void day_name_format(const struct day_name *name, char out_text[FOLDER_NAME_BYTES]);
 bool day_name_parse(const char *text, struct day_name *out_name);
 
+/* Returns whether a path begins with the folder of a cluster. */
+bool path_has_cluster(const char *path);
+
 struct time_text {
     char text[48];
 };

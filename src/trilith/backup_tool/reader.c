@@ -33,10 +33,15 @@ static bool read_manifest(void *context, const char *path, size_t bytes, struct 
     struct archive_reader *reader = context;
     uint8_t content[MANIFEST_BYTES_MAX];
     int fd = reader_open_copy(reader, path);
-    bool is_read = fd >= 0 && read(fd, content, sizeof content) == (ssize_t)bytes;
-    if (fd >= 0) (void)close(fd);
-    if (is_read) text_add(out_content, bytes_make(content, bytes));
-    return is_read || destination_read(&reader->destination, path, bytes, out_content);
+    if (fd >= 0) {
+        ssize_t count = read(fd, content, sizeof content);
+        (void)close(fd);
+        if (count == (ssize_t)bytes) {
+            text_add(out_content, bytes_make(content, bytes));
+            return true;
+        }
+    }
+    return destination_read(&reader->destination, path, bytes, out_content);
 }
 
 /* Compares the copy of a file with its manifest. Returns false if the copy cannot be read. */
@@ -44,12 +49,25 @@ static bool check_copy(const struct archive_reader *reader, struct catalog_file 
 {
     struct checksum checksum;
     int fd = reader_open_copy(reader, file->path);
-    bool is_read = fd >= 0 && checksum_copy(fd, -1, &checksum);
-    if (!is_read) (void)report_error("%s was not downloaded: %s", file->path, strerror(errno));
-    if (fd >= 0) (void)close(fd);
-    if (is_read && file->manifest != NULL && strcmp(checksum.sha256, file->manifest->sha256) != 0)
+    if (fd < 0) return report_error("%s was not downloaded: %s", file->path, strerror(errno));
+    bool is_read = checksum_copy(fd, -1, &checksum);
+    if (!is_read) {
+        (void)report_error("the copy of %s cannot be read: %s", file->path, strerror(errno));
+    } else if (file->manifest != NULL && strcmp(checksum.sha256, file->manifest->sha256) != 0) {
         file->defect = "is damaged or replaced";
+    }
+    (void)close(fd);
     return is_read;
+}
+
+/* Downloads the files unless the catalog has failed, and clears `paths`. */
+static bool fetch_paths(struct archive_reader *reader, struct text *paths)
+{
+    bool is_fetched = false;
+    if (!reader->catalog.has_failed)
+        is_fetched = destination_fetch(&reader->destination, text_bytes(paths), reader->downloads);
+    text_clear(paths);
+    return is_fetched;
 }
 
 bool reader_fetch(struct archive_reader *reader, struct catalog_file *const *files, size_t count,
@@ -67,21 +85,20 @@ bool reader_fetch(struct archive_reader *reader, struct catalog_file *const *fil
             text_add_format(&paths, "%s" MANIFEST_SUFFIX "\n", file->path);
         }
     }
-    bool is_ok = destination_fetch(&reader->destination, text_bytes(&paths), reader->downloads);
+    if (!fetch_paths(reader, &paths)) return false;
 
     /* The manifests come first, so that a planted file is not downloaded. */
-    text_cut(&paths, 0);
-    for (size_t i = 0; i < count && is_ok; i++) {
-        if (catalog_check(&reader->catalog, files[i]) && has_contents)
-            text_add_format(&paths, "%s\n", files[i]->path);
+    for (size_t i = 0; i < count; i++) {
+        bool is_intact = catalog_check(&reader->catalog, files[i]);
+        if (is_intact && has_contents) text_add_format(&paths, "%s\n", files[i]->path);
     }
-    is_ok = is_ok && !reader->catalog.has_failed &&
-            destination_fetch(&reader->destination, text_bytes(&paths), reader->downloads);
-    text_clear(&paths);
+    if (!fetch_paths(reader, &paths)) return false;
 
-    for (size_t i = 0; i < count && is_ok && has_contents; i++)
-        is_ok = files[i]->defect != NULL || check_copy(reader, files[i]);
-    return is_ok;
+    for (size_t i = 0; i < count && has_contents; i++) {
+        if (files[i]->defect != NULL) continue;
+        if (!check_copy(reader, files[i])) return false;
+    }
+    return true;
 }
 
 /* ---- clusters and timelines ---- */
@@ -110,9 +127,16 @@ static void maybe_add_history(struct archive_reader *reader, const char *cluster
     reader->histories[reader->histories_count++] = history;
 }
 
-static bool begins_with_cluster(const char *path)
+static bool add_histories(struct archive_reader *reader, const char *cluster)
 {
-    return strspn(path, "0123456789abcdef") == CLUSTER_DIGITS && path[CLUSTER_DIGITS] == '/';
+    struct catalog_timelines timelines;
+    if (!catalog_list_timelines(&reader->source, cluster, &timelines)) return false;
+    if (timelines.count == CATALOG_TIMELINES_MAX)
+        return report_error("%s has too many timelines; expected --cluster and --timeline",
+                            cluster);
+    for (uint32_t i = 0; i < timelines.count; i++)
+        maybe_add_history(reader, cluster, timelines.numbers[i]);
+    return true;
 }
 
 bool reader_find_histories(struct archive_reader *reader)
@@ -128,15 +152,9 @@ bool reader_find_histories(struct archive_reader *reader)
     const char *name;
     json_object_foreach(listing, name, size)
     {
-        if (is_ok && begins_with_cluster(name) && is_wanted_cluster(reader, name)) {
-            struct catalog_timelines timelines;
-            is_ok = catalog_list_timelines(&reader->source, name, &timelines) &&
-                    (timelines.count < CATALOG_TIMELINES_MAX ||
-                     report_error("%s has too many timelines; expected --cluster and --timeline",
-                                  name));
-            for (uint32_t i = 0; i < timelines.count; i++)
-                maybe_add_history(reader, name, timelines.numbers[i]);
-        }
+        if (!path_has_cluster(name) || !is_wanted_cluster(reader, name)) continue;
+        is_ok = add_histories(reader, name);
+        if (!is_ok) break;
     }
     json_decref(listing);
     if (reader->histories_count > 0)
@@ -153,7 +171,7 @@ bool reader_open_history(struct archive_reader *reader, const struct history *hi
 
 static bool open_history_of(struct archive_reader *reader, const char *path)
 {
-    if (!begins_with_cluster(path)) {
+    if (!path_has_cluster(path)) {
         return report_error(
             "%s has no backup %s; expected a name as `trilith-backup list` prints it",
             reader->destination.base, path);
@@ -204,7 +222,8 @@ bool reader_choose_history(struct archive_reader *reader)
 {
     if (reader->options->target.path != NULL)
         return open_history_of(reader, reader->options->target.path);
-    if (!reader_find_histories(reader) || !keep_candidates(reader)) return false;
+    if (!reader_find_histories(reader)) return false;
+    if (!keep_candidates(reader)) return false;
     if (reader->histories_count > 1 && reader->narrow != NULL) reader->narrow(reader);
     if (reader->histories_count > 1) return refuse_several(reader);
     if (reader->histories_count == 1) return reader_open_history(reader, reader->histories);
@@ -224,7 +243,8 @@ static int run_task(void *context)
 {
     struct task *task = context;
     struct archive_reader *reader = &task->reader;
-    int code = task->verb(reader) ? TRILITH_OK : reader->is_misused ? TRILITH_USAGE : TRILITH_ERROR;
+    int code = TRILITH_OK;
+    if (!task->verb(reader)) code = reader->is_misused ? TRILITH_USAGE : TRILITH_ERROR;
     plan_clear(&reader->plan);
     catalog_close(&reader->catalog);
     free(reader->histories);
