@@ -187,9 +187,26 @@ static int read_source(struct cli *cli, struct backup_output *output, bool *out_
                             : backup_from_cluster(cli, output, out_is_partial);
 }
 
+static bool is_verb_of_backup_tool(const char *word)
+{
+    static const char *const verbs[] = {"run",    "archive", "list",    "changes",
+                                        "verify", "cat",     "restore", "recover"};
+    for (size_t i = 0; i < TL_COUNT_OF(verbs); i++) {
+        if (strcmp(word, verbs[i]) == 0) return true;
+    }
+    return false;
+}
+
 int cli_backup(struct cli *cli)
 {
     const char *path = cli->args[0];
+    if (is_verb_of_backup_tool(path)) {
+        (void)fprintf(stderr,
+                      "trilith: backup: did you mean `trilith-backup %s`? To save all keys "
+                      "unencrypted in a file of that name, write ./%s\n",
+                      path, path);
+        return TRILITH_USAGE;
+    }
     if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0) {
         (void)fprintf(stderr, "trilith: backup: standard output is a terminal; expected a file "
                               "or a pipe\n");

@@ -1,6 +1,8 @@
 """Tests trilith-backup with destinations that are full, refuse operations, or have misleading
 files."""
 
+import re
+import shutil
 import subprocess
 import time
 
@@ -204,3 +206,16 @@ def test_forged_backups_are_refused(site):
     )
     back_up_value(site, "second key", **intruder)
     assert restored_value(site, BACKUP_PUBLIC_KEYS="both.pub") == "second key"
+
+
+def test_a_verb_of_trilith_backup_is_not_a_file_name(site):
+    verbs = re.findall(r"^  ([a-z]+) ", finish(site.start("--help")).decode(), re.MULTILINE)
+    assert "run" in verbs
+    program = shutil.which("trilith", path=site.programs)
+    command = [program, "-e", site.cluster.view, "--secret-file", site.cluster.keys.secret_file]
+    for verb in verbs:
+        done = subprocess.run([*command, "backup", verb], cwd=site.store, capture_output=True)
+        assert done.returncode == 2 and f"`trilith-backup {verb}`" in done.stderr.decode(), done
+    assert not site.files()
+    subprocess.run([*command, "backup", "./run"], cwd=site.store, check=True)
+    assert site.files() == {"run"}
