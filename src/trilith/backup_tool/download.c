@@ -75,9 +75,23 @@ static enum outcome fetch(struct archive_reader *reader, struct catalog_file *co
     return OUTCOME_DONE;
 }
 
+/* Warns if there are signatures, but no keys. Any signed backup counts, because a planted file
+ * would be unsigned. */
+static void warn_of_unchecked_signatures(const struct archive_reader *reader)
+{
+    const struct manifest *last = reader->plan.last->manifest;
+    bool is_signed = reader->plan.backup->name.is_signed || (last != NULL && last->is_signed);
+    for (size_t i = 0; i < reader->catalog.backups.count; i++)
+        is_signed |= reader->catalog.backups.all[i]->name.is_signed;
+    if (!is_signed || reader->source.keys->count > 0) return;
+    report_warning("the destination has signed files, but no signature is checked, so a forged "
+                   "backup would be accepted; set BACKUP_PUBLIC_KEYS");
+}
+
 static enum outcome open_backup(struct archive_reader *reader, struct decoder *out_decoder)
 {
     struct plan *plan = &reader->plan;
+    warn_of_unchecked_signatures(reader);
     bool has_identity = check_identity(reader, plan->backup);
     for (size_t i = 0; i < plan->segments.count && has_identity; i++)
         has_identity = check_identity(reader, plan->segments.all[i]);

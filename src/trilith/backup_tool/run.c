@@ -182,11 +182,33 @@ static bool store_unlisted(struct writer *writer, struct upload *upload)
     report_warning("the destination cannot be read, so nothing is deleted");
     struct file_name last;
     uint32_t timeline = writer_recorded_backup(writer, &last);
+    const struct settings *settings = writer->settings;
+    bool is_explicit = (settings->recipients_count > 0 || settings->ends_encryption) &&
+                       (settings->keys.signing != NULL || settings->ends_signatures);
+    if (timeline == 0 && !is_explicit) {
+        return report_error("the first backup may be less protected than the stored files; set "
+                            "both BACKUP_RECIPIENTS and BACKUP_SIGNING_KEY, to keys or to none");
+    }
+
     catalog_reset(&writer->catalog, &writer->catalog.source, writer->cluster_id,
                   TL_MAX(timeline, 1u));
     upload->name.parent = last.id;
     return writer_check_protection(writer, last.is_encrypted, last.is_signed) &&
            store_backup(writer, upload);
+}
+
+static void warn_of_lost_backup(const struct writer *writer)
+{
+    struct file_name recorded;
+    uint32_t timeline = writer_recorded_backup(writer, &recorded);
+    if (timeline == 0 || (timeline != writer->catalog.timeline && writer->has_seen_fork)) return;
+    const struct catalog_files *backups = &writer->catalog.backups;
+    for (size_t i = 0; i < backups->count; i++) {
+        if (backups->all[i]->name.id == recorded.id && backups->all[i]->exists) return;
+    }
+    report_warning("the destination lacks the last recorded backup, %s; it was deleted, or the "
+                   "machines do not share the destination",
+                   cli_json_text(writer_record(writer, false), "destination"));
 }
 
 static bool run_with_claim(struct writer *writer, bool has_retention)
@@ -200,6 +222,7 @@ static bool run_with_claim(struct writer *writer, bool has_retention)
         return catalog->has_failed && !writer->has_seen_fork && writer_tick(writer) &&
                store_unlisted(writer, &upload);
 
+    warn_of_lost_backup(writer);
     if (writer->last_backup != NULL) upload.name.parent = writer->last_backup->name.id;
 
     /* The retention also runs before a backup and after a failure, to free a full destination. */

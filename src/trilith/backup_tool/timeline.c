@@ -161,15 +161,47 @@ static bool check_catalog_protection(struct writer *writer)
     return !catalog->has_failed && writer_check_protection(writer, is_encrypted, is_signed);
 }
 
-/* Opens a timeline without intact files. It inherits the protection of the timeline before it. */
+/* Checks the settings against the last backup in a cluster's highest timeline that has backups. */
+static bool check_cluster_protection(struct writer *writer, const char *cluster)
+{
+    struct catalog *catalog = &writer->catalog;
+    struct catalog_timelines timelines;
+    catalog->has_failed = !catalog_list_timelines(&catalog->source, cluster, &timelines);
+    for (uint32_t i = 0; i < timelines.count && !catalog->has_failed; i++) {
+        catalog_open(catalog, &catalog->source, cluster, timelines.numbers[i]);
+        if (catalog->backups.count > 0) return check_catalog_protection(writer);
+    }
+    return !catalog->has_failed;
+}
+
+/* Checks the settings against all clusters at the destination, because a restore changes the id. */
+static bool check_destination_protection(struct writer *writer)
+{
+    json_t *listing = destination_list(&writer->destination, ""), *size;
+    writer->catalog.has_failed = listing == NULL;
+    bool is_ok = listing != NULL;
+    const char *name;
+    json_object_foreach(listing, name, size)
+    {
+        if (path_has_cluster(name)) is_ok = check_cluster_protection(writer, name);
+        if (!is_ok) break;
+    }
+    json_decref(listing);
+    return is_ok;
+}
+
+/* Opens a timeline without intact files. It inherits the protection of the last recorded backup,
+ * and that of the timeline before it or else of the other clusters. */
 static bool begin_timeline(struct writer *writer, uint32_t timeline)
 {
     struct catalog *catalog = &writer->catalog;
     writer->last_backup = writer->last_segment = NULL;
-    if (timeline > 1) {
-        catalog_open(catalog, &catalog->source, writer->cluster_id, timeline - 1);
-        if (!check_catalog_protection(writer)) return false;
-    }
+    struct file_name recorded;
+    (void)writer_recorded_backup(writer, &recorded);
+    if (!writer_check_protection(writer, recorded.is_encrypted, recorded.is_signed)) return false;
+    bool is_protected = timeline > 1 ? check_cluster_protection(writer, writer->cluster_id)
+                                     : check_destination_protection(writer);
+    if (!is_protected) return false;
 
     const struct catalog_timelines *known = &writer->timelines;
     if (known->count > 0 && timeline == known->numbers[0]) {

@@ -23,9 +23,13 @@ from lib.backups import read, rows_of_export
 from lib.cluster import wait_for
 from lib.shim import ALLOW_PRELOAD
 
-pytestmark = [pytest.mark.needs("cc", "openssl", "promtool", "rclone", "zstd"), pytest.mark.slow]
+pytestmark = [
+    pytest.mark.needs("age", "cc", "openssl", "promtool", "rclone", "zstd"),
+    pytest.mark.slow,
+]
 
 WARNING = "trilith-backup: warning: "
+UNPROTECTED = {"BACKUP_RECIPIENTS": "none", "BACKUP_SIGNING_KEY": "none"}
 FAILED_BACKUP = [("zstd", "-q", "false")]
 # These replacements of C functions are the faults of a directory. Permissions would not stop root.
 LOCKED_FILES = """int unlink(const char *path) {
@@ -97,7 +101,8 @@ def test_locked_files_do_not_stop_a_backup(site, is_remote):
 def test_a_destination_may_refuse_listings_and_flushes(site):
     """Checks that a backup needs neither a listing nor a flush of the directory."""
     site.control_clock().stop()  # Backups of the same time must not replace each other.
-    back_up_value(site, "first", **preloading(site, NO_LISTINGS))  # There is no folder to list yet.
+    finish(site.start("run", **preloading(site, NO_LISTINGS)), 1, "may be less protected")
+    back_up_value(site, "first", **UNPROTECTED, **preloading(site, NO_LISTINGS))
     back_up_value(site, "directory", message=WARNING, **preloading(site, NO_LISTINGS))
     assert restored_value(site) == "directory"
     back_up_value(
@@ -219,3 +224,28 @@ def test_a_verb_of_trilith_backup_is_not_a_file_name(site):
     assert not site.files()
     subprocess.run([*command, "backup", "./run"], cwd=site.store, check=True)
     assert site.files() == {"run"}
+
+
+def test_new_settings_do_not_lose_the_protection_silently(site, new_cluster):
+    """Replaces a cluster and its backup.conf, as after the loss of all machines."""
+    signing = site.create_signing_key("signing")
+    encryption = {"BACKUP_RECIPIENTS": site.create_identity("age.key")}
+    old = site.back_up(**signing, **encryption)
+    finish(checked := site.start("verify", "--identity", "age.key", **signing))
+    assert WARNING not in checked.errors
+    with site.new_node() as (_, restore):
+        finish(restore("--identity", "age.key"), 0, "no signature is checked")
+
+    new = Site(new_cluster(1, secured=True))
+    new.settings["BACKUP_DESTINATION"] = site.store
+    with unchanged(site):
+        finish(new.start("run"), 1, "BACKUP_RECIPIENTS is not set")
+        finish(new.start("run", **encryption), 1, "BACKUP_SIGNING_KEY is not set")
+    new.back_up(**UNPROTECTED)
+    finish(second := new.start("run", "--force"))
+    assert WARNING not in second.errors
+
+    # After the loss of the files, only the cluster's record shows the protection.
+    shutil.rmtree(old.parents[1])
+    finish(site.start("run", "--force"), 1, "BACKUP_RECIPIENTS is not set")
+    site.back_up(f"lacks the last recorded backup, {old}", **signing, **encryption)
