@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster has no backup from the last two intervals{{ with $labels.destination }} in {{ . }}{{ end }}"
-          description: "Backups fail, or are not set up. See `Backups on a schedule` in docs/operations/backup.md. For a retired destination, run `trilith schedule forget NAME`."
+          description: "Backups fail, cannot be restored, or are not set up. See `Backups on a schedule` in docs/operations/backup.md. For a retired destination, run `trilith schedule forget NAME`."
 
       - alert: TrilithArchiveOverdue
         # The age is infinite if an archiver has started, but has never succeeded.

@@ -87,6 +87,36 @@ static void maybe_supersede(struct catalog_file *last, const struct catalog_file
         file->is_superseded = true;
 }
 
+/* Returns whether an intact backup began after the segment, by the log and by the clock. */
+static bool has_later_backup(struct catalog *catalog, const struct file_name *segment)
+{
+    for (size_t i = catalog->backups.count; i-- > 0;) {
+        struct catalog_file *backup = catalog->backups.all[i];
+        if (backup->name.lsn < segment->lsn || backup->name.time_ms <= segment->time_ms) continue;
+        if (catalog_check(catalog, backup)) return true;
+    }
+    return false;
+}
+
+/* Marks the branches that end before a backup, except the longest. They repeat the same log, or
+ * else the writer of that backup would have begun another timeline. */
+static void supersede_duplicates(struct catalog *catalog)
+{
+    const struct catalog_files *segments = &catalog->segments;
+    bool has_longer = false;
+    for (size_t i = segments->count; i-- > 0;) {
+        struct catalog_file *file = segments->all[i];
+        if (has_longer && file->successors_count == 0 && !file->is_superseded)
+            file->is_superseded = has_later_backup(catalog, &file->name);
+        has_longer |= !file->is_superseded;
+        if (file->is_superseded && file->previous != NULL) file->previous->successors_count--;
+    }
+    for (size_t i = 0; i < segments->count; i++) {
+        struct catalog_file *file = segments->all[i], *previous = file->previous;
+        if (previous != NULL && previous->next->is_superseded) previous->next = file;
+    }
+}
+
 static void link_segments(struct catalog *catalog)
 {
     struct catalog_files *segments = &catalog->segments, by_id = {.count = 0};
@@ -122,6 +152,7 @@ static void link_segments(struct catalog *catalog)
     for (size_t i = 0; i < segments->count && root != NULL; i++) {
         if (segments->all[i]->next == NULL) maybe_supersede(segments->all[i], root);
     }
+    supersede_duplicates(catalog);
     catalog_update_bases(catalog);
 }
 

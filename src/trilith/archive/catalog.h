@@ -38,11 +38,11 @@ struct catalog_file {
 
     /* The remaining fields describe a segment, and change when more days are listed. */
     struct catalog_file *previous; /* the parent, or else the segment before a gap, or NULL */
-    struct catalog_file *next;     /* the successor with the latest time, or NULL */
+    struct catalog_file *next;     /* the latest successor, if possible not superseded, or NULL */
     uint32_t successors_count;
     uint64_t chain_lsn; /* the LSN from which intact segments lead to the segment without a gap */
     bool is_continuous; /* true if the segment begins where its parent ends */
-    bool is_superseded; /* true if its upload has ended after another archiver had taken over */
+    bool is_superseded; /* true if another branch replaces the segment (FORMAT.md) */
     bool has_base;      /* true if the names show that a backup and segments lead to the segment */
 };
 

@@ -26,6 +26,7 @@
 #define COMPACTED_ROUNDS_MAX 3u  /* the rounds in which a replica with a longer log may respond */
 #define IDLE_POINT_INTERVALS 30u /* the intervals between the restore points of an idle cluster */
 #define CHECK_INTERVALS 60u      /* the intervals between two checks of the destination */
+#define RECHECK_INTERVALS 3u     /* the same after a check that has found a problem */
 #define CLOCK_JUMP_MS 10000u     /* above the time that a response can take */
 #define BACKUP_STOP_MS 25000u /* the time for a backup to delete its file and release its claim */
 #define REFUSED_PAUSE_MS_MAX UINT64_C(60000)
@@ -71,7 +72,8 @@ struct archiver {
     uint64_t parent;     /* the id of the last segment, or 0 */
     struct day_name day; /* the folder of that segment */
     bool has_base;       /* true if a backup leads to the open segment, or lies after its start */
-    bool needs_backup;   /* true without a base, or if the base is for other recipients */
+    bool is_restorable;  /* true if the last check has found a plan for the newest moment */
+    bool needs_backup;   /* true without a base for the present recipients, or with branches */
     bool is_marked;      /* true once the timeline has the marker of this tenure */
     uint64_t current_ms; /* the time until which the last restore point was current, or 0 */
 
@@ -118,7 +120,12 @@ static void record(struct archiver *archiver, uint64_t time_ms)
     json_t *indexes = json_array(), *body = json_pack("{s:o}", "indexes", indexes);
     for (raft_group group = 0; group < span->groups_count; group++)
         (void)json_array_append_new(indexes, json_integer((json_int_t)span->from[group]));
-    if (time_ms != 0 && archiver->has_base)
+
+    /* If backups help only briefly, an occasional new time would suppress the alert. */
+    const struct service *service = archiver->service;
+    bool is_recurring =
+        service->backup_pause_ms == BACKOFF_MS_MAX && backup_clock_ms() < service->backup_due_ms;
+    if (time_ms != 0 && archiver->has_base && archiver->is_restorable && !is_recurring)
         cli_json_put(body, "time_ms", json_integer((json_int_t)time_ms));
     (void)writer_post(writer, "archived", body);
 }
@@ -336,6 +343,22 @@ static void continue_segment(struct archiver *archiver, const struct catalog_fil
     }
 }
 
+/* Returns the time until the next check. It is short while another archiver adds segments, as one
+ * does that has another name for the destination and therefore its own claim. */
+static uint64_t check_pause_ms(const struct archiver *archiver)
+{
+    uint64_t pause_ms = CHECK_INTERVALS * archiver->interval_ms, now_ms = archiver->cluster_ms;
+    const struct catalog_files *segments = &archiver->writer.catalog.segments;
+    for (size_t i = 0; i < segments->count; i++) {
+        const struct file_name *name = &segments->all[i]->name;
+        if (segments->all[i]->next != NULL || name->id == archiver->parent) continue;
+        uint64_t age_ms = TL_MAX(now_ms, name->time_ms) - TL_MIN(now_ms, name->time_ms);
+        pause_ms = TL_MIN(pause_ms, age_ms);
+    }
+    return TL_MAX(archiver->is_restorable ? pause_ms : 0,
+                  RECHECK_INTERVALS * archiver->interval_ms);
+}
+
 /* Compares the destination with the cluster, and continues where the stored files end. This notices
  * a fork, and a lost file, after which the later segments are useless without a new backup. */
 static bool check_destination(struct archiver *archiver)
@@ -343,7 +366,9 @@ static bool check_destination(struct archiver *archiver)
     struct writer *writer = &archiver->writer;
     writer->has_lapsed = false;
     if (!writer_find_timeline(writer)) return false;
-    archiver->check_due_ms = backup_clock_ms() + CHECK_INTERVALS * archiver->interval_ms;
+    archiver->is_restorable = writer->last_backup != NULL && writer_check_newest(writer);
+    if (writer->catalog.has_failed) return false;
+    archiver->check_due_ms = backup_clock_ms() + check_pause_ms(archiver);
 
     const struct catalog_file *segment = writer->last_segment, *backup = writer->last_backup;
     const struct catalog_file *parent =
@@ -376,7 +401,8 @@ static bool check_destination(struct archiver *archiver)
     bool is_own =
         backup != NULL && backup->manifest->recipients == writer->settings->recipients_hash;
     archiver->service->has_own_backup |= is_own;
-    archiver->needs_backup = !has_base || !archiver->service->has_own_backup;
+    archiver->needs_backup =
+        !has_base || !archiver->service->has_own_backup || plan_is_forked(&writer->catalog);
     if (backup != NULL && !is_own)
         report_warning("the last backup is for other keys than BACKUP_RECIPIENTS of this machine");
     return true;

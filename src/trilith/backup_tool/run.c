@@ -133,7 +133,10 @@ static int write_backup(void *context)
     return cli_backup(&cli);
 }
 
-static void record_backup(struct writer *writer, const struct upload *upload, uint64_t duration_ms)
+/* Records a stored backup. If a restore would fail, the record gets the shortest interval. That
+ * raises the alert, but unlike a missing record, it does not make further backups due. */
+static void record_backup(struct writer *writer, const struct upload *upload, uint64_t duration_ms,
+                          bool is_restorable)
 {
     struct text location = {.count = 0};
     text_add_format(&location, "%s%s", writer->destination.base, upload->path);
@@ -144,7 +147,7 @@ static void record_backup(struct writer *writer, const struct upload *upload, ui
     json_t *body =
         json_pack("{s:s,s:I,s:I,s:I}", "destination", (const char *)location.data + excess, "bytes",
                   (json_int_t)upload->bytes, "duration", (json_int_t)(duration_ms / 1000u),
-                  "interval", (json_int_t)writer->settings->interval_s);
+                  "interval", (json_int_t)(is_restorable ? writer->settings->interval_s : 1));
     if (writer_post(writer, "record", body) != TRILITH_OK) {
         report_warning("the backup is stored, but the cluster has not recorded it: %s",
                        writer->response.message);
@@ -166,13 +169,28 @@ static bool name_backup(struct writer *writer, struct file_name *name)
     return true;
 }
 
-static bool store_backup(struct writer *writer, struct upload *upload)
+enum result {
+    RESULT_DONE,
+    RESULT_FAILED,
+    RESULT_BRANCHED, /* The backup is stored, but the names of the files show several branches. */
+};
+
+static enum result store_backup(struct writer *writer, struct upload *upload, bool is_listed)
 {
-    if (!writer_probe(writer) || !name_backup(writer, &upload->name)) return false;
+    if (!writer_probe(writer) || !name_backup(writer, &upload->name)) return RESULT_FAILED;
     uint64_t begun_ms = backup_clock_ms();
-    if (!writer_upload(writer, upload)) return false;
-    record_backup(writer, upload, backup_clock_ms() - begun_ms);
-    return true;
+    if (!writer_upload(writer, upload)) return RESULT_FAILED;
+
+    struct catalog *catalog = &writer->catalog;
+    enum result result = RESULT_DONE;
+    if (is_listed) {
+        writer->last_backup = writer->last_segment = NULL;
+        catalog_open(catalog, &catalog->source, catalog->cluster, catalog->timeline);
+        if (!writer_check_newest(writer) && !catalog->has_failed)
+            result = plan_is_forked(catalog) ? RESULT_BRANCHED : RESULT_FAILED;
+    }
+    record_backup(writer, upload, backup_clock_ms() - begun_ms, result == RESULT_DONE);
+    return result;
 }
 
 /* Stores a backup after the last backup that the cluster has recorded. If another cluster has
@@ -193,8 +211,8 @@ static bool store_unlisted(struct writer *writer, struct upload *upload)
     catalog_reset(&writer->catalog, &writer->catalog.source, writer->cluster_id,
                   TL_MAX(timeline, 1u));
     upload->name.parent = last.id;
-    return writer_check_protection(writer, last.is_encrypted, last.is_signed) &&
-           store_backup(writer, upload);
+    if (!writer_check_protection(writer, last.is_encrypted, last.is_signed)) return false;
+    return store_backup(writer, upload, false) == RESULT_DONE;
 }
 
 static void warn_of_lost_backup(const struct writer *writer)
@@ -211,28 +229,30 @@ static void warn_of_lost_backup(const struct writer *writer)
                    cli_json_text(writer_record(writer, false), "destination"));
 }
 
-static bool run_with_claim(struct writer *writer, bool has_retention)
+static enum result run_with_claim(struct writer *writer, bool has_retention)
 {
     struct catalog *catalog = &writer->catalog;
     struct upload upload = {.name.kind = FILE_BACKUP,
                             .producer = {.run = write_backup, .context = writer}};
     if (!upload_check_programs(writer->settings) || !destination_check(&writer->destination))
-        return false;
-    if (!writer_find_timeline(writer))
-        return catalog->has_failed && !writer->has_seen_fork && writer_tick(writer) &&
-               store_unlisted(writer, &upload);
+        return RESULT_FAILED;
+    if (!writer_find_timeline(writer)) {
+        if (!catalog->has_failed || writer->has_seen_fork || !writer_tick(writer))
+            return RESULT_FAILED;
+        return store_unlisted(writer, &upload) ? RESULT_DONE : RESULT_FAILED;
+    }
 
     warn_of_lost_backup(writer);
     if (writer->last_backup != NULL) upload.name.parent = writer->last_backup->name.id;
 
     /* The retention also runs before a backup and after a failure, to free a full destination. */
     if (has_retention) apply_retention(writer, false);
-    bool is_stored = store_backup(writer, &upload);
+    enum result result = store_backup(writer, &upload, true);
     if (has_retention && can_delete(writer)) {
         catalog_open(catalog, &catalog->source, catalog->cluster, catalog->timeline);
         if (!has_foreign_backup(catalog, &upload.name)) apply_retention(writer, true);
     }
-    return is_stored;
+    return result;
 }
 
 static int claim_and_run(struct writer *writer, bool is_forced)
@@ -248,7 +268,14 @@ static int claim_and_run(struct writer *writer, bool is_forced)
         return status == TRILITH_CONDITION_FAILED ? TRILITH_CONDITION_FAILED : TRILITH_ERROR;
     }
 
-    if (run_with_claim(writer, !is_forced && !settings->is_append_only)) return TRILITH_OK;
+    enum result result = run_with_claim(writer, !is_forced && !settings->is_append_only);
+    if (result == RESULT_BRANCHED) {
+        /* This backup follows all branches if they are of one log, or else begins a timeline. */
+        report_line("Making another backup, because another writer has stored files meanwhile.");
+        writer->has_seen_fork = true; /* A backup without a listing would hide a real fork. */
+        result = run_with_claim(writer, false);
+    }
+    if (result == RESULT_DONE) return TRILITH_OK;
     if (pipeline_is_interrupted()) (void)report_error("the backup was interrupted by a signal");
     return TRILITH_ERROR;
 }

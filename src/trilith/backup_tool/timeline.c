@@ -37,6 +37,14 @@ uint32_t writer_recorded_backup(const struct writer *writer, struct file_name *o
 static enum descent compare_with_record(const struct writer *writer,
                                         const struct catalog_file *file)
 {
+    /* A machine that spells the destination differently has recorded under another name. */
+    const json_t *schedules = json_object_get(writer->source.survey.cluster, "backups");
+    for (size_t i = 0; i < json_array_size(schedules); i++) {
+        const json_t *last = json_object_get(json_array_get(schedules, i), "last");
+        if (strstr(cli_json_text(last, "destination"), file->path) != NULL)
+            return DESCENT_CONTINUES;
+    }
+
     struct file_name recorded;
     uint32_t timeline = writer_recorded_backup(writer, &recorded);
     if (timeline == 0) return writer->timelines.count == 1 ? DESCENT_CONTINUES : DESCENT_FOREIGN;
@@ -254,4 +262,15 @@ bool writer_sees_others(const struct writer *writer)
     bool has_changed = !present.has_failed && present.writers_sum != known->writers_sum;
     catalog_close(&present);
     return has_changed;
+}
+
+bool writer_check_newest(struct writer *writer)
+{
+    struct plan plan = {.backup = NULL};
+    bool is_made = plan_make(&plan, &writer->catalog, &(struct plan_target){.path = NULL});
+    if (!is_made)
+        report_warning("a restore of the newest moment would fail: %s",
+                       (const char *)plan.error.data);
+    plan_clear(&plan);
+    return is_made;
 }

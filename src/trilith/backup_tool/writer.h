@@ -8,6 +8,7 @@
 #define TRILITH_WRITER_H
 
 #include "../archive/log_source.h"
+#include "../archive/plan.h"
 #include "../backup/backup.h"
 #include "destination.h"
 
@@ -31,7 +32,7 @@ struct writer {
 
     /* The results of writer_find_timeline(). The files are intact, and NULL if there is none. */
     struct catalog_timelines timelines;
-    bool has_seen_fork; /* true if some timeline is of another branch */
+    bool has_seen_fork; /* true if some files are, or may be, of another branch */
     struct catalog catalog;
     const struct catalog_file *last_backup;
     const struct catalog_file *last_segment;
@@ -78,6 +79,8 @@ bool writer_find_timeline(struct writer *writer);
 /* Returns whether other writers have changed the timeline since then. This needs one short listing,
  * after whose failure it returns false. */
 bool writer_sees_others(const struct writer *writer);
+/* Returns whether a restore of the newest moment finds its files in the catalog, or else warns. */
+bool writer_check_newest(struct writer *writer);
 /* Returns the timeline of the last backup according to the cluster's record, and sets that backup's
  * name. Returns 0 if there is no such record. */
 uint32_t writer_recorded_backup(const struct writer *writer, struct file_name *out_name);

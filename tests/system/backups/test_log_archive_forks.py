@@ -1,6 +1,6 @@
-"""Tests destinations that a cluster shares with a copy of its disks.
+"""Tests destinations that a cluster shares with a copy of its disks, and branches that are no fork.
 
-The two clusters have the same address, so they run in turns.
+A cluster and its copy have the same address, so they run in turns.
 """
 
 import shutil
@@ -10,7 +10,8 @@ import time
 
 import pytest
 
-from lib.backup_site import KEEP_NOTHING, with_manifests
+from lib.backup_site import KEEP_NOTHING, WAIT, finish, replaced, with_manifests
+from lib.cluster import wait_for
 from lib.log_archive import Archiver, new_site, until
 from lib.shards import PROBES, write_all
 
@@ -113,3 +114,60 @@ def test_the_backups_of_a_copy_displace_no_others(site, can_list):
             assert site.restored(site.name_of(path))[0] == {"owner": name}
     if can_list:
         assert site.files() == with_manifests(*newest.values())
+
+
+def test_two_spellings_of_a_destination_are_no_fork(site):
+    """Each spelling has its own claim. The first archiver's segments are hidden from the second,
+    which therefore stores the same entries, as it does between two of its listings."""
+    site.back_up()
+    archiver = Archiver(site)
+    site.write("first")
+    site.write("second")
+    archiver.stop()
+    with replaced({f"{path}.manifest": None for path in site.segments()}):
+        archiver = Archiver(site, BACKUP_DESTINATION=f"{site.store}/.")
+        earlier = site.write("third")
+        archiver.stop()
+    site.refused(reason="has forked")
+
+    Archiver(site).wait_output("Stored")
+    site.wait_recorded(site.write("fourth")[1] - 1)
+    assert site.restored(*until(earlier[1])) == earlier
+    assert site.listed("Period")
+
+
+def test_a_stalled_backup_is_no_fork(site):
+    clock = site.control_clock()
+    stall = ("rclone", "cat*.backup.zst", f"real; [ -e once ] || {{ touch once; {WAIT}; }}")
+    stalled = site.start("run", faults=[stall], **site.remote)
+    wait_for((site.dir / "paused").exists, 60, "the stall")
+    stalled.send_signal(signal.SIGSTOP)
+    try:
+        clock.set(65)
+        assert site.node.put("stone", "granite").status == 201
+        site.back_up()
+    finally:
+        stalled.send_signal(signal.SIGCONT)
+        (site.dir / "paused").unlink()
+    finish(stalled)
+    assert site.restored()[0] == {"stone": "granite"}
+
+
+def test_a_restore_that_would_fail_is_reported_as_overdue(site):
+    """No backup helps against a damaged file whose name claims the newest data."""
+
+    def is_overdue(kind):
+        return site.node.request("GET", "/v1/cluster").json()[kind][0]["overdue"]
+
+    name = f"29990101T000000.000Z-9999-9999-{'f' * 12}-{'e' * 12}.backup.zst"
+    planted = site.back_up().with_name(name)
+    with replaced({planted: b"data", f"{planted}.manifest": b"data"}):
+        finish(site.start("run", "--force"), 1, "a restore of the newest moment would fail")
+        assert b"Nothing to do" in finish(site.start("run"))
+        Archiver(site).wait_output("would fail", 2)
+        site.wait_point()
+        wait_for(lambda: is_overdue("backups"), 20, "the backup to be overdue")
+        assert is_overdue("archives")
+    site.back_up()
+    assert not is_overdue("backups")
+    wait_for(lambda: not is_overdue("archives"), 30, "an archived moment")

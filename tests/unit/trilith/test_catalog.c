@@ -373,6 +373,31 @@ Test(catalog, a_fork_needs_a_name)
     EXPECT(NAMED('d'), "Aabcd");
 }
 
+Test(catalog, only_an_intact_and_later_backup_ends_a_branch)
+{
+    use_new_key();
+    begin();
+    SEGMENT('c', 1030, 20, 30);
+    SEGMENT('x', 1035, 20, 35, .parent = 'b');
+    SEGMENT('d', 1040, 30, 40);
+    SEGMENT('y', 1045, 35, 45);
+    SEGMENT('e', 1060, 40, 60);
+    BACKUP('B', 1046, 44);
+    BACKUP('C', 1044, 46);
+    BACKUP('D', 1047, 47, .is_unsigned = true);
+    EXPECT(NEWEST, "?Cey");
+
+    BACKUP('E', 1050, 50);
+    EXPECT(NEWEST, "Ee");
+    cr_expect_eq(catalog.segments.all[1]->next->name.id, 'c');
+    EXPECT(UNTIL(1036), "Aabc");
+    EXPECT(REVISION(35), "Aabcd");
+
+    SEGMENT('z', 1055, 45, 49);
+    EXPECT(NEWEST, "?Eez");
+    cr_expect_eq(UNTIL(1031)[0], '?');
+}
+
 Test(catalog, the_backup_of_a_copy_is_not_taken_for_the_newest_state)
 {
     begin();
