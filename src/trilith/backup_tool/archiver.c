@@ -396,6 +396,8 @@ static bool check_destination(struct archiver *archiver)
     /* The first restore point after the backup begins the period that can be restored. */
     archiver->needs_point |= has_base && !archiver->has_base;
     archiver->has_base = has_base;
+    /* After a step back of the clock, only a new restore point orders the files again. */
+    archiver->needs_point |= has_base && !archiver->is_restorable;
 
     /* If another machine changes the recipients later, more backups for these would undo that. */
     bool is_own =

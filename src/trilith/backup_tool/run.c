@@ -186,8 +186,12 @@ static enum result store_backup(struct writer *writer, struct upload *upload, bo
     if (is_listed) {
         writer->last_backup = writer->last_segment = NULL;
         catalog_open(catalog, &catalog->source, catalog->cluster, catalog->timeline);
-        if (!writer_check_newest(writer) && !catalog->has_failed)
-            result = plan_is_forked(catalog) ? RESULT_BRANCHED : RESULT_FAILED;
+        if (!writer_check_newest(writer) && !catalog->has_failed) {
+            /* The next segment may solve the problem, and otherwise the archive becomes overdue. */
+            bool has_archive = cli_json_number(writer_record(writer, true), "time_ms") != 0;
+            if (!has_archive) result = RESULT_FAILED;
+            if (plan_is_forked(catalog)) result = RESULT_BRANCHED;
+        }
     }
     record_backup(writer, upload, backup_clock_ms() - begun_ms, result == RESULT_DONE);
     return result;
