@@ -38,6 +38,8 @@ bool data_dir_is_store_file(const char *name)
                                          DATA_DIR_FAILURES_NAME,
                                          DATA_DIR_RECOVERY,
                                          DATA_DIR_EXCHANGE};
+    /* An old store has this folder, and an operator may move that store back. */
+    if (strcmp(name, DATA_DIR_EXCHANGE_NEW ".part") == 0) return false;
     for (size_t i = 0; i < TL_COUNT_OF(others); i++) {
         if (strcmp(name, others[i]) == 0) return false;
     }

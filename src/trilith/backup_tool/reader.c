@@ -229,7 +229,7 @@ bool reader_choose_history(struct archive_reader *reader)
     if (reader->histories_count == 1) return reader_open_history(reader, reader->histories);
     bool is_narrowed = reader->options->cluster[0] != '\0' || reader->options->timeline != 0;
     return report_error("%s has no backup%s", reader->destination.base,
-                        is_narrowed ? " that matches --cluster and --timeline" : "");
+                        is_narrowed ? " of this cluster and timeline" : "");
 }
 
 /* ---- the child process ---- */

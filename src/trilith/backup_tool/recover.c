@@ -157,7 +157,7 @@ static bool check_free(const char *dir, const char *name, uint64_t needed_bytes)
     uint64_t free_bytes = (uint64_t)status.f_bavail * status.f_frsize;
     if (free_bytes >= needed_bytes) return true;
     return report_error("%s has %" PRIu64 " MiB of free space, and needs %" PRIu64 " MiB; enlarge "
-                        "it, or put the temporary files on another disk with --temp-dir",
+                        "it, or choose a larger disk for the temporary files with --temp-dir",
                         name, free_bytes >> 20, needed_bytes >> 20);
 }
 
@@ -212,8 +212,9 @@ static bool save_archive(struct recover *recover)
     int code = reader_run(verb_cat, recover->settings, &recover->read, recover->temp.text, fd);
     (void)close(fd); /* The restore verifies the file. */
     if (code == TRILITH_OK) return true;
-    return report_error("the archive cannot be used; fix that, or add --no-archive to lose the "
-                        "writes that only the archive has");
+    return report_error("the archive of cluster %s cannot be used; fix that, or add --no-archive, "
+                        "which loses any writes that only the archive has",
+                        recover->read.cluster);
 }
 
 static bool save_files(struct recover *recover)
@@ -265,7 +266,7 @@ static bool confirm(struct recover *recover)
     }
     if (recover->settings == NULL) report_line("No archive is used.");
     report_line("Later writes and changes of tokens will be lost, even if they were acknowledged.\n"
-                "If these members return with their data, they may serve as a second cluster:");
+                "If these members return or are recovered too, they form a second cluster:");
     const char *address;
     json_t *value;
     json_object_foreach(recover->others, address, value) report_line("  %s", address);
@@ -294,16 +295,21 @@ static int reserve_port(char out_address[32])
     return fd;
 }
 
+/* Returns a member's entry in --view or --join. */
+static struct path seed_of(const struct member *member)
+{
+    const char *colon = strrchr(member->peer_address, ':');
+    return path_of(member->address, colon != NULL ? colon + 1 : "");
+}
+
 /* Executes a node that has the survivor's addresses in its store, but listens on spare ports. Its
  * secret is new, so no client and no old member can use it. A store does not depend on a secret. */
 static int run_node(void *context)
 {
     const struct recover *recover = context;
     const struct member *self = &recover->self;
-    const char *peer_port = strrchr(self->peer_address, ':');
-    char program[PATH_MAX], view[2 * ADDRESS_BYTES_MAX];
+    char program[PATH_MAX];
     cli_find_server(program);
-    (void)snprintf(view, sizeof view, "%s/%s", self->address, peer_port ? peer_port + 1 : "");
 
     /* In a container, the environment has the options of the real node. */
     char **kept = environ;
@@ -313,11 +319,12 @@ static int run_node(void *context)
     *kept = NULL;
 
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-    (void)execlp(program, "trilithd", "--address", self->address, "--view", view, "--listen",
-                 recover->listeners[0], "--peer-listen", recover->listeners[1], "--data-dir",
-                 path_of(recover->work.text, NEW_STORE).text, "--secret-file", recover->keys.secret,
-                 "--await-restore", "--allow-any-fs", "--log-retain=0", "--log-level=error",
-                 self->zone[0] != '\0' ? "--zone" : NULL, self->zone, (char *)NULL);
+    (void)execlp(program, "trilithd", "--address", self->address, "--view", seed_of(self).text,
+                 "--listen", recover->listeners[0], "--peer-listen", recover->listeners[1],
+                 "--data-dir", path_of(recover->work.text, NEW_STORE).text, "--secret-file",
+                 recover->keys.secret, "--await-restore", "--allow-any-fs", "--log-retain=0",
+                 "--log-level=error", self->zone[0] != '\0' ? "--zone" : NULL, self->zone,
+                 (char *)NULL);
     (void)fail_errno(program);
     return TRILITH_ERROR;
 }
@@ -346,22 +353,31 @@ static bool build_store(struct recover *recover)
     return is_restored;
 }
 
+static bool prepare_store(struct recover *recover)
+{
+    if (!check_silent(recover) || !check_space(recover)) return false;
+    if (setenv("TMPDIR", recover->temp.text, 1) != 0) abort();
+    if (!save_files(recover)) return false;
+    if (chdir(recover->temp.text) != 0) return fail_errno(recover->temp.text);
+    if (!confirm(recover) || !build_store(recover)) return false;
+
+    /* A member may have returned meanwhile, and the files may have named further members. */
+    return check_silent(recover);
+}
+
 /* Runs the child process, whose end releases its memory and sockets. */
-static int prepare_store(void *context)
+static int child_main(void *context)
 {
     struct recover *recover = context;
     recover->others = json_object();
     if (!read_members(recover)) return TRILITH_ERROR;
-    if (json_object_size(recover->others) == 0) return EXIT_ALONE;
-    if (!check_silent(recover) || !check_space(recover)) return TRILITH_ERROR;
+    bool is_alone = json_object_size(recover->others) == 0;
+    if (!is_alone && !prepare_store(recover)) return TRILITH_ERROR;
 
-    if (setenv("TMPDIR", recover->temp.text, 1) != 0) abort();
-    if (!save_files(recover)) return TRILITH_ERROR;
-    if (chdir(recover->temp.text) != 0 || !confirm(recover)) return TRILITH_ERROR;
-    if (!build_store(recover)) return TRILITH_ERROR;
-
-    /* A member may have returned meanwhile, and the files may have named further members. */
-    return check_silent(recover) ? TRILITH_OK : TRILITH_ERROR;
+    report_line("New nodes whose view lacks this node would form an empty cluster. Give them "
+                "`join = %s` instead.",
+                seed_of(&recover->self).text);
+    return is_alone ? EXIT_ALONE : TRILITH_OK;
 }
 
 /* ---- the data directory ---- */
@@ -419,7 +435,7 @@ static int run_child(struct recover *recover, const char *work)
     if (!make_folder(work, &recover->work)) return TRILITH_ERROR;
     if (!make_folder(temp_dir != NULL ? temp_dir : work, &recover->temp)) return TRILITH_ERROR;
 
-    struct pipeline pipeline = {{{.run = prepare_store, .context = recover}}, .count = 1};
+    struct pipeline pipeline = {{{.run = child_main, .context = recover}}, .count = 1};
     pipeline_start(&pipeline, STDIN_FILENO, STDOUT_FILENO);
     int code = pipeline_wait(&pipeline);
     cli_remove_tree(recover->temp.text);
@@ -438,6 +454,11 @@ static bool recover_locked(struct recover *recover)
     cli_remove_tree(work.text);
 
     if (err != TL_OK) return report_error("%s: %s; repeat this command", fault.file, fault.reason);
+    if (code == EXIT_ALONE && recover->options->files_count > 0) {
+        return report_error("the node is already a cluster of one, so the files were not read. If "
+                            "an earlier recovery has used them, start the node; otherwise see "
+                            "\"After a lost majority\" in the manual");
+    }
     if (code == EXIT_ALONE) {
         report_line("Nothing is left to recover, so no backup or archive was read.");
     } else if (code == TRILITH_OK) {

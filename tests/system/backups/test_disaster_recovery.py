@@ -180,7 +180,8 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
         *lost, survivor = cluster.nodes
         archiver, machine = begin_archive(site), Machine(survivor)
         assert survivor.request("POST", "/v3/auth/user/add", login).status == 200
-        assert survivor.put("large", LARGE).status == 201
+        lease = survivor.request("POST", "/v1/leases?ttl=3600").json()["lease"]
+        assert survivor.put(f"large?lease={lease}", LARGE).status == 201
         survivor.kill()
         assert site.node.put("only-archived", "1").status == 201
         wait_entry(site, "only-archived")
@@ -195,6 +196,7 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
         assert "From the archive: 2 keys" in output and "will be lost" in output, output
         cluster.wait_ready([survivor])
         assert values(survivor) == rows
+        assert len(survivor.request("GET", f"/v1/leases/{lease}").json()["keys"]) == 1
         assert survivor.request("POST", "/v3/auth/authenticate", login).status == 200
         check_backup(machine)
 
@@ -209,6 +211,7 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
         cluster.wait_ready([node.start() for node in lost])
         wait_for(lambda: b"stop that machine" in readiness(), 60, "the call of an old member")
         assert survivor.get("new", repeats=False).status == 503 and b"empty" not in readiness()
+        assert "another cluster keeps calling" in machine.run("trilith status", None)
 
         for node in lost:
             node.kill()
