@@ -280,6 +280,11 @@ RELEASE = [
     Step("kubernetes", KUBERNETES + pytest("kubernetes", "--tier 4", bin=KUBERNETES_BIN)),
     Step("patroni", install("patroni python3-etcd postgresql") + pytest("patroni", "--tier 4")),
     Step("etcd-e2e", install("golang-go golang-etcd-server-dev") + pytest("etcd_e2e", "--tier 4")),
+    Step(
+        "go-java",
+        install("golang-go golang-etcd-server-dev default-jdk-headless")
+        + pytest("go_java", "--tier 4"),
+    ),
     Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4")),
 ]
 

@@ -18,6 +18,7 @@ import types
 
 import pytest
 
+from lib import transcripts
 from lib.cluster import ROOT, Node, base_directory, trusting, wait_for
 from lib.engine import blocks_of
 
@@ -163,6 +164,32 @@ def test_three_nodes_keep_their_data_across_restarts(settings):
         c.run("down")
         c.up()
         assert b.get("stone").body == b"slate", "the volumes stay"
+
+
+def test_the_tutorial_works_with_docker(settings, monkeypatch):
+    with open(os.path.join(ROOT, "docs", "tutorial.md")) as file:
+        page = file.read()
+    [start] = blocks_of("../tutorial.md")["With Docker, also on macOS and Windows"]
+    [function] = re.findall(r"(?m)^trilith\(\).*", start)
+    kill, stop = re.findall(r"`(docker .*?)`", page)
+    transaction, result = re.search(r"(?s)```\n(curl.*?)```\n```json\n(.*?)```", page).groups()
+
+    def shell(commands):
+        return subprocess.check_output(["bash", "-ec", commands], cwd=ROOT)
+
+    assert_names_are_free()
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", PROJECT)
+    try:
+        shell(start if settings.build else start.replace("--build", "--no-build"))
+        for part in transcripts.parse(page):
+            if isinstance(part, list):
+                assert transcripts.check(f"{function}; {part[0]}", part[1], normal=list)
+            elif part == "```json":
+                assert json.loads(shell(transaction)) == json.loads(result)
+            elif kill in part:
+                shell(kill)
+    finally:
+        shell(stop)
 
 
 def replace_secret(keys, nodes):
