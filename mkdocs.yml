@@ -8,18 +8,26 @@ plugins:
   - search:
       separator: '\W+'
 extra_css: [site.css]
+markdown_extensions:
+  - toc:
+      permalink: true
 theme:
-  name: readthedocs
+  name: material
   custom_dir: scripts/site/theme
-  highlightjs: false # It would be loaded from another server.
-  navigation_depth: 2
+  font: false # Fonts would be loaded from another server.
+  logo: logo.svg
+  favicon: logo.svg
+  features: [content.code.copy, navigation.tabs]
 nav:
-  - Home: README.md
-  - Tutorial: tutorial.md
-  - FAQ: faq.md
+  - Start:
+      - Home: README.md
+      - Why Trilith: source/README.md
+      - Tutorial: tutorial.md
+      - FAQ: faq.md
   - Guides for programs:
       - Python: python.md
       - JavaScript: javascript.md
+      - Go and Java: go-java.md
       - Examples, and C: source/examples/README.md
       - Watches, locks and leases: watches.md
       - Coming from etcd: etcd.md
@@ -53,7 +61,6 @@ nav:
       - Compatibility: compatibility.md
       - Glossary: operations.md
   - Explanations:
-      - Why Trilith: source/README.md
       - Guarantees: guarantees.md
       - How it is tested: correctness.md
       - Performance: performance.md

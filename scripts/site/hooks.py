@@ -8,7 +8,6 @@ A broken link or anchor, or a page that the navigation lacks, is a warning, and 
 """
 
 import glob
-import json
 import logging
 import os
 import re
@@ -19,15 +18,56 @@ from markdown.extensions import Extension
 from markdown.preprocessors import Preprocessor
 from markdown_it import MarkdownIt
 from mkdocs.structure.files import File
+from pygments import highlight
+from pygments.formatters import HtmlFormatter
+from pygments.lexers import get_lexer_by_name
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", ".."))
 OTHER_PAGES = ("README.md", "CONTRIBUTING.md", "examples/README.md")
 RELATIVE_LINK = re.compile(r'(<(?:a|img) [^>]*?(?:href|src)=")([^":#]*)(?:#([^"]*))?"')
+COMMAND = re.compile(r"(trilith[-\w]*|curl|docker|etcdctl|export|make|pip|sudo|scripts/\S+)\s")
+CHART = re.compile(r"(?s)<!-- chart -->\s*<table>(.*?)</table>")
+RATIO = re.compile(r"<td>(([\d.]+)(?: to ([\d.]+))?)</td>\s*</tr>")
 
 log = logging.getLogger("mkdocs.hooks")
 anchors = {}  # the ids in each page, by the path of its source
 links = []  # the page, the target's path and the anchor of each link
 copies = {}  # the source of each linked file outside docs/, by its path in the site
+
+
+def colored(code, language):
+    return highlight(code, get_lexer_by_name(language), HtmlFormatter(nowrap=True))
+
+
+def session_line(line):
+    """Renders a command or a line of output. Pygments would mistake some output for prompts."""
+    if line.startswith("$ "):
+        return '<span class="gp">$ </span>' + colored(line[2:], "sh")
+    return f'<span class="go">{colored(line, "text")}</span>'
+
+
+def render_code(renderer, tokens, index, options, env):
+    """Highlights a block of code, in the markup that the theme expects."""
+    code, language = tokens[index].content, tokens[index].info
+    if code.startswith("$ "):
+        html = "".join(map(session_line, code.splitlines()))
+    else:
+        html = colored(code, language or ("sh" if COMMAND.match(code) else "text"))
+    return f'<div class="highlight"><pre><code>{html}</code></pre></div>\n'
+
+
+def draw_bar(cell):
+    text, low, high = cell.groups()
+    classes = "bar loss" if float(low) < 1 else "bar"
+    style = f"--low: {low}; --high: {high or low}"
+    return f'<td><span class="{classes}" style="{style}"></span>{text}</td></tr>'
+
+
+def draw_chart(table):
+    """Adds bars to a table whose last column has ratios, or ranges such as "0.8 to 2.5"."""
+    largest = max(float(high or low) for _, low, high in RATIO.findall(table[1]))
+    rows = RATIO.sub(draw_bar, table[1])
+    return f'<table class="chart" style="--unit: {80 / largest:.1f}%">{rows}</table>'
 
 
 class CommonMark(Extension):
@@ -38,6 +78,8 @@ class CommonMark(Extension):
 class RenderBlocks(Preprocessor):
     def run(self, lines):
         parser = MarkdownIt().enable("table")
+        parser.add_render_rule("fence", render_code)
+        parser.add_render_rule("code_block", render_code)
         result, block = [], []
         for token in parser.parse("\n".join(lines)):
             block.append(token)
@@ -58,7 +100,7 @@ def github_anchor(heading, separator):
 
 def on_config(config):
     config["markdown_extensions"].append(CommonMark())
-    config["mdx_configs"]["toc"] = {"slugify": github_anchor}
+    config["mdx_configs"]["toc"]["slugify"] = github_anchor
     for collection in (anchors, links, copies):
         collection.clear()
 
@@ -97,7 +139,7 @@ def on_page_markdown(markdown, page, **_):
 
 
 def on_page_content(html, page, files, **_):
-    """Makes the relative links lead to the files of the site."""
+    """Draws the charts, and makes the relative links lead to the files of the site."""
     source = page.file.abs_src_path
     places = {file.abs_src_path: file.dest_path for file in files}
     anchors[source] = set(re.findall(r' id="([^"]*)"', html))
@@ -114,20 +156,10 @@ def on_page_content(html, page, files, **_):
         url = os.path.relpath(place, os.path.dirname(page.file.dest_path) or ".")
         return f'{tag}{url}#{anchor}"' if anchor else f'{tag}{url}"'
 
-    return RELATIVE_LINK.sub(replace, html)
-
-
-def keep_only_sections(index_path):
-    """Removes the whole pages from the search index, because they repeat their sections."""
-    with open(index_path) as file:
-        index = json.load(file)
-    index["docs"] = [entry for entry in index["docs"] if "#" in entry["location"]]
-    with open(index_path, "w") as file:
-        json.dump(index, file)
+    return RELATIVE_LINK.sub(replace, CHART.sub(draw_chart, html))
 
 
 def on_post_build(config):
-    keep_only_sections(os.path.join(config["site_dir"], "search", "search_index.json"))
     for page, target, anchor in links:
         if not os.path.isfile(target):
             log.warning(f"{page}: {target} is not a file")

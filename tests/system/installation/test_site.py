@@ -13,7 +13,9 @@ import pytest
 from lib.browser import Browser
 from lib.cluster import ROOT, wait_for
 
-pytestmark = pytest.mark.needs("mkdocs", "mandoc", "py:markdown_it")
+pytestmark = pytest.mark.needs(
+    "mkdocs", "/usr/share/doc/mkdocs-material/copyright", "mandoc", "py:markdown_it"
+)
 
 TERMS = {
     "compare-and-swap": "api.html#compare-and-swap-conditional-writes",
@@ -24,12 +26,22 @@ TERMS = {
     "pagination": "api.html#pagination",
     "group commit": "performance.html#group-commit",
     "--metrics-listen": "operations/monitor.html#a-port-for-metrics",
+    "RBAC": "faq.html#is-there-role-based-access-control-rbac",
+    "Helm": "faq.html#is-there-a-helm-chart",
+    "macOS": "tutorial.html#with-docker-also-on-macos-and-windows",
+    "Go client": "go-java.html",
+    "etcdserver: no leader": "etcd.html#etcdserver-no-leader",
 }
 SEARCH = """
-    document.querySelector("#mkdocs-search-results").replaceChildren();
-    const input = document.querySelector("#mkdocs-search-query");
+    document.querySelector(".md-search-result__list").replaceChildren();
+    const input = document.querySelector(".md-search__input");
+    input.focus();
     input.value = arguments[0];
     input.dispatchEvent(new Event("keyup"));
+"""
+# The links to the best three pages and their sections, except those that are folded away.
+RESULTS = """
+    return [...document.querySelectorAll(".md-search-result__item:nth-child(-n+3) > a")].map(String)
 """
 
 
@@ -53,6 +65,17 @@ def test_the_pages_are_rendered_and_load_nothing_from_other_servers(site):
         assert "```" not in text, path
 
 
+def test_the_chart_has_the_published_ratios(site):
+    bars = re.findall(r'class="(bar[^"]*)"[^>]*></span>([^<]*)', (site / "index.html").read_text())
+    assert {classes for classes, _ in bars} == {"bar", "bar loss"}
+    for _, ratio in bars:
+        is_in_readme = f"<td>{ratio}</td>" in (site / "source/index.html").read_text()
+        assert (
+            is_in_readme
+            or f" {ratio} of the puts of etcd" in (site / "performance.html").read_text()
+        )
+
+
 def test_broken_links_and_unlisted_pages_fail_the_build(tmp_path):
     for path in pathlib.Path(ROOT).iterdir():
         if path.name in ("docs", "scripts"):
@@ -66,7 +89,7 @@ def test_broken_links_and_unlisted_pages_fail_the_build(tmp_path):
         assert warning in done.stderr
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def url(site):
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=site)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
@@ -75,17 +98,30 @@ def url(site):
         server.shutdown()
 
 
-@pytest.mark.needs("browser")
-def test_common_terms_find_their_sections(url):
+@pytest.fixture(scope="module")
+def browser(url):
     with Browser() as browser:
+        browser.open(f"{url}/tutorial.html")
+        yield browser
 
-        def results():
-            return browser.run("return [...document.querySelectorAll('article a')].map(String)")
 
-        browser.open(f"{url}/search.html?q=tutorial")
-        wait_for(results, 120, "the index to be loaded")
-        for term, section in TERMS.items():
-            browser.run(SEARCH, term)
-            wait_for(results, 60, f"results for {term}")
-            assert f"{url}/{section}" in results()[:3], term
-        assert not browser.console_errors()
+@pytest.mark.needs("browser")
+def test_code_is_highlighted_and_only_its_commands_are_copied(browser):
+    assert '"succeeded"' in browser.texts(".highlight .nt")
+    browser.run("addEventListener('copy', event => window.copied = event.target.value)")
+    # Version 8 of the theme adds a button when its block becomes visible.
+    browser.run("document.querySelector('#take-a-lock').scrollIntoView({block: 'center'})")
+    button = "#take-a-lock ~ .highlight button"
+    browser.wait(button)
+    browser.click(button)
+    assert browser.run("return copied").strip() == "trilith lock report -- echo 'I have the lock'"
+
+
+@pytest.mark.needs("browser")
+def test_common_terms_find_their_sections(browser, url):
+    wait_for(lambda: "Type to start" in browser.text(".md-search-result__meta"), 120, "the index")
+    for term, section in TERMS.items():
+        browser.run(SEARCH, term)
+        wait_for(lambda: browser.run(RESULTS), 60, f"results for {term}")
+        assert f"{url}/{section}" in browser.run(RESULTS), term
+    assert not browser.console_errors()
