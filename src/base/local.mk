@@ -3,6 +3,7 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     src/base/crash_point.c src/base/error.c src/base/fault_command.c src/base/hash.c \
     src/base/histogram.c src/base/log.c src/base/prng.c src/base/std_streams.c src/base/utf8.c \
     src/base/clock.c include/trilith/base/clock.h include/trilith/base/ascii.h \
+    src/base/progress.c include/trilith/base/progress.h src/base/strbuf.c include/trilith/base/strbuf.h \
     src/base/hints.c include/trilith/base/hints.h \
     src/base/variables.c include/trilith/base/variables.h \
     src/base/current_entry.c include/trilith/base/current_entry.h \

@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "common/text.h"
+#include "trilith/base/strbuf.h"
 
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
@@ -167,15 +167,15 @@ static bool refuse_action(struct command *command, const char *typed)
     if (meant != NULL && command->hint == NULL) {
         return command_refuse(command, "unknown action; did you mean \"%s %s\"?", name, meant);
     }
-    struct text actions = {.count = 0};
+    struct strbuf actions = {.count = 0};
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
         if (verb->action == NULL || strcmp(verb->name, name) != 0) continue;
-        text_add_format(&actions, "%s%s", actions.count > 0 ? "|" : "", verb->action);
+        strbuf_printf(&actions, "%s%s", actions.count > 0 ? "|" : "", verb->action);
     }
     (void)command_refuse(command, "%s; usage: %s %s",
                          typed != NULL ? "unknown action" : "the action is missing", name,
                          (const char *)actions.data);
-    text_clear(&actions);
+    strbuf_clear(&actions);
     return false;
 }
 

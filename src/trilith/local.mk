@@ -1,7 +1,6 @@
 trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/literal.h \
     src/trilith/literal/literal_internal.h src/trilith/literal/literal_number.c \
-    src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c \
-    src/trilith/common/text.c src/trilith/common/text.h
+    src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c
 load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
     src/trilith/load/load.h src/trilith/load/protocol.h
 archive_file_sources = src/trilith/archive/catalog.c src/trilith/archive/catalog.h \
@@ -14,13 +13,12 @@ EXTRA_DIST += src/trilith/archive/FORMAT.md src/trilith/backup/FORMAT.md
 # The verbs are in a library, because trilith-backup uses some of them.
 noinst_LIBRARIES += libcli.a
 libcli_a_SOURCES = $(trilith_literal_sources) $(load_sources)
-libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c \
-    src/trilith/common/endpoints.c src/trilith/common/endpoints.h src/trilith/common/items.c \
-    src/trilith/common/node_config.c src/trilith/common/node_config.h src/trilith/common/output.c \
-    src/trilith/common/output_file.c src/trilith/common/output_file.h \
-    src/trilith/common/progress.c src/trilith/common/progress.h src/trilith/common/retry.c \
-    src/trilith/common/retry.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
-    src/trilith/common/system.c src/trilith/common/token_table.c
+libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/trilith/common/endpoints.c \
+    src/trilith/common/endpoints.h src/trilith/common/items.c src/trilith/common/node_config.c \
+    src/trilith/common/node_config.h src/trilith/common/output.c src/trilith/common/output_file.c \
+    src/trilith/common/output_file.h src/trilith/common/retry.c src/trilith/common/retry.h \
+    src/trilith/common/spelling.c src/trilith/common/spelling.h src/trilith/common/system.c \
+    src/trilith/common/token_table.c
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c \
     src/trilith/keys/txn.c src/trilith/keys/watch.c

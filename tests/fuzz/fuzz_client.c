@@ -16,7 +16,7 @@
  * operation has the row's key, value, content type and TTL. */
 static void expect_same_row(const struct import_row *row)
 {
-    struct text body = {0};
+    struct strbuf body = {0};
     import_row_make_txn(row, 1, &body);
     TL_ASSERT(body.count <= row->json_bytes);
     json_t *txn = json_loadb((const char *)body.data, body.count, JSON_ALLOW_NUL, NULL);
@@ -32,7 +32,7 @@ static void expect_same_row(const struct import_row *row)
     if (import_row_fits_kvs(row)) import_row_make_form(row, &body);
     import_row_clear(&copy);
     json_decref(txn);
-    text_clear(&body);
+    strbuf_clear(&body);
 }
 
 /* Reads an import file to its end. Every refused row and every failure must have a reason. */
@@ -62,40 +62,40 @@ static void try_import(struct bytes file)
  * key or value and printed again. */
 static void expect_same_literal(struct bytes literal, bool is_key)
 {
-    struct text stored = {0}, shown = {0}, copy = {0};
+    struct strbuf stored = {0}, shown = {0}, copy = {0};
     if (is_key) {
         literal_to_key(literal, &stored);
-        literal_of_key(text_bytes(&stored), &shown);
+        literal_of_key(strbuf_bytes(&stored), &shown);
     } else {
         const char *content_type = literal_to_value(literal, &stored);
-        literal_of_value(text_bytes(&stored), content_type, &shown);
+        literal_of_value(strbuf_bytes(&stored), content_type, &shown);
     }
     struct literal_error error;
-    TL_ASSERT(
-        literal_translate(text_bytes(&shown), LITERAL_PYTHON, LITERAL_STORED, &copy, NULL, &error));
-    TL_ASSERT(bytes_equal(literal, text_bytes(&copy)));
-    text_clear(&stored);
-    text_clear(&shown);
-    text_clear(&copy);
+    TL_ASSERT(literal_translate(strbuf_bytes(&shown), LITERAL_PYTHON, LITERAL_STORED, &copy, NULL,
+                                &error));
+    TL_ASSERT(bytes_equal(literal, strbuf_bytes(&copy)));
+    strbuf_clear(&stored);
+    strbuf_clear(&shown);
+    strbuf_clear(&copy);
 }
 
 /* Parses the fuzz input as a command argument of `trilith shell`, and as a stored key and JSON
  * value for that shell to print. */
 static void try_literal(struct bytes source)
 {
-    struct text text = {0};
+    struct strbuf text = {0};
     struct literal_error error;
     size_t end;
     if (literal_read_argument(source, &text, &end, &error)) {
         TL_ASSERT(end <= source.count);
-        expect_same_literal(text_bytes(&text), true);
-        expect_same_literal(text_bytes(&text), false);
+        expect_same_literal(strbuf_bytes(&text), true);
+        expect_same_literal(strbuf_bytes(&text), false);
     } else {
         TL_ASSERT(text.count == 0 && error.at <= source.count && error.message != NULL);
     }
     literal_of_key(source, &text);
     literal_of_value(source, "application/json", &text);
-    text_clear(&text);
+    strbuf_clear(&text);
 }
 
 /* Checks that a decoded key and its value are followed by a NUL, as the library promises. */
@@ -149,8 +149,8 @@ enum trilith_status __wrap_client_follow(struct trilith_client *client,
 static bool collect_line(void *lines, const struct trilith_watch_line *line)
 {
     TL_ASSERT(strstr(line->json, line->position) != NULL);
-    text_add(lines, bytes_make(line->json, line->json_bytes));
-    text_add_byte(lines, '\n');
+    strbuf_add(lines, bytes_make(line->json, line->json_bytes));
+    strbuf_add_byte(lines, '\n');
     return true;
 }
 
@@ -162,14 +162,14 @@ static void try_watch(struct bytes stream)
     for (size_t i = 0; i < stream.count; i++) split += stream.data[i];
     stream_pieces[0] = bytes_make(stream.data, split % stream.count);
     stream_pieces[1] = bytes_skip(stream, stream_pieces[0].count);
-    struct text lines = {0};
+    struct strbuf lines = {0};
     const struct trilith_watch_options options = {.on_line = collect_line, .context = &lines};
     struct trilith_response response;
     enum trilith_status status = trilith_watch(NULL, &options, &response);
-    TL_ASSERT(bytes_have_prefix(stream, text_bytes(&lines)));
+    TL_ASSERT(bytes_have_prefix(stream, strbuf_bytes(&lines)));
     struct bytes rest = bytes_skip(stream, lines.count);
     TL_ASSERT((status == TRILITH_OK) == (memchr(rest.data, '\n', rest.count) == NULL));
-    text_clear(&lines);
+    strbuf_clear(&lines);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -259,9 +259,8 @@ tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS
     $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_archive
 tests_unit_test_archive_SOURCES = $(archive_file_sources) src/trilith/backup/backup_file.c \
-    src/trilith/backup/replay.c src/trilith/backup/replay_taint.c src/trilith/common/progress.c \
-    src/trilith/moment/journal.c src/trilith/moment/moment.c tests/unit/trilith/test_moment.c \
-    src/trilith/common/text.c tests/lib/tmpdir.c tests/lib/tmpdir.h \
+    src/trilith/backup/replay.c src/trilith/backup/replay_taint.c src/trilith/moment/journal.c \
+    src/trilith/moment/moment.c tests/unit/trilith/test_moment.c tests/lib/tmpdir.c tests/lib/tmpdir.h \
     tests/unit/trilith/test_catalog.c tests/unit/trilith/test_recovery.c
 tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
@@ -269,8 +268,8 @@ tests_unit_test_archive_LDADD = libkv.a $(STORE_LIBS) $(JANSSON_LIBS) $(XXHASH_L
     $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_restore_intents
 tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \
-    src/trilith/backup/restore_intents.h src/trilith/common/text.c src/trilith/common/text.h \
-    tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_restore_intents.c
+    src/trilith/backup/restore_intents.h tests/lib/rows.c tests/lib/rows.h \
+    tests/unit/trilith/test_restore_intents.c
 tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
 tests_unit_test_restore_intents_LDADD = libkv.a $(STORE_LIBS) \
@@ -278,15 +277,13 @@ tests_unit_test_restore_intents_LDADD = libkv.a $(STORE_LIBS) \
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \
     src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
-    src/trilith/common/text.c src/trilith/common/text.h tests/unit/trilith/test_endpoints.c \
-    tests/unit/trilith/test_spelling.c
+    tests/unit/trilith/test_endpoints.c tests/unit/trilith/test_spelling.c
 tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_command_words_LDADD = libbase.a $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith/common/items.c \
-    src/trilith/common/output.c src/trilith/common/text.c tests/unit/trilith/test_import_row.c \
-    src/trilith/common/cli.h src/trilith/export/import_row.h src/trilith/common/text.h \
-    src/trilith/export/import_input.c src/trilith/export/import_input.h \
+    src/trilith/common/output.c tests/unit/trilith/test_import_row.c src/trilith/common/cli.h \
+    src/trilith/export/import_row.h src/trilith/export/import_input.c src/trilith/export/import_input.h \
     tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "../common/cli.h"
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 
 #define ENTRIES_DEFAULT 20u
 #define PAGE_ENTRIES 200u      /* the entries per page of table output; they fit into one table */
@@ -15,30 +15,30 @@
 #define HASH_SHOWN 16 /* the hex digits of a hash that a table shows */
 #define PATH_BYTES 128u
 
-static void add_key(struct text *text, const json_t *key)
+static void add_key(struct strbuf *text, const json_t *key)
 {
     size_t count = TL_MIN(json_string_length(key), KEY_SHOWN_BYTES);
-    if (count > 0) text_add(text, bytes_make(json_string_value(key), count));
+    if (count > 0) strbuf_add(text, bytes_make(json_string_value(key), count));
 }
 
 /* Adds the key or the range of an operation, and its lease or TTL. */
-static void add_subject(struct text *text, const json_t *operation)
+static void add_subject(struct strbuf *text, const json_t *operation)
 {
     add_key(text, json_object_get(operation, "key"));
     if (json_object_get(operation, "start") != NULL) {
         add_key(text, json_object_get(operation, "start"));
-        text_add(text, bytes_of(".."));
+        strbuf_add(text, bytes_of(".."));
         add_key(text, json_object_get(operation, "end"));
     }
     if (json_object_get(operation, "lease") != NULL) {
-        text_add_format(text, "%s(lease %.20s)", text->count > 0 ? " " : "",
-                        cli_json_text(operation, "lease"));
+        strbuf_printf(text, "%s(lease %.20s)", text->count > 0 ? " " : "",
+                      cli_json_text(operation, "lease"));
     }
     if (json_object_get(operation, "ttl") != NULL) {
-        text_add_format(text, "%s(ttl %llu)", text->count > 0 ? " " : "",
-                        cli_json_number(operation, "ttl"));
+        strbuf_printf(text, "%s(ttl %llu)", text->count > 0 ? " " : "",
+                      cli_json_number(operation, "ttl"));
     }
-    if (text->count == 0) text_add_byte(text, '-');
+    if (text->count == 0) strbuf_add_byte(text, '-');
 }
 
 static void add_block(struct cli_table *table, const json_t *block)
@@ -50,10 +50,10 @@ static void add_block(struct cli_table *table, const json_t *block)
     cli_table_set(table, row, 2, "%s", cli_json_text(block, "type"));
     cli_table_set(table, row, 3, "%s", cli_json_text(block, "time"));
     cli_table_set(table, row, 4, "%s", cli_json_text(operation, "op"));
-    struct text subject = {.count = 0};
+    struct strbuf subject = {.count = 0};
     add_subject(&subject, operation);
     cli_table_set_bytes(table, row, 5, subject.data, subject.count);
-    text_clear(&subject);
+    strbuf_clear(&subject);
     cli_table_set(table, row, 6, "%.*s", HASH_SHOWN, cli_json_text(block, "hash"));
     cli_table_set(table, row, 7, "%.*s", HASH_SHOWN, cli_json_text(block, "previous_hash"));
     cli_table_set(table, row, 8, "%s", cli_json_text(block, "status"));

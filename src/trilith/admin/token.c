@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "../cluster/cluster.h"
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/security/secret.h"
 #include "trilith/wire/token.h"
 
@@ -61,10 +61,10 @@ static bool report_lagging(const json_t *root, const char *verb, const char *eff
 static void make_path(const char *collection, const char *name, const char *suffix,
                       char out_path[PATH_BYTES])
 {
-    struct text escaped = {.count = 0};
-    text_add_escaped(&escaped, bytes_of(name));
+    struct strbuf escaped = {.count = 0};
+    strbuf_add_escaped(&escaped, bytes_of(name));
     (void)snprintf(out_path, PATH_BYTES, "%s/%s%s", collection, (const char *)escaped.data, suffix);
-    text_clear(&escaped);
+    strbuf_clear(&escaped);
 }
 
 /* Sends a request without a body that must not be repeated. */

@@ -254,7 +254,7 @@ static void add_tenure(struct catalog *catalog, const char *listed)
 {
     uint64_t id;
     if (!tenure_name_parse(listed, &id)) return;
-    text_add_format(&catalog->tenures, "%s%s\n", catalog->folder, listed);
+    strbuf_printf(&catalog->tenures, "%s%s\n", catalog->folder, listed);
     catalog->writers_sum += id;
 }
 
@@ -341,7 +341,7 @@ void catalog_close(struct catalog *catalog)
     free_files(&catalog->segments);
     free_files(&catalog->incomplete);
     free(catalog->days);
-    text_clear(&catalog->tenures);
+    strbuf_clear(&catalog->tenures);
     *catalog = (struct catalog){.timeline = 0};
 }
 
@@ -401,7 +401,7 @@ bool catalog_check(struct catalog *catalog, struct catalog_file *file)
     if (catalog->has_failed || file->defect != NULL) return false;
     if (file->manifest != NULL) return true;
 
-    struct text content = {.count = 0};
+    struct strbuf content = {.count = 0};
     char path[FILE_PATH_BYTES + sizeof MANIFEST_SUFFIX];
     (void)snprintf(path, sizeof path, "%s" MANIFEST_SUFFIX, file->path);
     if (file->manifest_bytes == 0) {
@@ -410,11 +410,11 @@ bool catalog_check(struct catalog *catalog, struct catalog_file *file)
         file->defect = "has a damaged manifest";
     } else if (catalog->source.read(catalog->source.context, path, file->manifest_bytes,
                                     &content)) {
-        file->defect = accept_manifest(catalog, file, text_bytes(&content));
+        file->defect = accept_manifest(catalog, file, strbuf_bytes(&content));
     } else {
         catalog->has_failed = true;
     }
-    text_clear(&content);
+    strbuf_clear(&content);
     return !catalog->has_failed && file->defect == NULL;
 }
 

@@ -20,7 +20,7 @@ struct catalog_source {
      * folders end with a slash. A folder that does not exist is empty. */
     struct json_t *(*list)(void *context, const char *folder);
     /* Reads a file into an empty text, and fails unless the file has this size. */
-    bool (*read)(void *context, const char *path, size_t bytes, struct text *out_content);
+    bool (*read)(void *context, const char *path, size_t bytes, struct strbuf *out_content);
     void *context;
     const struct manifest_keys *keys; /* borrowed */
 };
@@ -65,7 +65,7 @@ struct catalog {
     struct catalog_files backups;
     struct catalog_files segments;
     struct catalog_files incomplete; /* the files without a manifest */
-    struct text tenures;             /* the paths of the archivers' markers, one on each line */
+    struct strbuf tenures;           /* the paths of the archivers' markers, one on each line */
     uint64_t writers_sum; /* a number that changes with each new backup and each new marker */
     bool has_failed;
 };

@@ -58,14 +58,14 @@ static bool is_signed_by(EVP_PKEY *key, struct bytes message, const uint8_t *sig
 
 /* ---- encoding ---- */
 
-static void add_hex_line(struct text *file, const uint8_t *bytes, size_t count)
+static void add_hex_line(struct strbuf *file, const uint8_t *bytes, size_t count)
 {
-    for (size_t i = 0; i < count; i++) text_add_format(file, "%02X", bytes[i]);
-    text_add_byte(file, '\n');
+    for (size_t i = 0; i < count; i++) strbuf_printf(file, "%02X", bytes[i]);
+    strbuf_add_byte(file, '\n');
 }
 
 void manifest_encode(const struct manifest *manifest, const struct manifest_keys *keys,
-                     struct text *out_file)
+                     struct strbuf *out_file)
 {
     TL_ASSERT(out_file->count == 0);
     const struct log_span *span = &manifest->span;
@@ -85,14 +85,14 @@ void manifest_encode(const struct manifest *manifest, const struct manifest_keys
     (void)json_object_set_new(root, "recipients", json_integer((json_int_t)manifest->recipients));
     char *line = json_dumps(root, JSON_COMPACT);
     TL_ASSERT(line != NULL);
-    text_add(out_file, bytes_of(line));
-    text_add_byte(out_file, '\n');
+    strbuf_add(out_file, bytes_of(line));
+    strbuf_add_byte(out_file, '\n');
     free(line);
     json_decref(root);
     uint8_t sum[SHA256_DIGEST_LENGTH], signature[SIGNATURE_BYTES];
     add_hex_line(out_file, SHA256(out_file->data, out_file->count, sum), sizeof sum);
     if (keys->signing == NULL) return;
-    sign(keys->signing, text_bytes(out_file), signature);
+    sign(keys->signing, strbuf_bytes(out_file), signature);
     add_hex_line(out_file, signature, sizeof signature);
 }
 

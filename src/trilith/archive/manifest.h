@@ -11,7 +11,7 @@
 
 #include <openssl/types.h>
 
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "file_name.h"
 #include "segment.h"
 
@@ -45,7 +45,7 @@ void manifest_keys_clear(struct manifest_keys *keys);
 
 /* Writes the manifest's file into an empty text. The file is signed if there is a signing key. */
 void manifest_encode(const struct manifest *manifest, const struct manifest_keys *keys,
-                     struct text *out_file);
+                     struct strbuf *out_file);
 /* Decodes an untrusted file, which must be signed with one of the keys if there are any. Returns
  * NULL, or a static phrase such as "is not signed". */
 const char *manifest_decode(struct bytes file, const struct manifest_keys *keys,

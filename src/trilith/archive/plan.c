@@ -18,7 +18,7 @@
 void plan_clear(struct plan *plan)
 {
     free(plan->segments.all);
-    text_clear(&plan->error);
+    strbuf_clear(&plan->error);
     *plan = (struct plan){.backup = NULL};
 }
 
@@ -26,9 +26,9 @@ void plan_clear(struct plan *plan)
  * false. */
 static bool refuse(struct plan *plan, const struct catalog_file *file, const char *phrase)
 {
-    text_cut(&plan->error, 0);
-    if (file != NULL) text_add_format(&plan->error, "%s ", file->path);
-    text_add(&plan->error, bytes_of(phrase));
+    strbuf_cut(&plan->error, 0);
+    if (file != NULL) strbuf_printf(&plan->error, "%s ", file->path);
+    strbuf_add(&plan->error, bytes_of(phrase));
     return false;
 }
 
@@ -73,7 +73,7 @@ static bool refuse_fork(struct plan *plan, struct catalog *catalog)
         struct catalog_file *file = catalog->segments.all[i];
         count += is_branch_end(file);
         if (!is_branch_end(file) || check(plan, catalog, file)) continue;
-        text_add(&plan->error, bytes_of(", and would mean that the history has forked"));
+        strbuf_add(&plan->error, bytes_of(", and would mean that the history has forked"));
         return false;
     }
     return refuse(plan, NULL, FORKED);
@@ -392,19 +392,19 @@ static struct catalog_file *last_reachable(struct catalog_file *segment,
 }
 
 /* Adds a line for each selected file, and unselects the files. */
-static void add_selected(struct text *lines, struct catalog *catalog,
+static void add_selected(struct strbuf *lines, struct catalog *catalog,
                          const struct catalog_files *files)
 {
     for (size_t i = 0, count = 0; i < files->count; i++) {
         struct catalog_file *file = files->all[i];
         if (file->is_selected && count++ < NEAREST_MAX && catalog_check(catalog, file)) {
-            text_add_format(lines, "\n  %s", time_text_of(file->name.time_ms).text);
+            strbuf_printf(lines, "\n  %s", time_text_of(file->name.time_ms).text);
             const struct manifest *manifest = file->manifest;
             TL_ASSERT(manifest != NULL); /* The file is complete. */
             if (file->name.kind != FILE_PART)
-                text_add_format(lines, ", revision %" PRIu64, manifest->span.revision);
-            if (manifest->host[0] != '\0') text_add_format(lines, ", stored by %s", manifest->host);
-            text_add_format(lines, ": %s", file->path);
+                strbuf_printf(lines, ", revision %" PRIu64, manifest->span.revision);
+            if (manifest->host[0] != '\0') strbuf_printf(lines, ", stored by %s", manifest->host);
+            strbuf_printf(lines, ": %s", file->path);
         }
         file->is_selected = false;
     }

@@ -28,7 +28,7 @@ struct plan {
     uint64_t current_ms;           /* for a target time: the time until which `last` was current */
     uint64_t clock_step_ms; /* for a target time: the largest recent step back of the clock */
     bool has_later_entries; /* for the newest restore point: true if entries follow that point */
-    struct text error;      /* the reason why there is no plan, without a final newline */
+    struct strbuf error;    /* the reason why there is no plan, without a final newline */
 };
 
 /* Replaces the plan. Returns false if the target cannot be restored. */

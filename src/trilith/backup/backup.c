@@ -236,7 +236,7 @@ int cli_backup(struct cli *cli)
     if (code == TRILITH_OK) print_summary(cli, &output);
     output_file_discard(&output.file);
     backup_writer_destroy(output.writer);
-    text_clear(&output.details);
+    strbuf_clear(&output.details);
 
     /* The signal was only postponed until the cleanup was done; see on_signal(). */
     if (backup_is_interrupted()) {

@@ -7,11 +7,11 @@
 #ifndef TRILITH_BACKUP_H
 #define TRILITH_BACKUP_H
 
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "backup_file.h"
 #include "../common/cli.h"
 #include "../common/output_file.h"
-#include "../common/progress.h"
+#include "trilith/base/progress.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/wire/token.h"
 
@@ -21,7 +21,7 @@ struct backup_output {
     struct output_file file;
     struct backup_writer *writer; /* NULL before backup_output_begin() */
     struct progress progress;
-    struct text details; /* further lines of the summary, or further members of its JSON object */
+    struct strbuf details; /* further lines of the summary, or further members of its JSON object */
 };
 
 /* Checks that the output replaces no file, which an incomplete backup must not do. */
@@ -67,7 +67,7 @@ int backup_from_etcd(struct cli *cli, struct backup_output *output);
 
 struct etcd_client;
 /* Appends etcd's users and roles to the details of a backup_output, or prints a warning. */
-void etcd_users_describe(struct etcd_client *client, bool is_json, struct text *out);
+void etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf *out);
 
 /* ---- backup_spool.c ---- */
 
@@ -138,7 +138,7 @@ struct json_t *backup_group_json(const struct backup_input *input, raft_group gr
 struct backup_token {
     enum access_kind kind;
     char name[TOKEN_NAME_BYTES_MAX + 1];
-    struct text value;   /* the value of the row */
+    struct strbuf value; /* the value of the row */
     struct role *role;   /* owned, and decoded from `value`; NULL unless the row is a role */
     struct token *token; /* owned, and decoded from `value`; NULL unless the row is a token */
     bool has_conflict;   /* true if a restore has kept a row of the new cluster instead */

@@ -34,13 +34,13 @@ struct conversion {
     int code; /* the exit code if a step fails */
     uint64_t time_us;
     uint64_t cluster_id;
-    int64_t revision;       /* the revision that is read; 0 before the first page */
-    int64_t keys_total;     /* the number of keys that etcd has at that revision */
-    int64_t keys_count;     /* the number of keys read so far */
-    uint64_t refused_count; /* the number of keys that exceed a limit */
-    struct text next;       /* the lowest key that may follow */
-    struct text lease_ids;  /* an array of uint64_t, with duplicates */
-    struct text deferred;   /* an array of struct deferred_item */
+    int64_t revision;        /* the revision that is read; 0 before the first page */
+    int64_t keys_total;      /* the number of keys that etcd has at that revision */
+    int64_t keys_count;      /* the number of keys read so far */
+    uint64_t refused_count;  /* the number of keys that exceed a limit */
+    struct strbuf next;      /* the lowest key that may follow */
+    struct strbuf lease_ids; /* an array of uint64_t, with duplicates */
+    struct strbuf deferred;  /* an array of struct deferred_item */
 };
 
 /* A deadline, a lease or the attachment of a key. These items follow the rows in another order. */
@@ -68,7 +68,7 @@ static bool fail_response(const struct conversion *conversion, const char *reaso
 static void defer_item(struct conversion *conversion, struct bytes env_key, struct bytes value)
 {
     const struct deferred_item item = {buf_copy(env_key), buf_copy(value)};
-    text_add(&conversion->deferred, bytes_make(&item, sizeof item));
+    strbuf_add(&conversion->deferred, bytes_make(&item, sizeof item));
 }
 
 static void defer_index_item(struct conversion *conversion, struct bytes env_key)
@@ -97,14 +97,14 @@ static bool add_deferred(struct conversion *conversion)
     return backup_spool_end(conversion->spool);
 }
 
-static void clear_deferred(struct text *deferred)
+static void clear_deferred(struct strbuf *deferred)
 {
     struct deferred_item *items = (void *)deferred->data;
     for (size_t i = 0; i < deferred->count / sizeof *items; i++) {
         buf_release(items[i].env_key);
         buf_release(items[i].value);
     }
-    text_clear(deferred);
+    strbuf_clear(deferred);
 }
 
 /* ---- keys ---- */
@@ -131,7 +131,7 @@ static bool add_row(struct conversion *conversion, struct bytes key, const Etcd_
     uint8_t space[ENV_KEY_BYTES_MAX];
     const struct expiry expiry = {.lease = (uint64_t)pair->lease};
     if (expiry.lease != 0) {
-        text_add(&conversion->lease_ids, bytes_make(&expiry.lease, sizeof expiry.lease));
+        strbuf_add(&conversion->lease_ids, bytes_make(&expiry.lease, sizeof expiry.lease));
         defer_index_item(conversion, expiry_key_make(expiry, key, space));
     }
 
@@ -160,16 +160,16 @@ static bool add_row(struct conversion *conversion, struct bytes key, const Etcd_
 static bool convert_key(struct conversion *conversion, const Etcd__KeyValue *pair)
 {
     struct bytes key = bytes_make(pair->key.data, pair->key.len);
-    if (bytes_compare(key, text_bytes(&conversion->next)) < 0)
+    if (bytes_compare(key, strbuf_bytes(&conversion->next)) < 0)
         return fail_response(conversion, "the keys are not in order");
     if (pair->create_revision < 1 || pair->mod_revision < pair->create_revision ||
         pair->mod_revision > conversion->revision || pair->version < 1 ||
         (uint64_t)pair->version >= SEAL_REVISION_LIMIT) {
         return fail_response(conversion, "a key has an impossible revision or version");
     }
-    text_cut(&conversion->next, 0);
-    text_add(&conversion->next, key);
-    text_add_byte(&conversion->next, 0);
+    strbuf_cut(&conversion->next, 0);
+    strbuf_add(&conversion->next, key);
+    strbuf_add_byte(&conversion->next, 0);
     conversion->keys_count++;
     /* After a refusal, the remaining keys are read only to report all that exceed a limit. */
     if (!check_limits(conversion, key, pair->value.len) || conversion->refused_count > 0)
@@ -224,7 +224,7 @@ static Etcd__RangeResponse *read_page(struct conversion *conversion, int64_t rev
 static bool read_keys(struct conversion *conversion)
 {
     const struct client_grpc_response *response = &conversion->client.response;
-    text_add_byte(&conversion->next, 0);
+    strbuf_add_byte(&conversion->next, 0);
 
     /* The first page fixes the revision, at which all later pages are read. */
     int64_t limit = PAGE_KEYS_FIRST;
@@ -294,7 +294,7 @@ static bool read_leases(struct conversion *conversion)
                          &etcd__leases_response__descriptor);
     if (list == NULL) return fail_call(conversion);
     for (size_t i = 0; i < list->n_leases; i++) {
-        text_add(&conversion->lease_ids, bytes_make(&list->leases[i]->id, sizeof(uint64_t)));
+        strbuf_add(&conversion->lease_ids, bytes_make(&list->leases[i]->id, sizeof(uint64_t)));
     }
     etcd_free(list);
 
@@ -369,8 +369,8 @@ int backup_from_etcd(struct cli *cli, struct backup_output *output)
 
     etcd_client_close(&conversion.client);
     backup_spool_destroy(conversion.spool);
-    text_clear(&conversion.next);
-    text_clear(&conversion.lease_ids);
+    strbuf_clear(&conversion.next);
+    strbuf_clear(&conversion.lease_ids);
     clear_deferred(&conversion.deferred);
     return code;
 }

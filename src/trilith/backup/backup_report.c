@@ -19,12 +19,12 @@ void backup_format_time(uint64_t time_us, char out_text[BACKUP_TIME_TEXT_BYTES])
 
 /* Appends a bound of a range of rows. A bound that ends with a zero byte is the successor of a key,
  * and is shown as that key. */
-static void add_bound(struct text *text, struct bytes bound, const char *word,
+static void add_bound(struct strbuf *text, struct bytes bound, const char *word,
                       const char *successor_word)
 {
     if (bound.count == 1) return;
     bool is_successor = bound.count > 2 && bound.data[bound.count - 1] == 0;
-    text_add_format(text, " %s ", is_successor ? successor_word : word);
+    strbuf_printf(text, " %s ", is_successor ? successor_word : word);
     literal_of_key(bytes_make(bound.data + 1, bound.count - 1 - is_successor), text);
 }
 
@@ -36,20 +36,20 @@ static const char *name_of_kind(uint8_t kind)
     return kind == ENV_KEY_RECORD ? "idempotency record" : "lease";
 }
 
-static void describe(raft_group group, const struct key_range *range, struct text *text)
+static void describe(raft_group group, const struct key_range *range, struct strbuf *text)
 {
     struct bytes start = buf_bytes(range->start), end = buf_bytes(range->end);
     bool is_single =
         end.count == start.count + 1 && bytes_have_prefix(end, start) && end.data[start.count] == 0;
-    text_add_format(text, "group %" PRIu32 ": ", group);
+    strbuf_printf(text, "group %" PRIu32 ": ", group);
     if (start.data[0] != ENV_KEY_ROW) {
-        text_add_format(text, "%s %s%s", is_single ? "one" : "a range of",
-                        name_of_kind(start.data[0]), is_single ? "" : "s");
+        strbuf_printf(text, "%s %s%s", is_single ? "one" : "a range of",
+                      name_of_kind(start.data[0]), is_single ? "" : "s");
     } else if (is_single) {
-        text_add_format(text, "key ");
+        strbuf_printf(text, "key ");
         literal_of_key(bytes_skip(start, 1), text);
     } else {
-        text_add_format(text, "all keys");
+        strbuf_printf(text, "all keys");
         add_bound(text, start, "from", "after");
         add_bound(text, end, start.count > 1 ? "and before" : "before", "up to");
     }
@@ -59,10 +59,10 @@ void backup_print_ranges(FILE *out, const char *prefix, raft_group group,
                          const struct key_ranges *ranges, uint32_t count_max)
 {
     for (uint32_t i = 0; i < TL_MIN(ranges->count, count_max); i++) {
-        struct text text = {.count = 0};
+        struct strbuf text = {.count = 0};
         describe(group, &ranges->all[i], &text);
         (void)fprintf(out, "%s%s\n", prefix, (const char *)text.data);
-        text_clear(&text);
+        strbuf_clear(&text);
     }
     if (ranges->count <= count_max) return;
     (void)fprintf(out, "%sgroup %" PRIu32 ": %" PRIu32 " more keys or ranges\n", prefix, group,
@@ -82,13 +82,13 @@ void backup_append_ranges(json_t *array, raft_group group, const struct key_rang
 {
     for (uint32_t i = 0; i < ranges->count; i++) {
         const struct key_range *range = &ranges->all[i];
-        struct text text = {.count = 0};
+        struct strbuf text = {.count = 0};
         describe(group, range, &text);
         (void)json_array_append_new(array,
                                     json_pack("{s:I,s:s,s:o,s:o}", "group", (json_int_t)group,
                                               "text", (const char *)text.data, "start",
                                               hex_json(range->start), "end", hex_json(range->end)));
-        text_clear(&text);
+        strbuf_clear(&text);
     }
 }
 

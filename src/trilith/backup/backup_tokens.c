@@ -31,16 +31,17 @@ bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_inp
     struct backup_token *row = &tokens->all[tokens->count++];
     *row = (struct backup_token){.kind = kind};
     memcpy(row->name, name.data, name.count);
-    text_add(&row->value, row_value(item->value, &header));
+    strbuf_add(&row->value, row_value(item->value, &header));
 
     bool is_decoded = true;
     if (kind == ACCESS_ROLE) {
         row->role = malloc(sizeof *row->role);
-        is_decoded = row->role != NULL && role_decode(text_bytes(&row->value), row->role) == TL_OK;
+        is_decoded =
+            row->role != NULL && role_decode(strbuf_bytes(&row->value), row->role) == TL_OK;
     } else if (kind == ACCESS_TOKEN) {
         row->token = malloc(sizeof *row->token);
         is_decoded =
-            row->token != NULL && token_decode(text_bytes(&row->value), row->token) == TL_OK;
+            row->token != NULL && token_decode(strbuf_bytes(&row->value), row->token) == TL_OK;
     }
     TL_ASSERT(is_decoded);
     return true;
@@ -49,7 +50,7 @@ bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_inp
 void backup_tokens_clear(struct backup_tokens *tokens)
 {
     for (size_t i = 0; i < tokens->count; i++) {
-        text_clear(&tokens->all[i].value);
+        strbuf_clear(&tokens->all[i].value);
         free(tokens->all[i].role);
         free(tokens->all[i].token);
     }

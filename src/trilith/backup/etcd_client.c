@@ -18,7 +18,7 @@ static const char *get_user(void)
 }
 
 /* Parses the URL into `endpoint`. Returns what is wrong with the options, or NULL. */
-static const char *check_options(const struct cli *cli, struct text *endpoint)
+static const char *check_options(const struct cli *cli, struct strbuf *endpoint)
 {
     const struct trilith_credentials_options *options = cli->given_credentials;
     if (options->token_file != NULL || options->secret_file != NULL ||
@@ -58,8 +58,8 @@ int etcd_client_open(struct etcd_client *out_client, struct cli *cli)
 void etcd_client_close(struct etcd_client *client)
 {
     client_grpc_destroy(client->channel);
-    text_clear(&client->endpoint);
-    text_clear(&client->token);
+    strbuf_clear(&client->endpoint);
+    strbuf_clear(&client->token);
 }
 
 void etcd_free(void *response)
@@ -101,8 +101,8 @@ static bool maybe_authenticate(struct etcd_client *client)
                      &etcd__authenticate_response__descriptor);
     free(request.name);
     if (response == NULL) return false;
-    text_add(&client->token, bytes_of("token: "));
-    text_add(&client->token, bytes_make(response->token, strcspn(response->token, "\r\n")));
+    strbuf_add(&client->token, bytes_of("token: "));
+    strbuf_add(&client->token, bytes_make(response->token, strcspn(response->token, "\r\n")));
     etcd_free(response);
     return true;
 }
@@ -119,7 +119,7 @@ void *etcd_client_call(struct etcd_client *client, const char *path,
         bool has_token_expired = client->response.code == CLIENT_GRPC_UNAUTHENTICATED;
         if (!has_token_expired && client->response.code != CLIENT_GRPC_UNAVAILABLE) return response;
         if (is_first) retry = retry_begin(client->timeout_ms);
-        if (has_token_expired) text_clear(&client->token);
+        if (has_token_expired) strbuf_clear(&client->token);
         if (!client->has_connected || backup_is_interrupted() || !retry_pause(&retry)) return NULL;
     }
 }

@@ -9,14 +9,14 @@
 #define TRILITH_ETCD_CLIENT_H
 
 #include "../common/cli.h"
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "src/http/etcd/etcd.pb-c.h"
 #include "trilith/client/client_grpc.h"
 
 struct etcd_client {
     struct client_grpc *channel;
-    struct text endpoint;
-    struct text token; /* the metadata with the result of Authenticate; empty without a user */
+    struct strbuf endpoint;
+    struct strbuf token; /* the metadata with the result of Authenticate; empty without a user */
     uint32_t timeout_ms;
     bool has_connected;                   /* true once a call has succeeded */
     struct client_grpc_response response; /* the outcome of the last call */

@@ -18,7 +18,7 @@
 struct listing {
     struct etcd_client *client;
     json_t *root;
-    struct text script;
+    struct strbuf script;
     json_t *added_roles; /* an object with the names of the roles that the script adds */
     uint32_t added_users_count;
 };
@@ -32,21 +32,21 @@ static bool is_printable(uint8_t byte)
 
 /* Appends a space and a quoted word of bash. The word is printable ASCII, so it can neither end a
  * comment nor control a terminal. */
-static void add_word(struct text *script, struct bytes word)
+static void add_word(struct strbuf *script, struct bytes word)
 {
     bool has_escapes = false;
     for (size_t i = 0; i < word.count; i++) has_escapes |= !is_printable(word.data[i]);
 
-    text_add_format(script, " %s'", has_escapes ? "$" : "");
+    strbuf_printf(script, " %s'", has_escapes ? "$" : "");
     for (size_t i = 0; i < word.count; i++) {
         uint8_t byte = word.data[i];
         if (has_escapes && (!is_printable(byte) || byte == '\'' || byte == '\\')) {
-            text_add_format(script, "\\%03o", byte);
+            strbuf_printf(script, "\\%03o", byte);
         } else {
-            text_add(script, byte == '\'' ? bytes_of("'\\''") : bytes_make(&byte, 1));
+            strbuf_add(script, byte == '\'' ? bytes_of("'\\''") : bytes_make(&byte, 1));
         }
     }
-    text_add_byte(script, '\'');
+    strbuf_add_byte(script, '\'');
 }
 
 /* Begins the line of an item with a command, or with a comment if `refusal` is not NULL. */
@@ -54,9 +54,9 @@ static void begin_line(struct listing *listing, json_t *item, const char *refusa
                        const char *command, const char *name)
 {
     if (refusal == NULL) {
-        text_add_format(&listing->script, "\netcdctl %s --", command);
+        strbuf_printf(&listing->script, "\netcdctl %s --", command);
     } else {
-        text_add_format(&listing->script, "\n# Refused, because %s: %s", refusal, command);
+        strbuf_printf(&listing->script, "\n# Refused, because %s: %s", refusal, command);
         cli_json_put(item, "refused", json_string(refusal));
     }
     add_word(&listing->script, bytes_of(name));
@@ -126,7 +126,7 @@ static bool add_permission(struct listing *listing, json_t *role, const char *na
     bool is_prefix = refusal == NULL && !grant.is_single_key;
     begin_line(listing, item, refusal,
                is_prefix ? "role grant-permission --prefix" : "role grant-permission", name);
-    text_add_format(&listing->script, " %s", type);
+    strbuf_printf(&listing->script, " %s", type);
     add_word(&listing->script, is_prefix ? grant.prefix : key);
     if (refusal != NULL && end.count > 0) add_word(&listing->script, end);
     return refusal == NULL;
@@ -214,8 +214,8 @@ static bool read_all(struct listing *listing)
     bool is_enabled;
     if (!read_is_enabled(listing->client, &is_enabled)) return false;
     listing->root = json_pack("{s:b,s:[],s:[]}", "enabled", is_enabled, "roles", "users");
-    text_add_format(&listing->script, "# Authentication is %s in etcd. ",
-                    is_enabled ? "enabled" : "disabled");
+    strbuf_printf(&listing->script, "# Authentication is %s in etcd. ",
+                  is_enabled ? "enabled" : "disabled");
 
     const Etcd__Empty request = ETCD__EMPTY__INIT;
     Etcd__UsersResponse *users = etcd_client_call(listing->client, SERVICE "UserList",
@@ -225,9 +225,9 @@ static bool read_all(struct listing *listing)
                                                   &request.base, &etcd__roles_response__descriptor);
     bool is_read = roles != NULL;
     bool is_empty = is_read && users->n_users + roles->n_roles == 0;
-    text_add(&listing->script,
-             bytes_of(is_empty ? "It has no users or roles."
-                               : "These commands for bash create its users and roles:"));
+    strbuf_add(&listing->script,
+               bytes_of(is_empty ? "It has no users or roles."
+                                 : "These commands for bash create its users and roles:"));
 
     for (size_t i = 0; is_read && i < roles->n_roles; i++)
         is_read = read_role(listing, roles->roles[i]);
@@ -238,7 +238,7 @@ static bool read_all(struct listing *listing)
     return is_read;
 }
 
-void etcd_users_describe(struct etcd_client *client, bool is_json, struct text *out)
+void etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf *out)
 {
     struct listing listing = {.client = client, .added_roles = json_object()};
     if (!read_all(&listing)) {
@@ -251,13 +251,13 @@ void etcd_users_describe(struct etcd_client *client, bool is_json, struct text *
     } else if (is_json) {
         char *dump = json_dumps(listing.root, JSON_COMPACT | JSON_ENSURE_ASCII);
         TL_ASSERT(dump != NULL);
-        text_add_format(out, ",\"auth\":%s", dump);
+        strbuf_printf(out, ",\"auth\":%s", dump);
         free(dump);
     } else {
-        text_add(out, text_bytes(&listing.script));
-        text_add_byte(out, '\n');
+        strbuf_add(out, strbuf_bytes(&listing.script));
+        strbuf_add_byte(out, '\n');
     }
     json_decref(listing.root);
     json_decref(listing.added_roles);
-    text_clear(&listing.script);
+    strbuf_clear(&listing.script);
 }

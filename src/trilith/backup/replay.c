@@ -13,7 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "../common/progress.h"
+#include "trilith/base/progress.h"
 #include "replay_taint.h"
 #include "trilith/base/current_entry.h"
 #include "trilith/store/log_store.h"
@@ -510,7 +510,7 @@ bool replay_read_journal(const struct data_dir *dir, raft_group group,
     journal->commit = TL_MIN(commit, result->applied_index);
     if (result->cut_index == 0 && replay.info.conf != NULL) {
         journal->replica = store_id_raft(data_dir_store_id(dir));
-        text_add(&journal->conf, buf_bytes(replay.info.conf));
+        strbuf_add(&journal->conf, buf_bytes(replay.info.conf));
     }
     replay_deinit(&replay);
     return journal->last_index == result->applied_index;

@@ -50,7 +50,7 @@ struct restore {
     json_t *older_keys;   /* the keys from older states, for the output in JSON */
     /* The ids of the leases that the rows need, and of those that were sent, as big-endian numbers.
      * They are collected only for groups with skipped ranges. */
-    struct text needed_leases, sent_leases;
+    struct strbuf needed_leases, sent_leases;
     uint64_t revision; /* the highest revision in any data group of any input */
     uint32_t targets_count;
     bool keeps_records;                   /* true if the idempotency records are restored */
@@ -367,12 +367,12 @@ static bool send_token(struct restore *restore, struct trilith_client *client,
 {
     static const char *const params[ACCESS_KINDS_COUNT] = {
         [ACCESS_BLOCKED] = "blocked", [ACCESS_ROLE] = "role", [ACCESS_TOKEN] = "name"};
-    struct text path = {.count = 0};
-    text_add_format(&path, "/v1/restore/token?%s=", params[row->kind]);
-    text_add_escaped(&path, bytes_of(row->name));
+    struct strbuf path = {.count = 0};
+    strbuf_printf(&path, "/v1/restore/token?%s=", params[row->kind]);
+    strbuf_add_escaped(&path, bytes_of(row->name));
     json_t *root = post(restore, client, (const char *)path.data, "application/octet-stream",
-                        text_bytes(&row->value));
-    text_clear(&path);
+                        strbuf_bytes(&row->value));
+    strbuf_clear(&path);
     if (root == NULL) {
         (void)fprintf(stderr, "trilith: restore: %s%s: %s\n", access_key_prefix(row->kind),
                       row->name, restore->error);
@@ -486,14 +486,14 @@ static struct target *target_of_lease(struct restore *restore, uint64_t id)
 
 /* Adds a lease's id to a list, if the rows and leases of its group in the backup may be of
  * different states. */
-static void record_lease(const struct restore *restore, struct text *ids, uint64_t id)
+static void record_lease(const struct restore *restore, struct strbuf *ids, uint64_t id)
 {
     raft_group group = restore->heads[0].data_groups_count > 1 ? lease_id_tablet(id) : 1;
     const struct backup_sources *sources = &restore->merge.groups[group];
     if (id == 0 || (sources->count == 1 && sources->unfilled.count == 0)) return;
     uint8_t bytes[sizeof id];
     put_u64_be(bytes, id);
-    text_add(ids, bytes_make(bytes, sizeof bytes));
+    strbuf_add(ids, bytes_make(bytes, sizeof bytes));
 }
 
 static void add_row(void *context, struct bytes env_key, struct bytes row, uint64_t lease_time_us)
@@ -542,7 +542,7 @@ static int compare_ids(const void *one, const void *other)
 static void add_missing_leases(struct restore *restore)
 {
     const size_t size = sizeof(uint64_t);
-    const struct text *needed = &restore->needed_leases, *sent = &restore->sent_leases;
+    const struct strbuf *needed = &restore->needed_leases, *sent = &restore->sent_leases;
     if (needed->count > 0) qsort(needed->data, needed->count / size, size, compare_ids);
 
     for (size_t at = 0; at < needed->count; at += size) {
@@ -856,7 +856,7 @@ int cli_restore(struct cli *cli)
     backup_merge_deinit(&restore.merge);
     moment_clear(&restore.moment);
     json_decref(restore.older_keys);
-    text_clear(&restore.needed_leases);
-    text_clear(&restore.sent_leases);
+    strbuf_clear(&restore.needed_leases);
+    strbuf_clear(&restore.sent_leases);
     return is_ok ? TRILITH_OK : TRILITH_ERROR;
 }

@@ -33,7 +33,7 @@ void restore_intents_add(struct restore_intents *intents, struct bytes env_key, 
     TL_ASSERT(err == TL_OK);
     if (item.kind == ENV_KEY_COMMIT) {
         const struct commit commit = {.id = item.id, .branch = item.branch};
-        text_add(&intents->commits, bytes_make((const uint8_t *)&commit, sizeof commit));
+        strbuf_add(&intents->commits, bytes_make((const uint8_t *)&commit, sizeof commit));
         return;
     }
     /* The locks of intents can conflict only after a salvage. */
@@ -137,6 +137,6 @@ void restore_intents_clear(struct restore_intents *intents)
     }
     free(intents->all);
     lock_set_clear(&intents->locks);
-    text_clear(&intents->commits);
+    strbuf_clear(&intents->commits);
     *intents = (struct restore_intents){.count = 0};
 }

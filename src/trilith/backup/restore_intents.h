@@ -9,7 +9,7 @@
 #ifndef TRILITH_RESTORE_INTENTS_H
 #define TRILITH_RESTORE_INTENTS_H
 
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/kv/lock_set.h"
 #include "trilith/wire/row.h"
 
@@ -21,7 +21,7 @@ struct restore_intents {
     struct open_intent *all;
     size_t count;
     struct lock_set locks; /* the index of a lock is the position of its intent, plus 1 */
-    struct text commits;   /* an array of struct commit */
+    struct strbuf commits; /* an array of struct commit */
 };
 
 /* Adds an intent or a commit record that has passed its checks, with the state of its tablet. An

@@ -36,7 +36,7 @@
 #define BACKOFF_MS_MAX UINT64_C(600000) /* the limit of the two times above, which double */
 
 struct archived_group {
-    struct text entries;         /* the entries of the open segment */
+    struct strbuf entries;       /* the entries of the open segment */
     struct digest_point awaited; /* a digest whose entry has not been read; index 0 if none */
     uint32_t compacted_count;    /* the rounds in which no replica had the next entry */
 };
@@ -138,7 +138,7 @@ static void open_segment(struct archiver *archiver)
     span->time_ms = span->revision = 0;
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         archiver->segment.parts[group] = (struct segment_part){.entries.count = 0};
-        text_clear(&archiver->groups[group].entries);
+        strbuf_clear(&archiver->groups[group].entries);
     }
     archiver->entries_bytes = 0;
     archiver->has_news = false;
@@ -149,7 +149,7 @@ static int write_segment(void *context)
 {
     struct archiver *archiver = context;
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++)
-        archiver->segment.parts[group].entries = text_bytes(&archiver->groups[group].entries);
+        archiver->segment.parts[group].entries = strbuf_bytes(&archiver->groups[group].entries);
     struct buf *file = segment_encode(&archiver->segment);
     bool is_written = fwrite(file->data, file->count, 1, stdout) == 1;
     buf_release(file);
@@ -223,7 +223,7 @@ static void add_page(struct archiver *archiver, raft_group id, const struct log_
     struct archived_group *group = &archiver->groups[id];
     struct segment_part *part = &archiver->segment.parts[id];
     if (group->entries.count == 0) part->previous_hash = page->head.previous_hash;
-    text_add(&group->entries, page->entries);
+    strbuf_add(&group->entries, page->entries);
     archiver->entries_bytes += page->entries.count;
     archiver->segment.span.to[id] = page->end.index;
     archiver->segment.span.fingerprints[id] = segment_fingerprint(page->end.hash);

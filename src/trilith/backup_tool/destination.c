@@ -43,7 +43,7 @@ static struct stage choose(struct destination *destination, int (*run)(void *con
 }
 
 static int run_short(struct destination *destination, struct pipeline *pipeline, const char *what,
-                     struct text *output, size_t output_bytes_max)
+                     struct strbuf *output, size_t output_bytes_max)
 {
     struct supervisor supervisor = destination->supervisor;
     supervisor.stall_ms = TL_MIN(supervisor.stall_ms, SHORT_STALL_MS);
@@ -83,13 +83,13 @@ json_t *destination_list(void *context, const char *folder)
     const struct stage remote = {.words = {"rclone", "lsf", "--format", "ps", "--separator", " ",
                                            locate(destination, folder)}};
     struct pipeline pipeline = {{choose(destination, directory_list, remote)}, .count = 1};
-    struct text lines = {.count = 0};
+    struct strbuf lines = {.count = 0};
     int code = run_short(destination, &pipeline, "the listing", &lines, LISTING_BYTES_MAX);
 
     bool is_listed = code == 0 || (code == RCLONE_NO_FOLDER && lines.count == 0) ||
                      report_error("%s cannot be listed", destination->location);
     json_t *sizes = is_listed ? parse_listing((char *)lines.data) : NULL;
-    text_clear(&lines);
+    strbuf_clear(&lines);
     return sizes;
 }
 
@@ -108,7 +108,7 @@ struct stage destination_writer(struct destination *destination, const char *pat
     return choose(destination, directory_write, remote);
 }
 
-bool destination_read(void *context, const char *path, size_t bytes, struct text *out_content)
+bool destination_read(void *context, const char *path, size_t bytes, struct strbuf *out_content)
 {
     struct destination *destination = context;
     struct pipeline pipeline = {{destination_reader(destination, path)}, .count = 1};

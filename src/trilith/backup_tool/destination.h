@@ -31,7 +31,7 @@ bool destination_check(struct destination *destination);
 
 /* These two functions implement struct catalog_source. Their context is the destination. */
 struct json_t *destination_list(void *context, const char *folder);
-bool destination_read(void *context, const char *path, size_t bytes, struct text *out_content);
+bool destination_read(void *context, const char *path, size_t bytes, struct strbuf *out_content);
 
 /* These functions return a stage that writes a file to its output, and a stage that creates a file
  * from its input. The stage is valid until the destination's next operation. */

@@ -133,7 +133,7 @@ bool verb_list(struct archive_reader *reader)
 struct changes {
     const struct archive_reader *reader;
     const struct catalog_file *segment; /* the segment that is being applied */
-    struct text key;
+    struct strbuf key;
 };
 
 /* Prints a change with the last time at which it is known not to have happened. */
@@ -149,7 +149,7 @@ static void print_change(void *context, struct bytes key, bool is_deletion, uint
     uint64_t before_ms = changes->segment->name.time_ms;
     if (before_ms < options->since_ms || after_ms > until_of(options)) return;
 
-    text_cut(&changes->key, 0);
+    strbuf_cut(&changes->key, 0);
     literal_of_key(key, &changes->key);
     (void)printf("%s %s %" PRIu64 " %s %s\n", time_text_of(after_ms).text,
                  time_text_of(before_ms).text, revision, is_deletion ? "deleted" : "changed",
@@ -185,7 +185,7 @@ static bool print_changes(struct archive_reader *reader, struct catalog_file *ba
     struct recovery recovery = {.on_change = print_change, .context = &changes};
     enum outcome outcome = reader_replay(reader, &recovery, &changes.segment);
     recovery_deinit(&recovery);
-    text_clear(&changes.key);
+    strbuf_clear(&changes.key);
     if (outcome == OUTCOME_FOREIGN)
         return report_error("the history has forked: the segments do not continue %s",
                             backup->path);

@@ -114,14 +114,14 @@ static bool parse_time(const char *option, const char *text, uint64_t *out_time_
 {
     struct pipeline pipeline = {{{.words = {"date", "--date", text, "+%s%3N"}}}, .count = 1};
     struct supervisor supervisor = {.stall_ms = DATE_TIMEOUT_MS};
-    struct text output = {.count = 0};
+    struct strbuf output = {.count = 0};
     bool is_valid = text[strspn(text, " \t\n")] != '\0' &&
                     pipeline_run(&pipeline, &supervisor, "date", &output, 64) == 0 &&
                     output.count > 0;
-    if (is_valid) text_cut(&output, output.count - 1);
+    if (is_valid) strbuf_cut(&output, output.count - 1);
     is_valid =
         is_valid && cli_parse_positive((const char *)output.data, RAFT_NUMBER_MAX, out_time_ms);
-    text_clear(&output);
+    strbuf_clear(&output);
     return is_valid || report_error("%s takes a time such as '2026-01-05 14:30:00 UTC', not '%s'",
                                     option, text);
 }

@@ -293,20 +293,20 @@ int pipeline_wait(struct pipeline *pipeline)
 /* ---- supervising ---- */
 
 /* Waits for a tick, and appends the available output. Returns false at the end of the output. */
-static bool read_output(struct pipeline *pipeline, int fd, struct text *output)
+static bool read_output(struct pipeline *pipeline, int fd, struct strbuf *output)
 {
     if (poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, TICK_MS) <= 0) return true;
     uint8_t buffer[BLOCK_BYTES];
     ssize_t count = read(fd, buffer, sizeof buffer);
     if (count < 0) pipeline->code = TRILITH_ERROR;
     if (count <= 0) return false;
-    text_add(output, bytes_make(buffer, (size_t)count));
+    strbuf_add(output, bytes_make(buffer, (size_t)count));
     atomic_fetch_add(pipeline->progress, 1);
     return true;
 }
 
 int pipeline_run(struct pipeline *pipeline, struct supervisor *supervisor, const char *what,
-                 struct text *output, size_t output_bytes_max)
+                 struct strbuf *output, size_t output_bytes_max)
 {
     FILE *stream = output != NULL ? pipeline_open(pipeline, false) : NULL;
     if (output == NULL) pipeline_start(pipeline, -1, -1);

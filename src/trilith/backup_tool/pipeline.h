@@ -14,7 +14,7 @@
 #include <stdio.h>
 #include <sys/types.h>
 
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 
 #define PIPELINE_STAGES_MAX 6u
 #define STAGE_WORDS_MAX 80u
@@ -63,7 +63,7 @@ void pipeline_add(struct pipeline *pipeline, struct stage stage);
 /* Runs the stages, and returns 0 or the exit code of a failure. The output is appended to `output`,
  * and is an error beyond `output_bytes_max`. `what` is the subject of messages. */
 int pipeline_run(struct pipeline *pipeline, struct supervisor *supervisor, const char *what,
-                 struct text *output, size_t output_bytes_max);
+                 struct strbuf *output, size_t output_bytes_max);
 
 /* Starts the stages between two borrowed descriptors, of which -1 is /dev/null. The caller then
  * calls pipeline_wait() or pipeline_stop(). */

@@ -28,7 +28,7 @@ static json_t *list_folder(void *context, const char *folder)
 }
 
 /* Reads the local copy of a manifest, or else the manifest itself. */
-static bool read_manifest(void *context, const char *path, size_t bytes, struct text *out_content)
+static bool read_manifest(void *context, const char *path, size_t bytes, struct strbuf *out_content)
 {
     struct archive_reader *reader = context;
     uint8_t content[MANIFEST_BYTES_MAX];
@@ -37,7 +37,7 @@ static bool read_manifest(void *context, const char *path, size_t bytes, struct 
         ssize_t count = read(fd, content, sizeof content);
         (void)close(fd);
         if (count == (ssize_t)bytes) {
-            text_add(out_content, bytes_make(content, bytes));
+            strbuf_add(out_content, bytes_make(content, bytes));
             return true;
         }
     }
@@ -61,12 +61,13 @@ static bool check_copy(const struct archive_reader *reader, struct catalog_file 
 }
 
 /* Downloads the files unless the catalog has failed, and clears `paths`. */
-static bool fetch_paths(struct archive_reader *reader, struct text *paths)
+static bool fetch_paths(struct archive_reader *reader, struct strbuf *paths)
 {
     bool is_fetched = false;
     if (!reader->catalog.has_failed)
-        is_fetched = destination_fetch(&reader->destination, text_bytes(paths), reader->downloads);
-    text_clear(paths);
+        is_fetched =
+            destination_fetch(&reader->destination, strbuf_bytes(paths), reader->downloads);
+    strbuf_clear(paths);
     return is_fetched;
 }
 
@@ -77,12 +78,12 @@ bool reader_fetch(struct archive_reader *reader, struct catalog_file *const *fil
     if (mkdir(reader->downloads, 0700) != 0)
         return report_error("%s: %s", reader->downloads, strerror(errno));
 
-    struct text paths = {.count = 0};
+    struct strbuf paths = {.count = 0};
     for (size_t i = 0; i < count; i++) {
         const struct catalog_file *file = files[i];
         if (file->manifest == NULL && file->manifest_bytes > 0 &&
             file->manifest_bytes <= MANIFEST_BYTES_MAX) {
-            text_add_format(&paths, "%s" MANIFEST_SUFFIX "\n", file->path);
+            strbuf_printf(&paths, "%s" MANIFEST_SUFFIX "\n", file->path);
         }
     }
     if (!fetch_paths(reader, &paths)) return false;
@@ -90,7 +91,7 @@ bool reader_fetch(struct archive_reader *reader, struct catalog_file *const *fil
     /* The manifests come first, so that a planted file is not downloaded. */
     for (size_t i = 0; i < count; i++) {
         bool is_intact = catalog_check(&reader->catalog, files[i]);
-        if (is_intact && has_contents) text_add_format(&paths, "%s\n", files[i]->path);
+        if (is_intact && has_contents) strbuf_printf(&paths, "%s\n", files[i]->path);
     }
     if (!fetch_paths(reader, &paths)) return false;
 
@@ -198,11 +199,11 @@ static bool keep_candidates(struct archive_reader *reader)
 
 static bool refuse_several(struct archive_reader *reader)
 {
-    struct text *lines = &reader->plan.error;
+    struct strbuf *lines = &reader->plan.error;
     for (size_t i = 0; i < reader->histories_count; i++) {
         const struct history *history = &reader->histories[i];
         if (!reader_open_history(reader, history)) return false;
-        text_add_format(lines, "\n--cluster %s --timeline %u", history->cluster, history->timeline);
+        strbuf_printf(lines, "\n--cluster %s --timeline %u", history->cluster, history->timeline);
         catalog_list_recent(&reader->catalog);
         plan_add_nearest(&reader->plan, &reader->catalog, &(struct plan_target){.path = NULL});
     }

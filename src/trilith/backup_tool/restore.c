@@ -18,14 +18,14 @@
 static bool refuse(struct archive_reader *reader, const char *reason)
 {
     const struct plan_target *target = &reader->options->target;
-    struct text *error = &reader->plan.error;
-    if (reason != NULL) text_add(error, bytes_of(reason));
+    struct strbuf *error = &reader->plan.error;
+    if (reason != NULL) strbuf_add(error, bytes_of(reason));
     size_t reason_bytes = error->count;
-    text_add_format(error, "; name the nearest %s that you want:",
-                    target->has_all_entries ? "file" : "restore point");
+    strbuf_printf(error, "; name the nearest %s that you want:",
+                  target->has_all_entries ? "file" : "restore point");
     size_t heading_bytes = error->count;
     plan_add_nearest(&reader->plan, &reader->catalog, target);
-    if (error->count == heading_bytes) text_cut(error, reason_bytes);
+    if (error->count == heading_bytes) strbuf_cut(error, reason_bytes);
 
     if (target->time_ms == 0) return report_error("%s", (const char *)error->data);
     bool is_future = target->time_ms > backup_time_us() / 1000u;

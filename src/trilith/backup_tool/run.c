@@ -17,29 +17,29 @@
 static void delete_batch(struct writer *writer, struct catalog_files *batch)
 {
     struct destination *destination = &writer->destination;
-    struct text paths = {.count = 0};
-    for (size_t i = 0; i < batch->count; i++) text_add_format(&paths, "%s\n", batch->all[i]->path);
+    struct strbuf paths = {.count = 0};
+    for (size_t i = 0; i < batch->count; i++) strbuf_printf(&paths, "%s\n", batch->all[i]->path);
     char folder[FILE_PATH_BYTES] = "";
     const char *first = batch->all[0]->path;
     memcpy(folder, first, (size_t)(basename(first) - first));
-    json_t *remaining = destination_remove(destination, text_bytes(&paths))
+    json_t *remaining = destination_remove(destination, strbuf_bytes(&paths))
                             ? json_object()
                             : destination_list(destination, folder);
 
-    text_cut(&paths, 0);
+    strbuf_cut(&paths, 0);
     size_t failures_count = batch->count;
     for (size_t i = 0; i < batch->count && remaining != NULL; i++) {
         const struct catalog_file *file = batch->all[i];
         if (json_object_get(remaining, basename(file->path)) != NULL) continue;
         failures_count--;
-        text_add_format(&paths, "%s" MANIFEST_SUFFIX "\n", file->path);
+        strbuf_printf(&paths, "%s" MANIFEST_SUFFIX "\n", file->path);
         if (file->name.kind == FILE_BACKUP && file->exists && file->manifest_bytes > 0)
             report_line("Deleted %s%s.", destination->base, file->path);
     }
-    if (!destination_remove(destination, text_bytes(&paths)) || failures_count > 0)
+    if (!destination_remove(destination, strbuf_bytes(&paths)) || failures_count > 0)
         report_warning("some expired files in %s%s cannot be deleted", destination->base, folder);
     json_decref(remaining);
-    text_clear(&paths);
+    strbuf_clear(&paths);
     batch->count = 0;
 }
 
@@ -100,7 +100,7 @@ static void apply_retention(struct writer *writer, bool includes_segments)
     if (includes_segments) delete_empty_days(writer);
     delete_selected(writer, &catalog->backups);
     if (includes_segments && can_delete(writer))
-        (void)destination_remove(&writer->destination, text_bytes(&catalog->tenures));
+        (void)destination_remove(&writer->destination, strbuf_bytes(&catalog->tenures));
 }
 
 /* Returns whether the catalog has another backup with the parent of this run's backup. A copy of
@@ -138,8 +138,8 @@ static int write_backup(void *context)
 static void record_backup(struct writer *writer, const struct upload *upload, uint64_t duration_ms,
                           bool is_restorable)
 {
-    struct text location = {.count = 0};
-    text_add_format(&location, "%s%s", writer->destination.base, upload->path);
+    struct strbuf location = {.count = 0};
+    strbuf_printf(&location, "%s%s", writer->destination.base, upload->path);
     report_line("Stored %s (%" PRIu64 " bytes).", (const char *)location.data, upload->bytes);
 
     /* The end of a long location is kept, because the next run may need the name. */
@@ -152,7 +152,7 @@ static void record_backup(struct writer *writer, const struct upload *upload, ui
         report_warning("the backup is stored, but the cluster has not recorded it: %s",
                        writer->response.message);
     }
-    text_clear(&location);
+    strbuf_clear(&location);
 }
 
 /* Sets the name of a backup that begins now. Its parent is the last backup that can be earlier. */

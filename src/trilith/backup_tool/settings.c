@@ -67,7 +67,7 @@ static bool matches(const char *text, const char *pattern)
 /* ---- files ---- */
 
 /* Reads a regular file into an empty text. The hash is zeros if that fails. */
-static bool read_file(const char *path, struct text *out_content, struct hash128 *out_hash)
+static bool read_file(const char *path, struct strbuf *out_content, struct hash128 *out_hash)
 {
     *out_hash = (struct hash128){.low = 0};
     struct stat status;
@@ -75,17 +75,17 @@ static bool read_file(const char *path, struct text *out_content, struct hash128
     if (in == NULL) return false;
     do {
         uint8_t block[4096];
-        text_add(out_content, bytes_make(block, fread(block, 1, sizeof block, in)));
+        strbuf_add(out_content, bytes_make(block, fread(block, 1, sizeof block, in)));
     } while (feof(in) == 0 && ferror(in) == 0 && out_content->count <= FILE_BYTES_MAX);
 
     bool is_read = feof(in) != 0;
     (void)fclose(in);
-    if (is_read) *out_hash = hash_bytes(text_bytes(out_content));
+    if (is_read) *out_hash = hash_bytes(strbuf_bytes(out_content));
     return is_read;
 }
 
 /* Reads a file, and records its content for settings_have_changed(). */
-static bool watch_file(struct settings *settings, const char *path, struct text *out_content)
+static bool watch_file(struct settings *settings, const char *path, struct strbuf *out_content)
 {
     TL_ASSERT(settings->files_count < SETTINGS_FILES_MAX);
     settings->files[settings->files_count].path = path;
@@ -95,10 +95,10 @@ static bool watch_file(struct settings *settings, const char *path, struct text 
 bool settings_have_changed(const struct settings *settings)
 {
     for (uint32_t i = 0; i < settings->files_count; i++) {
-        struct text content = {.count = 0};
+        struct strbuf content = {.count = 0};
         struct hash128 hash;
         (void)read_file(settings->files[i].path, &content, &hash);
-        text_clear(&content);
+        strbuf_clear(&content);
         if (!hash_equal(hash, settings->files[i].hash)) return true;
     }
     return settings->has_rclone_file != (access(RCLONE_PATH, F_OK) == 0);
@@ -115,7 +115,7 @@ static void export(struct settings *settings, const char *name, const char *valu
         abort();
 }
 
-static bool export_lines(struct settings *settings, const char *path, struct text *content)
+static bool export_lines(struct settings *settings, const char *path, struct strbuf *content)
 {
     char *rest = (char *)content->data, *line;
     if (strlen(rest) != content->count) return report_error("%s is not a text file", path);
@@ -146,12 +146,12 @@ static bool export_file(struct settings *settings, const char *given_path)
     export(settings, "RCLONE_INPLACE", "true");
 
     const char *path = given_path != NULL ? given_path : DEFAULT_PATH;
-    struct text content = {.count = 0};
+    struct strbuf content = {.count = 0};
     bool is_ok = watch_file(settings, path, &content)
                      ? export_lines(settings, path, &content)
                      : (given_path == NULL && access(path, F_OK) != 0) ||
                            report_error("%s is not a file that this user can read", path);
-    text_clear(&content);
+    strbuf_clear(&content);
     return is_ok;
 }
 
@@ -220,12 +220,12 @@ static bool read_keys(struct settings *settings, bool is_signing)
 {
     const char *name = is_signing ? "BACKUP_SIGNING_KEY" : "BACKUP_PUBLIC_KEYS";
     if (value_of(name)[0] == '\0' || (is_signing && settings->ends_signatures)) return true;
-    struct text content = {.count = 0};
+    struct strbuf content = {.count = 0};
     bool is_read = watch_file(settings, value_of(name), &content);
     FILE *in = is_read ? fmemopen(content.data, content.count, "rb") : NULL;
     bool is_valid = in != NULL && manifest_keys_read(&settings->keys, in, is_signing);
     if (in != NULL) (void)fclose(in);
-    text_clear(&content);
+    strbuf_clear(&content);
 
     if (!is_read) return report_error("%s must be a file that this user can read", name);
     return is_valid ||

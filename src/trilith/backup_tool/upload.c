@@ -131,15 +131,15 @@ static bool store_manifest(struct writer *writer, const struct upload *upload,
     manifest.recipients = writer->settings->recipients_hash;
     memcpy(manifest.sha256, findings->sent.sha256, sizeof manifest.sha256);
     memcpy(manifest.host, writer->host, sizeof manifest.host);
-    struct text file = {.count = 0};
+    struct strbuf file = {.count = 0};
     manifest_encode(&manifest, &writer->settings->keys, &file);
 
     char path[FILE_PATH_BYTES + sizeof MANIFEST_SUFFIX];
     (void)snprintf(path, sizeof path, "%s" MANIFEST_SUFFIX, upload->path);
-    struct bytes content = text_bytes(&file);
+    struct bytes content = strbuf_bytes(&file);
     struct pipeline pipeline = {{stage_of_bytes(&content)}, .count = 1};
     bool is_stored = store(writer, &pipeline, path, findings);
-    text_clear(&file);
+    strbuf_clear(&file);
     return is_stored;
 }
 
@@ -160,10 +160,10 @@ static void discard(const struct writer *writer, const struct upload *upload)
     /* This also runs after a signal or the loss of the claim. The next run removes what remains. */
     struct destination destination = writer->destination;
     destination.supervisor = (struct supervisor){.stall_ms = DISCARD_STALL_MS};
-    struct text paths = {.count = 0};
-    text_add_format(&paths, "%s" MANIFEST_SUFFIX "\n%s\n", upload->path, upload->path);
-    (void)destination_remove(&destination, text_bytes(&paths));
-    text_clear(&paths);
+    struct strbuf paths = {.count = 0};
+    strbuf_printf(&paths, "%s" MANIFEST_SUFFIX "\n%s\n", upload->path, upload->path);
+    (void)destination_remove(&destination, strbuf_bytes(&paths));
+    strbuf_clear(&paths);
 }
 
 bool writer_upload(struct writer *writer, struct upload *upload)

@@ -10,7 +10,7 @@
 #define TRILITH_WAIT_H
 
 #include "cluster.h"
-#include "../common/progress.h"
+#include "trilith/base/progress.h"
 
 enum wait_verdict { WAIT_PENDING, WAIT_COMPLETE, WAIT_UNDONE, WAIT_ADDRESS_IN_USE };
 

@@ -283,9 +283,9 @@ void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t colum
 struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code);
 
-struct text;
+struct strbuf;
 /* Appends the key of an item of GET /v1/kv to `out`, as a Python literal. */
-void cli_key_literal(const struct json_t *item, struct text *out);
+void cli_key_literal(const struct json_t *item, struct strbuf *out);
 
 void cli_print_json(const struct json_t *root);
 void cli_print_json_line(const struct json_t *root);

@@ -46,7 +46,7 @@ static bool choose_endpoints(struct cli *cli, const char *config_file, bool has_
             config->endpoints.count > 0 ? (const char *)config->endpoints.data : DEFAULT_ENDPOINT;
     }
 
-    struct text endpoints = {.count = 0};
+    struct strbuf endpoints = {.count = 0};
     const char *mistake = endpoints_parse(given, has_ca, &endpoints);
     cli->endpoints = cli->own_endpoints = (char *)endpoints.data;
     if (mistake != NULL) (void)fprintf(stderr, "trilith: endpoints: %s\n", mistake);

@@ -3,7 +3,7 @@
 #ifndef TRILITH_ENDPOINTS_H
 #define TRILITH_ENDPOINTS_H
 
-#include "text.h"
+#include "trilith/base/strbuf.h"
 
 /* Adds the list to `out`, with each endpoint as HOST:PORT, http://HOST:PORT or https://HOST:PORT.
  * A URL may end with a slash, and without a port it has that of its scheme.
@@ -12,6 +12,6 @@
  *
  * Returns NULL, or why the list is refused. The reason does not quote the list, because a URL may
  * contain a password. */
-const char *endpoints_parse(const char *list, bool has_ca, struct text *out);
+const char *endpoints_parse(const char *list, bool has_ca, struct strbuf *out);
 
 #endif

@@ -30,7 +30,7 @@ __attribute__((format(printf, 2, 3))) static bool refuse(const struct node_confi
     return false;
 }
 
-static const char *string_of(const struct text *text)
+static const char *string_of(const struct strbuf *text)
 {
     return (const char *)text->data;
 }
@@ -59,7 +59,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
     struct node_config *config = reading->config;
     const struct {
         const char *name;
-        struct text *text;
+        struct strbuf *text;
     } settings[] = {{"address", &config->address},
                     {"listen", &config->listen},
                     {"view", &config->view},
@@ -73,7 +73,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
     for (size_t i = 0; i < TL_COUNT_OF(settings); i++) {
         if (strcmp(name, settings[i].name) != 0) continue;
         if (settings[i].text->data != NULL && !reading->is_indented) return 0;
-        text_add(settings[i].text, bytes_of(value));
+        strbuf_add(settings[i].text, bytes_of(value));
     }
     return 1;
 }
@@ -103,7 +103,7 @@ static bool check_owner(const struct node_config *config, FILE *file)
 
 /* ---- endpoints ---- */
 
-static bool has_endpoint(const struct text *list, struct bytes endpoint)
+static bool has_endpoint(const struct strbuf *list, struct bytes endpoint)
 {
     for (size_t at = 0, count; at < list->count; at += count + 1) {
         count = strcspn(string_of(list) + at, ",");
@@ -112,16 +112,16 @@ static bool has_endpoint(const struct text *list, struct bytes endpoint)
     return false;
 }
 
-static void add_endpoint(struct text *list, struct bytes endpoint)
+static void add_endpoint(struct strbuf *list, struct bytes endpoint)
 {
     if (has_endpoint(list, endpoint)) return;
-    if (list->count > 0) text_add_byte(list, ',');
-    text_add(list, endpoint);
+    if (list->count > 0) strbuf_add_byte(list, ',');
+    strbuf_add(list, endpoint);
 }
 
 /* Adds a comma-separated list of nodes to the endpoints. URLs are refused, so the file cannot turn
  * TLS off with http://. */
-static bool add_nodes(struct node_config *config, const char *name, const struct text *nodes)
+static bool add_nodes(struct node_config *config, const char *name, const struct strbuf *nodes)
 {
     for (const char *at = string_of(nodes); at != NULL;) {
         at += strspn(at, " ");
@@ -149,7 +149,8 @@ static bool add_listener(struct node_config *config)
     struct address listener;
     struct in6_addr ip;
     bool is_ip = inet_pton(AF_INET, text, &ip) == 1 || inet_pton(AF_INET6, text, &ip) == 1;
-    if (address_parse(text_bytes(is_ip ? &config->address : &config->listen), &listener) != TL_OK) {
+    if (address_parse(strbuf_bytes(is_ip ? &config->address : &config->listen), &listener) !=
+        TL_OK) {
         return refuse(config, "listen: \"%s\" is neither a HOST:PORT nor an IP address", text);
     }
     if (is_ip) (void)snprintf(listener.host, sizeof listener.host, "%s", text);
@@ -189,8 +190,8 @@ static bool read_file(const char *path, bool is_named, struct node_config *confi
 /* Returns whether two files name the same secret, and have a node in common. */
 static bool is_same_cluster(const struct node_config *a, const struct node_config *b)
 {
-    if (!bytes_equal(text_bytes(&a->secret_file), text_bytes(&b->secret_file))) return false;
-    const struct text *list = &a->endpoints;
+    if (!bytes_equal(strbuf_bytes(&a->secret_file), strbuf_bytes(&b->secret_file))) return false;
+    const struct strbuf *list = &a->endpoints;
     for (size_t at = 0, count; at < list->count; at += count + 1) {
         count = strcspn(string_of(list) + at, ",");
         if (has_endpoint(&b->endpoints, bytes_make(list->data + at, count))) return true;
@@ -228,21 +229,22 @@ bool node_config_read(const char *path, struct node_config *out_config)
 
 void node_config_clear(struct node_config *config)
 {
-    text_clear(&config->endpoints);
-    text_clear(&config->address);
-    text_clear(&config->listen);
-    text_clear(&config->view);
-    text_clear(&config->join);
-    text_clear(&config->data_dir);
-    text_clear(&config->secret_file);
-    text_clear(&config->certificate_file);
+    strbuf_clear(&config->endpoints);
+    strbuf_clear(&config->address);
+    strbuf_clear(&config->listen);
+    strbuf_clear(&config->view);
+    strbuf_clear(&config->join);
+    strbuf_clear(&config->data_dir);
+    strbuf_clear(&config->secret_file);
+    strbuf_clear(&config->certificate_file);
 }
 
 /* ---- credentials ---- */
 
 /* Checks that the path is absolute. A relative path would let files in the working directory decide
  * whom the client trusts. */
-static bool check_path(const struct node_config *config, const char *name, const struct text *path)
+static bool check_path(const struct node_config *config, const char *name,
+                       const struct strbuf *path)
 {
     return path->data == NULL || path->data[0] == '/' ||
            refuse(config, "%s must be an absolute path", name);

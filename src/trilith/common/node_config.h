@@ -6,7 +6,7 @@
 #include <limits.h>
 
 #include "cli.h"
-#include "text.h"
+#include "trilith/base/strbuf.h"
 
 #define NODE_CONFIG_PATH "/etc/trilith/trilith.conf"
 #define NODE_CONFIG_INSTANCES "/etc/trilith/nodes/*.conf" /* the files of trilithd@.service */
@@ -14,14 +14,14 @@
 /* The settings of a node that concern a client. A text's data is NULL if the file lacks it. */
 struct node_config {
     char path[PATH_MAX];
-    struct text endpoints; /* comma-separated HOST:PORT; the node itself comes first */
-    struct text address;
-    struct text listen;
-    struct text view;
-    struct text join;
-    struct text data_dir;
-    struct text secret_file;
-    struct text certificate_file;
+    struct strbuf endpoints; /* comma-separated HOST:PORT; the node itself comes first */
+    struct strbuf address;
+    struct strbuf listen;
+    struct strbuf view;
+    struct strbuf join;
+    struct strbuf data_dir;
+    struct strbuf secret_file;
+    struct strbuf certificate_file;
 };
 
 /* Reads the file. If `path` is NULL, it reads the first file of NODE_CONFIG_PATH and

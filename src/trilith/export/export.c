@@ -15,7 +15,7 @@
 
 #include "../backup/backup_file.h"
 #include "../cluster/cluster.h"
-#include "../common/progress.h"
+#include "trilith/base/progress.h"
 #include "../common/retry.h"
 #include "export_backup.h"
 #include "export_file.h"

@@ -32,8 +32,8 @@ struct extraction {
     struct event_filter range;
     uint8_t bound[KEY_BYTES_MAX]; /* the buffer for the end of `range` */
     struct restore_intents intents;
-    struct text leases; /* an array of struct lease_ttl */
-    FILE *deferred;     /* the items that have a lease, as JSON; NULL before the first item */
+    struct strbuf leases; /* an array of struct lease_ttl */
+    FILE *deferred;       /* the items that have a lease, as JSON; NULL before the first item */
     uint64_t deferred_count;
     bool has_failed;
 };
@@ -159,7 +159,7 @@ static bool on_item(void *context, const struct backup_item *item)
     if (kind == ENV_KEY_LEASE && lease_decode(item->env_key, item->value, &lease) == TL_OK) {
         const struct lease_ttl ttl = {lease.id,
                                       ttl_of_deadline(state->lease_time_us, lease.deadline_us)};
-        text_add(&extraction->leases, bytes_make(&ttl, sizeof ttl));
+        strbuf_add(&extraction->leases, bytes_make(&ttl, sizeof ttl));
     }
     return !extraction->has_failed;
 }
@@ -228,7 +228,7 @@ int export_backup(const struct cli *cli, const char *path)
     }
 
     if (extraction.deferred != NULL) (void)fclose(extraction.deferred);
-    text_clear(&extraction.leases);
+    strbuf_clear(&extraction.leases);
     restore_intents_clear(&extraction.intents);
     backup_input_close(&extraction.input);
     return code;

@@ -49,7 +49,7 @@ static void list_version(struct versions *versions, uint64_t revision, const cha
 {
     struct position position = versions->reader.reached;
     position.revisions[0] = revision;
-    struct text text = {.count = 0};
+    struct strbuf text = {.count = 0};
     const char *at = position_format(&position, &text);
 
     versions->count++;
@@ -70,7 +70,7 @@ static void list_version(struct versions *versions, uint64_t revision, const cha
         cli_table_set_decoded(&table, row, 3, &value);
         free(value.data);
     }
-    text_clear(&text);
+    strbuf_clear(&text);
 }
 
 static void on_key_events(void *context, uint32_t part, const json_t *events)
@@ -310,7 +310,7 @@ static void print_choice(const struct deletions *deletions, enum choice choice)
                               sizeof largest.position.revisions) != 0;
 
     enum cli_format format = deletions->reader.cli->format;
-    struct text text = {.count = 0};
+    struct strbuf text = {.count = 0};
     const char *position = position_format(&summary.position, &text);
     if (format == CLI_FORMAT_JSON) {
         json_t *line = json_pack("{s:s,s:I,s:s}", "deletion", choice_names[choice], "keys",
@@ -324,7 +324,7 @@ static void print_choice(const struct deletions *deletions, enum choice choice)
                      summary.position.parts_count > 1 ? " of each tablet" : "", summary.keys_count,
                      summary.keys_count == 1 ? "" : "s", position);
     }
-    text_clear(&text);
+    strbuf_clear(&text);
 }
 
 static void print_warnings(const struct deletions *deletions)

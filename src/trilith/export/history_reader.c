@@ -18,13 +18,13 @@ struct pass {
     bool is_malformed;
 };
 
-const char *position_format(const struct position *position, struct text *out_text)
+const char *position_format(const struct position *position, struct strbuf *out_text)
 {
-    text_clear(out_text);
+    strbuf_clear(out_text);
     for (uint32_t i = 0; i < position->parts_count; i++) {
-        text_add_format(out_text, "%s%" PRIu64, i > 0 ? "." : "", position->revisions[i]);
+        strbuf_printf(out_text, "%s%" PRIu64, i > 0 ? "." : "", position->revisions[i]);
     }
-    text_add(out_text, bytes_of(position->cluster));
+    strbuf_add(out_text, bytes_of(position->cluster));
     return (const char *)out_text->data;
 }
 
@@ -162,9 +162,9 @@ static int run_pass(struct history_reader *reader, uint32_t margin_percent, bool
     cli_survey_end(&survey);
     if (code != TRILITH_OK) return code;
 
-    struct text since = {.count = 0};
+    struct strbuf since = {.count = 0};
     code = watch(&pass, position_format(&reader->reached, &since), out_is_compacted);
-    text_clear(&since);
+    strbuf_clear(&since);
     return code;
 }
 

@@ -8,7 +8,7 @@
 #define TRILITH_HISTORY_READER_H
 
 #include "../common/cli.h"
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/wire/tablet.h"
 
 /* A parsed position. It has one part for each tablet, or a single part for one key and in a cluster
@@ -20,7 +20,7 @@ struct position {
 };
 
 /* Replaces the content of out_text with the position, and returns that string. */
-const char *position_format(const struct position *position, struct text *out_text);
+const char *position_format(const struct position *position, struct strbuf *out_text);
 
 struct history_reader {
     struct cli *cli;

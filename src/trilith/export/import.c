@@ -25,7 +25,7 @@
 #include <sys/stat.h>
 
 #include "import_input.h"
-#include "../common/progress.h"
+#include "trilith/base/progress.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
 
@@ -54,7 +54,7 @@ struct import {
     uint64_t equal_count;
     uint64_t kept_count; /* keys that --if-absent left with a different value */
     uint64_t refused_count;
-    struct text body; /* the body of the current request */
+    struct strbuf body; /* the body of the current request */
     struct progress progress;
     struct batch batches[TABLETS_COUNT]; /* one per tablet; only the first without shards */
 };
@@ -429,7 +429,7 @@ static int run(struct import *import, FILE *in)
     }
 
     import_input_deinit(&import->input);
-    text_clear(&import->body);
+    strbuf_clear(&import->body);
     return code;
 }
 

@@ -40,7 +40,7 @@ static void advance(struct import_input *input)
 
 static void begin_item(struct import_input *input)
 {
-    text_cut(&input->item, 0);
+    strbuf_cut(&input->item, 0);
     input->is_too_long = false;
 }
 
@@ -48,7 +48,7 @@ static void begin_item(struct import_input *input)
 static void keep(struct import_input *input)
 {
     if (input->item.count < IMPORT_ITEM_BYTES_MAX) {
-        text_add_byte(&input->item, (uint8_t)input->next);
+        strbuf_add_byte(&input->item, (uint8_t)input->next);
     } else {
         input->is_too_long = true;
     }
@@ -315,7 +315,7 @@ void import_input_init(struct import_input *input, FILE *in)
 
 void import_input_deinit(struct import_input *input)
 {
-    text_clear(&input->item);
+    strbuf_clear(&input->item);
     free(input->scope);
 }
 

@@ -29,14 +29,14 @@ struct import_input {
     uint8_t head[256]; /* the first bytes, read to detect the format and then replayed */
     size_t head_count;
     size_t head_at;
-    int next;          /* the next byte, or EOF */
-    struct text item;  /* the current line or JSON value */
-    bool is_too_long;  /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
-    bool is_in_object; /* true after the opening brace of etcd's object */
-    bool is_in_array;  /* true while inside the array of entries */
-    bool is_first;     /* true before the array's first entry */
-    bool has_more;     /* true if etcd has more keys than it returned */
-    char *scope;       /* owned; the partition and namespace of Consul's first entry */
+    int next;           /* the next byte, or EOF */
+    struct strbuf item; /* the current line or JSON value */
+    bool is_too_long;   /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
+    bool is_in_object;  /* true after the opening brace of etcd's object */
+    bool is_in_array;   /* true while inside the array of entries */
+    bool is_first;      /* true before the array's first entry */
+    bool has_more;      /* true if etcd has more keys than it returned */
+    char *scope;        /* owned; the partition and namespace of Consul's first entry */
 };
 
 enum import_step {

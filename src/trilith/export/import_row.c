@@ -181,9 +181,9 @@ bool import_row_is_equal(const struct import_row *row, const uint8_t *value, siz
            (value_bytes == 0 || memcmp(row->value.data, value, value_bytes) == 0);
 }
 
-static void add(struct text *text, const char *string)
+static void add(struct strbuf *text, const char *string)
 {
-    text_add(text, bytes_make(string, strlen(string)));
+    strbuf_add(text, bytes_make(string, strlen(string)));
 }
 
 /* ---- /kvs ---- */
@@ -197,20 +197,20 @@ bool import_row_fits_kvs(const struct import_row *row)
            row->content_type != NULL && strcmp(row->content_type, KVS_CONTENT_TYPE) == 0;
 }
 
-void import_row_make_form(const struct import_row *row, struct text *out_form)
+void import_row_make_form(const struct import_row *row, struct strbuf *out_form)
 {
-    text_cut(out_form, 0);
+    strbuf_cut(out_form, 0);
     add(out_form, "key=");
     add(out_form, (const char *)row->key.data);
     add(out_form, "&value=");
-    text_add_escaped(out_form, bytes_make(row->value.data, row->value.count));
+    strbuf_add_escaped(out_form, bytes_make(row->value.data, row->value.count));
 }
 
 /* ---- transactions ---- */
 
 enum list { LIST_CONDITIONS, LIST_PUTS, LIST_GETS };
 
-static void add_item(struct text *text, const struct import_row *row, enum list list)
+static void add_item(struct strbuf *text, const struct import_row *row, enum list list)
 {
     static const char *const begins[] = {
         [LIST_CONDITIONS] = "{",
@@ -219,13 +219,13 @@ static void add_item(struct text *text, const struct import_row *row, enum list 
     };
     add(text, begins[list]);
     add(text, row->key_json);
-    if (list == LIST_CONDITIONS) text_add_format(text, ",\"revision\":%" PRIu64, row->revision);
+    if (list == LIST_CONDITIONS) strbuf_printf(text, ",\"revision\":%" PRIu64, row->revision);
     if (list == LIST_PUTS) add(text, ",");
     if (list == LIST_PUTS) add(text, row->value_json);
     add(text, "}");
 }
 
-static void add_list(struct text *text, const struct import_row *rows, size_t rows_count,
+static void add_list(struct strbuf *text, const struct import_row *rows, size_t rows_count,
                      enum list list)
 {
     bool is_first = true;
@@ -237,9 +237,9 @@ static void add_list(struct text *text, const struct import_row *rows, size_t ro
     }
 }
 
-void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct text *out_json)
+void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct strbuf *out_json)
 {
-    text_cut(out_json, 0);
+    strbuf_cut(out_json, 0);
     add(out_json, "{\"if\":[");
     add_list(out_json, rows, rows_count, LIST_CONDITIONS);
     add(out_json, "],\"then\":[");

@@ -9,7 +9,7 @@
 #define TRILITH_IMPORT_ROW_H
 
 #include "../common/cli.h"
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 
 #define IMPORT_REASON_BYTES 256u
 
@@ -52,11 +52,11 @@ bool import_row_is_equal(const struct import_row *row, const uint8_t *value, siz
  * than --max-value-size. */
 bool import_row_fits_kvs(const struct import_row *row);
 /* Builds the form body of a PUT /kvs request for the row. */
-void import_row_make_form(const struct import_row *row, struct text *out_form);
+void import_row_make_form(const struct import_row *row, struct strbuf *out_form);
 
 /* Builds a transaction that writes the unsettled rows if all their keys have the expected
  * revisions, and otherwise reads the keys. */
-void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct text *out_json);
+void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct strbuf *out_json);
 
 /* Returns whether a content type is not empty, and is safe in an HTTP header. */
 bool import_accepts_content_type(struct bytes type);

@@ -73,7 +73,7 @@ static void print_json(const json_t *items)
     json_array_foreach(items, i, item) cli_print_json_line(item);
 }
 
-void cli_key_literal(const json_t *item, struct text *out)
+void cli_key_literal(const json_t *item, struct strbuf *out)
 {
     struct cli_bytes key = cli_decode(item, "key", "key_encoding");
     literal_of_key(bytes_make(key.data, key.count), out);
@@ -87,10 +87,10 @@ static void print_literals(const json_t *items)
     json_t *item;
     json_array_foreach(items, i, item)
     {
-        struct text literal = {.count = 0};
+        struct strbuf literal = {.count = 0};
         cli_key_literal(item, &literal);
         (void)puts((const char *)literal.data);
-        text_clear(&literal);
+        strbuf_clear(&literal);
     }
 }
 

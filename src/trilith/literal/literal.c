@@ -43,7 +43,7 @@ void literal_skip_space(struct literal_reader *reader)
 
 static bool write_name(struct literal_reader *reader, const char *python, const char *json)
 {
-    text_add(reader->out, bytes_of(reader->form == LITERAL_JSON ? json : python));
+    strbuf_add(reader->out, bytes_of(reader->form == LITERAL_JSON ? json : python));
     return true;
 }
 
@@ -103,7 +103,7 @@ static struct literal_element *add_element(struct literal_reader *reader)
     return &reader->elements[reader->elements_count++];
 }
 
-static struct bytes slice(const struct text *text, size_t at, size_t end)
+static struct bytes slice(const struct strbuf *text, size_t at, size_t end)
 {
     return bytes_make(text->data + at, end - at);
 }
@@ -171,20 +171,20 @@ static void write_elements(struct literal_reader *reader, size_t at, size_t firs
     }
 
     /* The elements are slices of the output, so the result is built in another buffer. */
-    struct text text = {.count = 0};
+    struct strbuf text = {.count = 0};
     for (size_t i = 0; i < count; i++) {
         const struct literal_element *element = &elements[i];
-        text_add(&text, bytes_of(i == 0 ? "{" : ", "));
-        text_add(&text, slice(reader->out, element->key_at, element->key_end));
+        strbuf_add(&text, bytes_of(i == 0 ? "{" : ", "));
+        strbuf_add(&text, slice(reader->out, element->key_at, element->key_end));
         if (is_set) continue;
-        text_add(&text, bytes_of(": "));
-        text_add(&text, slice(reader->out, element->value_at, element->value_end));
+        strbuf_add(&text, bytes_of(": "));
+        strbuf_add(&text, slice(reader->out, element->value_at, element->value_end));
     }
 
-    text_cut(reader->out, at);
-    text_add(reader->out, text_bytes(&text));
-    text_add_byte(reader->out, '}');
-    text_clear(&text);
+    strbuf_cut(reader->out, at);
+    strbuf_add(reader->out, strbuf_bytes(&text));
+    strbuf_add_byte(reader->out, '}');
+    strbuf_clear(&text);
 }
 
 /* Parses a key twice: into the canonical form for comparisons, and then into the output form. */
@@ -192,7 +192,7 @@ static bool read_key(struct literal_reader *reader, struct literal_element *elem
 {
     size_t at = reader->at;
     enum literal_form form = reader->form;
-    struct text *out = reader->out;
+    struct strbuf *out = reader->out;
     reader->form = LITERAL_EQUAL;
     reader->out = &reader->equal;
     element->equal_at = reader->equal.count;
@@ -280,14 +280,14 @@ static bool read_braces(struct literal_reader *reader)
         return literal_fail(reader, open_at, "JSON has no sets");
     }
     if (reader->elements_count == first) {
-        text_add(reader->out, bytes_of("{}"));
+        strbuf_add(reader->out, bytes_of("{}"));
     } else {
         write_elements(reader, out_at, first, is_set);
     }
 
     /* The elements and keys are stacks that the enclosing dictionaries and sets use too. */
     reader->elements_count = first;
-    text_cut(&reader->equal, equal_count);
+    strbuf_cut(&reader->equal, equal_count);
     return true;
 }
 
@@ -298,22 +298,22 @@ static bool read_list(struct literal_reader *reader)
     }
     size_t open_at = reader->at++;
     bool is_comma;
-    text_add_byte(reader->out, '[');
+    strbuf_add_byte(reader->out, '[');
     literal_skip_space(reader);
     for (bool is_first = true; literal_peek(reader, 0) != ']'; is_first = false) {
-        if (!is_first) text_add(reader->out, bytes_of(", "));
+        if (!is_first) strbuf_add(reader->out, bytes_of(", "));
         if (!read_value(reader)) return false;
         if (!read_separator(reader, open_at, ']', &is_comma)) return false;
     }
     reader->at++;
-    text_add_byte(reader->out, ']');
+    strbuf_add_byte(reader->out, ']');
     return true;
 }
 
 /* Inserts "(" before a first element that turned out to belong to a tuple. */
-static void open_tuple(struct text *out, size_t at)
+static void open_tuple(struct strbuf *out, size_t at)
 {
-    text_add_byte(out, ' ');
+    strbuf_add_byte(out, ' ');
     memmove(out->data + at + 1, out->data + at, out->count - at - 1);
     out->data[at] = '(';
 }
@@ -327,7 +327,7 @@ static bool read_parentheses(struct literal_reader *reader)
     literal_skip_space(reader);
     for (; literal_peek(reader, 0) != ')'; count++) {
         bool is_comma;
-        if (count > 0) text_add(reader->out, bytes_of(", "));
+        if (count > 0) strbuf_add(reader->out, bytes_of(", "));
         if (!read_value(reader)) return false;
         if (!read_separator(reader, open_at, ')', &is_comma)) return false;
 
@@ -341,7 +341,7 @@ static bool read_parentheses(struct literal_reader *reader)
 
     reader->at++;
     if (reader->form == LITERAL_JSON) return literal_fail(reader, open_at, "JSON has no tuples");
-    text_add(reader->out, bytes_of(count == 0 ? "()" : count == 1 ? ",)" : ")"));
+    strbuf_add(reader->out, bytes_of(count == 0 ? "()" : count == 1 ? ",)" : ")"));
     return true;
 }
 
@@ -396,7 +396,7 @@ static bool read_value(struct literal_reader *reader)
 }
 
 bool literal_translate(struct bytes source, enum literal_dialect dialect, enum literal_form form,
-                       struct text *out, size_t *out_end, struct literal_error *out_error)
+                       struct strbuf *out, size_t *out_end, struct literal_error *out_error)
 {
     struct literal_reader reader = {
         .source = source, .dialect = dialect, .form = form, .out = out, .error = out_error};
@@ -414,9 +414,9 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
     }
 
     if (out_end != NULL) *out_end = reader.at;
-    if (!is_ok) text_cut(out, out_count);
-    text_clear(&reader.chars);
-    text_clear(&reader.equal);
+    if (!is_ok) strbuf_cut(out, out_count);
+    strbuf_clear(&reader.chars);
+    strbuf_clear(&reader.equal);
     free(reader.elements);
     return is_ok;
 }
@@ -445,14 +445,14 @@ static bool is_bare_word(struct bytes word)
     return true;
 }
 
-bool literal_read_argument(struct bytes source, struct text *out, size_t *out_end,
+bool literal_read_argument(struct bytes source, struct strbuf *out, size_t *out_end,
                            struct literal_error *out_error)
 {
     size_t out_count = out->count;
     if (literal_translate(source, LITERAL_TYPED, LITERAL_STORED, out, out_end, out_error)) {
         if (*out_end == source.count || literal_is_space(source.data[*out_end])) return true;
         *out_error = (struct literal_error){*out_end, "white space separates two arguments"};
-        text_cut(out, out_count);
+        strbuf_cut(out, out_count);
     }
     struct bytes word = literal_first_word(source);
     *out_end = word.count;

@@ -9,7 +9,7 @@
 #ifndef TRILITH_LITERAL_H
 #define TRILITH_LITERAL_H
 
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 
 #define LITERAL_DEPTH_MAX 100u /* the maximum nesting of brackets */
 /* The maximum digits of a 0x, 0o or 0b number, whose conversion takes quadratic time. */
@@ -40,7 +40,7 @@ struct literal_error {
  * *out_end to the offset after the literal. If out_end is NULL, only white space may follow the
  * literal. Returns false after an error, which *out_error describes; `out` is then unchanged. */
 bool literal_translate(struct bytes source, enum literal_dialect dialect, enum literal_form form,
-                       struct text *out, size_t *out_end, struct literal_error *out_error);
+                       struct strbuf *out, size_t *out_end, struct literal_error *out_error);
 
 /* Parses the shell argument at the start of `source`, and appends it to `out` as LITERAL_STORED.
  * The argument is a literal of LITERAL_TYPED if white space or the end follows that literal.
@@ -48,7 +48,7 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
  * quote or begin with a bracket, which shows that a literal was meant.
  *
  * Returns false after an error, which *out_error describes; `out` is then unchanged. */
-bool literal_read_argument(struct bytes source, struct text *out, size_t *out_end,
+bool literal_read_argument(struct bytes source, struct strbuf *out, size_t *out_end,
                            struct literal_error *out_error);
 
 bool literal_is_space(uint8_t c);
@@ -58,18 +58,18 @@ struct bytes literal_first_word(struct bytes text);
 /* ---- keys and values (docs/older-apis.md, "Python literals") ---- */
 
 /* Converts a valid literal into the key under which the database stores it. */
-void literal_to_key(struct bytes literal, struct text *out_key);
+void literal_to_key(struct bytes literal, struct strbuf *out_key);
 /* Appends the literal of a stored key to `out`. A key that literal_to_key() cannot have produced is
  * shown as a bytes literal. */
-void literal_of_key(struct bytes key, struct text *out);
+void literal_of_key(struct bytes key, struct strbuf *out);
 
 /* Converts a valid literal into a stored value, and returns the value's content type. */
-const char *literal_to_value(struct bytes literal, struct text *out_value);
+const char *literal_to_value(struct bytes literal, struct strbuf *out_value);
 /* Converts a valid literal into the bytes to append to a value of `present_type`, and returns their
  * content type. Returns NULL if the literal cannot be appended to such a value. */
 const char *literal_to_appended(struct bytes literal, const char *present_type,
-                                struct text *out_value);
+                                struct strbuf *out_value);
 /* Appends the literal of a stored value of any content type to `out`. */
-void literal_of_value(struct bytes value, const char *content_type, struct text *out);
+void literal_of_value(struct bytes value, const char *content_type, struct strbuf *out);
 
 #endif

@@ -16,25 +16,25 @@
 #define TYPE_LITERAL "text/x-python-literal"
 
 /* Converts a literal to the given form. Returns false if that form cannot represent it. */
-static bool convert(struct bytes literal, enum literal_form form, struct text *out)
+static bool convert(struct bytes literal, enum literal_form form, struct strbuf *out)
 {
     struct literal_error error;
     return literal_translate(literal, LITERAL_PYTHON, form, out, NULL, &error);
 }
 
-void literal_to_key(struct bytes literal, struct text *out_key)
+void literal_to_key(struct bytes literal, struct strbuf *out_key)
 {
     size_t count = out_key->count;
     /* Keys cannot be empty, so '' is stored as a marked literal, like strings with lone
      * surrogates. */
     if (convert(literal, LITERAL_CHARS, out_key) && out_key->count > count) return;
-    text_add_byte(out_key, KEY_PREFIX);
+    strbuf_add_byte(out_key, KEY_PREFIX);
     bool is_ok = convert(literal, LITERAL_STORED, out_key);
     TL_ASSERT(is_ok);
 }
 
 /* Appends the bytes as a string literal if they are UTF-8, and otherwise as a bytes literal. */
-static void write_plain(struct bytes bytes, struct text *out)
+static void write_plain(struct bytes bytes, struct strbuf *out)
 {
     bool is_text = true;
     for (size_t at = 0; at < bytes.count && is_text;) {
@@ -50,25 +50,25 @@ static void write_plain(struct bytes bytes, struct text *out)
 /* Returns whether `literal` converts to exactly this key. */
 static bool names_key(struct bytes literal, struct bytes key)
 {
-    struct text other = {.count = 0};
+    struct strbuf other = {.count = 0};
     literal_to_key(literal, &other);
-    bool is_same = bytes_equal(text_bytes(&other), key);
-    text_clear(&other);
+    bool is_same = bytes_equal(strbuf_bytes(&other), key);
+    strbuf_clear(&other);
     return is_same;
 }
 
-void literal_of_key(struct bytes key, struct text *out)
+void literal_of_key(struct bytes key, struct strbuf *out)
 {
     size_t count = out->count;
     if (key.count > 0 && key.data[0] == KEY_PREFIX &&
         convert(bytes_make(key.data + 1, key.count - 1), LITERAL_REPR, out)) {
         if (names_key(bytes_make(out->data + count, out->count - count), key)) return;
-        text_cut(out, count);
+        strbuf_cut(out, count);
     }
     write_plain(key, out);
 }
 
-const char *literal_to_value(struct bytes literal, struct text *out_value)
+const char *literal_to_value(struct bytes literal, struct strbuf *out_value)
 {
     if (convert(literal, LITERAL_CHARS, out_value)) return TYPE_TEXT;
     if (convert(literal, LITERAL_JSON, out_value)) return TYPE_JSON;
@@ -86,7 +86,7 @@ static bool is_type(const char *content_type, const char *type)
 }
 
 const char *literal_to_appended(struct bytes literal, const char *present_type,
-                                struct text *out_value)
+                                struct strbuf *out_value)
 {
     if (is_type(present_type, TYPE_JSON)) {
         return convert(literal, LITERAL_JSON, out_value) ? TYPE_JSON : NULL;
@@ -95,7 +95,7 @@ const char *literal_to_appended(struct bytes literal, const char *present_type,
     return convert(literal, LITERAL_CHARS, out_value) ? TYPE_TEXT : NULL;
 }
 
-void literal_of_value(struct bytes value, const char *content_type, struct text *out)
+void literal_of_value(struct bytes value, const char *content_type, struct strbuf *out)
 {
     struct literal_error error;
     if (is_type(content_type, TYPE_LITERAL) && convert(value, LITERAL_REPR, out)) return;

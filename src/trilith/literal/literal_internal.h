@@ -20,9 +20,9 @@ struct literal_reader {
     enum literal_dialect dialect;
     enum literal_form form;
     uint32_t depth;
-    struct text *out;
-    struct text chars; /* the string, or the digits of the number, that is being read */
-    struct text equal; /* the keys of open dictionaries and sets as LITERAL_EQUAL */
+    struct strbuf *out;
+    struct strbuf chars; /* the string, or the digits of the number, that is being read */
+    struct strbuf equal; /* the keys of open dictionaries and sets as LITERAL_EQUAL */
     /* The elements of all open dictionaries and sets, innermost last. */
     struct literal_element *elements;
     size_t elements_count;
@@ -47,7 +47,7 @@ void literal_skip_space(struct literal_reader *reader);
 
 bool literal_read_number(struct literal_reader *reader, bool is_negative);
 void literal_write_integer(enum literal_form form, struct bytes digits, bool is_negative,
-                           struct text *out);
+                           struct strbuf *out);
 
 /* ---- literal_string.c ---- */
 
@@ -57,7 +57,7 @@ bool literal_read_string(struct literal_reader *reader);
 /* Appends a string or bytes literal to `out`. A string is UTF-8, in which lone surrogates are
  * allowed. Returns false if the form cannot represent the content. */
 bool literal_write_string(struct bytes chars, bool is_bytes, enum literal_form form,
-                          struct text *out);
+                          struct strbuf *out);
 /* Decodes the first character of `text`, and returns its length, or 0 if it is not valid UTF-8. */
 size_t literal_decode(struct bytes text, uint32_t *out_code);
 

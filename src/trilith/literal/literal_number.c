@@ -34,13 +34,13 @@ static bool integer_is_double(const char *digits, double *out_value)
 
 /* Appends a number in the form LITERAL_EQUAL, in which a float and an integer of the same value
  * have the same bytes. */
-static void write_equal_double(double value, struct text *out)
+static void write_equal_double(double value, struct strbuf *out)
 {
-    text_add_format(out, "%a", value == 0 ? 0.0 : value); /* -0.0 == 0.0 */
+    strbuf_printf(out, "%a", value == 0 ? 0.0 : value); /* -0.0 == 0.0 */
 }
 
 void literal_write_integer(enum literal_form form, struct bytes digits, bool is_negative,
-                           struct text *out)
+                           struct strbuf *out)
 {
     while (digits.count > 1 && digits.data[0] == '0') {
         digits = bytes_make(digits.data + 1, digits.count - 1);
@@ -50,12 +50,12 @@ void literal_write_integer(enum literal_form form, struct bytes digits, bool is_
         write_equal_double(is_negative ? -value : value, out);
         return;
     }
-    if (is_negative && digits.data[0] != '0') text_add_byte(out, '-');
-    text_add(out, digits);
+    if (is_negative && digits.data[0] != '0') strbuf_add_byte(out, '-');
+    strbuf_add(out, digits);
 }
 
 /* Replaces the digits of a base that is a power of two by decimal ones. */
-static void make_decimal(struct text *digits, uint32_t bits)
+static void make_decimal(struct strbuf *digits, uint32_t bits)
 {
     size_t limbs_count = 1;
     uint32_t *limbs = calloc(digits->count * bits / 29 + 2, sizeof *limbs); /* 2^29 < LIMB */
@@ -75,8 +75,8 @@ static void make_decimal(struct text *digits, uint32_t bits)
         if (carry > 0) limbs[limbs_count++] = (uint32_t)carry;
     }
 
-    text_cut(digits, 0);
-    for (size_t k = limbs_count; k > 0; k--) text_add_format(digits, "%09u", limbs[k - 1]);
+    strbuf_cut(digits, 0);
+    for (size_t k = limbs_count; k > 0; k--) strbuf_printf(digits, "%09u", limbs[k - 1]);
     free(limbs);
 }
 
@@ -117,21 +117,21 @@ static size_t shortest_digits(double value, char out_digits[FLOAT_DIGITS_MAX + 1
 
 /* Appends a float as Python prints it: with an exponent below 1e-4 and from 1e16 on, and otherwise
  * with a decimal point. */
-static void write_float(double value, struct text *out)
+static void write_float(double value, struct strbuf *out)
 {
     char digits[FLOAT_DIGITS_MAX + 1];
     int exponent;
-    if (signbit(value) != 0) text_add_byte(out, '-');
+    if (signbit(value) != 0) strbuf_add_byte(out, '-');
     int count = (int)shortest_digits(fabs(value), digits, &exponent);
     if (exponent < -4 || exponent >= 16) {
-        text_add_format(out, "%c%s%se%c%02d", digits[0], count > 1 ? "." : "", digits + 1,
-                        exponent < 0 ? '-' : '+', abs(exponent));
+        strbuf_printf(out, "%c%s%se%c%02d", digits[0], count > 1 ? "." : "", digits + 1,
+                      exponent < 0 ? '-' : '+', abs(exponent));
     } else if (exponent < 0) {
-        text_add_format(out, "0.%.*s%s", -exponent - 1, "000", digits);
+        strbuf_printf(out, "0.%.*s%s", -exponent - 1, "000", digits);
     } else if (count <= exponent + 1) {
-        text_add_format(out, "%s%.*s.0", digits, exponent + 1 - count, "0000000000000000");
+        strbuf_printf(out, "%s%.*s.0", digits, exponent + 1 - count, "0000000000000000");
     } else {
-        text_add_format(out, "%.*s.%s", exponent + 1, digits, digits + exponent + 1);
+        strbuf_printf(out, "%.*s.%s", exponent + 1, digits, digits + exponent + 1);
     }
 }
 
@@ -150,7 +150,7 @@ static bool read_digits(struct literal_reader *reader, int base)
             reader->at++;
         }
         if (digit_of(c) >= base) return true;
-        text_add_byte(&reader->chars, c);
+        strbuf_add_byte(&reader->chars, c);
         reader->at++;
     }
 }
@@ -165,7 +165,7 @@ static bool read_based(struct literal_reader *reader, uint32_t bits, bool is_neg
         return literal_fail(reader, at, "the number is too long for this base: use decimal digits");
     }
     make_decimal(&reader->chars, bits);
-    literal_write_integer(reader->form, text_bytes(&reader->chars), is_negative, reader->out);
+    literal_write_integer(reader->form, strbuf_bytes(&reader->chars), is_negative, reader->out);
     return true;
 }
 
@@ -173,7 +173,7 @@ static bool read_based(struct literal_reader *reader, uint32_t bits, bool is_neg
 static bool read_fraction(struct literal_reader *reader)
 {
     if (literal_peek(reader, 0) == '.') {
-        text_add_byte(&reader->chars, '.');
+        strbuf_add_byte(&reader->chars, '.');
         reader->at++;
         if (!read_digits(reader, 10)) return false;
         if (reader->chars.count == 1) return literal_fail(reader, reader->at, "digits are missing");
@@ -181,8 +181,8 @@ static bool read_fraction(struct literal_reader *reader)
     if ((literal_peek(reader, 0) | 0x20) != 'e') return true;
     uint8_t sign = literal_peek(reader, 1);
     bool has_sign = sign == '+' || sign == '-';
-    text_add_byte(&reader->chars, 'e');
-    if (has_sign) text_add_byte(&reader->chars, sign);
+    strbuf_add_byte(&reader->chars, 'e');
+    if (has_sign) strbuf_add_byte(&reader->chars, sign);
     reader->at += has_sign ? 2 : 1;
     size_t count = reader->chars.count;
     if (!read_digits(reader, 10)) return false;
@@ -197,7 +197,7 @@ static bool read_decimal(struct literal_reader *reader, bool is_negative)
 
     uint8_t c = literal_peek(reader, 0);
     if (c != '.' && (c | 0x20) != 'e') {
-        struct bytes digits = text_bytes(&reader->chars);
+        struct bytes digits = strbuf_bytes(&reader->chars);
         /* Python allows leading zeros only in the number 0 itself. */
         if (digits.count > 1 && digits.data[0] == '0' &&
             strspn((const char *)digits.data, "0") < digits.count) {
@@ -222,7 +222,7 @@ static bool read_decimal(struct literal_reader *reader, bool is_negative)
 
 bool literal_read_number(struct literal_reader *reader, bool is_negative)
 {
-    text_cut(&reader->chars, 0);
+    strbuf_cut(&reader->chars, 0);
     uint8_t base = literal_peek(reader, 0) == '0' ? literal_peek(reader, 1) | 0x20 : 0;
     uint32_t bits = base == 'x' ? 4 : base == 'o' ? 3 : base == 'b' ? 1 : 0;
     bool is_ok =

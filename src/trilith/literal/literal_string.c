@@ -44,22 +44,22 @@ size_t literal_decode(struct bytes text, uint32_t *out_code)
     return count > 0 && !is_surrogate(*out_code) ? count : 0;
 }
 
-static void add_code(struct text *text, uint32_t code)
+static void add_code(struct strbuf *text, uint32_t code)
 {
     if (code < 0x80) {
-        text_add_byte(text, (uint8_t)code);
+        strbuf_add_byte(text, (uint8_t)code);
     } else if (code < 0x800) {
-        text_add_byte(text, (uint8_t)(0xc0 | code >> 6));
-        text_add_byte(text, (uint8_t)(0x80 | (code & 0x3f)));
+        strbuf_add_byte(text, (uint8_t)(0xc0 | code >> 6));
+        strbuf_add_byte(text, (uint8_t)(0x80 | (code & 0x3f)));
     } else if (code < 0x10000) {
-        text_add_byte(text, (uint8_t)(0xe0 | code >> 12));
-        text_add_byte(text, (uint8_t)(0x80 | (code >> 6 & 0x3f)));
-        text_add_byte(text, (uint8_t)(0x80 | (code & 0x3f)));
+        strbuf_add_byte(text, (uint8_t)(0xe0 | code >> 12));
+        strbuf_add_byte(text, (uint8_t)(0x80 | (code >> 6 & 0x3f)));
+        strbuf_add_byte(text, (uint8_t)(0x80 | (code & 0x3f)));
     } else {
-        text_add_byte(text, (uint8_t)(0xf0 | code >> 18));
-        text_add_byte(text, (uint8_t)(0x80 | (code >> 12 & 0x3f)));
-        text_add_byte(text, (uint8_t)(0x80 | (code >> 6 & 0x3f)));
-        text_add_byte(text, (uint8_t)(0x80 | (code & 0x3f)));
+        strbuf_add_byte(text, (uint8_t)(0xf0 | code >> 18));
+        strbuf_add_byte(text, (uint8_t)(0x80 | (code >> 12 & 0x3f)));
+        strbuf_add_byte(text, (uint8_t)(0x80 | (code >> 6 & 0x3f)));
+        strbuf_add_byte(text, (uint8_t)(0x80 | (code & 0x3f)));
     }
 }
 
@@ -110,17 +110,17 @@ bool literal_is_string(const struct literal_reader *reader)
 static bool add_escaped(struct literal_reader *reader, size_t at, uint32_t code, bool is_bytes)
 {
     if (is_bytes) {
-        text_add_byte(&reader->chars, (uint8_t)code);
+        strbuf_add_byte(&reader->chars, (uint8_t)code);
         return true;
     }
     if (code > CODE_MAX) return literal_fail(reader, at, "there is no character with this number");
-    struct text *chars = &reader->chars;
+    struct strbuf *chars = &reader->chars;
     uint32_t high;
     if (reader->dialect == LITERAL_OF_JSON && code >= SURROGATE_LOW_FIRST &&
         code <= SURROGATE_LAST && chars->count >= 3 &&
         decode_any(bytes_make(chars->data + chars->count - 3, 3), &high) == 3 &&
         high >= SURROGATE_FIRST && high < SURROGATE_LOW_FIRST) {
-        text_cut(chars, chars->count - 3); /* combine JSON's surrogate pair into one character */
+        strbuf_cut(chars, chars->count - 3); /* combine JSON's surrogate pair into one character */
         code = 0x10000 + ((high - SURROGATE_FIRST) << 10 | (code - SURROGATE_LOW_FIRST));
     }
     add_code(chars, code);
@@ -160,7 +160,7 @@ static bool read_escape(struct literal_reader *reader, bool is_bytes)
     uint8_t c = literal_peek(reader, 1);
     const char *letter = c != 0 ? strchr(letters, c) : NULL;
     if (letter != NULL) {
-        text_add_byte(&reader->chars, (uint8_t)codes[letter - letters]);
+        strbuf_add_byte(&reader->chars, (uint8_t)codes[letter - letters]);
         reader->at += 2;
         return true;
     }
@@ -180,7 +180,7 @@ static bool read_escape(struct literal_reader *reader, bool is_bytes)
                             "character names are not supported: use \\u or \\U");
     }
 
-    text_add_byte(&reader->chars, '\\');
+    strbuf_add_byte(&reader->chars, '\\');
     reader->at++;
     return true;
 }
@@ -199,7 +199,7 @@ static bool read_character(struct literal_reader *reader, const struct prefix *p
     }
     /* In a raw string, a backslash and the next character, even a quote, are both kept. */
     if (c == '\\' && rest.count > 1 && rest.data[1] < 0x80) count = 2;
-    text_add(&reader->chars, bytes_make(rest.data, count));
+    strbuf_add(&reader->chars, bytes_make(rest.data, count));
     reader->at += count;
     return true;
 }
@@ -237,7 +237,7 @@ bool literal_read_string(struct literal_reader *reader)
     struct prefix prefix;
     struct prefix next;
     size_t at = reader->at;
-    text_cut(&reader->chars, 0);
+    strbuf_cut(&reader->chars, 0);
     bool is_string = find_prefix(reader, &prefix);
     TL_ASSERT(is_string); /* the caller has checked that a string begins */
     if (!read_quoted(reader, &prefix)) return false;
@@ -250,7 +250,7 @@ bool literal_read_string(struct literal_reader *reader)
         }
         if (!read_quoted(reader, &next)) return false;
     }
-    return literal_write_string(text_bytes(&reader->chars), prefix.is_bytes, reader->form,
+    return literal_write_string(strbuf_bytes(&reader->chars), prefix.is_bytes, reader->form,
                                 reader->out) ||
            literal_fail(reader, at, "this kind of string is not allowed here");
 }
@@ -271,17 +271,17 @@ static bool is_plain(uint32_t code, enum literal_form form)
     return code != 0x7f && !is_surrogate(code);
 }
 
-static void write_escape(uint32_t code, enum literal_form form, struct text *out)
+static void write_escape(uint32_t code, enum literal_form form, struct strbuf *out)
 {
     const char *letter = code == '\t' ? "\\t" : code == '\n' ? "\\n" : code == '\r' ? "\\r" : NULL;
     if (letter != NULL) {
-        text_add(out, bytes_of(letter));
+        strbuf_add(out, bytes_of(letter));
     } else if (code > 0xffff) {
-        text_add_format(out, "\\U%08x", code);
+        strbuf_printf(out, "\\U%08x", code);
     } else if (code > 0xff || form == LITERAL_JSON) {
-        text_add_format(out, "\\u%04x", code);
+        strbuf_printf(out, "\\u%04x", code);
     } else {
-        text_add_format(out, "\\x%02x", code);
+        strbuf_printf(out, "\\x%02x", code);
     }
 }
 
@@ -303,34 +303,34 @@ static bool has_surrogate(struct bytes chars)
 }
 
 bool literal_write_string(struct bytes chars, bool is_bytes, enum literal_form form,
-                          struct text *out)
+                          struct strbuf *out)
 {
     if (form == LITERAL_JSON || form == LITERAL_CHARS) {
         if (is_bytes || has_surrogate(chars)) return false;
     }
     if (form == LITERAL_CHARS) {
-        text_add(out, chars);
+        strbuf_add(out, chars);
         return true;
     }
 
     uint8_t quote = choose_quote(chars, form);
-    if (is_bytes) text_add_byte(out, 'b');
-    text_add_byte(out, quote);
+    if (is_bytes) strbuf_add_byte(out, 'b');
+    strbuf_add_byte(out, quote);
     for (size_t at = 0; at < chars.count;) {
         uint32_t code = chars.data[at];
         size_t count =
             is_bytes ? 1 : decode_any(bytes_make(chars.data + at, chars.count - at), &code);
         TL_ASSERT(count > 0);
         if (code == quote || code == '\\') {
-            text_add_byte(out, '\\');
-            text_add_byte(out, (uint8_t)code);
+            strbuf_add_byte(out, '\\');
+            strbuf_add_byte(out, (uint8_t)code);
         } else if (is_bytes ? code >= 0x20 && code < 0x7f : is_plain(code, form)) {
-            text_add(out, bytes_make(chars.data + at, count));
+            strbuf_add(out, bytes_make(chars.data + at, count));
         } else {
             write_escape(code, form, out);
         }
         at += count;
     }
-    text_add_byte(out, quote);
+    strbuf_add_byte(out, quote);
     return true;
 }

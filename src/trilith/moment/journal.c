@@ -6,22 +6,22 @@
 #define STEP_HEAD_BYTES 46u /* a step without its keys */
 #define SHORT_HASH_BYTES sizeof(uint32_t)
 
-static void add_u32(struct text *text, uint32_t number)
+static void add_u32(struct strbuf *text, uint32_t number)
 {
     uint8_t at[sizeof number];
     put_u32(at, number);
-    text_add(text, bytes_make(at, sizeof at));
+    strbuf_add(text, bytes_make(at, sizeof at));
 }
 
-static void keep_last(struct text *text, size_t count)
+static void keep_last(struct strbuf *text, size_t count)
 {
     memmove(text->data, text->data + text->count - count, count);
-    text_cut(text, count);
+    strbuf_cut(text, count);
 }
 
 /* ---- steps ---- */
 
-static void add_written_keys(struct text *keys, struct bytes part)
+static void add_written_keys(struct strbuf *keys, struct bytes part)
 {
     struct txn *txn = txn_of_command(&(struct command){.type = COMMAND_TXN, .value = part});
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
@@ -29,7 +29,7 @@ static void add_written_keys(struct text *keys, struct bytes part)
             const struct txn_op *op = &txn->ops[branch][i];
             if (op->type == COMMAND_GET) continue;
             add_u32(keys, (uint32_t)op->key.count);
-            text_add(keys, op->key);
+            strbuf_add(keys, op->key);
         }
     }
     txn_destroy(txn);
@@ -38,7 +38,7 @@ static void add_written_keys(struct text *keys, struct bytes part)
 /* Appends a step with the keys of `part`, which may be empty. */
 static void add_step(struct journal *journal, const struct journal_step *step, struct bytes part)
 {
-    struct text keys = {.count = 0};
+    struct strbuf keys = {.count = 0};
     if (part.count > 0) add_written_keys(&keys, part);
 
     struct buf *out = buf_create(STEP_HEAD_BYTES + keys.count);
@@ -50,10 +50,10 @@ static void add_step(struct journal *journal, const struct journal_step *step, s
     write_u64(out, step->time_us);
     write_u32(out, step->partners[TXN_THEN]);
     write_u32(out, step->partners[TXN_ELSE]);
-    write_block(out, text_bytes(&keys));
-    text_add(&journal->steps, buf_bytes(out));
+    write_block(out, strbuf_bytes(&keys));
+    strbuf_add(&journal->steps, buf_bytes(out));
     buf_release(out);
-    text_clear(&keys);
+    strbuf_clear(&keys);
 }
 
 bool journal_next_step(struct reader *steps, struct journal_step *out_step)
@@ -136,7 +136,7 @@ void journal_skip_to(struct journal *journal, const struct group_state *state)
 {
     journal->last_index = journal->steps_after = state->index;
     journal->steps_after_us = state->time_us;
-    text_clear(&journal->hashes);
+    strbuf_clear(&journal->hashes);
     add_u32(&journal->hashes, (uint32_t)state->chain_hash.low);
 }
 
@@ -145,12 +145,12 @@ void journal_set_checkpoint(struct journal *journal, const struct group_state *s
     journal->checkpoint_index = journal->steps_after = state->index;
     journal->checkpoint_revision = state->revision;
     journal->steps_after_us = state->time_us;
-    text_clear(&journal->steps);
+    strbuf_clear(&journal->steps);
 }
 
 static void forget_older_steps(struct journal *journal)
 {
-    struct reader steps = reader_make(text_bytes(&journal->steps));
+    struct reader steps = reader_make(strbuf_bytes(&journal->steps));
     struct journal_step step;
     while (reader_left(&steps) > JOURNAL_STEPS_BYTES_MAX / 2 && journal_next_step(&steps, &step)) {
         journal->steps_after = TL_MAX(journal->steps_after, step.index);
@@ -173,7 +173,7 @@ static void add_steps_of(struct journal *journal, const struct buf *entry)
 void journal_add_entry(struct journal *journal, const struct buf *entry)
 {
     if (entry_index(entry) != journal->last_index + 1) {
-        text_clear(&journal->hashes);
+        strbuf_clear(&journal->hashes);
         journal->steps_after = entry_index(entry) - 1;
         journal->steps_after_us = entry_time_us(entry) - 1;
     }
@@ -195,12 +195,12 @@ void journal_join(struct journal *journal, const struct journal *other)
     /* The other copy's uncommitted entries may have been replaced, and its items are outdated. */
     raft_index last_shared = TL_MIN(other->commit, journal->steps_after);
     raft_index last_applied = TL_MAX(other->last_index, journal->last_index);
-    struct reader steps = reader_make(text_bytes(&other->steps));
+    struct reader steps = reader_make(strbuf_bytes(&other->steps));
     struct journal_step step;
     for (size_t at = 0, end; journal_next_step(&steps, &step); at = end) {
         end = other->steps.count - reader_left(&steps);
         if (step.index <= last_shared || (step.index > last_applied && step.index != UINT64_MAX))
-            text_add(&journal->steps, bytes_make(other->steps.data + at, end - at));
+            strbuf_add(&journal->steps, bytes_make(other->steps.data + at, end - at));
     }
 
     if (last_shared < journal->steps_after || other->steps_after >= journal->steps_after) return;
@@ -223,9 +223,9 @@ bool journals_differ_at(const struct journal *one, const struct journal *other, 
 
 void journal_clear(struct journal *journal)
 {
-    text_clear(&journal->conf);
-    text_clear(&journal->steps);
-    text_clear(&journal->hashes);
+    strbuf_clear(&journal->conf);
+    strbuf_clear(&journal->steps);
+    strbuf_clear(&journal->hashes);
     *journal = (struct journal){.last_index = 0};
 }
 
@@ -242,9 +242,9 @@ struct buf *journal_encode(const struct journal *journal)
     write_u64(out, journal->checkpoint_revision);
     write_u64(out, journal->steps_after);
     write_u64(out, journal->steps_after_us);
-    write_block(out, text_bytes(&journal->conf));
-    write_block(out, text_bytes(&journal->hashes));
-    write_block(out, text_bytes(&journal->steps));
+    write_block(out, strbuf_bytes(&journal->conf));
+    write_block(out, strbuf_bytes(&journal->hashes));
+    write_block(out, strbuf_bytes(&journal->steps));
     return out;
 }
 
@@ -258,11 +258,11 @@ bool journal_decode(struct bytes source, struct journal *out_journal)
     out_journal->checkpoint_revision = read_u64(&in);
     out_journal->steps_after = read_u64(&in);
     out_journal->steps_after_us = read_u64(&in);
-    text_add(&out_journal->conf, read_block(&in));
-    text_add(&out_journal->hashes, read_block(&in));
-    text_add(&out_journal->steps, read_block(&in));
+    strbuf_add(&out_journal->conf, read_block(&in));
+    strbuf_add(&out_journal->hashes, read_block(&in));
+    strbuf_add(&out_journal->steps, read_block(&in));
 
-    struct reader steps = reader_make(text_bytes(&out_journal->steps));
+    struct reader steps = reader_make(strbuf_bytes(&out_journal->steps));
     struct journal_step step;
     while (journal_next_step(&steps, &step)) continue;
     return reader_is_done(&in) && reader_is_done(&steps);

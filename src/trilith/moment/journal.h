@@ -9,7 +9,7 @@
 #ifndef TRILITH_JOURNAL_H
 #define TRILITH_JOURNAL_H
 
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/row.h"
 
@@ -47,15 +47,15 @@ struct journal {
     raft_index commit; /* an index that is known to be committed */
     /* The stopped replica whose whole log has led to the state, or RAFT_ID_NONE. */
     raft_id replica;
-    struct text conf; /* the newest configuration of that replica */
+    struct strbuf conf; /* the newest configuration of that replica */
     /* The tablet's position at a checkpoint that all tablets of the file have passed, or zeros. */
     raft_index checkpoint_index;
     uint64_t checkpoint_revision;
     /* The entry after which no step is missing. */
     raft_index steps_after;
     uint64_t steps_after_us;
-    struct text steps;
-    struct text hashes; /* 32 bits of the chain hash of each recent entry up to last_index */
+    struct strbuf steps;
+    struct strbuf hashes; /* 32 bits of the chain hash of each recent entry up to last_index */
 };
 
 /* Makes the journal continue after a state, without knowledge of the entries before it. */

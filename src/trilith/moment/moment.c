@@ -48,7 +48,7 @@ bool moment_is_final(const struct moment_copy *copies, uint32_t count)
         struct raft_conf conf;
         if (copies[i].journal->replica == RAFT_ID_NONE ||
             !hash_equal(copies[i].state->chain_hash, copies[0].state->chain_hash) ||
-            conf_payload_decode(text_bytes(&copies[i].journal->conf), &conf) != TL_OK) {
+            conf_payload_decode(strbuf_bytes(&copies[i].journal->conf), &conf) != TL_OK) {
             continue;
         }
         return meets_every_majority(conf.voters, conf.voters_count, copies, count) &&
@@ -118,15 +118,15 @@ static int compare_steps(const void *one, const void *other)
  * steps before the checkpoint are ignored. */
 static void find_torn_keys(struct moment *moment)
 {
-    struct text all = {.count = 0};
+    struct strbuf all = {.count = 0};
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         const struct journal *journal = moment->tablets[tablet].journal;
         if (journal == NULL) continue;
-        struct reader reader = reader_make(text_bytes(&journal->steps));
+        struct reader reader = reader_make(strbuf_bytes(&journal->steps));
         struct tablet_step next = {.tablet = tablet};
         while (journal_next_step(&reader, &next.step)) {
             if (next.step.index > moment->checkpoint[tablet].checkpoint_index)
-                text_add(&all, bytes_make(&next, sizeof next));
+                strbuf_add(&all, bytes_make(&next, sizeof next));
         }
     }
 
@@ -138,7 +138,7 @@ static void find_torn_keys(struct moment *moment)
         if (!may_be_torn(moment, steps + first, end - first)) continue;
         for (size_t i = first; i < end; i++) add_keys(moment, &steps[i]);
     }
-    text_clear(&all);
+    strbuf_clear(&all);
 }
 
 /* ---- all tablets ---- */

@@ -5,7 +5,7 @@
 
 #include "../admin/init.h"
 #include "local_cluster.h"
-#include "../common/text.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/base/assert.h"
 
 static void print_open_commands(const struct local_cluster *cluster)
@@ -23,9 +23,9 @@ static void print_open_commands(const struct local_cluster *cluster)
  * token, because other users of the machine can see arguments. */
 static void print_secure_commands(const struct local_cluster *cluster)
 {
-    struct text directory = {.count = 0}; /* the path, escaped for single quotes in sh(1) */
+    struct strbuf directory = {.count = 0}; /* the path, escaped for single quotes in sh(1) */
     for (const char *at = cluster->directory; *at != '\0'; at++) {
-        text_add(&directory, *at == '\'' ? bytes_of("'\\''") : bytes_make(at, 1));
+        strbuf_add(&directory, *at == '\'' ? bytes_of("'\\''") : bytes_make(at, 1));
     }
     static const char curl[] =
         "curl --cacert \"$keys/" KEY_FILE_CA "\" -H @\"$keys/" LOCAL_CLUSTER_HEADER "\"";
@@ -40,7 +40,7 @@ static void print_secure_commands(const struct local_cluster *cluster)
         "  %s -e %s --secret-file \"$keys/" KEY_FILE_SECRET "\" status\n",
         (const char *)directory.data, curl, cluster->port, curl,
         cluster->port + cluster->nodes_count - 1, program_invocation_name, cluster->endpoints);
-    text_clear(&directory);
+    strbuf_clear(&directory);
 }
 
 /* Prints the demo's URLs and hints on standard error, because standard output carries only

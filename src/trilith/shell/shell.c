@@ -19,24 +19,24 @@
 /* ---- nodes ---- */
 
 /* Appends an endpoint to `list` unless it is already there. `list` begins and ends with a comma. */
-static void add_endpoint(struct text *list, const char *endpoint, size_t count)
+static void add_endpoint(struct strbuf *list, const char *endpoint, size_t count)
 {
-    struct text item = {.count = 0};
-    text_add_byte(&item, ',');
-    text_add(&item, bytes_make(endpoint, count));
-    text_add_byte(&item, ',');
+    struct strbuf item = {.count = 0};
+    strbuf_add_byte(&item, ',');
+    strbuf_add(&item, bytes_make(endpoint, count));
+    strbuf_add_byte(&item, ',');
     if (count > 0 && memmem(list->data, list->count, item.data, item.count) == NULL) {
-        text_add(list, bytes_make(item.data + 1, item.count - 1));
+        strbuf_add(list, bytes_make(item.data + 1, item.count - 1));
     }
-    text_clear(&item);
+    strbuf_clear(&item);
 }
 
 /* Sets shell->nodes to the node that serves, the cluster's members, and the endpoints that the user
  * has named. */
 static void list_nodes(struct shell *shell, const char *endpoint, const json_t *members)
 {
-    struct text list = {.count = 0};
-    text_add_byte(&list, ',');
+    struct strbuf list = {.count = 0};
+    strbuf_add_byte(&list, ',');
     add_endpoint(&list, endpoint, strlen(endpoint));
 
     size_t i;
@@ -56,9 +56,9 @@ static void list_nodes(struct shell *shell, const char *endpoint, const json_t *
         at += count;
     }
 
-    text_cut(&shell->nodes, 0);
-    text_add(&shell->nodes, bytes_skip(text_bytes(&list), 1));
-    text_clear(&list);
+    strbuf_cut(&shell->nodes, 0);
+    strbuf_add(&shell->nodes, bytes_skip(strbuf_bytes(&list), 1));
+    strbuf_clear(&list);
 }
 
 struct trilith_client *shell_connect(const struct shell *shell, uint32_t timeout_ms)
@@ -73,16 +73,16 @@ struct trilith_client *shell_connect(const struct shell *shell, uint32_t timeout
 /* Replaces the shell's client with one that knows all members. */
 static void use_members(struct shell *shell, const char *endpoint, const json_t *members)
 {
-    struct text previous = shell->nodes;
-    shell->nodes = (struct text){.count = 0};
+    struct strbuf previous = shell->nodes;
+    shell->nodes = (struct strbuf){.count = 0};
     list_nodes(shell, endpoint, members);
     struct trilith_client *client = shell_connect(shell, shell->session.timeout_ms);
     if (client == NULL) { /* There are too many endpoints for one client. */
-        text_clear(&shell->nodes);
+        strbuf_clear(&shell->nodes);
         shell->nodes = previous;
         return;
     }
-    text_clear(&previous);
+    strbuf_clear(&previous);
     trilith_client_set_idle_timeout(client, IDLE_TIMEOUT_S);
     trilith_client_destroy(shell->session.client);
     shell->session.client = client;
@@ -129,12 +129,12 @@ static void follow(struct shell *shell)
  * so that the caller can detect it. Returns false at the end of input. */
 static bool read_line(struct shell *shell)
 {
-    text_cut(&shell->line, 0);
-    text_add(&shell->line, bytes_of(""));
+    strbuf_cut(&shell->line, 0);
+    strbuf_add(&shell->line, bytes_of(""));
     int c = getc_unlocked(stdin);
     if (c == EOF) return false;
     for (; c != EOF && c != '\n'; c = getc_unlocked(stdin)) {
-        if (shell->line.count <= SHELL_LINE_BYTES_MAX) text_add_byte(&shell->line, (uint8_t)c);
+        if (shell->line.count <= SHELL_LINE_BYTES_MAX) strbuf_add_byte(&shell->line, (uint8_t)c);
     }
     return true;
 }
@@ -187,7 +187,7 @@ static int run_lines(struct shell *shell, struct shell_editor *editor)
 {
     int last_code = TRILITH_OK;
     while (editor != NULL ? shell_editor_read(editor) : read_line(shell)) {
-        struct bytes line = trim(text_bytes(&shell->line));
+        struct bytes line = trim(strbuf_bytes(&shell->line));
         if (bytes_equal(line, bytes_of("exit")) || bytes_equal(line, bytes_of("quit"))) break;
         if (line.count == 0 && shell->line.count <= SHELL_LINE_BYTES_MAX) continue;
         int code = run_line(shell);
@@ -221,11 +221,11 @@ int cli_shell(struct cli *cli)
             .has_timeout = cli->has_timeout,
             .is_unrouted = true, /* The shell tells its user which node it asks. */
         }};
-    text_add(&shell.nodes, bytes_of(cli->endpoints));
+    strbuf_add(&shell.nodes, bytes_of(cli->endpoints));
     shell.session.client = shell_connect(&shell, shell.session.timeout_ms);
     int code = shell.session.client != NULL ? run_session(&shell) : TRILITH_ERROR;
     trilith_client_destroy(shell.session.client);
-    text_clear(&shell.nodes);
-    text_clear(&shell.line);
+    strbuf_clear(&shell.nodes);
+    strbuf_clear(&shell.line);
     return code;
 }

@@ -24,11 +24,11 @@ struct shell_verb {
 
 struct shell {
     struct cli session;                /* the client and the settings that every line begins with */
-    struct text nodes;                 /* the comma-separated endpoints of session.client */
+    struct strbuf nodes;               /* the comma-separated endpoints of session.client */
     char endpoint[CLI_ENDPOINT_BYTES]; /* the node that responded last */
     bool knows_members;
     bool is_interactive;
-    struct text line; /* the current input line, followed by a NUL */
+    struct strbuf line; /* the current input line, followed by a NUL */
 };
 
 /* A line that has been parsed. */
@@ -38,7 +38,7 @@ struct shell_line {
     struct verb verb;             /* the command's verb with the shell's arguments and options */
     const struct shell_verb *own; /* NULL if the verb runs as on the command line */
     bool asks_for_help;
-    struct text words[SHELL_WORDS_MAX]; /* the storage for the strings that `cli` borrows */
+    struct strbuf words[SHELL_WORDS_MAX]; /* the storage for the strings that `cli` borrows */
     uint32_t words_count;
     char *program[4]; /* the argument vector of the command that `lock` runs */
 };
@@ -81,7 +81,7 @@ bool shell_editor_read(struct shell_editor *editor);
 
 #define SHELL_CANDIDATES_MAX 100u
 struct shell_candidates {
-    struct text texts[SHELL_CANDIDATES_MAX];
+    struct strbuf texts[SHELL_CANDIDATES_MAX];
     uint32_t count;
     size_t word_at; /* the offset in the line of the word that a candidate replaces */
 };

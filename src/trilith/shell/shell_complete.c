@@ -9,7 +9,7 @@
 
 void shell_candidates_clear(struct shell_candidates *candidates)
 {
-    for (uint32_t i = 0; i < candidates->count; i++) text_clear(&candidates->texts[i]);
+    for (uint32_t i = 0; i < candidates->count; i++) strbuf_clear(&candidates->texts[i]);
     candidates->count = 0;
 }
 
@@ -21,7 +21,7 @@ static void offer(const char *text, struct bytes word, struct shell_candidates *
     for (uint32_t i = 0; i < candidates->count; i++) {
         if (strcmp((const char *)candidates->texts[i].data, text) == 0) return;
     }
-    text_add(&candidates->texts[candidates->count++], bytes_of(text));
+    strbuf_add(&candidates->texts[candidates->count++], bytes_of(text));
 }
 
 static void find_verbs(struct bytes word, struct shell_candidates *candidates)
@@ -68,11 +68,11 @@ static size_t find_literal(struct bytes line, size_t at)
             at = end; /* an option */
             continue;
         }
-        struct text literal = {.count = 0};
+        struct strbuf literal = {.count = 0};
         struct literal_error error;
         size_t count;
         bool is_whole = literal_read_argument(bytes_skip(line, at), &literal, &count, &error);
-        text_clear(&literal);
+        strbuf_clear(&literal);
         if (!is_whole || at + count == line.count) return at;
         at += count;
     }
@@ -80,22 +80,22 @@ static size_t find_literal(struct bytes line, size_t at)
 
 /* Computes the prefix of the stored keys whose literals begin with `word`, or, with `is_bare`, of
  * the string keys that begin with it. Returns false if no key can match. */
-static bool find_prefix(struct bytes word, bool is_bare, struct text *out_prefix)
+static bool find_prefix(struct bytes word, bool is_bare, struct strbuf *out_prefix)
 {
     uint8_t quote = word.count > 0 ? word.data[0] : '\'';
     if (quote != '\'' && quote != '"') {
         /* literal_to_key() puts this byte before a key that is not a string. */
-        if (!is_bare) text_add_byte(out_prefix, 0xff);
-        text_add(out_prefix, word);
+        if (!is_bare) strbuf_add_byte(out_prefix, 0xff);
+        strbuf_add(out_prefix, word);
         return true;
     }
-    struct text closed = {.count = 0};
+    struct strbuf closed = {.count = 0};
     struct literal_error error;
-    text_add(&closed, word);
-    if (word.count > 0) text_add_byte(&closed, quote);
-    bool is_ok = word.count == 0 || literal_translate(text_bytes(&closed), LITERAL_PYTHON,
+    strbuf_add(&closed, word);
+    if (word.count > 0) strbuf_add_byte(&closed, quote);
+    bool is_ok = word.count == 0 || literal_translate(strbuf_bytes(&closed), LITERAL_PYTHON,
                                                       LITERAL_CHARS, out_prefix, NULL, &error);
-    text_clear(&closed);
+    strbuf_clear(&closed);
     return is_ok;
 }
 
@@ -113,7 +113,7 @@ static void add_keys(const json_t *page, struct shell_candidates *candidates)
 static void find_keys(const struct shell *shell, struct bytes word, bool is_bare,
                       struct shell_candidates *candidates)
 {
-    struct text prefix = {.count = 0};
+    struct strbuf prefix = {.count = 0};
     struct trilith_client *client =
         cli_connect(&shell->session, trilith_client_endpoint(shell->session.client), TIMEOUT_MS);
     if (client != NULL && find_prefix(word, is_bare, &prefix)) {
@@ -134,7 +134,7 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
     }
 
     trilith_client_destroy(client);
-    text_clear(&prefix);
+    strbuf_clear(&prefix);
 }
 
 void shell_complete(const struct shell *shell, struct bytes line,

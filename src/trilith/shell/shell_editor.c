@@ -17,8 +17,8 @@ struct shell_editor {
     struct shell *shell;
     EditLine *edit;
     History *history;
-    struct text history_path; /* empty if the history is not saved */
-    bool is_aborted;          /* true if Ctrl-C has discarded the current line */
+    struct strbuf history_path; /* empty if the history is not saved */
+    bool is_aborted;            /* true if Ctrl-C has discarded the current line */
 };
 
 static char *prompt(EditLine *edit)
@@ -46,10 +46,10 @@ static unsigned char on_abort(EditLine *edit, int key)
 
 static size_t common_count(const struct shell_candidates *candidates)
 {
-    const struct text *first = &candidates->texts[0];
+    const struct strbuf *first = &candidates->texts[0];
     size_t common = first->count;
     for (uint32_t i = 1; i < candidates->count; i++) {
-        const struct text *text = &candidates->texts[i];
+        const struct strbuf *text = &candidates->texts[i];
         size_t count = 0;
         while (count < common && count < text->count && text->data[count] == first->data[count]) {
             count++;
@@ -66,22 +66,22 @@ static void replace_word(EditLine *edit, struct bytes word, struct bytes text, b
 {
     int characters_count = 0;
     for (size_t i = 0; i < word.count; i++) characters_count += (word.data[i] & 0xc0) != 0x80;
-    struct text inserted = {.count = 0};
-    text_add(&inserted, text);
-    if (is_whole) text_add_byte(&inserted, ' ');
+    struct strbuf inserted = {.count = 0};
+    strbuf_add(&inserted, text);
+    if (is_whole) strbuf_add_byte(&inserted, ' ');
     el_deletestr(edit, characters_count);
     (void)el_insertstr(edit, (const char *)inserted.data); /* a failure leaves the line unchanged */
-    text_clear(&inserted);
+    strbuf_clear(&inserted);
 }
 
 static unsigned char on_complete(EditLine *edit, int key)
 {
     (void)key;
     const LineInfo *info = el_line(edit);
-    struct text line = {.count = 0};
-    text_add(&line, bytes_make(info->buffer, (size_t)(info->cursor - info->buffer)));
+    struct strbuf line = {.count = 0};
+    strbuf_add(&line, bytes_make(info->buffer, (size_t)(info->cursor - info->buffer)));
     struct shell_candidates candidates;
-    shell_complete(editor_of(edit)->shell, text_bytes(&line), &candidates);
+    shell_complete(editor_of(edit)->shell, strbuf_bytes(&line), &candidates);
 
     struct bytes word = bytes_make(line.data + candidates.word_at, line.count - candidates.word_at);
     size_t common = candidates.count > 0 ? common_count(&candidates) : 0;
@@ -100,7 +100,7 @@ static unsigned char on_complete(EditLine *edit, int key)
     }
 
     shell_candidates_clear(&candidates);
-    text_clear(&line);
+    strbuf_clear(&line);
     return result;
 }
 
@@ -108,15 +108,15 @@ static unsigned char on_complete(EditLine *edit, int key)
 
 /* Finds the history file: TRILITH_SHELL_HISTORY, or else ~/.trilith_history. An empty path means
  * that no history is saved. */
-static void find_history(struct text *out_path)
+static void find_history(struct strbuf *out_path)
 {
     const char *path = getenv("TRILITH_SHELL_HISTORY");
     const char *home = getenv("HOME");
     if (path != NULL) {
-        text_add(out_path, bytes_of(path));
+        strbuf_add(out_path, bytes_of(path));
     } else if (home != NULL && home[0] != '\0') {
-        text_add(out_path, bytes_of(home));
-        text_add(out_path, bytes_of("/.trilith_history"));
+        strbuf_add(out_path, bytes_of(home));
+        strbuf_add(out_path, bytes_of("/.trilith_history"));
     }
 }
 
@@ -142,7 +142,7 @@ static void keep_line(struct shell_editor *editor, const char *line, size_t coun
         history(editor->history, &event, H_SAVE, (const char *)editor->history_path.data) < 0) {
         (void)fprintf(stderr, "trilith: the history cannot be written to %s\n",
                       (const char *)editor->history_path.data);
-        text_cut(&editor->history_path, 0);
+        strbuf_cut(&editor->history_path, 0);
     }
 }
 
@@ -150,10 +150,10 @@ static void keep_line(struct shell_editor *editor, const char *line, size_t coun
 
 bool shell_editor_read(struct shell_editor *editor)
 {
-    struct text *line = &editor->shell->line;
+    struct strbuf *line = &editor->shell->line;
     int count = 0;
-    text_cut(line, 0);
-    text_add(line, bytes_of(""));
+    strbuf_cut(line, 0);
+    strbuf_add(line, bytes_of(""));
     editor->is_aborted = false;
     /* Enter raw mode before the prompt appears, so that the kernel's line editing cannot consume a
      * key that is pressed right away. */
@@ -168,7 +168,7 @@ bool shell_editor_read(struct shell_editor *editor)
         return false;
     }
     keep_line(editor, typed, (size_t)count);
-    text_add(line, bytes_make(typed, strcspn(typed, "\n")));
+    strbuf_add(line, bytes_make(typed, strcspn(typed, "\n")));
     return true;
 }
 
@@ -212,6 +212,6 @@ void shell_editor_destroy(struct shell_editor *editor)
     if (editor == NULL) return;
     if (editor->edit != NULL) el_end(editor->edit);
     if (editor->history != NULL) history_end(editor->history);
-    text_clear(&editor->history_path);
+    strbuf_clear(&editor->history_path);
     free(editor);
 }

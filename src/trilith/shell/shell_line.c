@@ -11,7 +11,7 @@
 #define EXCERPT_BYTES 60u /* the bytes shown on either side of a syntax error */
 
 struct reader {
-    const struct text *text;
+    const struct strbuf *text;
     size_t at;
     bool has_options; /* false after "--" */
     struct shell_line *line;
@@ -21,7 +21,7 @@ struct reader {
 
 static struct bytes rest_of(const struct reader *reader)
 {
-    return bytes_skip(text_bytes(reader->text), reader->at);
+    return bytes_skip(strbuf_bytes(reader->text), reader->at);
 }
 
 static void skip_space(struct reader *reader)
@@ -38,15 +38,15 @@ enum word_kind {
     WORD_REST,    /* the rest of the line */
 };
 
-static bool read_literal(struct reader *reader, enum word_kind kind, struct text *word)
+static bool read_literal(struct reader *reader, enum word_kind kind, struct strbuf *word)
 {
-    struct text literal = {.count = 0};
+    struct strbuf literal = {.count = 0};
     size_t count;
     bool is_ok = literal_read_argument(rest_of(reader), &literal, &count, &reader->error) &&
-                 literal_translate(text_bytes(&literal), LITERAL_PYTHON,
+                 literal_translate(strbuf_bytes(&literal), LITERAL_PYTHON,
                                    kind == WORD_LITERAL ? LITERAL_STORED : LITERAL_CHARS, word,
                                    NULL, &reader->error);
-    text_clear(&literal);
+    strbuf_clear(&literal);
     if (is_ok) {
         reader->at += count;
         reader->error.message = NULL;
@@ -57,18 +57,18 @@ static bool read_literal(struct reader *reader, enum word_kind kind, struct text
 }
 
 /* Returns the next word, which the shell_line owns, or NULL after a syntax error. */
-static struct text *read_word(struct reader *reader, enum word_kind kind)
+static struct strbuf *read_word(struct reader *reader, enum word_kind kind)
 {
     if (reader->line->words_count == SHELL_WORDS_MAX) {
         (void)command_refuse(reader->command, "a line has at most %u words", SHELL_WORDS_MAX);
         return NULL;
     }
-    struct text *word = &reader->line->words[reader->line->words_count++];
-    text_add(word, bytes_of(""));
+    struct strbuf *word = &reader->line->words[reader->line->words_count++];
+    strbuf_add(word, bytes_of(""));
     struct bytes rest = rest_of(reader);
     bool is_quoted = rest.data[0] == '\'' || rest.data[0] == '"';
     if (kind == WORD_REST || (kind == WORD_PLAIN && !is_quoted)) {
-        text_add(word, kind == WORD_REST ? rest : literal_first_word(rest));
+        strbuf_add(word, kind == WORD_REST ? rest : literal_first_word(rest));
         reader->at += word->count;
         return word;
     }
@@ -78,7 +78,7 @@ static struct text *read_word(struct reader *reader, enum word_kind kind)
 /* Returns the next word as a C string, or NULL after a syntax error. */
 static char *read_string(struct reader *reader, enum word_kind kind)
 {
-    struct text *word = read_word(reader, kind);
+    struct strbuf *word = read_word(reader, kind);
     if (word == NULL) return NULL;
     if (strlen((char *)word->data) == word->count) return (char *)word->data;
     (void)command_refuse(reader->command, "an argument contains a NUL");
@@ -198,7 +198,7 @@ static bool read_option(struct reader *reader, struct bytes word)
 
     bool is_key =
         option->key == OPTION_PREFIX || option->key == OPTION_START || option->key == OPTION_END;
-    const struct text *value = read_word(reader, is_key ? WORD_STRING : WORD_PLAIN);
+    const struct strbuf *value = read_word(reader, is_key ? WORD_STRING : WORD_PLAIN);
     return value != NULL &&
            command_set_option(command, option->key, (const char *)value->data, value->count);
 }
@@ -236,7 +236,7 @@ static bool is_within_character(uint8_t c)
 }
 
 /* Prints the error, an excerpt of the line, and a caret below the error's position. */
-static void report_literal(const struct text *text, const struct literal_error *error)
+static void report_literal(const struct strbuf *text, const struct literal_error *error)
 {
     const uint8_t *line = text->data;
     size_t begin = error->at > EXCERPT_BYTES ? error->at - EXCERPT_BYTES : 0;
@@ -273,6 +273,6 @@ bool shell_line_parse(const struct shell *shell, struct shell_line *out_line)
 
 void shell_line_clear(struct shell_line *line)
 {
-    for (uint32_t i = 0; i < line->words_count; i++) text_clear(&line->words[i]);
+    for (uint32_t i = 0; i < line->words_count; i++) strbuf_clear(&line->words[i]);
     line->words_count = 0;
 }

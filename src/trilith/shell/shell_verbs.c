@@ -16,8 +16,8 @@
 struct request {
     const struct cli *cli;
     const char *verb;
-    struct text key;
-    struct text value;
+    struct strbuf key;
+    struct strbuf value;
     struct trilith_response response;
 };
 
@@ -29,7 +29,7 @@ static bool request_begin(struct request *request, struct cli *cli, const char *
     if (request->key.count <= KEY_BYTES_MAX) return true;
     (void)fprintf(stderr, "trilith: %s: the key has %zu bytes, more than %u\n", verb,
                   request->key.count, KEY_BYTES_MAX);
-    text_clear(&request->key);
+    strbuf_clear(&request->key);
     return false;
 }
 
@@ -46,8 +46,8 @@ static int request_end(struct request *request, enum trilith_status status, cons
         code = cli_report(&request->response, status, request->verb);
     }
     trilith_response_clear(&request->response);
-    text_clear(&request->key);
-    text_clear(&request->value);
+    strbuf_clear(&request->key);
+    strbuf_clear(&request->value);
     return code;
 }
 
@@ -84,13 +84,13 @@ static int shell_get(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "get")) return TRILITH_USAGE;
     enum trilith_status status = fetch_value(&request);
-    struct text literal = {.count = 0};
+    struct strbuf literal = {.count = 0};
     if (status == TRILITH_OK) {
         literal_of_value(bytes_make(request.response.body, request.response.body_bytes),
                          request.response.content_type, &literal);
     }
     int code = request_end(&request, status, (const char *)literal.data);
-    text_clear(&literal);
+    strbuf_clear(&literal);
     return code;
 }
 
@@ -132,12 +132,12 @@ static int shell_delete(struct cli *cli)
  * now. */
 static enum trilith_status create(struct request *request, struct bytes literal)
 {
-    text_cut(&request->value, 0);
+    strbuf_cut(&request->value, 0);
     return store(request, literal_to_value(literal, &request->value), true);
 }
 
 /* Increments the key's value, and appends the new value to `out`. */
-static enum trilith_status increment(struct request *request, long long by, struct text *out)
+static enum trilith_status increment(struct request *request, long long by, struct strbuf *out)
 {
     trilith_response_clear(&request->response);
     enum trilith_status status =
@@ -146,7 +146,7 @@ static enum trilith_status increment(struct request *request, long long by, stru
     if (status != TRILITH_OK) return status;
     json_t *root =
         json_loadb((const char *)request->response.body, request->response.body_bytes, 0, NULL);
-    text_add_format(out, "%lld", cli_json_integer(root, "value"));
+    strbuf_printf(out, "%lld", cli_json_integer(root, "value"));
     json_decref(root);
     return status;
 }
@@ -171,18 +171,18 @@ static int shell_incr(struct cli *cli)
 
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
-    struct text value = {.count = 0};
+    struct strbuf value = {.count = 0};
     enum trilith_status status = cli->write.if_match != 0 ? TRILITH_OK : fetch_value(&request);
     if (status == TRILITH_NOT_FOUND) {
         status = create(&request, bytes_of(by_text));
-        if (status == TRILITH_OK) text_add(&value, bytes_of(by_text));
+        if (status == TRILITH_OK) strbuf_add(&value, bytes_of(by_text));
     }
     if (value.count == 0 && (status == TRILITH_OK || status == TRILITH_CONDITION_FAILED)) {
         status = increment(&request, by, &value);
     }
 
     int code = request_end(&request, status, (const char *)value.data);
-    text_clear(&value);
+    strbuf_clear(&value);
     return code;
 }
 
@@ -191,19 +191,19 @@ static int shell_incr(struct cli *cli)
 static enum trilith_status create_appended(struct request *request, struct bytes literal)
 {
     if (literal.data[0] == '\'' || literal.data[0] == '"') return create(request, literal);
-    struct text list = {.count = 0};
-    text_add_byte(&list, '[');
-    text_add(&list, literal);
-    text_add_byte(&list, ']');
-    enum trilith_status status = create(request, text_bytes(&list));
-    text_clear(&list);
+    struct strbuf list = {.count = 0};
+    strbuf_add_byte(&list, '[');
+    strbuf_add(&list, literal);
+    strbuf_add_byte(&list, ']');
+    enum trilith_status status = create(request, strbuf_bytes(&list));
+    strbuf_clear(&list);
     return status;
 }
 
 /* Appends the literal to the key's value, whose content type is in request->response. */
 static enum trilith_status append(struct request *request, struct bytes literal)
 {
-    text_cut(&request->value, 0);
+    strbuf_cut(&request->value, 0);
     struct trilith_write_options options = request->cli->write;
     options.content_type =
         literal_to_appended(literal, request->response.content_type, &request->value);
@@ -240,7 +240,7 @@ static int shell_append(struct cli *cli)
 
 static int shell_scan(struct cli *cli)
 {
-    struct text prefix = {.count = 0};
+    struct strbuf prefix = {.count = 0};
     struct literal_error error;
     if (cli->args_count > 0 && !literal_translate(bytes_of(cli->args[0]), LITERAL_PYTHON,
                                                   LITERAL_CHARS, &prefix, NULL, &error)) {
@@ -259,7 +259,7 @@ static int shell_scan(struct cli *cli)
         scan.scan.prefix_bytes = prefix.count;
     }
     int code = cli_scan(&scan);
-    text_clear(&prefix);
+    strbuf_clear(&prefix);
     return code;
 }
 
@@ -310,7 +310,7 @@ static int run_interruptible(struct cli *cli, const char *verb,
     interrupt_begin(cli, &previous);
     int code = run(cli, request.key.data, request.key.count);
     interrupt_end(cli, &previous);
-    text_clear(&request.key);
+    strbuf_clear(&request.key);
     return code;
 }
 
@@ -329,7 +329,7 @@ static int shell_lock(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "lock")) return TRILITH_USAGE;
     int code = cli_lock_key(cli, request.key.data, request.key.count);
-    text_clear(&request.key);
+    strbuf_clear(&request.key);
     return code;
 }
 

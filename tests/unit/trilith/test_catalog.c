@@ -21,7 +21,7 @@ static uint32_t failing_request; /* the number of the request that fails, or 0 *
 static struct manifest_keys keys;
 static struct catalog catalog;
 static struct plan plan;
-static struct text text;
+static struct strbuf text;
 
 static void create_destination(void)
 {
@@ -34,7 +34,7 @@ static void clear(void)
     plan_clear(&plan);
     catalog_close(&catalog);
     manifest_keys_clear(&keys);
-    text_clear(&text);
+    strbuf_clear(&text);
     json_decref(folders);
     json_decref(manifests);
 }
@@ -60,12 +60,12 @@ static json_t *list(void *context, const char *folder)
     return ++requests_count != failing_request ? json_incref(listing_of(folder)) : NULL;
 }
 
-static bool read_manifest(void *context, const char *path, size_t bytes, struct text *out_content)
+static bool read_manifest(void *context, const char *path, size_t bytes, struct strbuf *out_content)
 {
     (void)context;
     if (++requests_count == failing_request) return false;
     const json_t *content = json_object_get(manifests, basename(path));
-    text_add(out_content, bytes_make(json_string_value(content), bytes));
+    strbuf_add(out_content, bytes_make(json_string_value(content), bytes));
     return true;
 }
 
@@ -123,7 +123,7 @@ static void store(struct stored file)
 
     char key[FILE_PATH_BYTES];
     (void)snprintf(key, sizeof key, "%s" MANIFEST_SUFFIX, base);
-    text_clear(&text);
+    strbuf_clear(&text);
     manifest_encode(&manifest, file.is_unsigned ? &(struct manifest_keys){.count = 0} : &keys,
                     &text);
     json_object_set_new(listing_of(folder), key, json_integer((json_int_t)text.count));
@@ -138,21 +138,21 @@ static void store(struct stored file)
 static const char *choose(struct plan_target target)
 {
     open_catalog();
-    text_clear(&text);
+    strbuf_clear(&text);
     if (plan_make(&plan, &catalog, &target)) {
-        text_add_byte(&text, (uint8_t)plan.backup->name.id);
+        strbuf_add_byte(&text, (uint8_t)plan.backup->name.id);
         for (size_t i = 0; i < plan.segments.count; i++)
-            text_add_byte(&text, (uint8_t)plan.segments.all[i]->name.id);
+            strbuf_add_byte(&text, (uint8_t)plan.segments.all[i]->name.id);
         return (const char *)text.data;
     }
 
     size_t reason_bytes = plan.error.count;
     plan_add_nearest(&plan, &catalog, &target);
-    text_add_byte(&text, '?');
+    strbuf_add_byte(&text, '?');
     for (uint8_t label = 'A'; label <= 'z'; label++) {
         const char *lines = (const char *)plan.error.data + reason_bytes;
         if (paths[label][0] != '\0' && strstr(lines, paths[label]) != NULL)
-            text_add_byte(&text, label);
+            strbuf_add_byte(&text, label);
     }
     return (const char *)text.data;
 }
@@ -178,13 +178,13 @@ static const char *expired(uint32_t hours_count, uint32_t days_count, uint32_t w
         !retention_select_segments(&catalog, &retention))
         return "?";
 
-    text_clear(&text);
+    strbuf_clear(&text);
     const struct catalog_files *kinds[] = {&catalog.backups, &catalog.segments,
                                            &catalog.incomplete};
     for (size_t kind = 0; kind < TL_COUNT_OF(kinds); kind++) {
         for (size_t i = 0; i < kinds[kind]->count; i++) {
             const struct catalog_file *file = kinds[kind]->all[i];
-            if (file->is_selected) text_add_byte(&text, (uint8_t)file->name.id);
+            if (file->is_selected) strbuf_add_byte(&text, (uint8_t)file->name.id);
         }
     }
     return text.count > 0 ? (const char *)text.data : "";
@@ -231,16 +231,16 @@ Test(catalog, any_change_of_a_signed_manifest_is_detected)
     use_new_key();
     BACKUP('A', 5, 5);
     struct manifest manifest;
-    cr_assert_null(manifest_decode(text_bytes(&text), &keys, &manifest));
+    cr_assert_null(manifest_decode(strbuf_bytes(&text), &keys, &manifest));
     for (size_t i = 0; i < text.count; i++) {
         bool is_accepted = manifest_decode(bytes_make(text.data, i), &keys, &manifest) == NULL;
         text.data[i] ^= 1;
-        is_accepted |= manifest_decode(text_bytes(&text), &keys, &manifest) == NULL;
+        is_accepted |= manifest_decode(strbuf_bytes(&text), &keys, &manifest) == NULL;
         text.data[i] ^= 1;
         if (is_accepted) cr_assert_fail("a cut or a change at %zu is accepted", i);
     }
     use_new_key();
-    cr_assert_not_null(manifest_decode(text_bytes(&text), &keys, &manifest));
+    cr_assert_not_null(manifest_decode(strbuf_bytes(&text), &keys, &manifest));
 }
 
 /* ---- plans ---- */

@@ -5,20 +5,20 @@
 
 static void expect_list(const char *list, bool has_ca, const char *wanted)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     const char *mistake = endpoints_parse(list, has_ca, &out);
     cr_assert_null(mistake, "%s: %s", list, mistake);
     cr_assert_str_eq((const char *)out.data, wanted);
-    text_clear(&out);
+    strbuf_clear(&out);
 }
 
 static void expect_mistake(const char *list, bool has_ca, const char *part)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     const char *mistake = endpoints_parse(list, has_ca, &out);
     cr_assert_not_null(mistake, "%s is accepted", list);
     cr_assert_not_null(strstr(mistake, part), "%s: %s", list, mistake);
-    text_clear(&out);
+    strbuf_clear(&out);
 }
 
 Test(endpoints, addresses_and_urls)

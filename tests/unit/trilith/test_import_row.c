@@ -145,7 +145,7 @@ Test(import_row, a_transaction_writes_what_is_not_settled)
     };
     rows[1].is_settled = true;
     rows[2].revision = 7;
-    struct text json = {.count = 0};
+    struct strbuf json = {.count = 0};
     import_row_make_txn(rows, 3, &json);
     cr_assert_str_eq((const char *)json.data,
                      "{\"if\":[{\"key\":\"a\",\"revision\":0},"
@@ -158,7 +158,7 @@ Test(import_row, a_transaction_writes_what_is_not_settled)
                      "{\"op\":\"get\",\"key\":\"/w==\",\"key_encoding\":\"base64\"}]}");
     cr_assert_leq(json.count, rows[0].json_bytes + rows[1].json_bytes + rows[2].json_bytes);
     for (size_t i = 0; i < 3; i++) import_row_clear(&rows[i]);
-    text_clear(&json);
+    strbuf_clear(&json);
 }
 
 Test(import_row, only_what_kvs_stores_is_sent_there)
@@ -177,12 +177,12 @@ Test(import_row, only_what_kvs_stores_is_sent_there)
         import_row_clear(&row);
     }
     struct import_row row = row_of("{\"key\":\"a_1\",\"value\":\"b+&%\\u0000\\u00e9\"" KVS_TYPE);
-    struct text form = {.count = 0};
+    struct strbuf form = {.count = 0};
     cr_assert(import_row_fits_kvs(&row));
     import_row_make_form(&row, &form);
     cr_assert_str_eq((const char *)form.data, "key=a_1&value=b%2B%26%25%00%C3%A9");
     import_row_clear(&row);
-    text_clear(&form);
+    strbuf_clear(&form);
 }
 
 Test(import_row, a_ttl_is_checked_and_passed_on)

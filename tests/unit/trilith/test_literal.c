@@ -9,10 +9,10 @@
  * the literal is invalid. */
 static const char *translate(const char *source, enum literal_form form)
 {
-    static struct text out;
+    static struct strbuf out;
     struct literal_error error;
-    text_cut(&out, 0);
-    text_add(&out, bytes_of(""));
+    strbuf_cut(&out, 0);
+    strbuf_add(&out, bytes_of(""));
     bool is_ok = literal_translate(bytes_of(source), LITERAL_PYTHON, form, &out, NULL, &error);
     return is_ok ? (const char *)out.data : NULL;
 }
@@ -26,7 +26,7 @@ static void expect_repr(const char *source, const char *repr)
 
 static void expect_error(const char *source, size_t at)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     struct literal_error error = {.message = NULL};
     cr_assert(
         !literal_translate(bytes_of(source), LITERAL_PYTHON, LITERAL_REPR, &out, NULL, &error),
@@ -34,7 +34,7 @@ static void expect_error(const char *source, size_t at)
     cr_assert_eq(error.at, at, "%s: at %zu, not %zu", source, error.at, at);
     cr_assert_not_null(error.message);
     cr_assert_eq(out.count, 0);
-    text_clear(&out);
+    strbuf_clear(&out);
 }
 
 Test(literal, strings_are_printed_as_python_does)
@@ -145,7 +145,7 @@ Test(literal, pieces_of_literals_do_no_harm)
     static const char source[] = "{'a\\u00e9': [0x1f, (1.5e3, b'\\x41'), {1, 2}], -1: '''\\N'''}";
     for (size_t first = 0; first < sizeof source; first++) {
         for (size_t end = first; end < sizeof source; end++) {
-            struct text out = {.count = 0};
+            struct strbuf out = {.count = 0};
             struct literal_error error = {.at = 0};
             /* Allocate the exact size, so that sanitizers detect reads past the end. */
             char *piece = malloc(end - first + 1);
@@ -153,7 +153,7 @@ Test(literal, pieces_of_literals_do_no_harm)
             struct bytes bytes = bytes_make(piece, end - first);
             (void)literal_translate(bytes, LITERAL_PYTHON, LITERAL_REPR, &out, NULL, &error);
             cr_assert_leq(error.at, end - first);
-            text_clear(&out);
+            strbuf_clear(&out);
             free(piece);
         }
     }
@@ -161,13 +161,13 @@ Test(literal, pieces_of_literals_do_no_harm)
 
 static void expect_key(const char *literal, struct bytes key)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     literal_to_key(bytes_of(literal), &out);
-    cr_assert(bytes_equal(text_bytes(&out), key), "%s: %s", literal, (char *)out.data);
-    text_cut(&out, 0);
+    cr_assert(bytes_equal(strbuf_bytes(&out), key), "%s: %s", literal, (char *)out.data);
+    strbuf_cut(&out, 0);
     literal_of_key(key, &out);
     cr_assert_str_eq((char *)out.data, literal);
-    text_clear(&out);
+    strbuf_clear(&out);
 }
 
 Test(literal, keys)
@@ -187,15 +187,15 @@ Test(literal, keys)
 
 static void expect_value(const char *literal, const char *value, const char *content_type)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     cr_assert_str_eq(literal_to_value(bytes_of(literal), &out), content_type);
-    text_add(&out, bytes_of(""));
+    strbuf_add(&out, bytes_of(""));
     cr_assert_str_eq((char *)out.data, value);
-    struct text back = {.count = 0};
-    literal_of_value(text_bytes(&out), content_type, &back);
+    struct strbuf back = {.count = 0};
+    literal_of_value(strbuf_bytes(&out), content_type, &back);
     cr_assert_str_eq((char *)back.data, literal);
-    text_clear(&back);
-    text_clear(&out);
+    strbuf_clear(&back);
+    strbuf_clear(&out);
 }
 
 Test(literal, values)
@@ -214,10 +214,10 @@ Test(literal, values)
 
 static void expect_literal(const char *value, const char *content_type, const char *literal)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     literal_of_value(bytes_of(value), content_type, &out);
     cr_assert_str_eq((char *)out.data, literal);
-    text_clear(&out);
+    strbuf_clear(&out);
 }
 
 Test(literal, values_of_other_clients)
@@ -235,14 +235,14 @@ Test(literal, values_of_other_clients)
  * `end`. If `literal` is NULL, expects an error at that offset. */
 static void expect_argument(const char *source, const char *literal, size_t end)
 {
-    struct text out = {.count = 0};
+    struct strbuf out = {.count = 0};
     struct literal_error error;
     size_t count;
     bool is_ok = literal_read_argument(bytes_of(source), &out, &count, &error);
     cr_assert_eq(is_ok, literal != NULL, "%s", source);
     cr_assert_eq(is_ok ? count : error.at, end, "%s", source);
-    cr_assert(bytes_equal(text_bytes(&out), bytes_of(is_ok ? literal : "")), "%s", source);
-    text_clear(&out);
+    cr_assert(bytes_equal(strbuf_bytes(&out), bytes_of(is_ok ? literal : "")), "%s", source);
+    strbuf_clear(&out);
 }
 
 Test(literal, a_bare_word_is_a_string)

@@ -277,7 +277,7 @@ Test(moment, the_saved_logs_must_meet_every_majority_of_both_halves)
                                                               .outgoing = {3, 4},
                                                               .epoch = 1});
     const raft_id cases[][3] = {{1, 3, true}, {3, 3, false}, {1, 2, false}, {3, 4, false}};
-    text_add(&journals[1].conf, entry_payload(entry));
+    strbuf_add(&journals[1].conf, entry_payload(entry));
     buf_release(entry);
     for (size_t i = TL_COUNT_OF(cases); i-- > 0;) {
         journals[1].replica = cases[i][0];
@@ -291,7 +291,7 @@ Test(moment, the_saved_logs_must_meet_every_majority_of_both_halves)
 Test(moment, a_full_journal_forgets_its_older_half)
 {
     while (journals[0].steps_after == 0) step(0, COMMAND_FINISH, ATTEMPT_THEN);
-    struct reader steps = reader_make(text_bytes(&journals[0].steps));
+    struct reader steps = reader_make(strbuf_bytes(&journals[0].steps));
     struct journal_step first;
     cr_assert(journal_next_step(&steps, &first) && first.index == journals[0].steps_after + 1);
     cr_assert_leq(journals[0].steps.count, JOURNAL_STEPS_BYTES_MAX / 2);

@@ -3,7 +3,7 @@
 #include <sys/stat.h>
 
 #include "archive/recovery.h"
-#include "common/text.h"
+#include "trilith/base/strbuf.h"
 #include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/wire/attempt.h"
@@ -16,7 +16,7 @@ static struct {
     struct replay *table;
     struct buf *entries[ENTRIES_MAX]; /* by index */
     struct hash128 digests[ENTRIES_MAX];
-    struct text part;
+    struct strbuf part;
 } groups[BACKUP_GROUPS_MAX];
 
 static char dir[TMPDIR_PATH_BYTES_MAX];
@@ -29,7 +29,7 @@ static void clear(void)
     recovery_deinit(&recovery);
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         replay_close(groups[group].table);
-        text_clear(&groups[group].part);
+        strbuf_clear(&groups[group].part);
         for (size_t i = 0; i < ENTRIES_MAX; i++) buf_release(groups[group].entries[i]);
     }
     tmpdir_destroy(dir);
@@ -126,10 +126,10 @@ static struct segment cut(const struct log_span *from, const struct log_span *to
     struct segment segment = {.span = *to};
     for (raft_group group = 0; group < present.groups_count; group++) {
         raft_index first = segment.span.from[group] = from->to[group], last = to->to[group];
-        text_clear(&groups[group].part);
+        strbuf_clear(&groups[group].part);
         for (raft_index i = first + 1; i <= last; i++)
-            text_add(&groups[group].part, buf_bytes(groups[group].entries[i]));
-        segment.parts[group] = (struct segment_part){text_bytes(&groups[group].part),
+            strbuf_add(&groups[group].part, buf_bytes(groups[group].entries[i]));
+        segment.parts[group] = (struct segment_part){strbuf_bytes(&groups[group].part),
                                                      entry_hash(groups[group].entries[first]),
                                                      {last, groups[group].digests[last]}};
     }

@@ -1,6 +1,6 @@
 /* progress.c - see progress.h. */
 
-#include "progress.h"
+#include "trilith/base/progress.h"
 
 #include <stdarg.h>
 #include <stdio.h>

@@ -1,15 +1,15 @@
-/* text.c - a growable byte string. */
+/* strbuf.c - a growable byte string. */
 
 #include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "text.h"
+#include "trilith/base/strbuf.h"
 
 #define CAPACITY_MIN 256u
 
-static void reserve(struct text *text, size_t more)
+static void reserve(struct strbuf *text, size_t more)
 {
     size_t needed = text->count + more + 1;
     if (needed <= text->capacity) return;
@@ -20,7 +20,7 @@ static void reserve(struct text *text, size_t more)
     text->capacity = capacity;
 }
 
-void text_add(struct text *text, struct bytes bytes)
+void strbuf_add(struct strbuf *text, struct bytes bytes)
 {
     reserve(text, bytes.count);
     if (bytes.count > 0) memcpy(text->data + text->count, bytes.data, bytes.count);
@@ -28,12 +28,12 @@ void text_add(struct text *text, struct bytes bytes)
     text->data[text->count] = '\0';
 }
 
-void text_add_byte(struct text *text, uint8_t byte)
+void strbuf_add_byte(struct strbuf *text, uint8_t byte)
 {
-    text_add(text, bytes_make(&byte, 1));
+    strbuf_add(text, bytes_make(&byte, 1));
 }
 
-void text_add_format(struct text *text, const char *format, ...)
+void strbuf_printf(struct strbuf *text, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -48,27 +48,27 @@ void text_add_format(struct text *text, const char *format, ...)
     text->count += (size_t)count;
 }
 
-void text_cut(struct text *text, size_t count)
+void strbuf_cut(struct strbuf *text, size_t count)
 {
     TL_ASSERT(count <= text->count);
     text->count = count;
     if (text->data != NULL) text->data[count] = '\0';
 }
 
-void text_clear(struct text *text)
+void strbuf_clear(struct strbuf *text)
 {
     free(text->data);
-    *text = (struct text){.data = NULL};
+    *text = (struct strbuf){.data = NULL};
 }
 
-void text_add_escaped(struct text *text, struct bytes bytes)
+void strbuf_add_escaped(struct strbuf *text, struct bytes bytes)
 {
     for (size_t i = 0; i < bytes.count; i++) {
         uint8_t byte = bytes.data[i];
         if ((isalnum(byte) && byte < 0x80) || byte == '-' || byte == '_') {
-            text_add_byte(text, byte);
+            strbuf_add_byte(text, byte);
         } else {
-            text_add_format(text, "%%%02X", byte);
+            strbuf_printf(text, "%%%02X", byte);
         }
     }
 }
