@@ -36,7 +36,7 @@ libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
     src/trilith/backup/backup_file.c src/trilith/backup/backup_file.h \
     src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c src/trilith/backup/schedule.c \
     src/trilith/backup/replay.c src/trilith/backup/replay.h src/trilith/backup/restore.c \
-    src/trilith/backup/verify.c src/trilith/backup/backup_merge.c \
+    src/trilith/backup/verify.c src/trilith/backup/backup_input.c src/trilith/backup/backup_merge.c \
     src/trilith/backup/backup_merge.h src/trilith/backup/backup_report.c \
     src/trilith/backup/replay_taint.c src/trilith/backup/replay_taint.h \
     src/trilith/moment/journal.c src/trilith/moment/journal.h \

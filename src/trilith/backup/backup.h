@@ -88,29 +88,6 @@ bool backup_spool_write(struct backup_spool *spool, const struct group_state *st
  * has an incomplete restore. It changes nothing. */
 bool restore_check_cluster(struct cli *cli);
 
-/* ---- verify.c ---- */
-
-struct backup_input {
-    const char *verb;
-    const char *name; /* the input's name, for messages */
-    FILE *in;
-    bool is_file; /* true for a regular file, which can be read twice */
-    off_t start;  /* the backup's offset in a regular file */
-    uint64_t bytes;
-    struct backup_reader *reader;
-    struct journal journals[BACKUP_GROUPS_MAX]; /* zeros where the file has none */
-    bool is_restoring;                          /* true if group 0 records an incomplete restore */
-};
-
-/* Opens a path or "-", and reads the head. The caller closes the input in any case. */
-bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path);
-void backup_input_close(struct backup_input *input);
-/* Reads the backup to its end, with a progress bar, and passes each checked item to on_item unless
- * that is NULL. If on_item returns false, so does this function, without a message. */
-bool backup_input_read(struct backup_input *input, const char *what,
-                       bool (*on_item)(void *context, const struct backup_item *item),
-                       void *context);
-
 /* ---- schedule.c ---- */
 
 /* Sends the body to /v1/schedule/ACTION. The caller clears the response in any case. */

@@ -150,4 +150,27 @@ void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32
  * backup, including a compressed or encrypted backup of trilith-backup. Otherwise returns NULL. */
 const char *backup_file_recognize(const char *path);
 
+/* ---- backup_input.c, which reports errors on standard error ---- */
+
+struct backup_input {
+    const char *verb;
+    const char *name; /* the input's name, for messages */
+    FILE *in;
+    bool is_file; /* true for a regular file, which can be read twice */
+    off_t start;  /* the backup's offset in a regular file */
+    uint64_t bytes;
+    struct backup_reader *reader;
+    struct journal journals[BACKUP_GROUPS_MAX]; /* zeros where the file has none */
+    bool is_restoring;                          /* true if group 0 records an incomplete restore */
+};
+
+/* Opens a path or "-", and reads the head. The caller closes the input in any case. */
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path);
+void backup_input_close(struct backup_input *input);
+/* Reads the backup to its end, with a progress bar, and passes each checked item to on_item unless
+ * that is NULL. If on_item returns false, so does this function, without a message. */
+bool backup_input_read(struct backup_input *input, const char *what,
+                       bool (*on_item)(void *context, const struct backup_item *item),
+                       void *context);
+
 #endif

@@ -2,9 +2,11 @@
 
 #include "backup_merge.h"
 
+#include "trilith/base/progress.h"
 #include "trilith/wire/restore.h"
 
-_Static_assert(CLI_ARGS_MAX > CLUSTER_MEMBERS_MAX, "every member and the archive can have a file");
+_Static_assert(BACKUP_INPUTS_MAX > CLUSTER_MEMBERS_MAX,
+               "every member and the archive can have a file");
 
 /* The next item of an input. */
 struct cursor {
@@ -138,7 +140,7 @@ static bool check_history(const struct backup_input *newer, const struct backup_
 
 static bool add_group(const struct backup_sources *sources, raft_group group, struct moment *moment)
 {
-    struct moment_copy copies[CLI_ARGS_MAX];
+    struct moment_copy copies[BACKUP_INPUTS_MAX];
     for (uint32_t i = 0; i < sources->copies_count; i++) {
         copies[i] = copy_of(sources->inputs[i], group);
         if (i == 0) continue;
@@ -321,7 +323,7 @@ bool backup_merge_read(struct backup_merge *merge,
                                        const struct backup_item *item, bool is_older),
                        void *context)
 {
-    struct cursor cursors[CLI_ARGS_MAX];
+    struct cursor cursors[BACKUP_INPUTS_MAX];
     uint64_t total_bytes = 0, drawn_bytes = 0;
     for (uint32_t i = 0; i < merge->inputs_count; i++) {
         total_bytes += begin_input(merge, &merge->inputs[i]);

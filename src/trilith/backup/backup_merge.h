@@ -10,13 +10,15 @@
 #define TRILITH_BACKUP_MERGE_H
 
 #include "../moment/moment.h"
-#include "backup.h"
+#include "backup_file.h"
+
+#define BACKUP_INPUTS_MAX 160u
 
 /* The inputs that supply one group. */
 struct backup_sources {
-    uint32_t count;                            /* the number of inputs that are needed */
-    uint32_t copies_count;                     /* the number of inputs that have the group */
-    struct backup_input *inputs[CLI_ARGS_MAX]; /* newest first */
+    uint32_t count;                                 /* the number of inputs that are needed */
+    uint32_t copies_count;                          /* the number of inputs that have the group */
+    struct backup_input *inputs[BACKUP_INPUTS_MAX]; /* newest first */
     struct key_ranges older;    /* the ranges that no input with the newest state has */
     struct key_ranges unfilled; /* the ranges that no input has */
 };

@@ -12,6 +12,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 
+#include "backup.h"
 #include "backup_merge.h"
 #include "restore_intents.h"
 #include "../cluster/cluster.h"
@@ -22,6 +23,7 @@
 #define REQUESTS_MAX 8u
 #define READY_REQUEST_MS 1000u
 #define PATH_BYTES 64u
+_Static_assert(CLI_ARGS_MAX <= BACKUP_INPUTS_MAX, "each argument can be an input");
 
 /* The body of one request that sends rows. */
 struct batch {
@@ -41,9 +43,9 @@ struct restore {
     struct cli *cli;
     uint32_t inputs_count;
     struct backup_input *inputs;
-    struct backup_head heads[CLI_ARGS_MAX];
+    struct backup_head heads[BACKUP_INPUTS_MAX];
     /* For each file, a lease that a cluster with shards cannot have, or 0. */
-    uint64_t unshardable_leases[CLI_ARGS_MAX];
+    uint64_t unshardable_leases[BACKUP_INPUTS_MAX];
     struct backup_merge merge;
     struct moment moment; /* for a pipe, known only after its last item */
     uint32_t missing;     /* the set of groups that no input contains */
