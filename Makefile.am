@@ -79,7 +79,9 @@ include src/net/local.mk
 include src/http/local.mk
 include src/client/local.mk
 include src/trilithd/local.mk
+include src/backup/local.mk
 include src/trilith/local.mk
+include src/trilith-backup/local.mk
 include tests/unit/local.mk
 include tests/sim/local.mk
 include tests/random/local.mk

@@ -3,12 +3,6 @@ trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/lite
     src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c
 load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
     src/trilith/load/load.h src/trilith/load/protocol.h
-archive_file_sources = src/trilith/archive/catalog.c src/trilith/archive/catalog.h \
-    src/trilith/archive/file_name.c src/trilith/archive/file_name.h src/trilith/archive/manifest.c \
-    src/trilith/archive/manifest.h src/trilith/archive/plan.c src/trilith/archive/plan.h \
-    src/trilith/archive/recovery.c src/trilith/archive/recovery.h src/trilith/archive/retention.c \
-    src/trilith/archive/retention.h src/trilith/archive/segment.c src/trilith/archive/segment.h
-EXTRA_DIST += src/trilith/archive/FORMAT.md src/trilith/backup/FORMAT.md
 
 # The verbs are in a library, because trilith-backup uses some of them.
 noinst_LIBRARIES += libcli.a
@@ -31,20 +25,11 @@ libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c
 libcli_a_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trilith/admin/init.c \
     src/trilith/admin/init.h src/trilith/admin/log.c src/trilith/admin/log_show.c \
     src/trilith/admin/maintenance.c src/trilith/admin/token.c
-libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
-    src/trilith/backup/backup_cluster.c src/trilith/backup/backup_dir.c \
-    src/trilith/backup/backup_file.c src/trilith/backup/backup_file.h \
-    src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c src/trilith/backup/schedule.c \
-    src/trilith/backup/replay.c src/trilith/backup/replay.h src/trilith/backup/restore.c \
-    src/trilith/backup/verify.c src/trilith/backup/backup_input.c src/trilith/backup/backup_merge.c \
-    src/trilith/backup/backup_merge.h src/trilith/backup/backup_report.c \
-    src/trilith/backup/replay_taint.c src/trilith/backup/replay_taint.h \
-    src/trilith/moment/journal.c src/trilith/moment/journal.h \
-    src/trilith/moment/moment.c src/trilith/moment/moment.h \
-    src/trilith/backup/restore_intents.c src/trilith/backup/restore_intents.h \
-    src/trilith/backup/backup_etcd.c src/trilith/backup/backup_spool.c \
-    src/trilith/backup/etcd_users.c \
-    src/trilith/backup/etcd_client.c src/trilith/backup/etcd_client.h
+libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h src/trilith/backup/backup_cluster.c \
+    src/trilith/backup/backup_dir.c src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c \
+    src/trilith/backup/schedule.c src/trilith/backup/restore.c src/trilith/backup/verify.c \
+    src/trilith/backup/backup_report.c src/trilith/backup/backup_etcd.c src/trilith/backup/backup_spool.c \
+    src/trilith/backup/etcd_users.c src/trilith/backup/etcd_client.c src/trilith/backup/etcd_client.h
 libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
     src/trilith/export/export_backup.c src/trilith/export/export_backup.h \
     src/trilith/export/export_file.c src/trilith/export/export_file.h src/trilith/export/history.c \
@@ -67,28 +52,9 @@ trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c \
     src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
     src/trilith/shell/shell_verbs.c
 trilith_CPPFLAGS = $(libcli_a_CPPFLAGS)
-trilith_LDADD = libcli.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
+trilith_LDADD = libcli.a libbackup.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
     $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(INIH_LIBS) \
     $(OPENSSL_LIBS) $(PROTOBUF_C_LIBS) -lm
 
-bin_PROGRAMS += trilith-backup
-trilith_backup_SOURCES = $(archive_file_sources) src/trilith/archive/log_source.c \
-    src/trilith/archive/log_source.h src/trilith/backup_tool/archiver.c \
-    src/trilith/backup_tool/checksum.c src/trilith/backup_tool/checksum.h \
-    src/trilith/backup_tool/destination.c src/trilith/backup_tool/destination.h \
-    src/trilith/backup_tool/directory.c src/trilith/backup_tool/download.c \
-    src/trilith/backup_tool/list.c src/trilith/backup_tool/main.c \
-    src/trilith/backup_tool/pipeline.c src/trilith/backup_tool/pipeline.h \
-    src/trilith/backup_tool/reader.c src/trilith/backup_tool/reader.h \
-    src/trilith/backup_tool/recover.c src/trilith/backup_tool/recover.h \
-    src/trilith/backup_tool/report.c src/trilith/backup_tool/report.h \
-    src/trilith/backup_tool/restore.c src/trilith/backup_tool/run.c \
-    src/trilith/backup_tool/settings.c src/trilith/backup_tool/settings.h \
-    src/trilith/backup_tool/timeline.c src/trilith/backup_tool/upload.c \
-    src/trilith/backup_tool/writer.c src/trilith/backup_tool/writer.h
-trilith_backup_CPPFLAGS = $(libcli_a_CPPFLAGS)
-trilith_backup_LDADD = $(trilith_LDADD)
-src/trilith/backup_tool/trilith_backup-main.$(OBJEXT): version.h
-
-dist_man_MANS += docs/trilith.1 docs/trilith-backup.1
+dist_man_MANS += docs/trilith.1
 dist_bashcompletion_DATA += scripts/completions/trilith

@@ -11,8 +11,8 @@
 #include <openssl/sha.h>
 #include <stdlib.h>
 
-#include "src/trilith/backup/backup_file.h"
-#include "src/trilith/moment/moment.h"
+#include "trilith/backup/backup_file.h"
+#include "trilith/backup/moment.h"
 
 /* The size of the backup reader's chunk buffers while fuzzing. Every fuzz input is smaller. */
 #define SMALL_CHUNK_BYTES (16u * 1024u)

@@ -48,7 +48,7 @@ $(fuzz_programs) $(replay_programs):
 $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(libbase_a_SOURCES))
 # The command line and the server have functions of the same names, so no program links both.
 cli_replays = fuzz.build/replay_backup fuzz.build/replay_client
-$(cli_replays): libcli.a libtrilith.a
+$(cli_replays): libcli.a libbackup.a libtrilith.a
 $(filter-out $(cli_replays),$(replay_programs)): libhttp.a libnet.a
 $(replay_programs): fuzz.build/replay_%: fuzz.build/tests/fuzz/fuzz_%.o libstore.a libwire.a libsecurity.a libbase.a
 
@@ -65,8 +65,8 @@ server_sources = $(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SO
     $(libsecurity_a_SOURCES) src/net/admission.c src/net/listener.c \
     src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c
 fuzz.build/fuzz_api: $(call fuzz_objects,$(server_sources))
-fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/trilith/backup/backup_file.c \
-    $(addprefix src/trilith/,moment/journal.c moment/moment.c) \
+fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/backup/backup_file.c \
+    src/backup/journal.c src/backup/moment.c \
     src/store/table/key_ranges.c src/store/table/table_sums.c)
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) \
     $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \

@@ -11,7 +11,7 @@ sources=$(find src include tests bench -name '*.[ch]' | sort)
 node_folders="rules host peers requests fetch outbox replica snapshot leadership cluster"
 http_folders="syntax exchange status overview kv admin compat etcd router protocol"
 store_folders="env log memtable table view"
-trilith_folders="load common literal keys cluster admin moment backup archive backup_tool export shell"
+trilith_folders="load common literal keys cluster admin backup export shell"
 
 # Checks that no subfolder of a source layer includes or calls a subfolder that is later in the dependency order.
 # Includes alone would not show this, because a layer's public header declares the functions of all its subfolders.
@@ -74,8 +74,8 @@ errors=$(
             name = $2; gsub(/[<>"]/, "", name); where = FILENAME ":" FNR ": "
             if (name in confined && !listed(confined[name], module))
                 print where name " is confined to: " confined[name]
-            if (name ~ /^openssl\// && !listed("security client trilith", module))
-                print where "OpenSSL is confined to: security client trilith"
+            if (name ~ /^openssl\// && !listed("security client backup trilith trilith-backup", module))
+                print where "OpenSSL is confined to: security client backup trilith trilith-backup"
             if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
                 print where "h2o.h is confined to src/http/protocol and src/http/server.c"
             if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))

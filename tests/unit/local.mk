@@ -250,29 +250,22 @@ tests_unit_test_machine_LDADD = libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
 
 # ---- trilith ----
 check_PROGRAMS += tests/unit/test_backup_file
-tests_unit_test_backup_file_SOURCES = src/trilith/backup/backup_file.c \
-    src/trilith/backup/backup_file.h tests/lib/rows.c tests/lib/rows.h \
-    tests/unit/trilith/test_backup_file.c
-tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
-    -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
+tests_unit_test_backup_file_SOURCES = tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_backup_file.c
+tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_backup_file_LDADD = libbackup.a libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_archive
-tests_unit_test_archive_SOURCES = $(archive_file_sources) src/trilith/backup/backup_file.c \
-    src/trilith/backup/replay.c src/trilith/backup/replay_taint.c src/trilith/moment/journal.c \
-    src/trilith/moment/moment.c tests/unit/trilith/test_moment.c tests/lib/tmpdir.c tests/lib/tmpdir.h \
-    tests/unit/trilith/test_catalog.c tests/unit/trilith/test_recovery.c
-tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
+tests_unit_test_archive_SOURCES = $(archive_file_sources) tests/unit/trilith/test_moment.c tests/lib/tmpdir.c \
+    tests/lib/tmpdir.h tests/unit/trilith/test_catalog.c tests/unit/trilith/test_recovery.c
+tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith-backup \
     -I$(top_srcdir)/tests/lib $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_archive_LDADD = libkv.a $(STORE_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS) \
+tests_unit_test_archive_LDADD = libbackup.a libkv.a $(STORE_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_restore_intents
-tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \
-    src/trilith/backup/restore_intents.h tests/lib/rows.c tests/lib/rows.h \
+tests_unit_test_restore_intents_SOURCES = tests/lib/rows.c tests/lib/rows.h \
     tests/unit/trilith/test_restore_intents.c
-tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
-    -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
-tests_unit_test_restore_intents_LDADD = libkv.a $(STORE_LIBS) \
+tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
+tests_unit_test_restore_intents_LDADD = libbackup.a libkv.a $(STORE_LIBS) \
     $(XXHASH_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \

@@ -8,7 +8,7 @@
 #define TRILITH_BACKUP_H
 
 #include "trilith/base/strbuf.h"
-#include "backup_file.h"
+#include "trilith/backup/backup_file.h"
 #include "../common/cli.h"
 #include "../common/output_file.h"
 #include "trilith/base/progress.h"

@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 #include "backup.h"
-#include "replay.h"
+#include "trilith/backup/replay.h"
 #include "trilith/base/current_entry.h"
 
 #define EXIT_NOT_OURS 3      /* The same code is used by inspect and trilithd. */

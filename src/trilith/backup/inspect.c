@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 #include "backup.h"
-#include "replay.h"
+#include "trilith/backup/replay.h"
 #include "trilith/store/file_check.h"
 #include "trilith/store/salvage.h"
 #include "trilith/store/log_store.h"

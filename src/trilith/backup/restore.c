@@ -13,8 +13,8 @@
 #include <stdlib.h>
 
 #include "backup.h"
-#include "backup_merge.h"
-#include "restore_intents.h"
+#include "trilith/backup/backup_merge.h"
+#include "trilith/backup/restore_intents.h"
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../backup/backup_file.h"
+#include "trilith/backup/backup_file.h"
 #include "../cluster/cluster.h"
 #include "trilith/base/progress.h"
 #include "../common/retry.h"

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 
 #include "../backup/backup.h"
-#include "../backup/restore_intents.h"
+#include "trilith/backup/restore_intents.h"
 #include "export_file.h"
 #include "import_row.h"
 

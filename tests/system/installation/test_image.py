@@ -130,7 +130,7 @@ def test_the_health_check_ignores_proxies(new_cluster):
 
 
 def test_the_image_has_the_tools_for_backups():
-    source = "".join(map(read, glob.glob("src/trilith/backup_tool/*.c", root_dir=ROOT)))
+    source = "".join(map(read, glob.glob("src/trilith-backup/*.c", root_dir=ROOT)))
     needed = set(re.findall(r'\.words = {"(\w+)"', source)) - {"date"}  # Debian always has date.
     assert needed and needed <= set(" ".join(instructions("RUN")).split()), needed
     assert any(re.search(r"/out/bin .*\btrilith-backup", each) for each in instructions("RUN"))

@@ -160,7 +160,7 @@ def flip(data, at):
 
 def rows_of_file(path, groups=range(1, 25)):
     """Yields (key, value, content type, revision, version) for each row of a backup file. The
-    parser follows src/trilith/backup/FORMAT.md, independently of the C code."""
+    parser follows src/backup/FORMAT.md, independently of the C code."""
     with open(path, "rb") as file:
         digest, end = hashlib.sha256(head := file.read(64)), os.path.getsize(path) - 32
 

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "backup/backup_file.h"
+#include "trilith/backup/backup_file.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/formats.h"
 #include "rows.h"

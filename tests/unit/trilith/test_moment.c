@@ -1,6 +1,6 @@
 /* Tests of journals, and of the rules that judge states by them. */
 
-#include "moment/moment.h"
+#include "trilith/backup/moment.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/conf_entry.h"
 

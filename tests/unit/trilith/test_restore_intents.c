@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "backup/restore_intents.h"
+#include "trilith/backup/restore_intents.h"
 #include "rows.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/attempt.h"

@@ -4,7 +4,7 @@
  * original is ever written to.
  */
 
-#include "replay.h"
+#include "trilith/backup/replay.h"
 
 #include <inttypes.h>
 #include <limits.h>

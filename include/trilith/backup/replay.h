@@ -12,7 +12,7 @@
 
 #include <limits.h>
 
-#include "../moment/journal.h"
+#include "trilith/backup/journal.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/store/key_ranges.h"
 #include "trilith/store/snapshot.h"

@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "../backup/backup.h"
+#include "../trilith/backup/backup.h"
 #include "report.h"
 
 #define TICK_MS 100u

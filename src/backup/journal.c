@@ -1,6 +1,6 @@
 /* journal.c - see journal.h. */
 
-#include "journal.h"
+#include "trilith/backup/journal.h"
 
 #define HEAD_BYTES 68u      /* the numbers of a journal, and the lengths of its three blocks */
 #define STEP_HEAD_BYTES 46u /* a step without its keys */

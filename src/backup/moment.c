@@ -1,6 +1,6 @@
 /* moment.c - see moment.h. */
 
-#include "moment.h"
+#include "trilith/backup/moment.h"
 
 #include <stdlib.h>
 

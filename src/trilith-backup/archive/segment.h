@@ -6,7 +6,7 @@
 #ifndef TRILITH_SEGMENT_H
 #define TRILITH_SEGMENT_H
 
-#include "../backup/backup_file.h"
+#include "trilith/backup/backup_file.h"
 #include "trilith/wire/digest_report.h"
 #include "trilith/wire/log_page.h"
 

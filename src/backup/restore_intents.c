@@ -1,6 +1,6 @@
 /* restore_intents.c - see restore_intents.h. */
 
-#include "restore_intents.h"
+#include "trilith/backup/restore_intents.h"
 
 #include <stdlib.h>
 

@@ -8,7 +8,7 @@
 #ifndef TRILITH_SETTINGS_H
 #define TRILITH_SETTINGS_H
 
-#include "../archive/retention.h"
+#include "archive/retention.h"
 #include "trilith/wire/schedule.h"
 
 #define SETTINGS_RECIPIENTS_MAX 32u

@@ -2,7 +2,7 @@
 
 #include <inttypes.h>
 
-#include "../literal/literal.h"
+#include "../trilith/literal/literal.h"
 #include "reader.h"
 #include "report.h"
 

@@ -7,9 +7,9 @@
 #ifndef TRILITH_WRITER_H
 #define TRILITH_WRITER_H
 
-#include "../archive/log_source.h"
-#include "../archive/plan.h"
-#include "../backup/backup.h"
+#include "archive/log_source.h"
+#include "archive/plan.h"
+#include "../trilith/backup/backup.h"
 #include "destination.h"
 
 /* The connections of one backup, or of an archiver while it has the claim. */

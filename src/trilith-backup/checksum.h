@@ -6,7 +6,7 @@
 #ifndef TRILITH_CHECKSUM_H
 #define TRILITH_CHECKSUM_H
 
-#include "../backup/backup_file.h"
+#include "trilith/backup/backup_file.h"
 #include "pipeline.h"
 
 struct checksum {

@@ -1,6 +1,6 @@
 /* backup_merge.c - see backup_merge.h. */
 
-#include "backup_merge.h"
+#include "trilith/backup/backup_merge.h"
 
 #include "trilith/base/progress.h"
 #include "trilith/wire/restore.h"

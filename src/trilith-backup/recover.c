@@ -23,9 +23,9 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#include "../admin/init.h"
-#include "../backup/replay.h"
-#include "../common/node_config.h"
+#include "../trilith/admin/init.h"
+#include "trilith/backup/replay.h"
+#include "../trilith/common/node_config.h"
 #include "report.h"
 #include "trilith/store/library.h"
 

@@ -1,6 +1,6 @@
 /* backup_file.c - see backup_file.h. */
 
-#include "backup_file.h"
+#include "trilith/backup/backup_file.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -2,7 +2,7 @@
 
 #include "log_source.h"
 
-#include "../backup/backup.h"
+#include "../../trilith/backup/backup.h"
 
 #include <inttypes.h>
 #include <jansson.h>

@@ -11,7 +11,7 @@
 #ifndef TRILITH_RECOVERY_H
 #define TRILITH_RECOVERY_H
 
-#include "../backup/replay.h"
+#include "trilith/backup/replay.h"
 #include "segment.h"
 
 struct recovery {

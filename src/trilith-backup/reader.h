@@ -10,9 +10,9 @@
 #ifndef TRILITH_READER_H
 #define TRILITH_READER_H
 
-#include "../archive/plan.h"
-#include "../archive/recovery.h"
-#include "../backup/backup.h"
+#include "archive/plan.h"
+#include "archive/recovery.h"
+#include "../trilith/backup/backup.h"
 #include "destination.h"
 
 /* The command line of these verbs. A field is zero or NULL if its option is not given. */

@@ -9,7 +9,7 @@
 #ifndef TRILITH_LOG_SOURCE_H
 #define TRILITH_LOG_SOURCE_H
 
-#include "../cluster/cluster.h"
+#include "../../trilith/cluster/cluster.h"
 #include "segment.h"
 
 struct log_source {

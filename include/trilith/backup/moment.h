@@ -9,7 +9,7 @@
 #ifndef TRILITH_MOMENT_H
 #define TRILITH_MOMENT_H
 
-#include "journal.h"
+#include "trilith/backup/journal.h"
 #include "trilith/store/key_ranges.h"
 
 /* A group as one file has it. Both fields are borrowed. */

@@ -13,7 +13,7 @@
 #include <stdio.h>
 #include <sys/types.h>
 
-#include "../moment/journal.h"
+#include "trilith/backup/journal.h"
 #include "trilith/store/key_ranges.h"
 #include "trilith/wire/genesis.h"
 #include "trilith/wire/snapshot_chunk.h"

@@ -5,7 +5,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "backup_file.h"
+#include "trilith/backup/backup_file.h"
 #include "trilith/base/progress.h"
 
 static bool fail(const struct backup_input *input, const char *reason)
