@@ -76,6 +76,11 @@ errors=$(
                 print where name " is confined to: " confined[name]
             if (name ~ /^openssl\// && !listed("security client backup trilith trilith-backup", module))
                 print where "OpenSSL is confined to: security client backup trilith trilith-backup"
+            if (name ~ /^trilith\/backup\// && !listed("backup trilith trilith-backup", module))
+                print where name " is confined to: backup trilith trilith-backup"
+            if (module == "backup" && name ~ /^(\.\.|src|trilith)\// && name !~ /^trilith\/(base|wire|store|kv|backup)\//)
+                print where "layering: backup may not include " name
+            if (name ~ /trilith-backup\//) print where "layering: " module " may not include " name
             if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
                 print where "h2o.h is confined to src/http/protocol and src/http/server.c"
             if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))
@@ -88,6 +93,7 @@ errors=$(
     check_folders http "$http_folders"
     check_folders store "$store_folders"
     check_folders trilith "$trilith_folders" shell
+    check_folders trilith-backup archive
     find src -name '*.[ch]' -o -name '*.js' | sed 's,/[^/]*$,,' | sort | uniq -c |
         awk '$1 > 25 { print $2 ": folder has more than 25 source files" }'
     # shellcheck disable=SC2086 # The list is split into files.
