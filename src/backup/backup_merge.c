@@ -121,15 +121,15 @@ static void complete_journals(struct backup_input *input)
     }
 }
 
-static struct moment_copy copy_of(const struct backup_input *input, raft_group group)
+static struct cut_copy copy_of(const struct backup_input *input, raft_group group)
 {
-    return (struct moment_copy){&summary_of(input)->states[group], &input->journals[group]};
+    return (struct cut_copy){&summary_of(input)->states[group], &input->journals[group]};
 }
 
 static bool check_history(const struct backup_input *newer, const struct backup_input *older,
                           raft_group group)
 {
-    if (!moment_has_forked(copy_of(newer, group), copy_of(older, group))) return true;
+    if (!cut_has_forked(copy_of(newer, group), copy_of(older, group))) return true;
 
     (void)fprintf(stderr,
                   "trilith: restore: %s and %s have different histories of group %u, as after a "
@@ -138,9 +138,9 @@ static bool check_history(const struct backup_input *newer, const struct backup_
     return false;
 }
 
-static bool add_group(const struct backup_sources *sources, raft_group group, struct moment *moment)
+static bool add_group(const struct backup_sources *sources, raft_group group, struct cut *cut)
 {
-    struct moment_copy copies[BACKUP_INPUTS_MAX];
+    struct cut_copy copies[BACKUP_INPUTS_MAX];
     for (uint32_t i = 0; i < sources->copies_count; i++) {
         copies[i] = copy_of(sources->inputs[i], group);
         if (i == 0) continue;
@@ -149,13 +149,13 @@ static bool add_group(const struct backup_sources *sources, raft_group group, st
             journal_join(&sources->inputs[0]->journals[group], copies[i].journal);
     }
     if (group == 0 || sources->copies_count == 0) return true;
-    moment->tablets[group] = copies[0];
-    if (moment_is_final(copies, sources->copies_count)) moment->final |= 1u << group;
+    cut->tablets[group] = copies[0];
+    if (cut_is_final(copies, sources->copies_count)) cut->final |= 1u << group;
     return true;
 }
 
 struct gap_search {
-    struct moment *moment;
+    struct cut *cut;
     uint32_t tablets; /* the tablets with a gap that the input supplies */
 };
 
@@ -163,17 +163,17 @@ static bool add_gap_row(void *context, const struct backup_item *item)
 {
     const struct gap_search *search = context;
     if ((search->tablets >> item->group & 1) != 0)
-        moment_add_gap_row(search->moment, item->group, item->env_key, item->value);
+        cut_add_gap_row(search->cut, item->group, item->env_key, item->value);
     return true;
 }
 
 /* Reads a file once more if it supplies a tablet whose journal begins after the checkpoint. */
-static bool add_gap_rows(const struct backup_input *input, struct moment *moment)
+static bool add_gap_rows(const struct backup_input *input, struct cut *cut)
 {
-    struct gap_search search = {.moment = moment};
+    struct gap_search search = {.cut = cut};
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        if (moment->tablets[tablet].journal == &input->journals[tablet])
-            search.tablets |= moment->gaps & 1u << tablet;
+        if (cut->tablets[tablet].journal == &input->journals[tablet])
+            search.tablets |= cut->gaps & 1u << tablet;
     }
     if (search.tablets == 0 || !input->is_file) return true;
 
@@ -197,35 +197,35 @@ static bool check_not_restoring(const struct backup_sources *group_0)
     return false;
 }
 
-bool backup_merge_judge(struct backup_merge *merge, struct moment *out_moment)
+bool backup_merge_judge(struct backup_merge *merge, struct cut *out_cut)
 {
-    *out_moment = (struct moment){.checkpoint = merge->inputs->journals, .is_whole = true};
+    *out_cut = (struct cut){.checkpoint = merge->inputs->journals, .is_whole = true};
     for (uint32_t i = 0; i < merge->inputs_count; i++) {
         struct backup_input *input = &merge->inputs[i];
         complete_journals(input);
-        if (input->journals[1].checkpoint_index > out_moment->checkpoint[1].checkpoint_index)
-            out_moment->checkpoint = input->journals;
+        if (input->journals[1].checkpoint_index > out_cut->checkpoint[1].checkpoint_index)
+            out_cut->checkpoint = input->journals;
     }
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
-        if (!add_group(&merge->groups[group], group, out_moment)) return false;
+        if (!add_group(&merge->groups[group], group, out_cut)) return false;
     }
     bool is_plausible = check_not_restoring(&merge->groups[0]);
 
-    /* Every state of a single data group is a moment. Without a checkpoint, nearly all rows would
+    /* Every state of a single data group is consistent. Without a checkpoint, nearly all rows would
      * lie in the gaps. */
-    if (summary_of(merge->inputs)->head.data_groups_count > 1) moment_judge(out_moment);
-    out_moment->is_whole &= is_plausible;
-    bool needs_rows = !out_moment->is_whole && out_moment->checkpoint[1].checkpoint_index != 0;
+    if (summary_of(merge->inputs)->head.data_groups_count > 1) cut_judge(out_cut);
+    out_cut->is_whole &= is_plausible;
+    bool needs_rows = !out_cut->is_whole && out_cut->checkpoint[1].checkpoint_index != 0;
     for (uint32_t i = 0; i < merge->inputs_count && needs_rows; i++) {
-        if (!add_gap_rows(&merge->inputs[i], out_moment)) return false;
+        if (!add_gap_rows(&merge->inputs[i], out_cut)) return false;
     }
 
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
-        key_ranges_add_all(&out_moment->torn[group], &merge->groups[group].older);
-        key_ranges_add_all(&out_moment->torn[group], &merge->groups[group].unfilled);
-        out_moment->is_whole &= out_moment->torn[group].count == 0;
+        key_ranges_add_all(&out_cut->torn[group], &merge->groups[group].older);
+        key_ranges_add_all(&out_cut->torn[group], &merge->groups[group].unfilled);
+        out_cut->is_whole &= out_cut->torn[group].count == 0;
     }
-    if (out_moment->is_whole) out_moment->gaps = 0;
+    if (out_cut->is_whole) out_cut->gaps = 0;
     return true;
 }
 

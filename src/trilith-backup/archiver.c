@@ -72,7 +72,7 @@ struct archiver {
     uint64_t parent;     /* the id of the last segment, or 0 */
     struct day_name day; /* the folder of that segment */
     bool has_base;       /* true if a backup leads to the open segment, or lies after its start */
-    bool is_restorable;  /* true if the last check has found a plan for the newest moment */
+    bool is_restorable;  /* true if the last check has found a plan for the newest restore point */
     bool needs_backup;   /* true without a base for the present recipients, or with branches */
     bool is_marked;      /* true once the timeline has the marker of this tenure */
     uint64_t current_ms; /* the time until which the last restore point was current, or 0 */

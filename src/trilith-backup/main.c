@@ -60,8 +60,8 @@ enum {
     OF_RECOVER = OPTION_DIR | OPTION_TEMP_DIR | OPTION_NO_ARCHIVE | OPTION_YES,
     OF_HISTORY = OPTION_CLUSTER | OPTION_TIMELINE,
     OF_PERIOD = OPTION_SINCE | OPTION_UNTIL,
-    OF_MOMENT = ARGUMENT_NAME | OPTION_UNTIL | OPTION_UNTIL_REVISION,
-    OF_TARGET = OF_MOMENT | OPTION_ALL_ENTRIES,
+    OF_POINT = ARGUMENT_NAME | OPTION_UNTIL | OPTION_UNTIL_REVISION,
+    OF_TARGET = OF_POINT | OPTION_ALL_ENTRIES,
 };
 
 static const struct option options[] = {
@@ -98,7 +98,7 @@ static const struct verb verbs[] = {
     {"changes", OF_HISTORY | OF_PERIOD | OPTION_IDENTITY | OPTION_PREFIX, verb_changes},
     {"verify", OF_HISTORY | OF_TARGET | OPTION_IDENTITY, verb_verify},
     {"cat", OF_HISTORY | OF_TARGET | OPTION_IDENTITY, verb_cat},
-    {"restore", OF_HISTORY | OF_MOMENT | OPTION_IDENTITY, verb_restore},
+    {"restore", OF_HISTORY | OF_POINT | OPTION_IDENTITY, verb_restore},
     {"recover", OF_RECOVER | OPTION_TIMELINE | OPTION_IDENTITY, NULL},
 };
 
@@ -195,7 +195,7 @@ static bool check_options(const struct verb *verb, int given)
     }
     if (refused != 0) return report_error("%s takes no argument", verb->name);
 
-    if (__builtin_popcount((unsigned)given & OF_MOMENT) > 1)
+    if (__builtin_popcount((unsigned)given & OF_POINT) > 1)
         return report_error("expected only one of NAME, --until and --until-revision");
     if ((given & OPTION_ALL_ENTRIES) != 0 && (given & (OPTION_UNTIL | OPTION_UNTIL_REVISION)) != 0)
         return report_error("--all-entries takes neither --until nor --until-revision");

@@ -31,7 +31,7 @@ static bool describe_backup(struct findings *findings)
     enum tl_err err = backup_reader_begin(reader);
     for (struct bytes chunk = {.count = 1}; err == TL_OK && chunk.count > 0;) {
         err = backup_reader_next_chunk(reader, &chunk);
-        /* All data groups are of one moment, which precedes their first chunk. */
+        /* All data groups form a consistent cut, which precedes their first chunk. */
         if (findings->fixed_ms == 0 && summary->states[1].index != 0)
             findings->fixed_ms = backup_clock_ms();
     }

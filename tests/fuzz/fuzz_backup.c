@@ -12,7 +12,7 @@
 #include <stdlib.h>
 
 #include "trilith/backup/backup_file.h"
-#include "trilith/backup/moment.h"
+#include "trilith/backup/cut.h"
 
 /* The size of the backup reader's chunk buffers while fuzzing. Every fuzz input is smaller. */
 #define SMALL_CHUNK_BYTES (16u * 1024u)
@@ -74,7 +74,7 @@ static void expect_same_file(const struct backup_head *head, struct bytes file)
 static void judge_journals(const struct backup_summary *summary)
 {
     struct journal journals[BACKUP_GROUPS_MAX] = {{.last_index = 0}};
-    struct moment moment = {.checkpoint = journals};
+    struct cut cut = {.checkpoint = journals};
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         struct journal *journal = &journals[group];
         const struct buf *source = summary->journals[group];
@@ -83,14 +83,14 @@ static void judge_journals(const struct backup_summary *summary)
         TL_ASSERT(bytes_equal(buf_bytes(encoded), buf_bytes(source)));
         buf_release(encoded);
 
-        struct moment_copy *copy = &moment.tablets[group];
-        *copy = (struct moment_copy){&summary->states[group], journal};
-        if (moment_is_final(copy, 1)) moment.final |= 1u << group;
-        if (group > 0 && copy[-1].journal != NULL && !moment_has_forked(*copy, copy[-1]))
+        struct cut_copy *copy = &cut.tablets[group];
+        *copy = (struct cut_copy){&summary->states[group], journal};
+        if (cut_is_final(copy, 1)) cut.final |= 1u << group;
+        if (group > 0 && copy[-1].journal != NULL && !cut_has_forked(*copy, copy[-1]))
             journal_join(journal, copy[-1].journal);
     }
-    moment_judge(&moment);
-    moment_clear(&moment);
+    cut_judge(&cut);
+    cut_clear(&cut);
     for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) journal_clear(&journals[i]);
 }
 

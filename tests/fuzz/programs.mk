@@ -66,7 +66,7 @@ server_sources = $(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SO
     src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c
 fuzz.build/fuzz_api: $(call fuzz_objects,$(server_sources))
 fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/backup/backup_file.c \
-    src/backup/journal.c src/backup/moment.c \
+    src/backup/journal.c src/backup/cut.c \
     src/store/table/key_ranges.c src/store/table/table_sums.c)
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) \
     $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \

@@ -24,7 +24,7 @@ SHORT_RUN_INPUTS = 2000
 PARSERS = {
     "api": "http/admin/*.c http/compat/*.c http/kv/*.c http/router/*.c http/exchange/request.c "
     "http/etcd/auth.c http/exchange/logins.c http/protocol/http2_head.c http/syntax/parse.c",
-    "backup": "backup/backup_file.c backup/journal.c backup/moment.c store/table/table_sums.c "
+    "backup": "backup/backup_file.c backup/journal.c backup/cut.c store/table/table_sums.c "
     "wire/snapshot_chunk.c",
     "client": "trilith/export/*.c trilith/literal/*.c client/client_res*.c client/client_watch.c",
     "connection": "http/protocol/*.c deps/picohttpparser/*.c lib/http1.c lib/core/headers.c "

@@ -255,7 +255,7 @@ tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib 
 tests_unit_test_backup_file_LDADD = libbackup.a libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_archive
-tests_unit_test_archive_SOURCES = $(archive_file_sources) tests/unit/trilith/test_moment.c tests/lib/tmpdir.c \
+tests_unit_test_archive_SOURCES = $(archive_file_sources) tests/unit/trilith/test_cut.c tests/lib/tmpdir.c \
     tests/lib/tmpdir.h tests/unit/trilith/test_catalog.c tests/unit/trilith/test_recovery.c
 tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith-backup \
     -I$(top_srcdir)/tests/lib $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)

@@ -9,7 +9,7 @@
 #ifndef TRILITH_BACKUP_MERGE_H
 #define TRILITH_BACKUP_MERGE_H
 
-#include "trilith/backup/moment.h"
+#include "trilith/backup/cut.h"
 #include "trilith/backup/backup_file.h"
 
 #define BACKUP_INPUTS_MAX 160u
@@ -34,12 +34,12 @@ void backup_merge_deinit(struct backup_merge *merge);
 
 /* Records what backup_merge_judge() needs to know about an item. */
 void backup_merge_note_item(struct backup_input *input, const struct backup_item *item);
-/* Returns whether the head of a pipe suggests that its keys are of one moment. */
+/* Returns whether the head of a pipe suggests that its keys form a consistent cut. */
 bool backup_merge_is_whole_pipe(const struct backup_merge *merge);
-/* Judges whether the chosen items are of one moment. It fails if the inputs have different
+/* Judges whether the chosen items form a consistent cut. It fails if the inputs have different
  * histories. They have been read once, and their items were passed to backup_merge_note_item(). The
- * caller clears *out_moment in any case. */
-bool backup_merge_judge(struct backup_merge *merge, struct moment *out_moment);
+ * caller clears *out_cut in any case. */
+bool backup_merge_judge(struct backup_merge *merge, struct cut *out_cut);
 
 /* Passes each chosen item to on_item. is_older is true if the item may not be that of the group's
  * newest state. If on_item returns false, so does this function, without a message. */

@@ -47,7 +47,7 @@ TL_MUST_CHECK enum tl_err log_source_read(struct log_source *source, raft_group 
  * a replica that is unavailable may have the entry. Returns false after a minute of that. */
 bool log_source_wait_for_replica(struct log_source *source, raft_group group, raft_index index);
 
-/* Finds one moment of the whole cluster, and sets `to`, `revision` and `time_ms`. */
+/* Finds a consistent cut of the whole cluster, and sets `to`, `revision` and `time_ms`. */
 bool log_source_find_point(struct log_source *source, struct log_span *out_point);
 
 #endif

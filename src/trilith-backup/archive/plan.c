@@ -125,7 +125,7 @@ static bool end_with(struct plan *plan, struct catalog *catalog, struct catalog_
     plan->backup = plan->last = last;
     if (last->name.kind == FILE_BACKUP) return true;
 
-    /* A part is not one moment, so each of its groups may come from a later backup instead. */
+    /* A part is not a consistent cut, so each of its groups may come from a later backup instead. */
     bool is_part = last->name.kind == FILE_PART;
     for (size_t i = catalog->backups.count; i-- > 0;) {
         struct catalog_file *backup = catalog->backups.all[i];
@@ -180,7 +180,7 @@ static bool is_backup_newer(struct catalog *catalog, struct catalog_file *backup
     if (!catalog_check(catalog, backup) || !catalog_check(catalog, segment))
         return catalog_lsn_of(backup) >= segment->name.lsn;
 
-    /* Group 0 is read at another moment than the data groups, so it does not decide. */
+    /* Group 0 is read at another time than the data groups, so it does not decide. */
     const raft_index *saved = backup->manifest->span.to, *archived = segment->manifest->span.to;
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
         if (saved[group] < archived[group]) return false;

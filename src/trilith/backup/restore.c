@@ -47,9 +47,9 @@ struct restore {
     /* For each file, a lease that a cluster with shards cannot have, or 0. */
     uint64_t unshardable_leases[BACKUP_INPUTS_MAX];
     struct backup_merge merge;
-    struct moment moment; /* for a pipe, known only after its last item */
-    uint32_t missing;     /* the set of groups that no input contains */
-    json_t *older_keys;   /* the keys from older states, for the output in JSON */
+    struct cut cut;     /* for a pipe, known only after its last item */
+    uint32_t missing;   /* the set of groups that no input contains */
+    json_t *older_keys; /* the keys from older states, for the output in JSON */
     /* The ids of the leases that the rows need, and of those that were sent, as big-endian numbers.
      * They are collected only for groups with skipped ranges. */
     struct strbuf needed_leases, sent_leases;
@@ -196,41 +196,40 @@ static bool verify_and_choose(struct restore *restore)
     return check_filled(restore);
 }
 
-/* ---- one moment ---- */
+/* ---- consistency ---- */
 
-static void put_moment(const struct moment *moment, json_t *root)
+static void put_cut(const struct cut *cut, json_t *root)
 {
     json_t *torn = json_array();
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++)
-        backup_append_ranges(torn, group, &moment->torn[group]);
-    cli_json_put(root, "one_moment", json_boolean(moment->is_whole));
+        backup_append_ranges(torn, group, &cut->torn[group]);
+    cli_json_put(root, "one_moment", json_boolean(cut->is_whole));
     cli_json_put(root, "torn_keys", torn);
-    cli_json_put(root, "unchecked_groups", backup_groups_json(moment->gaps));
+    cli_json_put(root, "unchecked_groups", backup_groups_json(cut->gaps));
 }
 
-static void print_moment(const struct moment *moment)
+static void print_cut(const struct cut *cut)
 {
-    if (moment->is_whole) return;
+    if (cut->is_whole) return;
     bool has_keys = false;
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
-        backup_print_ranges(stdout, "May be torn in ", group, &moment->torn[group], KEY_RANGES_MAX);
-        has_keys |= moment->torn[group].count > 0;
+        backup_print_ranges(stdout, "May be torn in ", group, &cut->torn[group], KEY_RANGES_MAX);
+        has_keys |= cut->torn[group].count > 0;
     }
     if (!has_keys) (void)puts("No transaction is known to be torn.");
-    if (moment->gaps == 0) return;
+    if (cut->gaps == 0) return;
     char groups[BACKUP_GROUPS_TEXT_BYTES];
-    backup_format_groups(moment->gaps, groups);
+    backup_format_groups(cut->gaps, groups);
     (void)printf("Further keys may be torn, because the files lack earlier log entries of %s.\n",
                  groups);
 }
 
-/* Refuses inputs of different histories, and without --allow-torn those of different moments. */
-static bool check_moment(struct restore *restore)
+/* Refuses inputs of different histories, and without --allow-torn an inconsistent cut. */
+static bool check_cut(struct restore *restore)
 {
     bool is_file = restore->inputs[0].is_file;
-    if (is_file && !backup_merge_judge(&restore->merge, &restore->moment)) return false;
-    bool is_whole =
-        is_file ? restore->moment.is_whole : backup_merge_is_whole_pipe(&restore->merge);
+    if (is_file && !backup_merge_judge(&restore->merge, &restore->cut)) return false;
+    bool is_whole = is_file ? restore->cut.is_whole : backup_merge_is_whole_pipe(&restore->merge);
     if (is_whole || restore->cli->allows_torn) return true;
 
     if (!is_file) {
@@ -238,11 +237,11 @@ static bool check_moment(struct restore *restore)
                     stderr);
     } else if (restore->cli->format == CLI_FORMAT_JSON) {
         json_t *root = json_object();
-        put_moment(&restore->moment, root);
+        put_cut(&restore->cut, root);
         cli_print_json(root);
         json_decref(root);
     } else {
-        print_moment(&restore->moment);
+        print_cut(&restore->cut);
     }
     (void)fflush(stdout); /* The reason follows the list. */
     (void)fputs(
@@ -256,8 +255,8 @@ static bool check_moment(struct restore *restore)
 /* Judges a pipe after its last item, because its head shows neither intents nor rows. */
 static bool check_pipe_end(struct restore *restore)
 {
-    if (!backup_merge_judge(&restore->merge, &restore->moment)) return false;
-    if (restore->moment.is_whole || restore->cli->allows_torn) return true;
+    if (!backup_merge_judge(&restore->merge, &restore->cut)) return false;
+    if (restore->cut.is_whole || restore->cli->allows_torn) return true;
     (void)fputs("trilith: restore: the data is not known to be of one moment; accept that with "
                 "--allow-torn\n",
                 stderr);
@@ -772,7 +771,7 @@ static void print_summary(const struct restore *restore)
         TL_ASSERT(root != NULL);
         backup_tokens_describe(&restore->tokens, root);
         put_sources(restore, root);
-        put_moment(&restore->moment, root);
+        put_cut(&restore->cut, root);
         cli_json_put(root, "intents_completed", json_integer((json_int_t)intents->completed_count));
         cli_json_put(root, "intents_dropped", json_integer((json_int_t)intents->dropped_count));
         cli_print_json(root);
@@ -791,7 +790,7 @@ static void print_summary(const struct restore *restore)
     }
 
     print_sources(restore);
-    print_moment(&restore->moment);
+    print_cut(&restore->cut);
     print_tokens(&restore->tokens);
     if ((restore->missing & 1) != 0) {
         (void)puts("No tokens were restored, because no backup contains group 0.");
@@ -840,7 +839,7 @@ int cli_restore(struct cli *cli)
     bool is_ok = true;
     for (int i = 0; i < cli->args_count && is_ok; i++) is_ok = open_input(&restore, cli->args[i]);
     is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
-            check_moment(&restore) && restore_cluster(&restore);
+            check_cut(&restore) && restore_cluster(&restore);
 
     if (is_ok) {
         await_members(cli);
@@ -856,7 +855,7 @@ int cli_restore(struct cli *cli)
     backup_tokens_clear(&restore.tokens);
     restore_intents_clear(&restore.intents);
     backup_merge_deinit(&restore.merge);
-    moment_clear(&restore.moment);
+    cut_clear(&restore.cut);
     json_decref(restore.older_keys);
     strbuf_clear(&restore.needed_leases);
     strbuf_clear(&restore.sent_leases);

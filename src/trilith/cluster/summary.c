@@ -246,7 +246,7 @@ void cli_print_limiting_groups(const json_t *cluster)
     if (count == json_array_size(json_object_get(cluster, "shards")) && are_all_live(cluster))
         return;
     bool has_group_0 = cli_json_integer(cli_find_group(cluster, 0), "can_lose") == can_lose;
-    if (count == 0 && !has_group_0) return; /* the reports are from different moments */
+    if (count == 0 && !has_group_0) return; /* the reports are from different times */
     (void)printf("The tolerance is limited");
     if (has_group_0) (void)printf(" by the membership group (group 0)%s", count > 0 ? " and" : "");
     if (count > 0) (void)printf(" by shard%s ", count > 1 ? "s" : "");

@@ -340,7 +340,7 @@ Test(backup_file, the_first_tablet_of_a_file_without_group_0_can_be_restarted)
     cr_assert_eq(summary.states[13].index, 6);
 }
 
-Test(backup_file, a_snapshot_of_another_moment_than_the_checkpoint_is_refused)
+Test(backup_file, a_snapshot_of_another_index_than_the_checkpoint_is_refused)
 {
     FILE *file = tmpfile();
     struct backup_writer *writer = backup_writer_create(file, &head);

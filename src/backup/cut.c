@@ -1,6 +1,6 @@
-/* moment.c - see moment.h. */
+/* cut.c - see cut.h. */
 
-#include "trilith/backup/moment.h"
+#include "trilith/backup/cut.h"
 
 #include <stdlib.h>
 
@@ -15,7 +15,7 @@ struct tablet_step {
 
 /* ---- the copies of one group ---- */
 
-bool moment_has_forked(struct moment_copy newest, struct moment_copy other)
+bool cut_has_forked(struct cut_copy newest, struct cut_copy other)
 {
     /* A salvaged state with term 0 has no position in the log. */
     if (newest.state->term == 0 || other.state->term == 0) return false;
@@ -29,7 +29,7 @@ bool moment_has_forked(struct moment_copy newest, struct moment_copy other)
 
 /* Returns whether every majority of the voters includes a replica whose whole log is a copy. */
 static bool meets_every_majority(const raft_id *voters, uint32_t voters_count,
-                                 const struct moment_copy *copies, uint32_t count)
+                                 const struct cut_copy *copies, uint32_t count)
 {
     uint32_t saved_count = 0;
     for (uint32_t i = 0; i < voters_count; i++) {
@@ -42,7 +42,7 @@ static bool meets_every_majority(const raft_id *voters, uint32_t voters_count,
 
 /* This is the argument for Raft's elections: each committed entry is in one of the saved logs, and
  * therefore in the newest. If another kind of file is newer, the cluster has continued. */
-bool moment_is_final(const struct moment_copy *copies, uint32_t count)
+bool cut_is_final(const struct cut_copy *copies, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
         struct raft_conf conf;
@@ -61,7 +61,7 @@ bool moment_is_final(const struct moment_copy *copies, uint32_t count)
 
 /* Returns whether the transaction of these steps was committed, and a tablet that must execute it
  * is not known to have. */
-static bool may_be_torn(const struct moment *moment, const struct tablet_step *steps, size_t count)
+static bool may_be_torn(const struct cut *cut, const struct tablet_step *steps, size_t count)
 {
     uint32_t having[JOURNAL_STEP_TYPES_COUNT] = {0}, partners[TXN_BRANCHES_COUNT] = {0};
     uint32_t recent = 0; /* the tablets with a step after which their journal has no gap */
@@ -69,7 +69,7 @@ static bool may_be_torn(const struct moment *moment, const struct tablet_step *s
     for (size_t i = 0; i < count; i++) {
         const struct journal_step *step = &steps[i].step;
         having[step->type] |= 1u << steps[i].tablet;
-        if (step->index > moment->tablets[steps[i].tablet].journal->steps_after)
+        if (step->index > cut->tablets[steps[i].tablet].journal->steps_after)
             recent |= 1u << steps[i].tablet;
         partners[TXN_THEN] |= step->partners[TXN_THEN];
         partners[TXN_ELSE] |= step->partners[TXN_ELSE];
@@ -86,7 +86,7 @@ static bool may_be_torn(const struct moment *moment, const struct tablet_step *s
 
     /* Among final tablets, a missing step is merely older than its tablet's journal, unless that
      * journal has no gap or shows that the transaction was still open after the gap. */
-    uint32_t excused = (needed & ~moment->final) == 0 ? moment->gaps & ~recent : 0;
+    uint32_t excused = (needed & ~cut->final) == 0 ? cut->gaps & ~recent : 0;
     uint32_t unexplained = needed & ~executed & ~excused;
 
     /* If all writers of one branch are excused, the home may have chosen that branch. The writers
@@ -99,11 +99,11 @@ static bool may_be_torn(const struct moment *moment, const struct tablet_step *s
     return committed != 0 && unexplained != 0;
 }
 
-static void add_keys(struct moment *moment, const struct tablet_step *step)
+static void add_keys(struct cut *cut, const struct tablet_step *step)
 {
     uint8_t space[ENV_KEY_BYTES_MAX];
     for (struct reader keys = reader_make(step->step.keys); reader_left(&keys) > 0;) {
-        key_ranges_add_key(&moment->torn[step->tablet],
+        key_ranges_add_key(&cut->torn[step->tablet],
                            env_key_make(ENV_KEY_ROW, read_block(&keys), space));
     }
 }
@@ -116,16 +116,16 @@ static int compare_steps(const void *one, const void *other)
 
 /* Adds the keys of the transactions that may be torn. No transaction spans a checkpoint, so the
  * steps before the checkpoint are ignored. */
-static void find_torn_keys(struct moment *moment)
+static void find_torn_keys(struct cut *cut)
 {
     struct strbuf all = {.count = 0};
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        const struct journal *journal = moment->tablets[tablet].journal;
+        const struct journal *journal = cut->tablets[tablet].journal;
         if (journal == NULL) continue;
         struct reader reader = reader_make(strbuf_bytes(&journal->steps));
         struct tablet_step next = {.tablet = tablet};
         while (journal_next_step(&reader, &next.step)) {
-            if (next.step.index > moment->checkpoint[tablet].checkpoint_index)
+            if (next.step.index > cut->checkpoint[tablet].checkpoint_index)
                 strbuf_add(&all, bytes_make(&next, sizeof next));
         }
     }
@@ -135,50 +135,49 @@ static void find_torn_keys(struct moment *moment)
     if (count > 0) qsort(steps, count, sizeof *steps, compare_steps);
     for (size_t first = 0, end = 0; first < count; first = end) {
         while (end < count && compare_steps(&steps[first], &steps[end]) == 0) end++;
-        if (!may_be_torn(moment, steps + first, end - first)) continue;
-        for (size_t i = first; i < end; i++) add_keys(moment, &steps[i]);
+        if (!may_be_torn(cut, steps + first, end - first)) continue;
+        for (size_t i = first; i < end; i++) add_keys(cut, &steps[i]);
     }
     strbuf_clear(&all);
 }
 
 /* ---- all tablets ---- */
 
-void moment_judge(struct moment *moment)
+void cut_judge(struct cut *cut)
 {
     uint32_t unchanged = 0;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        const struct moment_copy *copy = &moment->tablets[tablet];
-        const struct journal *base = &moment->checkpoint[tablet];
+        const struct cut_copy *copy = &cut->tablets[tablet];
+        const struct journal *base = &cut->checkpoint[tablet];
         if (copy->state == NULL) continue;
-        if (copy->journal->steps_after > base->checkpoint_index) moment->gaps |= 1u << tablet;
+        if (copy->journal->steps_after > base->checkpoint_index) cut->gaps |= 1u << tablet;
         if (base->checkpoint_index != 0 && copy->state->revision == base->checkpoint_revision &&
             copy->state->intents_count == 0) {
             unchanged |= 1u << tablet;
         }
     }
-    moment->is_whole = unchanged == ALL_TABLETS;
-    if (moment->is_whole) return;
+    cut->is_whole = unchanged == ALL_TABLETS;
+    if (cut->is_whole) return;
 
     /* Even final tablets are checked, because a node may have run again after it was saved. */
-    find_torn_keys(moment);
-    moment->is_whole = moment->final == ALL_TABLETS;
+    find_torn_keys(cut);
+    cut->is_whole = cut->final == ALL_TABLETS;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++)
-        moment->is_whole &= moment->torn[tablet].count == 0;
+        cut->is_whole &= cut->torn[tablet].count == 0;
 }
 
-void moment_add_gap_row(struct moment *moment, raft_group tablet, struct bytes env_key,
-                        struct bytes value)
+void cut_add_gap_row(struct cut *cut, raft_group tablet, struct bytes env_key, struct bytes value)
 {
     struct row_header header;
-    if ((moment->gaps >> tablet & 1) != 0 && env_key.data[0] == ENV_KEY_ROW &&
+    if ((cut->gaps >> tablet & 1) != 0 && env_key.data[0] == ENV_KEY_ROW &&
         row_decode(value, false, &header) == TL_OK &&
-        header.revision > moment->checkpoint[tablet].checkpoint_revision &&
-        header.time_us <= moment->tablets[tablet].journal->steps_after_us) {
-        key_ranges_add_key(&moment->torn[tablet], env_key);
+        header.revision > cut->checkpoint[tablet].checkpoint_revision &&
+        header.time_us <= cut->tablets[tablet].journal->steps_after_us) {
+        key_ranges_add_key(&cut->torn[tablet], env_key);
     }
 }
 
-void moment_clear(struct moment *moment)
+void cut_clear(struct cut *cut)
 {
-    for (size_t i = 0; i < TL_COUNT_OF(moment->torn); i++) key_ranges_clear(&moment->torn[i]);
+    for (size_t i = 0; i < TL_COUNT_OF(cut->torn); i++) key_ranges_clear(&cut->torn[i]);
 }

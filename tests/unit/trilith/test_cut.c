@@ -1,6 +1,6 @@
 /* Tests of journals, and of the rules that judge states by them. */
 
-#include "trilith/backup/moment.h"
+#include "trilith/backup/cut.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/conf_entry.h"
 
@@ -9,7 +9,7 @@ enum { PAYER = 1, PAYEE = 2, HOME = 3, ALL = (2 << TABLETS_COUNT) - 2 };
 /* The tablets of one restore, or the copies of one group. */
 static struct group_state states[1 + TABLETS_COUNT];
 static struct journal journals[1 + TABLETS_COUNT];
-static struct moment moment;
+static struct cut cut;
 static uint32_t else_writers;
 static void (*add_entry)(struct journal *journal, const struct buf *entry);
 static struct attempt_id id = {.start_us = 5, .nonce = 6};
@@ -17,16 +17,16 @@ static struct attempt_id id = {.start_us = 5, .nonce = 6};
 static void reset(void)
 {
     add_entry = journal_add_entry;
-    moment_clear(&moment);
-    moment = (struct moment){.checkpoint = journals};
+    cut_clear(&cut);
+    cut = (struct cut){.checkpoint = journals};
     for (raft_group i = 0; i <= TABLETS_COUNT; i++) {
         states[i] = (struct group_state){.term = 1};
         journal_clear(&journals[i]);
-        moment.tablets[i] = (struct moment_copy){&states[i], &journals[i]};
+        cut.tablets[i] = (struct cut_copy){&states[i], &journals[i]};
     }
 }
 
-TestSuite(moment, .timeout = 600, .init = reset, .fini = reset);
+TestSuite(cut, .timeout = 600, .init = reset, .fini = reset);
 
 static void append(raft_group at, struct command command)
 {
@@ -110,7 +110,7 @@ static void advance(raft_group tablet, int count)
 
 static bool is_listed(raft_group tablet)
 {
-    return key_ranges_have(&moment.torn[tablet], bytes_of("rk"));
+    return key_ranges_have(&cut.torn[tablet], bytes_of("rk"));
 }
 
 /* Removes the steps of all entries so far, and of one more. */
@@ -123,57 +123,57 @@ static void compact(raft_group tablet)
 
 static bool is_whole_if_final(void)
 {
-    moment.final = ALL;
-    moment_judge(&moment);
-    return moment.is_whole;
+    cut.final = ALL;
+    cut_judge(&cut);
+    return cut.is_whole;
 }
 
-Test(moment, exactly_the_torn_cuts_of_a_transaction_are_listed)
+Test(cut, exactly_the_torn_cuts_of_a_transaction_are_listed)
 {
-    for (int cut = 0; cut < 27; cut++) {
+    for (int choice = 0; choice < 27; choice++) {
         reset();
-        const int counts[] = {[PAYER] = cut % 3, [PAYEE] = cut / 3 % 3, [HOME] = cut / 9};
+        const int counts[] = {[PAYER] = choice % 3, [PAYEE] = choice / 3 % 3, [HOME] = choice / 9};
         int written_count = 0;
         for (raft_group i = PAYER; i <= HOME; i++) {
             advance(i, counts[i]);
             written_count += counts[i] == 2 || (counts[i] == 1 && counts[HOME] == 1);
         }
         bool is_torn = written_count % 3 != 0;
-        moment.final = ALL;
-        moment_judge(&moment);
-        cr_assert_eq(moment.is_whole, !is_torn, "cut %d", cut);
+        cut.final = ALL;
+        cut_judge(&cut);
+        cr_assert_eq(cut.is_whole, !is_torn, "cut %d", choice);
         for (raft_group i = PAYER; i <= HOME; i++)
-            cr_assert_eq(is_listed(i), is_torn && counts[i] > 0, "cut %d", cut);
+            cr_assert_eq(is_listed(i), is_torn && counts[i] > 0, "cut %d", choice);
     }
 }
 
-Test(moment, an_abort_is_torn_only_against_an_uncommitted_decision)
+Test(cut, an_abort_is_torn_only_against_an_uncommitted_decision)
 {
     for (raft_group i = PAYER; i <= PAYEE; i++) {
         step(i, COMMAND_PREPARE, ATTEMPT_THEN);
         step(i, COMMAND_FINISH, ATTEMPT_ABORTED);
     }
     step(HOME, COMMAND_DECIDE, ATTEMPT_THEN);
-    moment_judge(&moment);
-    cr_assert(!moment.is_whole && !is_listed(HOME) && !is_listed(PAYER));
+    cut_judge(&cut);
+    cr_assert(!cut.is_whole && !is_listed(HOME) && !is_listed(PAYER));
     advance(HOME, 1);
-    moment_judge(&moment);
+    cut_judge(&cut);
     cr_assert(is_listed(HOME) && is_listed(PAYER));
 }
 
-Test(moment, a_compacted_log_matters_only_unless_the_tablets_are_final)
+Test(cut, a_compacted_log_matters_only_unless_the_tablets_are_final)
 {
     advance(PAYER, 2);
     journal_skip_to(&journals[HOME], &(struct group_state){.index = 9});
-    moment.final = ALL;
-    moment_judge(&moment);
-    cr_assert(moment.is_whole);
-    moment.final &= ~(1u << HOME);
-    moment_judge(&moment);
-    cr_assert(!moment.is_whole && is_listed(PAYER) && moment.gaps == 1 << HOME);
+    cut.final = ALL;
+    cut_judge(&cut);
+    cr_assert(cut.is_whole);
+    cut.final &= ~(1u << HOME);
+    cut_judge(&cut);
+    cr_assert(!cut.is_whole && is_listed(PAYER) && cut.gaps == 1 << HOME);
 }
 
-Test(moment, a_gap_excuses_only_its_own_tablet_and_no_open_transaction)
+Test(cut, a_gap_excuses_only_its_own_tablet_and_no_open_transaction)
 {
     for (int variant = 0; variant < 4; variant++) {
         reset();
@@ -187,7 +187,7 @@ Test(moment, a_gap_excuses_only_its_own_tablet_and_no_open_transaction)
     }
 }
 
-Test(moment, a_transaction_after_a_stop_is_torn_although_all_logs_are_compacted)
+Test(cut, a_transaction_after_a_stop_is_torn_although_all_logs_are_compacted)
 {
     for (raft_group i = 0; i <= HOME; i++) compact(i);
     add_entry = journal_add_left_out;
@@ -196,7 +196,7 @@ Test(moment, a_transaction_after_a_stop_is_torn_although_all_logs_are_compacted)
     cr_assert(!is_whole_if_final() && is_listed(PAYER));
 }
 
-Test(moment, the_chosen_branch_may_be_known_only_in_a_gap)
+Test(cut, the_chosen_branch_may_be_known_only_in_a_gap)
 {
     else_writers = 1 << PAYEE;
     compact(PAYEE);
@@ -208,7 +208,7 @@ Test(moment, the_chosen_branch_may_be_known_only_in_a_gap)
     cr_assert(!is_whole_if_final());
 }
 
-Test(moment, a_stop_before_a_finish_tears_nothing)
+Test(cut, a_stop_before_a_finish_tears_nothing)
 {
     for (raft_group i = PAYER; i <= HOME; i++) advance(i, 1);
     add_entry = journal_add_left_out;
@@ -216,7 +216,7 @@ Test(moment, a_stop_before_a_finish_tears_nothing)
     cr_assert(is_whole_if_final());
 }
 
-Test(moment, the_committed_steps_of_another_copy_fill_a_gap)
+Test(cut, the_committed_steps_of_another_copy_fill_a_gap)
 {
     for (raft_index commit = 0; commit <= 3; commit++) {
         reset();
@@ -226,13 +226,13 @@ Test(moment, the_committed_steps_of_another_copy_fill_a_gap)
         advance(PAYER, 2);
         compact(PAYER);
         journal_join(&journals[PAYER], &journals[0]);
-        moment_judge(&moment);
+        cut_judge(&cut);
         cr_assert_eq(is_listed(PAYER), commit >= 2);
-        cr_assert_eq(moment.gaps == 0, commit == 3);
+        cr_assert_eq(cut.gaps == 0, commit == 3);
     }
 }
 
-Test(moment, an_intent_of_an_older_copy_may_have_been_finished_in_the_gap)
+Test(cut, an_intent_of_an_older_copy_may_have_been_finished_in_the_gap)
 {
     advance(0, 1);
     journals[0].commit = 1;
@@ -242,34 +242,33 @@ Test(moment, an_intent_of_an_older_copy_may_have_been_finished_in_the_gap)
     cr_assert(is_whole_if_final());
 }
 
-Test(moment, the_keys_of_a_checkpoint_are_whole)
+Test(cut, the_keys_of_a_checkpoint_are_whole)
 {
     advance(PAYER, 2);
     for (raft_group i = 1; i <= TABLETS_COUNT; i++) journals[i].checkpoint_index = 2;
-    moment_judge(&moment);
-    cr_assert(moment.is_whole);
+    cut_judge(&cut);
+    cr_assert(cut.is_whole);
     states[7].revision++;
-    moment_judge(&moment);
-    cr_assert(!moment.is_whole && !is_listed(PAYER));
+    cut_judge(&cut);
+    cr_assert(!cut.is_whole && !is_listed(PAYER));
 }
 
-Test(moment, an_uncommitted_tail_is_no_fork)
+Test(cut, an_uncommitted_tail_is_no_fork)
 {
     put_each(0, 1, "ab");
     put_each(0, 2, "c");
     put_each(1, 1, "abxyz");
     for (journals[1].commit = 0; journals[1].commit <= 5; journals[1].commit++)
-        cr_assert_eq(moment_has_forked(moment.tablets[0], moment.tablets[1]),
-                     journals[1].commit > 2);
+        cr_assert_eq(cut_has_forked(cut.tablets[0], cut.tablets[1]), journals[1].commit > 2);
 
     /* One leader cannot have written two tails. */
     put_each(2, 1, "abx");
-    cr_assert(!moment_has_forked(moment.tablets[1], moment.tablets[2]));
+    cr_assert(!cut_has_forked(cut.tablets[1], cut.tablets[2]));
     put_each(2, 1, "q");
-    cr_assert(moment_has_forked(moment.tablets[1], moment.tablets[2]));
+    cr_assert(cut_has_forked(cut.tablets[1], cut.tablets[2]));
 }
 
-Test(moment, the_saved_logs_must_meet_every_majority_of_both_halves)
+Test(cut, the_saved_logs_must_meet_every_majority_of_both_halves)
 {
     struct buf *entry = conf_entry_create(&(struct raft_conf){.voters_count = 3,
                                                               .voters = {1, 2, 3},
@@ -282,13 +281,13 @@ Test(moment, the_saved_logs_must_meet_every_majority_of_both_halves)
     for (size_t i = TL_COUNT_OF(cases); i-- > 0;) {
         journals[1].replica = cases[i][0];
         journals[2].replica = cases[i][1];
-        cr_assert_eq(moment_is_final(moment.tablets, 3), cases[i][2] != 0);
+        cr_assert_eq(cut_is_final(cut.tablets, 3), cases[i][2] != 0);
     }
     put_each(0, 1, "a"); /* The archive is newer than the saved logs. */
-    cr_assert(!moment_is_final(moment.tablets, 3));
+    cr_assert(!cut_is_final(cut.tablets, 3));
 }
 
-Test(moment, a_full_journal_forgets_its_older_half)
+Test(cut, a_full_journal_forgets_its_older_half)
 {
     while (journals[0].steps_after == 0) step(0, COMMAND_FINISH, ATTEMPT_THEN);
     struct reader steps = reader_make(strbuf_bytes(&journals[0].steps));
@@ -303,7 +302,7 @@ Test(moment, a_full_journal_forgets_its_older_half)
     cr_assert(!journals_differ_at(&journals[0], &journals[1], JOURNAL_HASHES_MAX));
 }
 
-Test(moment, a_damaged_journal_is_refused_or_harmless)
+Test(cut, a_damaged_journal_is_refused_or_harmless)
 {
     advance(HOME, 2);
     struct buf *file = journal_encode(&journals[HOME]);
@@ -311,12 +310,12 @@ Test(moment, a_damaged_journal_is_refused_or_harmless)
         reset();
         cr_assert(!journal_decode(bytes_make(file->data, i), &journals[0]));
         file->data[i] ^= 0x81;
-        if (journal_decode(buf_bytes(file), &journals[HOME])) moment_judge(&moment);
+        if (journal_decode(buf_bytes(file), &journals[HOME])) cut_judge(&cut);
         file->data[i] ^= 0x81;
     }
     reset();
     cr_assert(journal_decode(buf_bytes(file), &journals[HOME]));
-    moment_judge(&moment);
+    cut_judge(&cut);
     cr_assert(is_listed(HOME));
     buf_release(file);
 }
