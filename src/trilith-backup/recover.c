@@ -53,8 +53,9 @@ struct recover {
 
     /* These fields are used only by the child process. */
     struct member self;
-    json_t *others; /* the set of the other members' addresses */
-    struct cli cli; /* the restore, whose arguments are the names of files in `temp` */
+    json_t *others;             /* the set of the other members' addresses */
+    char *inputs[CLI_ARGS_MAX]; /* the names of the files in `temp` that are restored */
+    int inputs_count;
     struct key_files keys;
     char listeners[2][32]; /* the temporary node's addresses for clients and for peers */
 };
@@ -188,7 +189,7 @@ static struct path add_file(struct recover *recover, const char *name)
 {
     char *copy = strdup(name);
     TL_ASSERT(copy != NULL);
-    recover->cli.args[recover->cli.args_count++] = copy;
+    recover->inputs[recover->inputs_count++] = copy;
     return path_of(recover->temp.text, name);
 }
 
@@ -261,8 +262,8 @@ static bool describe_file(struct recover *recover, const char *name)
 
 static bool confirm(struct recover *recover)
 {
-    for (int i = 0; i < recover->cli.args_count; i++) {
-        if (!describe_file(recover, recover->cli.args[i])) return false;
+    for (int i = 0; i < recover->inputs_count; i++) {
+        if (!describe_file(recover, recover->inputs[i])) return false;
     }
     if (recover->settings == NULL) report_line("No archive is used.");
     report_line("Later writes and changes of tokens will be lost, even if they were acknowledged.\n"
@@ -335,18 +336,18 @@ static bool build_store(struct recover *recover)
     if (reserve_port(recover->listeners[0]) < 0 || reserve_port(recover->listeners[1]) < 0)
         return fail_errno("a port of 127.0.0.1");
 
-    struct cli *cli = &recover->cli;
+    struct cli cli = {.endpoints = recover->listeners[0], .timeout_ms = NODE_TIMEOUT_MS};
     struct trilith_credentials_options credentials = {.secret_file = recover->keys.secret};
-    cli->endpoints = recover->listeners[0];
-    cli->timeout_ms = NODE_TIMEOUT_MS;
-    if (!cli_open(cli, NULL, &credentials)) return false;
+    if (!cli_open(&cli, NULL, &credentials)) return false;
 
     struct pipeline node = {
         {{.run = run_node, .context = recover}}, .count = 1, .stop_ms = NODE_TIMEOUT_MS};
     pipeline_start(&node, -1, -1);
     while (!pipeline_has_ended(&node) && !is_alive(recover->listeners[0])) backup_pause();
-    bool is_restored = !pipeline_has_ended(&node) && cli_restore(cli) == TRILITH_OK;
-    cli_close(cli);
+    bool is_restored = !pipeline_has_ended(&node) &&
+                       restore_files(&cli, recover->inputs, recover->inputs_count,
+                                     (struct cli_restore){.allows_torn = false}) == TRILITH_OK;
+    cli_close(&cli);
 
     /* All that the node has acknowledged is durable, however the node ends. */
     pipeline_stop(&node);

@@ -116,10 +116,9 @@ static bool write_target(struct archive_reader *reader, FILE *out)
     return outcome == OUTCOME_DONE;
 }
 
-/* Runs a verb of the command line on the backup of the target. That backup is a file, because
- * `trilith restore` verifies a file, but not a pipe, before it changes the cluster. */
-static bool run_on_target(struct archive_reader *reader, int (*verb)(struct cli *cli),
-                          struct cli *cli)
+/* Restores the target's backup, or only verifies it if `cli` is NULL. That backup is a file,
+ * because a restore verifies a file, but not a pipe, before it changes the cluster. */
+static bool run_on_target(struct archive_reader *reader, struct cli *cli)
 {
     static char name[] = "the downloaded backup"; /* Messages show this file name. */
     char path[PATH_MAX];
@@ -129,14 +128,13 @@ static bool run_on_target(struct archive_reader *reader, int (*verb)(struct cli 
     bool is_written = write_target(reader, out);
     if (fclose(out) != 0 && is_written) return report_error("%s: %s", path, strerror(errno));
     if (!is_written) return false;
-    report_line("%s %s%s.", verb == cli_restore ? "Restoring" : "Verifying",
-                reader->destination.base, reader->plan.last->path);
+    report_line("%s %s%s.", cli != NULL ? "Restoring" : "Verifying", reader->destination.base,
+                reader->plan.last->path);
 
     /* The verb prints the file's name, in which the private directory would only distract. */
-    cli->args[cli->args_count++] = chdir(reader->dir) == 0 ? name : path;
-    int code = verb(cli);
-    cli->args[--cli->args_count] = NULL;
-    return code == TRILITH_OK;
+    char *file = chdir(reader->dir) == 0 ? name : path;
+    if (cli == NULL) return verify_file(file, CLI_FORMAT_TABLE) == TRILITH_OK;
+    return restore_files(cli, &file, 1, (struct cli_restore){.allows_torn = false}) == TRILITH_OK;
 }
 
 bool verb_cat(struct archive_reader *reader)
@@ -175,8 +173,7 @@ static void prefer_running_cluster(struct archive_reader *reader)
 bool verb_verify(struct archive_reader *reader)
 {
     reader->narrow = prefer_running_cluster;
-    struct cli cli = {.format = CLI_FORMAT_TABLE};
-    if (!run_on_target(reader, cli_verify, &cli)) return false;
+    if (!run_on_target(reader, NULL)) return false;
 
     /* A restore gets by with an earlier backup, but a regular check has to reveal the damage. */
     const struct catalog_files *backups = &reader->catalog.backups;
@@ -197,8 +194,8 @@ bool verb_restore(struct archive_reader *reader)
     struct cli cli = {.format = CLI_FORMAT_TABLE, .timeout_ms = RESTORE_TIMEOUT_MS};
     struct trilith_credentials_options credentials = {.token = NULL};
     reader->is_misused = !cli_open(&cli, NULL, &credentials);
-    bool is_restored = !reader->is_misused && restore_check_cluster(&cli) &&
-                       run_on_target(reader, cli_restore, &cli);
+    bool is_restored =
+        !reader->is_misused && restore_check_cluster(&cli) && run_on_target(reader, &cli);
     cli_close(&cli);
     return is_restored;
 }

@@ -123,14 +123,11 @@ static int write_backup(void *context)
     (void)signal(SIGHUP, SIG_IGN);
 
     /* The connection of the parent process stays with that process. */
-    static char standard_output[] = "-";
     struct cli cli = ((const struct writer *)context)->cli;
     cli.timeout_ms = GROUP_TIMEOUT_MS;
     cli.client = cli_connect(&cli, cli.endpoints, cli.timeout_ms);
     TL_ASSERT(cli.client != NULL); /* cli_open() has accepted the same endpoints. */
-    cli.args[cli.args_count++] = standard_output;
-    cli.on_progress = stage_report_progress;
-    return cli_backup(&cli);
+    return backup_save(&cli, "-", &(struct cli_backup){.on_progress = stage_report_progress});
 }
 
 /* Records a stored backup. If a restore would fail, the record gets the shortest interval. That

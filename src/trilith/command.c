@@ -125,11 +125,10 @@ void command_init(struct command *command, struct cli *cli)
 {
     *command = (struct command){.cli = cli, .load = LOAD_SETTINGS_DEFAULT};
     command->load.keys_count = BENCH_KEYS_DEFAULT;
-    cli->load = &command->load;
+    command->options = (struct cli_options){
+        .group = -1, .bench = &command->load, .token.overlap_s = -1, .incr_by = 1};
+    cli->options = &command->options;
     cli->given_credentials = &command->credentials;
-    cli->by = 1;
-    cli->group = -1;
-    cli->overlap_s = -1;
 }
 
 bool command_refuse(struct command *command, const char *format, ...)
@@ -288,7 +287,7 @@ static const char *parse_path(const struct value *value)
 /* Stores a value of --stop-before. A group has no state before its first entry. */
 static void set_stop(const struct value *value)
 {
-    struct cli *cli = value->command->cli;
+    struct cli_options *options = &value->command->options;
     char *end;
     errno = 0;
     long long group = strtoll(value->text, &end, 10);
@@ -299,71 +298,72 @@ static void set_stop(const struct value *value)
                              "--stop-before takes a group from 0 to %u and an index above 1, such "
                              "as 1:5012, not \"%s\"",
                              CLI_GROUPS_MAX - 1, value->text);
-    } else if (cli->stop_indexes[group] != 0) {
+    } else if (options->backup.stop_indexes[group] != 0) {
         (void)command_refuse(value->command,
                              "--stop-before names group %lld twice; expected only its lowest index",
                              group);
     } else {
-        cli->stop_indexes[group] = (uint64_t)index;
-        cli->has_stop = true;
+        options->backup.stop_indexes[group] = (uint64_t)index;
     }
 }
 
 static void set_flag(struct cli *cli, int key)
 {
-    cli->write.if_absent |= key == OPTION_IF_ABSENT;
-    cli->is_all |= key == OPTION_ALL;
-    cli->is_confirmed |= key == OPTION_YES;
-    cli->has_previous |= key == OPTION_PREVIOUS;
-    cli->is_dry_run |= key == OPTION_DRY_RUN;
-    cli->skips_wait |= key == OPTION_NO_WAIT;
-    cli->whole_cluster |= key == OPTION_CLUSTER;
-    cli->scan.reverse |= key == OPTION_REVERSE;
-    cli->scan.keys_only |= key == OPTION_KEYS_ONLY;
-    cli->count |= key == OPTION_COUNT;
-    cli->has_backup |= key == OPTION_BACKUP;
-    cli->schedule.is_archive |= key == OPTION_ARCHIVE;
-    cli->is_salvaging |= key == OPTION_SALVAGE;
-    cli->allows_missing |= key == OPTION_ALLOW_MISSING;
-    cli->allows_torn |= key == OPTION_ALLOW_TORN;
+    struct cli_options *options = cli->options;
+    options->write.if_absent |= key == OPTION_IF_ABSENT;
+    options->is_all |= key == OPTION_ALL;
+    options->is_delete_confirmed |= key == OPTION_YES;
+    options->watch.has_previous |= key == OPTION_PREVIOUS;
+    options->is_dry_run |= key == OPTION_DRY_RUN;
+    options->skips_wait |= key == OPTION_NO_WAIT;
+    options->log.whole_cluster |= key == OPTION_CLUSTER;
+    options->scan.reverse |= key == OPTION_REVERSE;
+    options->scan.keys_only |= key == OPTION_KEYS_ONLY;
+    options->ls.count |= key == OPTION_COUNT;
+    options->has_backup |= key == OPTION_BACKUP;
+    options->schedule.is_archive |= key == OPTION_ARCHIVE;
+    options->backup.is_salvaging |= key == OPTION_SALVAGE;
+    options->backup.allows_missing |= key == OPTION_ALLOW_MISSING;
+    options->restore.allows_missing |= key == OPTION_ALLOW_MISSING;
+    options->restore.allows_torn |= key == OPTION_ALLOW_TORN;
     cli->is_unrouted |= key == OPTION_NO_ROUTING;
-    cli->shows_tablets |= key == OPTION_TABLETS;
-    cli->is_secure |= key == OPTION_SECURE;
-    cli->rights.is_admin |= key == OPTION_ADMIN;
-    cli->rights.is_certificate |= key == OPTION_CERTIFICATE;
-    cli->rights.is_any_certificate |= key == OPTION_ANY_CERTIFICATE;
-    cli->selects_expired |= key == OPTION_EXPIRED;
+    options->shows_tablets |= key == OPTION_TABLETS;
+    options->demo.is_secure |= key == OPTION_SECURE;
+    options->token.rights.is_admin |= key == OPTION_ADMIN;
+    options->token.rights.is_certificate |= key == OPTION_CERTIFICATE;
+    options->token.rights.is_any_certificate |= key == OPTION_ANY_CERTIFICATE;
+    options->token.selects_expired |= key == OPTION_EXPIRED;
 }
 
 /* Stores an option whose value is a key, which may contain any byte. Returns false if the option is
  * of another kind. */
 static bool set_key_option(struct command *command, int key, const char *text, size_t count)
 {
-    struct cli *cli = command->cli;
+    struct cli_options *options = &command->options;
     switch (key) {
     case OPTION_PREFIX:
-        cli->scan.prefix = text;
-        cli->scan.prefix_bytes = count;
+        options->scan.prefix = text;
+        options->scan.prefix_bytes = count;
         return true;
     case OPTION_START:
-        cli->scan.start = text;
-        cli->scan.start_bytes = count;
+        options->scan.start = text;
+        options->scan.start_bytes = count;
         return true;
     case OPTION_END:
-        cli->scan.end = text;
-        cli->scan.end_bytes = count;
+        options->scan.end = text;
+        options->scan.end_bytes = count;
         return true;
     case OPTION_DELIMITER:
-        cli->delimiter = text;
-        cli->delimiter_bytes = count;
+        options->ls.delimiter = text;
+        options->ls.delimiter_bytes = count;
         return true;
     case OPTION_TAG:
-        cli->tag = text;
-        cli->tag_bytes = count;
+        options->lease.tag = text;
+        options->lease.tag_bytes = count;
         return true;
     case OPTION_READ:
     case OPTION_WRITE:
-        if (!cli_rights_add(&cli->rights, key == OPTION_WRITE, text, count)) {
+        if (!cli_rights_add(&options->token.rights, key == OPTION_WRITE, text, count)) {
             (void)command_refuse(command, "a token has at most %u prefixes", CLI_GRANTS_MAX);
         }
         return true;
@@ -419,10 +419,10 @@ static void set_size_option(struct command *command, int key, const struct value
     struct load_settings *load = &command->load;
     switch (key) {
     case OPTION_NODES:
-        command->cli->nodes_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX);
+        command->options.demo.nodes_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX);
         break;
     case OPTION_SHARDS:
-        command->cli->shards_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX / 2);
+        command->options.demo.shards_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX / 2);
         break;
     case OPTION_MODE:
         load->mode = (enum load_mode)parse_one_of(value, modes);
@@ -450,20 +450,20 @@ static bool set_period_option(struct cli *cli, int key, const struct value *valu
 {
     switch (key) {
     case OPTION_EXPIRES:
-        cli->expires_s = parse_period(value, 1, CLI_TOKEN_SECONDS_MAX);
+        cli->options->token.expires_s = parse_period(value, 1, CLI_TOKEN_SECONDS_MAX);
         return true;
     case OPTION_OVERLAP:
-        cli->overlap_s = parse_period(value, 0, CLI_TOKEN_SECONDS_MAX);
+        cli->options->token.overlap_s = parse_period(value, 0, CLI_TOKEN_SECONDS_MAX);
         return true;
     case OPTION_FOR:
-        cli->pause_s = parse_period(value, 0, PAUSE_S_MAX);
-        cli->has_pause = true;
+        cli->options->members.pause_s = parse_period(value, 0, PAUSE_S_MAX);
+        cli->options->members.has_pause = true;
         return true;
     case OPTION_INTERVAL:
-        cli->schedule.interval_s = parse_period(value, 1, SCHEDULE_INTERVAL_S_MAX);
+        cli->options->schedule.interval_s = parse_period(value, 1, SCHEDULE_INTERVAL_S_MAX);
         return true;
     case OPTION_DURATION:
-        cli->schedule.duration_s = parse_period(value, 0, SCHEDULE_INTERVAL_S_MAX);
+        cli->options->schedule.duration_s = parse_period(value, 0, SCHEDULE_INTERVAL_S_MAX);
         return true;
     default:
         return false;
@@ -476,58 +476,58 @@ static void set_own_option(struct command *command, int key, const struct value 
     struct cli *cli = command->cli;
     switch (key) {
     case OPTION_CONSISTENCY:
-        cli->consistency = levels[parse_one_of(value, levels)];
+        cli->options->consistency = levels[parse_one_of(value, levels)];
         break;
     case OPTION_TYPE:
-        cli->write.content_type = value->text;
+        cli->options->write.content_type = value->text;
         break;
     case OPTION_BY:
-        cli->by = parse_number(value, INT64_MIN, INT64_MAX);
+        cli->options->incr_by = parse_number(value, INT64_MIN, INT64_MAX);
         break;
     case OPTION_IF_MATCH:
-        cli->write.if_match = (uint64_t)parse_number(value, 1, INT64_MAX);
+        cli->options->write.if_match = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
     case OPTION_IDEMPOTENCY_KEY:
-        cli->write.idempotency_key = value->text;
+        cli->options->write.idempotency_key = value->text;
         break;
     case OPTION_TTL:
-        cli->write.ttl_s = parse_seconds(value, TTL_S_MAX);
+        cli->options->write.ttl_s = parse_seconds(value, TTL_S_MAX);
         break;
     case OPTION_LEASE:
-        cli->write.lease = (uint64_t)parse_number(value, 1, INT64_MAX);
+        cli->options->write.lease = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
     case OPTION_SINCE:
-        cli->since = value->text;
+        cli->options->watch.since = value->text;
         break;
     case OPTION_AT:
-        cli->scan.at = value->text;
+        cli->options->scan.at = value->text;
         break;
     case OPTION_BYTES:
-        cli->schedule.bytes = parse_number(value, 1, SCHEDULE_BACKUP_BYTES_MAX);
+        cli->options->schedule.bytes = parse_number(value, 1, SCHEDULE_BACKUP_BYTES_MAX);
         break;
     case OPTION_NAME:
-        cli->schedule.name = value->text;
+        cli->options->schedule.name = value->text;
         break;
     case OPTION_ZONE:
-        cli->zone = value->text;
+        cli->options->members.zone = value->text;
         break;
     case OPTION_GROUP:
-        cli->group = parse_number(value, 0, UINT32_MAX);
+        cli->options->group = parse_number(value, 0, UINT32_MAX);
         break;
     case OPTION_FROM:
-        cli->from = (uint64_t)parse_number(value, 1, INT64_MAX);
+        cli->options->log.from = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
     case OPTION_LIMIT:
-        cli->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
+        cli->options->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
     case OPTION_ETCD:
-        cli->etcd_url = value->text;
+        cli->options->backup.etcd_url = value->text;
         break;
     case OPTION_STOP_BEFORE:
         set_stop(value);
         break;
     case OPTION_DIR:
-        cli->dir = parse_path(value);
+        cli->options->backup.dir = parse_path(value);
         break;
     default:
         if (!set_period_option(cli, key, value)) set_size_option(command, key, value);
@@ -582,17 +582,18 @@ static bool check_options(struct command *command)
     if (command->config_file != NULL && cli->endpoints != NULL) {
         return command_refuse(command, "--config and --endpoints exclude each other");
     }
-    if (cli->is_confirmed && !cli->is_all) return command_refuse(command, "--yes requires --all");
-    if (cli->count && cli->limit != 0) {
+    if (cli->options->is_delete_confirmed && !cli->options->is_all)
+        return command_refuse(command, "--yes requires --all");
+    if (cli->options->ls.count && cli->options->limit != 0) {
         return command_refuse(command, "--count and --limit exclude each other");
     }
-    if (cli->scan.at != NULL && cli->consistency != NULL) {
+    if (cli->options->scan.at != NULL && cli->options->consistency != NULL) {
         return command_refuse(command, "--at and --consistency exclude each other");
     }
-    if (cli->write.if_match != 0 && cli->write.if_absent) {
+    if (cli->options->write.if_match != 0 && cli->options->write.if_absent) {
         return command_refuse(command, "--if-match and --if-absent exclude each other");
     }
-    if (cli->write.ttl_s != 0 && cli->write.lease != 0) {
+    if (cli->options->write.ttl_s != 0 && cli->options->write.lease != 0) {
         return command_refuse(command, "--ttl and --lease exclude each other");
     }
     return true;
@@ -601,27 +602,29 @@ static bool check_options(struct command *command)
 /* Returns what is wrong with the arguments of export, or NULL. */
 static const char *check_export(const struct cli *cli)
 {
-    if (!cli->has_backup) return cli->args_count > 1 ? "too many arguments without --backup" : NULL;
+    if (!cli->options->has_backup)
+        return cli->args_count > 1 ? "too many arguments without --backup" : NULL;
     if (cli->args_count > 1 && cli->args[1][0] == '\0') return "an argument is empty";
-    if (cli->scan.at != NULL || cli->consistency != NULL)
+    if (cli->options->scan.at != NULL || cli->options->consistency != NULL)
         return "--backup excludes --at and --consistency";
     return NULL;
 }
 
 /* Returns what is wrong with the arguments, or NULL. */
-static const char *check_arguments(const struct verb *verb, const struct cli *cli)
+static const char *check_arguments(const struct verb *verb, const struct cli *cli, uint64_t given)
 {
+    const struct cli_options *options = cli->options;
     bool has_key = cli->args_count > 0;
-    bool has_expiry = cli->write.ttl_s != 0 || cli->write.lease != 0;
+    bool has_expiry = options->write.ttl_s != 0 || options->write.lease != 0;
     if (cli->args_count < verb->args_min) return "an argument is missing";
     if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
 
     if (verb->run == cli_export) return check_export(cli);
     if (verb->run == cli_scan) {
-        if (cli->count && cli->delimiter != NULL)
+        if (options->ls.count && options->ls.delimiter != NULL)
             return "--count and --delimiter exclude each other";
-        return has_key && cli->scan.prefix != NULL ? "PREFIX and --prefix exclude each other"
-                                                   : NULL;
+        return has_key && options->scan.prefix != NULL ? "PREFIX and --prefix exclude each other"
+                                                       : NULL;
     }
 
     if ((verb->options & BIT(OPTION_PREFIX)) != 0 && has_key && cli_has_range(cli)) {
@@ -634,30 +637,35 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
         return "a key or a range is missing";
     }
 
-    if (verb->run == cli_can_stop && (cli->args_count > 1) == (cli->zone != NULL)) {
-        return cli->zone != NULL ? "ADDRESS and --zone exclude each other"
-                                 : "an address or --zone is missing";
+    if (verb->run == cli_can_stop && (cli->args_count > 1) == (options->members.zone != NULL)) {
+        return options->members.zone != NULL ? "ADDRESS and --zone exclude each other"
+                                             : "an address or --zone is missing";
     }
-    if (cli->zone != NULL && cli->zone[0] == '\0') return "--zone is empty";
-    if (cli->has_stop && cli->dir == NULL) return "--stop-before needs --dir";
-    if (cli->is_salvaging && cli->dir == NULL) return "--salvage needs --dir";
-    if (cli->allows_missing && cli->dir != NULL)
+    if (options->members.zone != NULL && options->members.zone[0] == '\0') return "--zone is empty";
+    if ((given & BIT(OPTION_STOP_BEFORE)) != 0 && options->backup.dir == NULL)
+        return "--stop-before needs --dir";
+    if (options->backup.is_salvaging && options->backup.dir == NULL) return "--salvage needs --dir";
+    if (options->backup.allows_missing && options->backup.dir != NULL)
         return "--allow-missing and --dir exclude each other";
-    if (cli->etcd_url != NULL && (cli->dir != NULL || cli->allows_missing))
+    if (options->backup.etcd_url != NULL &&
+        (options->backup.dir != NULL || options->backup.allows_missing))
         return "--etcd excludes --dir and --allow-missing";
 
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
-    if (verb == verb_find("token", "rotate") && cli->overlap_s < 0) return "--overlap is missing";
-    if (verb == verb_find("token", "remove") && (cli->args_count > 1) == cli->selects_expired) {
-        return cli->selects_expired ? "NAME and --expired exclude each other"
-                                    : "a name or --expired is missing";
+    if (verb == verb_find("token", "rotate") && options->token.overlap_s < 0)
+        return "--overlap is missing";
+    if (verb == verb_find("token", "remove") &&
+        (cli->args_count > 1) == options->token.selects_expired) {
+        return options->token.selects_expired ? "NAME and --expired exclude each other"
+                                              : "a name or --expired is missing";
     }
-    if (cli->rights.is_certificate && cli->rights.is_any_certificate)
+    if (options->token.rights.is_certificate && options->token.rights.is_any_certificate)
         return "--certificate and --any-certificate exclude each other";
-    if (verb == verb_find("schedule", "record") && cli->schedule.bytes == 0)
+    if (verb == verb_find("schedule", "record") && options->schedule.bytes == 0)
         return "--bytes is missing";
-    if (verb->run == cli_lock && cli->command == NULL) return "the command after -- is missing";
+    if (verb->run == cli_lock && options->lock_command == NULL)
+        return "the command after -- is missing";
     return NULL;
 }
 
@@ -668,7 +676,7 @@ bool command_check(struct command *command)
         return refuse_action(command, NULL);
     }
     if (!check_options(command)) return false;
-    const char *mistake = check_arguments(command->verb, command->cli);
+    const char *mistake = check_arguments(command->verb, command->cli, command->given);
     return mistake == NULL || refuse_with_usage(command, mistake);
 }
 
@@ -680,7 +688,7 @@ bool command_has_arguments(const struct command *command)
 static bool command_uses_lmdb(const struct command *command)
 {
     const struct verb *verb = command->verb;
-    return command->cli->dir != NULL || verb->run == cli_inspect;
+    return command->options.backup.dir != NULL || verb->run == cli_inspect;
 }
 
 int command_run(const struct command *command)
@@ -695,7 +703,7 @@ int command_run(const struct command *command)
 
 bool command_is_offline(const struct command *command)
 {
-    return command->verb->is_offline || command->cli->dir != NULL ||
-           command->cli->etcd_url != NULL ||
-           (command->verb->run == cli_export && command->cli->has_backup);
+    return command->verb->is_offline || command->options.backup.dir != NULL ||
+           command->options.backup.etcd_url != NULL ||
+           (command->verb->run == cli_export && command->options.has_backup);
 }

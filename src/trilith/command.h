@@ -128,6 +128,7 @@ struct command {
     struct cli *cli;         /* the parsed arguments and most options; their texts are borrowed */
     const struct verb *verb; /* NULL until the verb has been parsed */
     uint64_t given;          /* the set of options parsed so far */
+    struct cli_options options;
     struct load_settings load;
     struct trilith_credentials_options credentials;
     const char *config_file;         /* NULL if not given */

@@ -35,7 +35,7 @@ static bool parse_word(struct argp_state *state, struct command *command, char *
         return command_add_word(command, word);
     }
     int first = is_first_quoted ? state->next - 1 : state->next;
-    if (first < state->argc) command->cli->command = &state->argv[first];
+    if (first < state->argc) command->cli->options->lock_command = &state->argv[first];
     state->next = state->argc;
     return true;
 }

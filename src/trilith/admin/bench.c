@@ -119,7 +119,7 @@ int cli_bench(struct cli *cli)
     if (!check_rights(cli, prefix)) return TRILITH_ERROR;
 
     const struct load_family family = {"kv", path, "", "", NULL, prefix};
-    struct load_settings load = *cli->load;
+    struct load_settings load = *cli->options->bench;
     load.targets = cli->endpoints;
     load.credentials = cli->credentials;
     load.family = &family;

@@ -35,7 +35,7 @@ struct checked {
 
 static void verify_path(const struct cli *cli, char out_path[PATH_BYTES])
 {
-    (void)snprintf(out_path, PATH_BYTES, "/v1/log/verify?group=%" PRId64, cli->group);
+    (void)snprintf(out_path, PATH_BYTES, "/v1/log/verify?group=%" PRId64, cli->options->group);
 }
 
 static uint32_t verify_timeout_ms(const struct cli *cli)
@@ -169,7 +169,7 @@ static bool hash_at(const struct cli *cli, const struct checked *node, uint64_t 
 {
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/log?group=%" PRId64 "&from=%" PRIu64 "&limit=1",
-                   cli->group, index);
+                   cli->options->group, index);
     struct trilith_response response;
     enum trilith_status status;
     json_t *page = cli_get_json(node->client, path, &response, &status);
@@ -273,7 +273,7 @@ static void compare(const struct cli *cli, struct checked *nodes, uint32_t nodes
 static void print_why_unchecked(const struct cli *cli, const struct checked *node)
 {
     if (node->status == TRILITH_NOT_FOUND) {
-        (void)printf("%s has no group %" PRId64 ".\n", node->address, cli->group);
+        (void)printf("%s has no group %" PRId64 ".\n", node->address, cli->options->group);
     } else if (node->status == TRILITH_UNAVAILABLE) {
         (void)printf("%s does not respond.\n", node->address);
     } else {
@@ -305,7 +305,7 @@ static void print_sentences(const struct cli *cli, const struct checked *nodes,
     } else if (!comparison->has_differing) {
         (void)printf("In group %" PRId64 ", the chains of %" PRIu32
                      " nodes are intact and agree up to index %" PRIu64 ".\n",
-                     cli->group, comparison->nodes_count, comparison->last);
+                     cli->options->group, comparison->nodes_count, comparison->last);
     }
 }
 
@@ -314,7 +314,7 @@ static void print_json(const struct cli *cli, const struct checked *nodes, uint3
 {
     json_t *root = json_object();
     json_t *array = json_array();
-    cli_json_put(root, "group", json_integer((json_int_t)cli->group));
+    cli_json_put(root, "group", json_integer((json_int_t)cli->options->group));
 
     for (uint32_t i = 0; i < nodes_count; i++) {
         json_t *node = json_object();
@@ -387,7 +387,7 @@ static int verify_cluster(struct cli *cli)
     cli_survey_end(&survey);
     if (is_sharded && nodes_count == 0) {
         (void)fprintf(stderr, "trilith: log verify: no node has a replica of group %" PRId64 "\n",
-                      cli->group);
+                      cli->options->group);
         return TRILITH_NOT_FOUND;
     }
 
@@ -410,7 +410,7 @@ static int verify_cluster(struct cli *cli)
 
 int cli_log(struct cli *cli)
 {
-    if (cli->group < 0) cli->group = 1;
+    if (cli->options->group < 0) cli->options->group = 1;
     if (strcmp(cli->args[0], "show") == 0) return cli_log_show(cli);
-    return cli->whole_cluster ? verify_cluster(cli) : verify_one(cli);
+    return cli->options->log.whole_cluster ? verify_cluster(cli) : verify_one(cli);
 }

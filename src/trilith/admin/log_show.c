@@ -77,7 +77,7 @@ static void print_page(const json_t *page)
 
 static uint64_t entries_wanted(const struct cli *cli)
 {
-    return cli->limit != 0 ? cli->limit : ENTRIES_DEFAULT;
+    return cli->options->limit != 0 ? cli->options->limit : ENTRIES_DEFAULT;
 }
 
 /* Fetches a page of GET /v1/log; the newest entries if `from` is 0. Returns NULL after reporting an
@@ -85,8 +85,8 @@ static uint64_t entries_wanted(const struct cli *cli)
 static json_t *get_page(struct cli *cli, uint64_t from, uint64_t limit, int *out_code)
 {
     char path[PATH_BYTES];
-    int count =
-        snprintf(path, sizeof path, "/v1/log?group=%" PRId64 "&limit=%" PRIu64, cli->group, limit);
+    int count = snprintf(path, sizeof path, "/v1/log?group=%" PRId64 "&limit=%" PRIu64,
+                         cli->options->group, limit);
     if (from != 0) {
         (void)snprintf(path + count, sizeof path - (size_t)count, "&from=%" PRIu64, from);
     }
@@ -176,7 +176,7 @@ static int find_newest(struct cli *cli, uint64_t *out_from)
 
 int cli_log_show(struct cli *cli)
 {
-    uint64_t from = cli->from;
+    uint64_t from = cli->options->log.from;
     int code = from == 0 ? find_newest(cli, &from) : TRILITH_OK;
     if (code == TRILITH_OK) code = show_pages(cli, from);
     cli_stay_at_node(cli, NULL);

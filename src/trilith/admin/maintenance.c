@@ -388,7 +388,8 @@ static void defrag_member(struct defrag *defrag, const struct cli_member *member
     json_array_foreach(json_object_get(member->status, "groups"), i, group)
     {
         long long id = cli_json_integer(group, "group");
-        bool is_wanted = defrag->cli->group < 0 ? id > 0 : id == defrag->cli->group;
+        bool is_wanted =
+            defrag->cli->options->group < 0 ? id > 0 : id == defrag->cli->options->group;
         if (is_wanted && !defrag->is_stopped) defrag_replica(defrag, member, id);
     }
 }
@@ -400,9 +401,9 @@ static int defrag_members(const struct cli *cli, const struct cli_survey *survey
         defrag_member(&defrag, &survey->members[i]);
 
     int code = defrag.has_failure ? TRILITH_ERROR : TRILITH_OK;
-    if (cli->group >= 0 && json_array_size(defrag.results) == 0) {
+    if (cli->options->group >= 0 && json_array_size(defrag.results) == 0) {
         (void)fprintf(stderr, "trilith: defrag: no node has a replica of group %lld\n",
-                      (long long)cli->group);
+                      (long long)cli->options->group);
         code = TRILITH_NOT_FOUND;
     } else if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(defrag.results);
@@ -418,7 +419,7 @@ static int defrag_members(const struct cli *cli, const struct cli_survey *survey
 
 int cli_defrag(struct cli *cli)
 {
-    if (cli->group == 0) {
+    if (cli->options->group == 0) {
         (void)fprintf(stderr, "trilith: defrag: group 0 has no keys; data groups begin at 1\n");
         return TRILITH_USAGE;
     }

@@ -93,14 +93,16 @@ static json_t *post_once(const struct cli *cli, const char *verb, const char *pa
 /* Returns the body of the request, which the caller frees, or NULL if a prefix is not UTF-8. */
 static char *describe_token(const struct cli *cli, const char *name)
 {
-    const struct cli_rights *rights = &cli->rights;
+    const struct cli_rights *rights = &cli->options->token.rights;
     json_t *root = json_pack("{s:s, s:[], s:[], s:b, s:b}", "name", name, "read", "write", "admin",
                              rights->is_admin, "certificate", rights->is_certificate);
     bool is_ok = root != NULL;
-    if (is_ok && cli->has_backup) is_ok = json_object_set_new(root, "backup", json_true()) == 0;
+    if (is_ok && cli->options->has_backup)
+        is_ok = json_object_set_new(root, "backup", json_true()) == 0;
     if (is_ok && rights->is_any_certificate) cli_json_put(root, "any_certificate", json_true());
-    if (is_ok && cli->expires_s != 0) {
-        is_ok = json_object_set_new(root, "expires_in", json_integer(cli->expires_s)) == 0;
+    if (is_ok && cli->options->token.expires_s != 0) {
+        is_ok = json_object_set_new(root, "expires_in",
+                                    json_integer(cli->options->token.expires_s)) == 0;
     }
     for (uint32_t i = 0; i < rights->grants_count && is_ok; i++) {
         const struct cli_grant *grant = &rights->grants[i];
@@ -133,12 +135,12 @@ static int add(const struct cli *cli, const char *name)
 
     if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
-    } else if (cli->rights.is_any_certificate) {
+    } else if (cli->options->token.rights.is_any_certificate) {
         (void)fprintf(stderr,
                       "Added %s, for all verified client certificates that have no token of their "
                       "own and no blocked name.\n",
                       name);
-    } else if (!cli->rights.is_certificate) {
+    } else if (!cli->options->token.rights.is_certificate) {
         (void)puts(cli_json_text(root, "token"));
     } else {
         (void)fprintf(stderr, "Added %s, for client certificates with this common name.\n", name);
@@ -157,11 +159,13 @@ static int rotate(const struct cli *cli, const char *name)
     char path[PATH_BYTES];
     make_path(PATH, name, "/rotate", path);
     char expiry[32] = "";
-    if (cli->expires_s != 0) {
-        (void)snprintf(expiry, sizeof expiry, ",\"expires_in\":%u", (unsigned)cli->expires_s);
+    if (cli->options->token.expires_s != 0) {
+        (void)snprintf(expiry, sizeof expiry, ",\"expires_in\":%u",
+                       (unsigned)cli->options->token.expires_s);
     }
     char body[80];
-    (void)snprintf(body, sizeof body, "{\"overlap\":%lld%s}", (long long)cli->overlap_s, expiry);
+    (void)snprintf(body, sizeof body, "{\"overlap\":%lld%s}",
+                   (long long)cli->options->token.overlap_s, expiry);
 
     int code;
     json_t *root = post_once(cli, "token rotate", path, body, &code);
@@ -277,13 +281,13 @@ int cli_token(struct cli *cli)
     if (strcmp(action, "list") == 0) return list(cli);
     const char *name = cli->args[1];
     /* The message does not quote the argument, which may be a token instead of its name. */
-    if (!cli->selects_expired && !token_name_is_valid(bytes_of(name))) {
+    if (!cli->options->token.selects_expired && !token_name_is_valid(bytes_of(name))) {
         (void)fprintf(stderr, "trilith: token %s: a name must have " TOKEN_NAME_RULE "\n", action);
         return TRILITH_USAGE;
     }
     if (cli_check_endpoints(cli, "token") != TRILITH_OK) return TRILITH_ERROR;
 
-    if (cli->selects_expired) return remove_expired(cli);
+    if (cli->options->token.selects_expired) return remove_expired(cli);
     if (strcmp(action, "block") == 0) return set_blocked(cli, name, true);
     if (strcmp(action, "unblock") == 0) return set_blocked(cli, name, false);
     if (strcmp(action, "rotate") == 0) return rotate(cli, name);

@@ -157,12 +157,13 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
     if (cli->format == CLI_FORMAT_JSON) {
         (void)fprintf(stderr, "%s{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "%s%s}\n", clear,
                       keys_count, summary->bytes,
-                      cli->allows_missing && !is_whole ? ",\"complete\":false" : "", details);
+                      output->options->allows_missing && !is_whole ? ",\"complete\":false" : "",
+                      details);
     } else {
         (void)fprintf(stderr, "%sSaved %" PRIu64 " key%s%s%s (%.1f MB).\n%s", clear, keys_count,
                       keys_count == 1 ? "" : "s", is_whole ? "" : " of ", groups,
                       (double)summary->bytes / 1e6, details);
-        if (cli->allows_missing) backup_print_missing(stderr, &summary->head);
+        if (output->options->allows_missing) backup_print_missing(stderr, &summary->head);
     }
 }
 
@@ -182,9 +183,9 @@ static bool is_inside(const char *path, const char *directory, const char *name)
 
 static int read_source(struct cli *cli, struct backup_output *output, bool *out_is_partial)
 {
-    if (cli->etcd_url != NULL) return backup_from_etcd(cli, output);
-    return cli->dir != NULL ? backup_from_dir(cli, output, out_is_partial)
-                            : backup_from_cluster(cli, output, out_is_partial);
+    if (output->options->etcd_url != NULL) return backup_from_etcd(cli, output);
+    return output->options->dir != NULL ? backup_from_dir(output, out_is_partial)
+                                        : backup_from_cluster(cli, output, out_is_partial);
 }
 
 static bool is_verb_of_backup_tool(const char *word)
@@ -199,7 +200,7 @@ static bool is_verb_of_backup_tool(const char *word)
 
 int cli_backup(struct cli *cli)
 {
-    const char *path = cli->args[0];
+    const char *path = cli->args[0], *dir = cli->options->backup.dir;
     if (is_verb_of_backup_tool(path)) {
         (void)fprintf(stderr,
                       "trilith: backup: did you mean `trilith-backup %s`? To save all keys "
@@ -212,20 +213,24 @@ int cli_backup(struct cli *cli)
                               "or a pipe\n");
         return TRILITH_USAGE;
     }
-    if (cli->dir != NULL && strcmp(path, "-") != 0 && is_inside(path, cli->dir, ".") &&
-        !is_inside(path, cli->dir, DATA_DIR_RECOVERY)) {
+    if (dir != NULL && strcmp(path, "-") != 0 && is_inside(path, dir, ".") &&
+        !is_inside(path, dir, DATA_DIR_RECOVERY)) {
         (void)fprintf(stderr,
                       "trilith: backup: %s: the file must be outside the data directory, or in its "
                       "folder " DATA_DIR_RECOVERY "\n",
                       path);
         return TRILITH_USAGE;
     }
+    return backup_save(cli, path, &cli->options->backup);
+}
 
+int backup_save(struct cli *cli, const char *path, const struct cli_backup *options)
+{
     /* Make a closed pipe or a file size limit cause a write error instead of killing the
      * process. */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGXFSZ, SIG_IGN);
-    struct backup_output output = {.writer = NULL};
+    struct backup_output output = {.options = options};
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
     catch_signals();
 

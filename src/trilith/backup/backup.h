@@ -18,12 +18,15 @@
 /* ---- backup.c ---- */
 
 struct backup_output {
+    const struct cli_backup *options; /* NULL in backup_save_dir() */
     struct output_file file;
     struct backup_writer *writer; /* NULL before backup_output_begin() */
     struct progress progress;
     struct strbuf details; /* further lines of the summary, or further members of its JSON object */
 };
 
+/* Saves a backup to a path or "-", and returns an exit code. */
+int backup_save(struct cli *cli, const char *path, const struct cli_backup *options);
 /* Checks that the output replaces no file, which an incomplete backup must not do. */
 bool backup_output_check_new(const struct backup_output *output);
 /* Creates the output's writer, and sets the time in the file's head to now. */
@@ -50,7 +53,7 @@ struct json_t *backup_groups_json(uint32_t groups);
 /* Both functions add all chunks to the open output, and return an exit code. If they omit damaged
  * data or unavailable groups, they succeed and set *out_is_partial. */
 int backup_from_cluster(struct cli *cli, struct backup_output *output, bool *out_is_partial);
-int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial);
+int backup_from_dir(struct backup_output *output, bool *out_is_partial);
 /* Saves a directory that the caller has locked. Fails if any of its data is damaged. */
 bool backup_save_dir(struct data_dir *dir, const char *path);
 
@@ -82,11 +85,14 @@ bool backup_spool_end(struct backup_spool *spool);
 bool backup_spool_write(struct backup_spool *spool, const struct group_state *state,
                         struct backup_output *output);
 
-/* ---- restore.c ---- */
+/* ---- restore.c and verify.c ---- */
 
 /* Checks that the cluster responds, grants the right admin, and either has never stored a key or
  * has an incomplete restore. It changes nothing. */
 bool restore_check_cluster(struct cli *cli);
+/* Both functions print their result, and return an exit code. */
+int restore_files(struct cli *cli, char *const *paths, int count, struct cli_restore options);
+int verify_file(const char *path, enum cli_format format);
 
 /* ---- schedule.c ---- */
 

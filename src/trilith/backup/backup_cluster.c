@@ -294,7 +294,7 @@ static void maybe_renew(struct fetch *fetch, const struct held *reading)
 
 static void report_progress(const struct fetch *fetch)
 {
-    if (fetch->cli->on_progress != NULL) fetch->cli->on_progress();
+    if (fetch->output->options->on_progress != NULL) fetch->output->options->on_progress();
 }
 
 /* Fetches a chunk, and retries while the node is preparing the snapshot. The first `busy` response
@@ -761,13 +761,14 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey, uint32
 int backup_from_cluster(struct cli *cli, struct backup_output *output, bool *out_is_partial)
 {
     struct cli_survey survey;
+    bool allows_missing = output->options->allows_missing;
     int code = cli_survey_begin(cli, "backup", &survey);
-    if (code == TRILITH_OK && cli->allows_missing) code = await_elections(cli, &survey);
+    if (code == TRILITH_OK && allows_missing) code = await_elections(cli, &survey);
     if (code == TRILITH_OK) {
         uint32_t unavailable = find_unavailable(&survey);
-        *out_is_partial = cli->allows_missing && unavailable != 0;
+        *out_is_partial = allows_missing && unavailable != 0;
         code = fetch_groups(cli, &survey, *out_is_partial ? unavailable : 0, output);
-        if (code == TRILITH_UNAVAILABLE && !cli->allows_missing && unavailable != 0 &&
+        if (code == TRILITH_UNAVAILABLE && !allows_missing && unavailable != 0 &&
             cli_is_sharded(survey.cluster)) {
             (void)fputs("trilith: backup: --allow-missing saves the groups that have a quorum\n",
                         stderr);

@@ -414,12 +414,14 @@ bool backup_save_dir(struct data_dir *dir, const char *path)
     return is_saved;
 }
 
-int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial)
+int backup_from_dir(struct backup_output *output, bool *out_is_partial)
 {
-    struct rescue rescue = {.stop_indexes = cli->stop_indexes, .is_salvaging = cli->is_salvaging};
+    const struct cli_backup *options = output->options;
+    struct rescue rescue = {.stop_indexes = options->stop_indexes,
+                            .is_salvaging = options->is_salvaging};
     struct tl_fault fault, identity = {.group = UINT32_MAX};
-    enum tl_err err =
-        data_dir_open_to_read(cli->dir, cli->is_salvaging ? &identity : NULL, &rescue.dir, &fault);
+    enum tl_err err = data_dir_open_to_read(options->dir, options->is_salvaging ? &identity : NULL,
+                                            &rescue.dir, &fault);
     if (identity.reason[0] != '\0') {
         (void)fprintf(stderr, "trilith: backup: %s is ignored: %s\n", identity.file,
                       identity.reason);

@@ -22,14 +22,14 @@ static const char *check_options(const struct cli *cli, struct strbuf *endpoint)
 {
     const struct trilith_credentials_options *options = cli->given_credentials;
     if (options->token_file != NULL || options->secret_file != NULL ||
-        strchr(cli->etcd_url, '@') != NULL) {
+        strchr(cli->options->backup.etcd_url, '@') != NULL) {
         return "authenticate with --client-cert and --client-key, or with " USER_VARIABLE;
     }
     if (get_user() != NULL && strchr(get_user(), ':') == NULL) {
         return USER_VARIABLE " must have the form NAME:PASSWORD";
     }
-    if (strchr(cli->etcd_url, ',') != NULL) return "expected the URL of one member";
-    return endpoints_parse(cli->etcd_url, options->ca_file != NULL, endpoint);
+    if (strchr(cli->options->backup.etcd_url, ',') != NULL) return "expected the URL of one member";
+    return endpoints_parse(cli->options->backup.etcd_url, options->ca_file != NULL, endpoint);
 }
 
 int etcd_client_open(struct etcd_client *out_client, struct cli *cli)

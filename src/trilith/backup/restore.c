@@ -41,6 +41,7 @@ struct target {
 
 struct restore {
     struct cli *cli;
+    struct cli_restore options;
     uint32_t inputs_count;
     struct backup_input *inputs;
     struct backup_head heads[BACKUP_INPUTS_MAX];
@@ -76,14 +77,14 @@ static bool is_same_cluster(const struct backup_head *one, const struct backup_h
             store_id_is_zero(&one->cluster_id) || store_id_is_zero(&other->cluster_id));
 }
 
-static bool open_input(struct restore *restore, const char *path)
+static bool open_input(struct restore *restore, const char *path, bool is_alone)
 {
     uint32_t index = restore->inputs_count++;
     struct backup_input *input = &restore->inputs[index];
     if (!backup_input_open(input, "restore", path)) return false;
 
     /* Several inputs are merged in a second pass, which a pipe does not allow. */
-    if (!input->is_file && restore->cli->args_count > 1) {
+    if (!input->is_file && !is_alone) {
         (void)fprintf(stderr,
                       "trilith: restore: %s can be read only once; several backups must be "
                       "regular files\n",
@@ -109,7 +110,7 @@ static bool check_complete(struct restore *restore)
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         restore->missing &= ~restore->heads[i].groups;
     }
-    if (restore->missing == 0 || restore->cli->allows_missing) return true;
+    if (restore->missing == 0 || restore->options.allows_missing) return true;
     char groups[BACKUP_GROUPS_TEXT_BYTES];
     backup_format_groups(restore->missing, groups);
     (void)fprintf(stderr,
@@ -134,7 +135,7 @@ static void record_revisions(struct restore *restore, const struct backup_input 
 static bool check_filled(const struct restore *restore)
 {
     bool is_filled = true;
-    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && !restore->cli->allows_missing;
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && !restore->options.allows_missing;
          group++) {
         const struct key_ranges *unfilled = &restore->merge.groups[group].unfilled;
         backup_print_ranges(stderr, "trilith: restore: skipped by every backup in ", group,
@@ -230,7 +231,7 @@ static bool check_cut(struct restore *restore)
     bool is_file = restore->inputs[0].is_file;
     if (is_file && !backup_merge_judge(&restore->merge, &restore->cut)) return false;
     bool is_whole = is_file ? restore->cut.is_whole : backup_merge_is_whole_pipe(&restore->merge);
-    if (is_whole || restore->cli->allows_torn) return true;
+    if (is_whole || restore->options.allows_torn) return true;
 
     if (!is_file) {
         (void)fputs("trilith: restore: a pipe cannot be examined in advance; save it as a file\n",
@@ -256,7 +257,7 @@ static bool check_cut(struct restore *restore)
 static bool check_pipe_end(struct restore *restore)
 {
     if (!backup_merge_judge(&restore->merge, &restore->cut)) return false;
-    if (restore->cut.is_whole || restore->cli->allows_torn) return true;
+    if (restore->cut.is_whole || restore->options.allows_torn) return true;
     (void)fputs("trilith: restore: the data is not known to be of one moment; accept that with "
                 "--allow-torn\n",
                 stderr);
@@ -831,13 +832,13 @@ static bool restore_cluster(struct restore *restore)
     return is_done;
 }
 
-int cli_restore(struct cli *cli)
+int restore_files(struct cli *cli, char *const *paths, int count, struct cli_restore options)
 {
-    struct restore restore = {.cli = cli, .older_keys = json_array()};
-    restore.inputs = calloc((size_t)cli->args_count, sizeof *restore.inputs);
+    struct restore restore = {.cli = cli, .options = options, .older_keys = json_array()};
+    restore.inputs = calloc((size_t)count, sizeof *restore.inputs);
     TL_ASSERT(restore.inputs != NULL);
     bool is_ok = true;
-    for (int i = 0; i < cli->args_count && is_ok; i++) is_ok = open_input(&restore, cli->args[i]);
+    for (int i = 0; i < count && is_ok; i++) is_ok = open_input(&restore, paths[i], count == 1);
     is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
             check_cut(&restore) && restore_cluster(&restore);
 
@@ -860,4 +861,9 @@ int cli_restore(struct cli *cli)
     strbuf_clear(&restore.needed_leases);
     strbuf_clear(&restore.sent_leases);
     return is_ok ? TRILITH_OK : TRILITH_ERROR;
+}
+
+int cli_restore(struct cli *cli)
+{
+    return restore_files(cli, cli->args, cli->args_count, cli->options->restore);
 }

@@ -14,9 +14,10 @@ static bool is_action(const struct cli *cli, const char *action)
 /* Adds the schedule's name to the body of the request. Returns what is wrong, or NULL. */
 static const char *put_name(json_t *body, const struct cli *cli)
 {
-    const char *name = cli->schedule.name;
+    const char *name = cli->options->schedule.name;
     if (is_action(cli, "forget") && cli->args_count > 1) name = cli->args[1];
-    if (name == NULL) return cli->schedule.is_archive ? "the name of the archive is missing" : NULL;
+    if (name == NULL)
+        return cli->options->schedule.is_archive ? "the name of the archive is missing" : NULL;
     if (!schedule_name_is_valid(bytes_of(name)))
         return "the name must have 1 to 400 printable ASCII characters";
     cli_json_put(body, "name", json_string(name));
@@ -26,7 +27,7 @@ static const char *put_name(json_t *body, const struct cli *cli)
 /* Fills in the body of the request. Returns what is wrong with the arguments, or NULL. */
 static const char *describe_request(json_t *body, const struct cli *cli)
 {
-    const struct cli_schedule *options = &cli->schedule;
+    const struct cli_schedule *options = &cli->options->schedule;
     if (is_action(cli, "record")) {
         json_t *text = json_string(cli->args[1]);
         if (text == NULL) return "the argument must be text in UTF-8";

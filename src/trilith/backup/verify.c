@@ -62,13 +62,13 @@ static void print_text(const struct backup_input *input)
     backup_print_missing(stdout, head);
 }
 
-int cli_verify(struct cli *cli)
+int verify_file(const char *path, enum cli_format format)
 {
     struct verification verification = {.tokens = {.count = 0}};
     struct backup_input *input = &verification.input;
-    bool is_intact = backup_input_open(input, "verify", cli->args[0]) &&
+    bool is_intact = backup_input_open(input, "verify", path) &&
                      backup_input_read(input, "verify", collect_token, &verification);
-    if (is_intact && cli->format == CLI_FORMAT_JSON) {
+    if (is_intact && format == CLI_FORMAT_JSON) {
         print_json(input, &verification.tokens);
     } else if (is_intact) {
         print_text(input);
@@ -77,4 +77,9 @@ int cli_verify(struct cli *cli)
     backup_input_close(input);
     backup_tokens_clear(&verification.tokens);
     return is_intact ? TRILITH_OK : TRILITH_ERROR;
+}
+
+int cli_verify(struct cli *cli)
+{
+    return verify_file(cli->args[0], cli->format);
 }

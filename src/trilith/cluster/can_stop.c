@@ -313,8 +313,8 @@ static void print_text(const struct check *check)
 int cli_can_stop(struct cli *cli)
 {
     static const struct timespec pause = {.tv_nsec = PAUSE_MS * 1000000L};
-    struct check check = {.address = cli->zone == NULL ? cli->args[1] : NULL,
-                          .zone = cli->zone,
+    struct check check = {.address = cli->options->members.zone == NULL ? cli->args[1] : NULL,
+                          .zone = cli->options->members.zone,
                           .uncounted = json_object()};
     int code = run_check(cli, &check);
     if (code == TRILITH_OK) {

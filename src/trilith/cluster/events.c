@@ -60,7 +60,7 @@ int cli_events(struct cli *cli)
 {
     if (cli_check_endpoints(cli, "events") != TRILITH_OK) return TRILITH_ERROR;
 
-    uint64_t limit = cli->limit == 0 ? LIMIT_DEFAULT : cli->limit;
+    uint64_t limit = cli->options->limit == 0 ? LIMIT_DEFAULT : cli->options->limit;
     char path[64];
     (void)snprintf(path, sizeof path, "/v1/events?limit=%" PRIu64,
                    limit < LIMIT_MAX ? limit : LIMIT_MAX);

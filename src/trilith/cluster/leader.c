@@ -25,7 +25,7 @@ static void print_transfer(const struct cli *cli, long long group, const json_t 
         (void)printf("Group %lld: %s leads already.\n", group, text(root, "leader"));
     } else {
         (void)printf("Group %lld: %s %s, previously %s.\n", group, text(root, "leader"),
-                     cli->is_dry_run ? "would lead" : "leads", text(root, "from"));
+                     cli->options->is_dry_run ? "would lead" : "leads", text(root, "from"));
     }
 }
 
@@ -64,7 +64,7 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
     } else if ((root = cli_parse_json(&response)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
-    } else if (address == NULL && cli->group > 0) {
+    } else if (address == NULL && cli->options->group > 0) {
         cli_stay_at_node(cli, &response); /* Another node may have no replica of the group. */
     }
     trilith_response_clear(&response);
@@ -96,13 +96,13 @@ static int transfer(struct cli *cli, long long group, bool *is_temporary)
     const char *address = cli->args_count > 1 ? cli->args[1] : NULL;
     int code = TRILITH_OK;
     json_t *successor = NULL;
-    if (address == NULL && !cli->is_dry_run) {
+    if (address == NULL && !cli->options->is_dry_run) {
         successor = find_successor(cli, group, &code);
         if (successor == NULL) return code;
         address = text(successor, "leader");
     }
 
-    json_t *root = ask(cli, group, address, cli->is_dry_run, &code);
+    json_t *root = ask(cli, group, address, cli->options->is_dry_run, &code);
     if (root != NULL && cli->format != CLI_FORMAT_JSON) {
         print_transfer(cli, group, root);
         *is_temporary |= json_is_string(json_object_get(root, "returns_to"));
@@ -175,8 +175,9 @@ int cli_leader(struct cli *cli)
     if (client != NULL) asking.client = client;
 
     bool is_temporary = false;
-    code = cli->group >= 0 ? transfer(&asking, (long long)cli->group, &is_temporary)
-                           : transfer_all(&asking, &is_temporary);
+    code = cli->options->group >= 0
+               ? transfer(&asking, (long long)cli->options->group, &is_temporary)
+               : transfer_all(&asking, &is_temporary);
     if (is_temporary) {
         (void)puts("Tablets soon return to their preferred leader. To keep the leadership away "
                    "from a node, use `trilith members drain`.");

@@ -246,7 +246,7 @@ static void print_change(const struct cli *cli, const json_t *root, const char *
         (void)printf("Nothing to do.\n");
     } else {
         (void)printf("%s %s %s, epoch %lld.\n", cli_json_text(root, "address"),
-                     cli->is_dry_run ? "would be" : "is being", verb,
+                     cli->options->is_dry_run ? "would be" : "is being", verb,
                      cli_json_integer(root, "epoch"));
     }
     (void)printf("Can lose %lld now, %lld afterwards; about %lld bytes to move.\n",
@@ -316,7 +316,7 @@ static bool make_path(const struct cli *cli, const char *base, const char *addre
                       char out_path[PATH_BYTES_MAX])
 {
     int length = snprintf(out_path, PATH_BYTES_MAX, "%s%s%s%s", base, address[0] != '\0' ? "/" : "",
-                          address, cli->is_dry_run ? "?dry_run=1" : "");
+                          address, cli->options->is_dry_run ? "?dry_run=1" : "");
     return length > 0 && (size_t)length < PATH_BYTES_MAX && strpbrk(address, "?#% ") == NULL;
 }
 
@@ -355,7 +355,8 @@ static int pause_replacement(struct cli *cli)
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
                                                     {NULL, NULL}};
     char body[48];
-    (void)snprintf(body, sizeof body, "{\"seconds\":%llu}", (unsigned long long)cli->pause_s);
+    (void)snprintf(body, sizeof body, "{\"seconds\":%llu}",
+                   (unsigned long long)cli->options->members.pause_s);
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", "/v1/cluster/pause-replacement", body, strlen(body),
@@ -365,10 +366,11 @@ static int pause_replacement(struct cli *cli)
     int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, cli->args[0]);
     if (root != NULL && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
-    } else if (status == TRILITH_OK && cli->pause_s == 0) {
+    } else if (status == TRILITH_OK && cli->options->members.pause_s == 0) {
         (void)puts("Dead members are replaced again.");
     } else if (status == TRILITH_OK) {
-        (void)printf("No dead member is replaced for %llu s.\n", (unsigned long long)cli->pause_s);
+        (void)printf("No dead member is replaced for %llu s.\n",
+                     (unsigned long long)cli->options->members.pause_s);
     }
 
     json_decref(root);
@@ -380,7 +382,7 @@ int cli_members(struct cli *cli)
 {
     const char *action = cli->args_count > 0 ? cli->args[0] : "list";
     if (strcmp(action, "list") == 0) return list(cli);
-    if (strcmp(action, "pause-replacement") == 0 && !cli->has_pause) {
+    if (strcmp(action, "pause-replacement") == 0 && !cli->options->members.has_pause) {
         (void)fputs("trilith: members pause-replacement needs --for, such as --for 2h\n", stderr);
         return TRILITH_USAGE;
     }

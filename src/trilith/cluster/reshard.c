@@ -32,8 +32,8 @@ static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
     (void)snprintf(body, sizeof body, "{\"shards\":%lu}", count);
     struct trilith_response response;
     enum trilith_status status =
-        trilith_request(cli->client, "POST", cli->is_dry_run ? PATH "?dry_run=1" : PATH, body,
-                        strlen(body), headers, !cli->is_dry_run, &response);
+        trilith_request(cli->client, "POST", cli->options->is_dry_run ? PATH "?dry_run=1" : PATH,
+                        body, strlen(body), headers, !cli->options->is_dry_run, &response);
 
     json_t *report = NULL;
     *out_code = TRILITH_OK;
@@ -63,8 +63,8 @@ static void print_plan(const struct cli *cli, const json_t *report, unsigned lon
         (void)printf("Nothing to do.\n");
     } else {
         (void)printf("%s %lu shard%s; about %lld bytes to move.\n",
-                     cli->is_dry_run ? "Would make" : "Making", count, count == 1 ? "" : "s",
-                     cli_json_integer(report, "bytes_to_move"));
+                     cli->options->is_dry_run ? "Would make" : "Making", count,
+                     count == 1 ? "" : "s", cli_json_integer(report, "bytes_to_move"));
     }
     if (refused == NULL && TABLETS_COUNT % count != 0) {
         unsigned long most = TABLETS_COUNT / count + 1;

@@ -186,7 +186,7 @@ static void print_brief(const json_t *cluster)
 
 static void print_table(const struct cli *cli, const json_t *cluster)
 {
-    (cli_is_large(cluster) && !cli->is_all ? print_brief : print_nodes)(cluster);
+    (cli_is_large(cluster) && !cli->options->is_all ? print_brief : print_nodes)(cluster);
     if (json_array_size(json_object_get(cluster, "shards")) == 0) {
         (void)printf("There is no cluster yet.\n");
     }
@@ -249,7 +249,7 @@ static int show_tablets(struct cli *cli)
 
 int cli_shards(struct cli *cli)
 {
-    if (cli->shows_tablets) return show_tablets(cli);
+    if (cli->options->shows_tablets) return show_tablets(cli);
     struct cli_survey survey;
     int code = cli_get_cluster(cli, "shards", &survey);
     const json_t *cluster = code == TRILITH_OK ? survey.cluster : NULL;

@@ -553,10 +553,10 @@ static void add_member(struct cli_table *table, struct notes *notes, const struc
                        const struct cli_survey *survey, const struct cli_member *member)
 {
     uint32_t first_row = table->rows_count;
-    if (cli_is_sharded(survey->cluster) && cli->group < 0) {
+    if (cli_is_sharded(survey->cluster) && cli->options->group < 0) {
         add_summary(table, notes, member->entry, member->status);
     } else {
-        add_groups(table, notes, member->entry, member->status, cli->group);
+        add_groups(table, notes, member->entry, member->status, cli->options->group);
     }
     for (uint32_t row = first_row; row < table->rows_count && cli_has_zones(survey->cluster); row++)
         cli_table_set_zone(table, row, table->columns_count - 1, member->entry);
@@ -620,7 +620,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
     static const char *const summary_heads[] = {"NODE",  "SHARD",  "STATE",  "TABLETS",
                                                 "LEADS", "BEHIND", "VERSION"};
     static struct cli_table table;
-    bool is_summary = cli_is_sharded(cluster) && cli->group < 0;
+    bool is_summary = cli_is_sharded(cluster) && cli->options->group < 0;
     if (is_summary) {
         cli_table_begin(&table, summary_heads, sizeof summary_heads / sizeof summary_heads[0]);
     } else {
@@ -629,7 +629,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
     struct notes notes = {.count = 0};
     if (cli_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
 
-    bool is_brief = is_summary && cli_is_large(cluster) && !cli->is_all;
+    bool is_brief = is_summary && cli_is_large(cluster) && !cli->options->is_all;
     for (size_t i = 0; i < survey->members_count && !is_brief; i++)
         add_member(&table, &notes, cli, survey, &survey->members[i]);
     if (survey->members_count == 0) { /* the node is not in a cluster yet */
@@ -643,9 +643,9 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         json_decref(root);
     }
 
-    if (cli->group >= 0 && table.rows_count == 1) {
+    if (cli->options->group >= 0 && table.rows_count == 1) {
         (void)fprintf(stderr, "trilith: status: no node has a replica of group %lld\n",
-                      (long long)cli->group);
+                      (long long)cli->options->group);
         return TRILITH_NOT_FOUND;
     }
 

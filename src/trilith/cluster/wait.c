@@ -77,7 +77,7 @@ static void switch_endpoint(struct wait *wait)
 
 bool wait_is_wanted(const struct cli *cli)
 {
-    return !cli->is_dry_run && !cli->skips_wait;
+    return !cli->options->is_dry_run && !cli->options->skips_wait;
 }
 
 int wait_begin(struct cli *cli, const char *verb, struct wait *out_wait)

@@ -32,9 +32,7 @@ struct cli_grant {
 
 /* The options of token add. */
 struct cli_rights {
-    bool is_admin;
-    bool is_certificate;
-    bool is_any_certificate;
+    bool is_admin, is_certificate, is_any_certificate;
     uint32_t grants_count;
     struct cli_grant grants[CLI_GRANTS_MAX];
 };
@@ -54,7 +52,71 @@ struct cli_identity {
     char endpoint[CLI_ENDPOINT_BYTES]; /* the node that reported the id */
 };
 
-/* The parsed command line. All strings are borrowed from argv or the environment. */
+struct cli_backup {
+    const char *dir;      /* --dir; NULL if a backup reads from the cluster */
+    const char *etcd_url; /* --etcd; NULL if not given */
+    bool allows_missing, is_salvaging;
+    uint64_t stop_indexes[CLI_GROUPS_MAX]; /* --stop-before for each group, or 0 */
+    void (*on_progress)(void); /* called by any thread when the backup advances; may be NULL */
+};
+
+struct cli_restore {
+    bool allows_missing, allows_torn;
+};
+
+/* The options of the verbs. An option that is not given is 0 or NULL, unless noted otherwise. */
+struct cli_options {
+    /* These options are shared by several verbs. */
+    struct trilith_write_options write;
+    struct trilith_scan_options scan; /* without after, limit and consistency */
+    const char *consistency;
+    int64_t group; /* -1 if not given */
+    uint64_t limit;
+    bool is_all, is_dry_run, skips_wait, has_backup;
+
+    /* Each of these belongs to one verb. */
+    struct cli_backup backup;
+    struct cli_restore restore;
+    struct cli_schedule schedule;
+    const struct load_settings *bench; /* without targets and family */
+    struct {
+        const char *delimiter;
+        size_t delimiter_bytes;
+        bool count;
+    } ls;
+    struct {
+        const char *since;
+        bool has_previous;
+    } watch;
+    struct {
+        const char *tag;
+        size_t tag_bytes;
+    } lease;
+    struct {
+        uint64_t from;
+        bool whole_cluster;
+    } log;
+    struct {
+        const char *zone;
+        uint32_t pause_s;
+        bool has_pause;
+    } members;
+    struct {
+        uint32_t nodes_count, shards_count;
+        bool is_secure;
+    } demo;
+    struct {
+        struct cli_rights rights;
+        bool selects_expired;
+        uint32_t expires_s;
+        int64_t overlap_s; /* -1 if not given */
+    } token;
+    int64_t incr_by;           /* 1 if not given */
+    char *const *lock_command; /* NULL-terminated */
+    bool is_delete_confirmed, shows_tablets;
+};
+
+/* A connection to a cluster, and the command that uses it. Strings are borrowed. */
 struct cli {
     const char *endpoints; /* the user's endpoints, or NULL until cli_open() has chosen them */
     char *own_endpoints;   /* the text of the endpoints that cli_open() has allocated */
@@ -62,57 +124,14 @@ struct cli {
     const struct trilith_credentials_options *given_credentials; /* --ca and similar options */
     enum cli_format format;
     uint32_t timeout_ms;
-    struct trilith_write_options write;
-    const char *consistency; /* NULL for the server's default */
-    int64_t by;
-    bool is_dry_run;
-    bool skips_wait; /* --no-wait was given */
-    int64_t group;   /* --group; -1 if not given */
-    uint64_t from;   /* --from; 0 for the newest entries */
-    bool whole_cluster;
-    bool has_timeout;                 /* --timeout was given */
-    struct trilith_scan_options scan; /* without after, limit and consistency */
-    const char *delimiter;            /* the value of --delimiter, or NULL */
-    size_t delimiter_bytes;
-    uint64_t limit; /* --limit; 0 if not given */
-    bool count;
-    bool is_all;       /* --all was given */
-    bool is_confirmed; /* --yes was given */
-    const char *since; /* --since; NULL if not given */
-    bool has_previous;
-    const char *tag; /* --tag; NULL if not given */
-    size_t tag_bytes;
-    char *const *command; /* the command that `lock` runs; NULL-terminated */
-    const char *dir;      /* --dir; NULL if a backup reads from the cluster */
-    const char *etcd_url; /* --etcd; NULL if not given */
-    bool allows_missing;
-    bool allows_torn;
-    bool is_salvaging;
-    bool has_stop;                         /* true if --stop-before was given */
-    uint64_t stop_indexes[CLI_GROUPS_MAX]; /* its index for each group, or 0 */
-    bool has_backup;                       /* true if --backup was given */
+    bool has_timeout; /* --timeout was given */
     bool is_unrouted; /* true if keys go to the endpoints, not to their tablets' leaders */
-    bool shows_tablets;
-    const char *zone; /* --zone; NULL if not given */
-    uint32_t pause_s; /* --for */
-    bool has_pause;
-    bool is_secure; /* true with `demo --secure` */
-    struct cli_rights rights;
-    bool selects_expired; /* true if --expired was given */
-    struct cli_schedule schedule;
-    uint32_t expires_s;               /* --expires; 0 if not given */
-    int64_t overlap_s;                /* --overlap; -1 if not given */
-    uint32_t nodes_count;             /* --nodes; 0 if not given */
-    uint32_t shards_count;            /* --shards; 0 if not given */
-    const struct load_settings *load; /* the options of `bench`; targets and family are unset */
-    int args_count;                   /* the number of arguments after the verb */
+    struct cli_options *options; /* NULL in trilith-backup, which has no arguments here either */
+    int args_count;              /* the number of arguments after the verb */
     char *args[CLI_ARGS_MAX];
     struct trilith_client *client;
     /* A callback that tells whether Ctrl-C has interrupted a verb of the shell, or NULL. */
     bool (*is_stopped)(void *context);
-    /* A callback that learns that a backup advances, even without output, or NULL. Any thread may
-     * call it. */
-    void (*on_progress)(void);
     struct cli_identity identity;
 };
 

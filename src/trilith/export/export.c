@@ -71,7 +71,7 @@ static bool write_items(struct export *export, const json_t *items)
 static json_t *get_page(struct export *export, struct source *source, const struct cursor *cursor,
                         int *out_code)
 {
-    struct trilith_scan_options options = export->cli->scan;
+    struct trilith_scan_options options = export->cli->options->scan;
     options.after = cursor->after.data;
     options.after_bytes = cursor->after.count;
     options.limit = PAGE_ROWS_MAX;
@@ -229,7 +229,7 @@ static int export_all(struct export *export, const char *path)
 int cli_export(struct cli *cli)
 {
     const char *path = cli->args[0];
-    if (cli->has_backup) path = cli->args_count > 1 ? cli->args[1] : "-";
+    if (cli->options->has_backup) path = cli->args_count > 1 ? cli->args[1] : "-";
     /* A pattern such as *.backup, or a forgotten --backup, makes a backup the output. */
     const char *kind = strcmp(path, "-") != 0 ? backup_file_recognize(path) : NULL;
     if (kind != NULL) {
@@ -237,7 +237,7 @@ int cli_export(struct cli *cli)
                       kind);
         return TRILITH_USAGE;
     }
-    if (cli->has_backup) return export_backup(cli, path);
+    if (cli->options->has_backup) return export_backup(cli, path);
 
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "export", &survey);
@@ -248,7 +248,8 @@ int cli_export(struct cli *cli)
 
     struct export export = {
         .cli = cli,
-        .is_local = cli->consistency != NULL && strcmp(cli->consistency, "local") == 0,
+        .is_local =
+            cli->options->consistency != NULL && strcmp(cli->options->consistency, "local") == 0,
         .file = {.format = cli->format,
                  .tablets_count = cli_is_sharded(survey.cluster) ? TABLETS_COUNT : 1},
         .with_leader = find_tablets_with_leader(survey.cluster),

@@ -117,11 +117,11 @@ static void settle_found(struct import *import, struct import_row *row, const ui
 {
     row->revision = revision;
     /* A transaction does not return the TTL of a key, so a row that has one is always written. */
-    bool needs_ttl = row->ttl_s != 0 && !import->cli->write.if_absent;
+    bool needs_ttl = row->ttl_s != 0 && !import->cli->options->write.if_absent;
     if (!needs_ttl && import_row_is_equal(row, value, value_bytes, content_type)) {
         import->equal_count++;
         row->is_settled = true;
-    } else if (import->cli->write.if_absent) {
+    } else if (import->cli->options->write.if_absent) {
         import->kept_count++;
         row->is_settled = true;
     } else if (row->is_key_only && value_bytes > 0) {
@@ -399,7 +399,7 @@ static void print_summary(const struct import *import)
                  " unchanged",
                  count, count == 1 ? "" : "s", import->created_count, import->replaced_count,
                  import->equal_count);
-    if (import->cli->write.if_absent) {
+    if (import->cli->options->write.if_absent) {
         (void)printf(", %" PRIu64 " kept with another value", import->kept_count);
     }
     if (import->refused_count > 0) (void)printf("; %" PRIu64 " refused", import->refused_count);

@@ -113,10 +113,10 @@ static int print_value(const struct cli *cli, const char *key,
 enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t key_bytes,
                                  struct trilith_response *out_response)
 {
-    if (cli->scan.at != NULL) {
-        return trilith_get_at(cli->client, key, key_bytes, cli->scan.at, out_response);
+    if (cli->options->scan.at != NULL) {
+        return trilith_get_at(cli->client, key, key_bytes, cli->options->scan.at, out_response);
     }
-    return trilith_get(cli->client, key, key_bytes, cli->consistency, out_response);
+    return trilith_get(cli->client, key, key_bytes, cli->options->consistency, out_response);
 }
 
 int cli_get(struct cli *cli)
@@ -220,7 +220,7 @@ int cli_put(struct cli *cli)
     }
     struct trilith_response response;
     enum trilith_status status = trilith_put(cli->client, cli->args[0], strlen(cli->args[0]), value,
-                                             value_bytes, &cli->write, &response);
+                                             value_bytes, &cli->options->write, &response);
     free(value);
     return finish_write(cli, status, &response, NULL);
 }
@@ -233,8 +233,9 @@ int cli_append(struct cli *cli)
         return TRILITH_ERROR;
     }
     struct trilith_response response;
-    enum trilith_status status = trilith_append(cli->client, cli->args[0], strlen(cli->args[0]),
-                                                value, value_bytes, &cli->write, &response);
+    enum trilith_status status =
+        trilith_append(cli->client, cli->args[0], strlen(cli->args[0]), value, value_bytes,
+                       &cli->options->write, &response);
     free(value);
     return finish_write(cli, status, &response, "length");
 }
@@ -242,45 +243,50 @@ int cli_append(struct cli *cli)
 int cli_incr(struct cli *cli)
 {
     struct trilith_response response;
-    enum trilith_status status = trilith_incr(cli->client, cli->args[0], strlen(cli->args[0]),
-                                              cli->by, &cli->write, &response);
+    enum trilith_status status =
+        trilith_incr(cli->client, cli->args[0], strlen(cli->args[0]), cli->options->incr_by,
+                     &cli->options->write, &response);
     return finish_write(cli, status, &response, "value");
 }
 
 int cli_touch(struct cli *cli)
 {
     struct trilith_response response;
-    enum trilith_status status =
-        trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &response);
+    enum trilith_status status = trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]),
+                                               &cli->options->write, &response);
     return finish_write(cli, status, &response, NULL);
 }
 
 struct trilith_range cli_range(const struct cli *cli)
 {
-    const struct trilith_scan_options *scan = &cli->scan;
+    const struct trilith_scan_options *scan = &cli->options->scan;
     return (struct trilith_range){scan->prefix,      scan->prefix_bytes, scan->start,
                                   scan->start_bytes, scan->end,          scan->end_bytes};
 }
 
 bool cli_has_range(const struct cli *cli)
 {
-    return cli->is_all || cli->scan.prefix != NULL || cli->scan.start != NULL ||
-           cli->scan.end != NULL;
+    return cli->options->is_all || cli->options->scan.prefix != NULL ||
+           cli->options->scan.start != NULL || cli->options->scan.end != NULL;
 }
 
 /* Returns why the options of a deletion are refused, or NULL. */
 static const char *check_range(const struct cli *cli, const struct trilith_range *range)
 {
     bool has_bound = range->prefix_bytes + range->start_bytes + range->end_bytes > 0;
-    if (cli->write.if_match != 0 || cli->write.if_absent) return "a range takes no condition";
-    if (has_bound && cli->is_all) return "--all excludes a prefix, a start and an end";
-    return has_bound || cli->is_all ? NULL : "this would delete all keys, which requires --all";
+    if (cli->options->write.if_match != 0 || cli->options->write.if_absent)
+        return "a range takes no condition";
+    if (has_bound && cli->options->is_all) return "--all excludes a prefix, a start and an end";
+    return has_bound || cli->options->is_all ? NULL
+                                             : "this would delete all keys, which requires --all";
 }
 
 /* Asks for confirmation of `delete --all`, but only on a terminal. */
 static bool confirm_all(const struct cli *cli)
 {
-    if (cli->is_confirmed || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
+    if (cli->options->is_delete_confirmed || isatty(STDIN_FILENO) == 0 ||
+        isatty(STDERR_FILENO) == 0)
+        return true;
     (void)fprintf(stderr, "Delete all keys of the cluster at %s? [y/N] ",
                   trilith_client_endpoint(cli->client));
     if (cli_read_yes()) return true;
@@ -296,11 +302,11 @@ int cli_delete_range(struct cli *cli)
         (void)fprintf(stderr, "trilith: delete: %s\n", mistake);
         return TRILITH_USAGE;
     }
-    if (cli->is_all && !confirm_all(cli)) return TRILITH_ERROR;
+    if (cli->options->is_all && !confirm_all(cli)) return TRILITH_ERROR;
 
     struct trilith_response response;
-    enum trilith_status status =
-        trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &response);
+    enum trilith_status status = trilith_delete_range(
+        cli->client, cli->options->is_all ? NULL : &range, &cli->options->write, &response);
     int code;
     json_t *root = cli_take_page(&response, status, "delete", &code);
     if (status == TRILITH_UNKNOWN) {
@@ -324,7 +330,7 @@ int cli_delete(struct cli *cli)
 {
     if (cli_has_range(cli)) return cli_delete_range(cli);
     struct trilith_response response;
-    enum trilith_status status =
-        trilith_delete(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &response);
+    enum trilith_status status = trilith_delete(cli->client, cli->args[0], strlen(cli->args[0]),
+                                                &cli->options->write, &response);
     return finish_write(cli, status, &response, NULL);
 }

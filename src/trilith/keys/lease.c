@@ -47,7 +47,8 @@ static int renew(struct cli *cli, uint64_t lease)
 static int revoke_lease(struct cli *cli, uint64_t lease)
 {
     struct trilith_response response;
-    enum trilith_status status = trilith_lease_revoke(cli->client, lease, &cli->write, &response);
+    enum trilith_status status =
+        trilith_lease_revoke(cli->client, lease, &cli->options->write, &response);
     return finish(cli, status, &response, "deleted");
 }
 
@@ -172,7 +173,8 @@ int cli_lease(struct cli *cli)
     if (strcmp(action, "grant") == 0) {
         struct trilith_response response;
         enum trilith_status status = trilith_lease_grant_tagged(
-            cli->client, cli->write.ttl_s, cli->tag, cli->tag_bytes, &cli->write, &response);
+            cli->client, cli->options->write.ttl_s, cli->options->lease.tag,
+            cli->options->lease.tag_bytes, &cli->options->write, &response);
         return finish(cli, status, &response, "lease");
     }
 

@@ -168,7 +168,7 @@ static void print_report(const struct holder *holder, const struct guard_report 
 {
     const char *message = NULL;
     if (report->exec_errno != 0) {
-        (void)fprintf(stderr, "trilith: lock: %s: %s\n", holder->cli->command[0],
+        (void)fprintf(stderr, "trilith: lock: %s: %s\n", holder->cli->options->lock_command[0],
                       strerror(report->exec_errno));
     } else if (report->has_died) {
         message = "the guard process was killed, and the command with it";
@@ -182,13 +182,13 @@ static void print_report(const struct holder *holder, const struct guard_report 
 
 int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
 {
-    uint32_t ttl_s = cli->write.ttl_s != 0 ? cli->write.ttl_s : TTL_S_DEFAULT;
+    uint32_t ttl_s = cli->options->write.ttl_s != 0 ? cli->options->write.ttl_s : TTL_S_DEFAULT;
     struct holder holder = {
         .cli = cli,
         .lock = {.key = key, .key_bytes = key_bytes, .ttl_s = ttl_s},
         .wait_until_ms = cli->has_timeout ? trilith_lock_clock_ms() + cli->timeout_ms : UINT64_MAX};
     /* Start the guard first, so that it is not forked while resolver threads are running. */
-    if (!guard_begin(&guard, cli->command, ttl_s)) {
+    if (!guard_begin(&guard, cli->options->lock_command, ttl_s)) {
         (void)fprintf(stderr, "trilith: lock: no process can be started: %s\n", strerror(errno));
         return TRILITH_ERROR;
     }

@@ -98,7 +98,7 @@ static void print_items(const struct cli *cli, struct cli_table *table, const js
 {
     switch (cli->format) {
     case CLI_FORMAT_TABLE:
-        add_rows(table, items, cli->scan.keys_only);
+        add_rows(table, items, cli->options->scan.keys_only);
         break;
     case CLI_FORMAT_JSON:
         print_json(items);
@@ -114,15 +114,15 @@ static void print_items(const struct cli *cli, struct cli_table *table, const js
 
 static uint32_t page_limit(const struct cli *cli, uint64_t rows_count)
 {
-    uint64_t left = cli->limit == 0 ? PAGE_ROWS_MAX : cli->limit - rows_count;
+    uint64_t left = cli->options->limit == 0 ? PAGE_ROWS_MAX : cli->options->limit - rows_count;
     return left < PAGE_ROWS_MAX ? (uint32_t)left : PAGE_ROWS_MAX;
 }
 
 int cli_scan(struct cli *cli)
 {
-    struct trilith_scan_options options = cli->scan;
-    options.consistency = cli->consistency;
-    options.count_only = cli->count;
+    struct trilith_scan_options options = cli->options->scan;
+    options.consistency = cli->options->consistency;
+    options.count_only = cli->options->ls.count;
     if (cli->args_count > 0) {
         options.prefix = cli->args[0];
         options.prefix_bytes = strlen(cli->args[0]);
@@ -136,12 +136,12 @@ int cli_scan(struct cli *cli)
     uint64_t rows_count = 0;
     int code = TRILITH_OK;
     do {
-        if (!cli->count) options.limit = page_limit(cli, rows_count);
+        if (!cli->options->ls.count) options.limit = page_limit(cli, rows_count);
         options.after = next.data;
         options.after_bytes = next.count;
         struct trilith_response response;
-        enum trilith_status status =
-            trilith_list(cli->client, &options, cli->delimiter, cli->delimiter_bytes, &response);
+        enum trilith_status status = trilith_list(cli->client, &options, cli->options->ls.delimiter,
+                                                  cli->options->ls.delimiter_bytes, &response);
         json_t *page = cli_take_page(&response, status, "scan", &code);
         free(next.data);
         if (page == NULL) {
@@ -149,17 +149,17 @@ int cli_scan(struct cli *cli)
             break;
         }
 
-        if (!cli->count) print_items(cli, &table, json_object_get(page, "items"));
+        if (!cli->options->ls.count) print_items(cli, &table, json_object_get(page, "items"));
         rows_count += (uint64_t)json_integer_value(json_object_get(page, "count"));
         next = cli_decode(page, "next", "next_encoding");
         json_decref(page);
-    } while (next.data != NULL && (cli->limit == 0 || rows_count < cli->limit));
+    } while (next.data != NULL && (cli->options->limit == 0 || rows_count < cli->options->limit));
     free(next.data);
 
-    bool has_table = !cli->count && cli->format == CLI_FORMAT_TABLE;
+    bool has_table = !cli->options->ls.count && cli->format == CLI_FORMAT_TABLE;
     if (has_table && (code == TRILITH_OK || rows_count > 0)) print_rows(&table);
     /* A partial count would look like the total, so it is not printed after an error. */
-    if (cli->count && code == TRILITH_OK) {
+    if (cli->options->ls.count && code == TRILITH_OK) {
         (void)printf(cli->format == CLI_FORMAT_JSON ? "{\"count\":%llu}\n" : "%llu\n",
                      (unsigned long long)rows_count);
     }

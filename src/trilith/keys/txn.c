@@ -105,8 +105,8 @@ int cli_txn(struct cli *cli)
         return TRILITH_ERROR;
     }
     struct trilith_response response;
-    enum trilith_status status =
-        trilith_txn_json(cli->client, (const char *)json, json_bytes, &cli->write, &response);
+    enum trilith_status status = trilith_txn_json(cli->client, (const char *)json, json_bytes,
+                                                  &cli->options->write, &response);
     free(json);
     bool has_result = status == TRILITH_OK || status == TRILITH_CONDITION_FAILED;
     int code = has_result ? print_response(cli, &response) : cli_report(&response, status, "txn");

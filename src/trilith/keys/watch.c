@@ -38,13 +38,14 @@ static bool must_wait(const struct cli *cli, const struct watcher *watcher,
 
 int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
 {
-    struct watcher watcher = {.lines_left = cli->limit != 0 ? cli->limit : UINT64_MAX};
+    struct watcher watcher = {.lines_left =
+                                  cli->options->limit != 0 ? cli->options->limit : UINT64_MAX};
     struct trilith_watch_options options = {.key = key,
                                             .key_bytes = key_bytes,
                                             .range = cli_range(cli),
-                                            .since = cli->since,
-                                            .has_previous = cli->has_previous,
-                                            .keys_only = cli->scan.keys_only,
+                                            .since = cli->options->watch.since,
+                                            .has_previous = cli->options->watch.has_previous,
+                                            .keys_only = cli->options->scan.keys_only,
                                             .on_line = on_line,
                                             .context = &watcher};
 

@@ -77,13 +77,15 @@ static bool load_credentials(struct cli *cli, const struct local_cluster *cluste
 
 int cli_demo(struct cli *cli)
 {
-    uint32_t nodes_count = cli->nodes_count;
-    if (nodes_count == 0) nodes_count = TL_MIN(3 * TL_MAX(cli->shards_count, 1), CLI_NODES_MAX);
+    uint32_t nodes_count = cli->options->demo.nodes_count;
+    if (nodes_count == 0)
+        nodes_count = TL_MIN(3 * TL_MAX(cli->options->demo.shards_count, 1), CLI_NODES_MAX);
     struct local_cluster cluster;
-    if (!local_cluster_start(nodes_count, cli->shards_count, cli->is_secure, &cluster))
+    if (!local_cluster_start(nodes_count, cli->options->demo.shards_count,
+                             cli->options->demo.is_secure, &cluster))
         return TRILITH_ERROR;
     int code = TRILITH_ERROR;
-    if (!cli->is_secure || load_credentials(cli, &cluster)) {
+    if (!cli->options->demo.is_secure || load_credentials(cli, &cluster)) {
         greet(&cluster);
         cli->endpoints = cluster.endpoints;
         code = cli_shell(cli);

@@ -70,7 +70,7 @@ static bool is_too_large(struct request *request)
 /* Stores request->value. */
 static enum trilith_status store(struct request *request, const char *content_type, bool if_absent)
 {
-    struct trilith_write_options options = request->cli->write;
+    struct trilith_write_options options = request->cli->options->write;
     options.content_type = content_type;
     options.if_absent |= if_absent;
     trilith_response_clear(&request->response);
@@ -107,7 +107,7 @@ static int shell_touch(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "touch")) return TRILITH_USAGE;
     enum trilith_status status = trilith_touch(cli->client, request.key.data, request.key.count,
-                                               &cli->write, &request.response);
+                                               &cli->options->write, &request.response);
     return request_end(&request, status, "success");
 }
 
@@ -117,7 +117,7 @@ static int shell_delete(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "delete")) return TRILITH_USAGE;
     enum trilith_status status = trilith_delete(cli->client, request.key.data, request.key.count,
-                                                &cli->write, &request.response);
+                                                &cli->options->write, &request.response);
     return request_end(&request, status, "success");
 }
 
@@ -142,7 +142,7 @@ static enum trilith_status increment(struct request *request, long long by, stru
     trilith_response_clear(&request->response);
     enum trilith_status status =
         trilith_incr(request->cli->client, request->key.data, request->key.count, by,
-                     &request->cli->write, &request->response);
+                     &request->cli->options->write, &request->response);
     if (status != TRILITH_OK) return status;
     json_t *root =
         json_loadb((const char *)request->response.body, request->response.body_bytes, 0, NULL);
@@ -154,9 +154,9 @@ static enum trilith_status increment(struct request *request, long long by, stru
 static int shell_incr(struct cli *cli)
 {
     char option_text[sizeof "-9223372036854775808"];
-    (void)snprintf(option_text, sizeof option_text, "%lld", (long long)cli->by);
+    (void)snprintf(option_text, sizeof option_text, "%lld", (long long)cli->options->incr_by);
     const char *by_text = cli->args_count > 1 ? cli->args[1] : option_text;
-    if (cli->args_count > 1 && cli->by != 1) {
+    if (cli->args_count > 1 && cli->options->incr_by != 1) {
         (void)fprintf(stderr, "trilith: incr: N and --by exclude each other\n");
         return TRILITH_USAGE;
     }
@@ -172,7 +172,8 @@ static int shell_incr(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
     struct strbuf value = {.count = 0};
-    enum trilith_status status = cli->write.if_match != 0 ? TRILITH_OK : fetch_value(&request);
+    enum trilith_status status =
+        cli->options->write.if_match != 0 ? TRILITH_OK : fetch_value(&request);
     if (status == TRILITH_NOT_FOUND) {
         status = create(&request, bytes_of(by_text));
         if (status == TRILITH_OK) strbuf_add(&value, bytes_of(by_text));
@@ -204,7 +205,7 @@ static enum trilith_status create_appended(struct request *request, struct bytes
 static enum trilith_status append(struct request *request, struct bytes literal)
 {
     strbuf_cut(&request->value, 0);
-    struct trilith_write_options options = request->cli->write;
+    struct trilith_write_options options = request->cli->options->write;
     options.content_type =
         literal_to_appended(literal, request->response.content_type, &request->value);
     trilith_response_clear(&request->response);
@@ -224,12 +225,13 @@ static int shell_append(struct cli *cli)
     if (!request_begin(&request, cli, "append")) return TRILITH_USAGE;
     struct bytes literal = bytes_of(cli->args[1]);
     enum trilith_status status = TRILITH_CONDITION_FAILED;
-    uint32_t attempts_max = cli->write.if_match != 0 || cli->write.if_absent ? 1 : ATTEMPTS_MAX;
+    uint32_t attempts_max =
+        cli->options->write.if_match != 0 || cli->options->write.if_absent ? 1 : ATTEMPTS_MAX;
     for (uint32_t i = 0; i < attempts_max && status == TRILITH_CONDITION_FAILED; i++) {
         status = fetch_value(&request);
         if (status == TRILITH_OK) {
             status = append(&request, literal);
-        } else if (status == TRILITH_NOT_FOUND && cli->write.if_match == 0) {
+        } else if (status == TRILITH_NOT_FOUND && cli->options->write.if_match == 0) {
             status = create_appended(&request, literal);
         }
     }
@@ -250,13 +252,15 @@ static int shell_scan(struct cli *cli)
     }
 
     /* The prefix goes into the options, because it may contain a NUL, which an argument cannot. */
+    struct cli_options options = *cli->options;
     struct cli scan = *cli;
+    scan.options = &options;
     scan.args_count = 0;
     scan.format = CLI_FORMAT_LITERAL;
-    scan.scan.keys_only = true;
+    options.scan.keys_only = true;
     if (cli->args_count > 0) {
-        scan.scan.prefix = prefix.data;
-        scan.scan.prefix_bytes = prefix.count;
+        options.scan.prefix = prefix.data;
+        options.scan.prefix_bytes = prefix.count;
     }
     int code = cli_scan(&scan);
     strbuf_clear(&prefix);
