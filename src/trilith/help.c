@@ -55,6 +55,7 @@ static const struct {
     {"watch", OPTION_LIMIT, "exit after N lines with events"},
     {"events", OPTION_LIMIT, "show N events (100)"},
     {"log", OPTION_LIMIT, "show N entries (20)"},
+    {"status", OPTION_GROUP, "show the replicas of this Raft group in detail"},
     {"log", OPTION_GROUP, "the Raft group (1)"},
     {"lock", OPTION_TTL, "how long the lock outlasts a holder that has died (10s)"},
     {"token", OPTION_BACKUP, "the token may make backups"},

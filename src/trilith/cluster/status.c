@@ -1,6 +1,6 @@
 /* status.c - the state of the cluster, and the number of nodes that may still fail. The table has
- * one row per node and group. In a sharded cluster, where a node has up to 25 groups, it has one
- * row per node. A large cluster gets totals for each zone, and rows for its nodes with problems. */
+ * one row per node, which with --group describes its replica of that group. A large cluster gets
+ * totals for each zone, and rows for its nodes with problems. */
 
 #include <jansson.h>
 #include <stdarg.h>
@@ -39,20 +39,6 @@ static bool is_damaged(const json_t *group)
 {
     const char *state = json_string_value(json_object_get(group, "table"));
     return state != NULL && strcmp(state, "ok") != 0;
-}
-
-static void add_row(struct cli_table *table, const char *address, const json_t *group)
-{
-    uint32_t row = table->rows_count;
-    cli_table_set(table, row, 0, "%s", address);
-    cli_table_set(table, row, 1, "%llu", cli_json_number(group, "group"));
-    const char *role = is_damaged(group) ? "damaged" : cli_json_text(group, "role");
-    cli_table_set(table, row, 2, "%s", is_diverged(group) ? "diverged" : role);
-    cli_table_set(table, row, 3, "%llu", cli_json_number(group, "term"));
-    cli_table_set(table, row, 4, "%llu", cli_json_number(group, "commit"));
-    cli_table_set(table, row, 5, "%llu", cli_json_number(group, "applied"));
-    cli_table_set(table, row, 6, "%llu", cli_json_number(group, "flushed"));
-    cli_table_set(table, row, 7, "%llu", cli_json_number(group, "revision"));
 }
 
 static void note_digests(struct notes *notes, const char *address, const json_t *group)
@@ -209,91 +195,101 @@ static void note_other_store(struct notes *notes, const struct cli_survey *surve
     if (!has_own_row) note_readiness(notes, member->address, member->other);
 }
 
-/* Adds a row for each group of a node, or only for `only_group` unless that is -1. `root` is the
- * node's /v1/status, or NULL if the node does not respond. */
-static void add_groups(struct cli_table *table, struct notes *notes, const json_t *member,
-                       const json_t *root, int64_t only_group)
+/* Adds the row of a node's replica, unless `group` is NULL. `root` is the node's /v1/status. */
+static void add_replica(struct cli_table *table, const char *address, const json_t *root,
+                        const json_t *group)
 {
-    const char *address = cli_json_text(member, "address");
+    if (group == NULL) return;
+    uint32_t row = table->rows_count;
+    cli_table_set(table, row, 0, "%s", address);
+    cli_table_set(table, row, 1, "%llu", cli_json_number(group, "group"));
+    const char *role = is_damaged(group) ? "damaged" : cli_json_text(group, "role");
+    cli_table_set(table, row, 2, "%s", is_diverged(group) ? "diverged" : role);
+    cli_table_set(table, row, 3, "%llu", cli_json_number(group, "term"));
+    cli_table_set(table, row, 4, "%llu", cli_json_number(group, "commit"));
+    cli_table_set(table, row, 5, "%llu", cli_json_number(group, "applied"));
+    cli_table_set(table, row, 6, "%llu", cli_json_number(group, "revision"));
+    cli_table_set(table, row, 7, "%s", cli_json_text(root, "version"));
+}
+
+static bool has_diverged(const json_t *status)
+{
     size_t i;
     json_t *group;
+    json_array_foreach(json_object_get(status, "groups"), i, group)
+    {
+        if (is_diverged(group)) return true;
+    }
+    return false;
+}
+
+static const char *state_of(const json_t *root)
+{
+    if (has_diverged(root)) return "diverged";
+    if (cli_damaged_groups(root) != 0) return "damaged";
+    const char *stage = cli_json_text(root, "stage");
+    if (strcmp(stage, "running") != 0) return stage;
+    return json_is_true(json_object_get(root, "ready")) ? "ready" : "not ready";
+}
+
+/* Adds a row for all groups of a node. Without shards, its role is that in the data group. */
+static void add_summary(struct cli_table *table, const char *address, const json_t *root,
+                        bool is_sharded)
+{
+    unsigned tablets_count = 0, led_count = 0;
+    unsigned long long lag = 0; /* the entries that are committed but not yet applied here */
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(root, "groups"), i, group)
+    {
+        unsigned long long commit = cli_json_number(group, "leader_commit");
+        unsigned long long applied = cli_json_number(group, "applied");
+        if (commit > applied) lag += commit - applied;
+        if (cli_json_number(group, "group") == 0) continue; /* group 0 is not a tablet */
+        tablets_count++;
+        led_count += strcmp(cli_json_text(group, "role"), "leader") == 0;
+    }
+
+    uint32_t row = table->rows_count;
+    const json_t *data = cli_find_group(root, 1);
+    cli_table_set(table, row, 0, "%s", address);
+    if (!is_sharded) cli_table_set(table, row, 1, "%s", cli_json_text(data, "role"));
+    cli_table_set(table, row, 2, "%s", state_of(root));
+    cli_table_set(table, row, 3, "%llu",
+                  is_sharded ? tablets_count : cli_json_number(data, "term"));
+    cli_table_set(table, row, 4, "%llu",
+                  is_sharded ? led_count : cli_json_number(data, "revision"));
+    cli_table_set(table, row, 5, "%llu", lag);
+    cli_table_set(table, row, 6, "%s", cli_json_text(root, "version"));
+}
+
+/* Adds the row of a node and the notes on its groups, or on `only_group` unless that is -1. `root`
+ * is the node's /v1/status, or NULL if the node does not respond. */
+static void add_node(struct cli_table *table, struct notes *notes, const json_t *member,
+                     const json_t *root, int64_t only_group, bool is_sharded)
+{
+    const char *address = cli_json_text(member, "address");
     const json_t *groups = json_object_get(root, "groups");
+    if (json_array_size(groups) == 0) {
+        add_node_without_groups(table, notes, member, root);
+        return;
+    }
+    if (only_group < 0) {
+        add_summary(table, address, root, is_sharded);
+    } else {
+        add_replica(table, address, root, cli_find_group(root, only_group));
+    }
+
+    size_t i;
+    json_t *group;
     json_array_foreach(groups, i, group)
     {
         if (only_group >= 0 && cli_json_integer(group, "group") != only_group) continue;
-        add_row(table, address, group);
-        cli_table_set(table, table->rows_count - 1, 8, "%s", cli_json_text(root, "version"));
         note_damage(notes, address, group);
         note_digests(notes, address, group);
     }
-
-    if (json_array_size(groups) > 0) {
-        note_space(notes, address, root);
-        note_tentative(notes, address, root);
-    } else {
-        add_node_without_groups(table, notes, member, root);
-    }
-}
-
-/* ---- sharded clusters ---- */
-
-/* The totals over a node's groups. */
-struct summary {
-    uint32_t tablets_count;
-    uint32_t led_count;
-    uint64_t lag; /* the entries that are committed but not yet applied on this node */
-    bool is_diverged;
-};
-
-static void sum_up(struct summary *summary, const json_t *group)
-{
-    unsigned long long commit = cli_json_number(group, "leader_commit");
-    unsigned long long applied = cli_json_number(group, "applied");
-    if (commit > applied) summary->lag += commit - applied;
-    if (is_diverged(group)) summary->is_diverged = true;
-    if (cli_json_number(group, "group") == 0) return; /* group 0 is not a tablet */
-    summary->tablets_count++;
-    if (strcmp(cli_json_text(group, "role"), "leader") == 0) summary->led_count++;
-}
-
-static void add_summary(struct cli_table *table, struct notes *notes, const json_t *member,
-                        const json_t *root)
-{
-    const char *address = cli_json_text(member, "address");
-    const json_t *groups = json_object_get(root, "groups");
-    uint32_t row = table->rows_count;
-    if (json_array_size(groups) == 0) {
-        add_node_without_groups(table, notes, member, root);
-    } else {
-        struct summary summary = {.tablets_count = 0};
-        size_t i;
-        json_t *group;
-        json_array_foreach(groups, i, group)
-        {
-            sum_up(&summary, group);
-            note_damage(notes, address, group);
-            note_digests(notes, address, group);
-        }
-        note_space(notes, address, root);
-        note_tentative(notes, address, root);
-
-        const char *state = cli_json_text(root, "stage");
-        if (summary.is_diverged) {
-            state = "diverged";
-        } else if (cli_damaged_groups(root) != 0) {
-            state = "damaged";
-        } else if (strcmp(state, "running") == 0) {
-            state = json_is_true(json_object_get(root, "ready")) ? "ready" : "not ready";
-        }
-
-        cli_table_set(table, row, 0, "%s", address);
-        cli_table_set(table, row, 2, "%s", state);
-        cli_table_set(table, row, 3, "%u", (unsigned)summary.tablets_count);
-        cli_table_set(table, row, 4, "%u", (unsigned)summary.led_count);
-        cli_table_set(table, row, 5, "%llu", (unsigned long long)summary.lag);
-        cli_table_set(table, row, 6, "%s", cli_json_text(root, "version"));
-    }
-    cli_table_set_shard(table, row, 1, member);
+    note_space(notes, address, root);
+    note_tentative(notes, address, root);
 }
 
 /* ---- the summary below the table ---- */
@@ -409,17 +405,6 @@ static void print_unfinished_upgrade(const struct cli_survey *survey)
     }
     (void)printf("The upgrade is not finished: all members know newer formats than the cluster "
                  "uses. Run `trilith upgrade finish`.\n");
-}
-
-static bool has_diverged(const json_t *status)
-{
-    size_t i;
-    json_t *group;
-    json_array_foreach(json_object_get(status, "groups"), i, group)
-    {
-        if (is_diverged(group)) return true;
-    }
-    return false;
 }
 
 /* Returns whether endpoints respond, but none of them can pass a write to the group's leader. */
@@ -538,7 +523,7 @@ static void print_backups(const struct cli_survey *survey)
     const json_t *last = json_object_get(survey->cluster, "last_backup");
     if (last == NULL || survey->members_count == 0) return;
     const json_t *backups = json_object_get(survey->cluster, "backups");
-    if (json_array_size(backups) == 0) print_backup("", last);
+    if (json_array_size(backups) == 0 && json_is_object(last)) print_backup("", last);
     for (size_t i = 0; i < json_array_size(backups); i++) {
         const json_t *schedule = json_array_get(backups, i);
         print_backup(cli_json_text(schedule, "name"), json_object_get(schedule, "last"));
@@ -552,13 +537,11 @@ static void print_backups(const struct cli_survey *survey)
 static void add_member(struct cli_table *table, struct notes *notes, const struct cli *cli,
                        const struct cli_survey *survey, const struct cli_member *member)
 {
-    uint32_t first_row = table->rows_count;
-    if (cli_is_sharded(survey->cluster) && cli->options->group < 0) {
-        add_summary(table, notes, member->entry, member->status);
-    } else {
-        add_groups(table, notes, member->entry, member->status, cli->options->group);
-    }
-    for (uint32_t row = first_row; row < table->rows_count && cli_has_zones(survey->cluster); row++)
+    uint32_t row = table->rows_count;
+    bool is_sharded = cli_is_sharded(survey->cluster);
+    add_node(table, notes, member->entry, member->status, cli->options->group, is_sharded);
+    if (is_sharded && cli->options->group < 0) cli_table_set_shard(table, row, 1, member->entry);
+    if (row < table->rows_count && cli_has_zones(survey->cluster))
         cli_table_set_zone(table, row, table->columns_count - 1, member->entry);
     if (member->lacks_security) cli_table_set(table, table->rows_count - 1, 2, "open");
     note_readiness(notes, member->address, member->status);
@@ -615,21 +598,17 @@ static void print_brief(struct cli_table *table, struct notes *notes, const stru
 static int print_table(const struct cli *cli, const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
-    static const char *const heads[] = {"NODE",    "GROUP",   "ROLE",     "TERM",   "COMMIT",
-                                        "APPLIED", "FLUSHED", "REVISION", "VERSION"};
-    static const char *const summary_heads[] = {"NODE",  "SHARD",  "STATE",  "TABLETS",
-                                                "LEADS", "BEHIND", "VERSION"};
+    static const char *const heads[][8] = {
+        {"NODE", "ROLE", "STATE", "TERM", "REVISION", "BEHIND", "VERSION"},
+        {"NODE", "SHARD", "STATE", "TABLETS", "LEADS", "BEHIND", "VERSION"},
+        {"NODE", "GROUP", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION"}};
     static struct cli_table table;
-    bool is_summary = cli_is_sharded(cluster) && cli->options->group < 0;
-    if (is_summary) {
-        cli_table_begin(&table, summary_heads, sizeof summary_heads / sizeof summary_heads[0]);
-    } else {
-        cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
-    }
+    bool is_sharded = cli_is_sharded(cluster), is_summary = cli->options->group < 0;
+    cli_table_begin(&table, heads[is_summary ? is_sharded : 2], is_summary ? 7 : 8);
     struct notes notes = {.count = 0};
     if (cli_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
 
-    bool is_brief = is_summary && cli_is_large(cluster) && !cli->options->is_all;
+    bool is_brief = is_summary && is_sharded && cli_is_large(cluster) && !cli->options->is_all;
     for (size_t i = 0; i < survey->members_count && !is_brief; i++)
         add_member(&table, &notes, cli, survey, &survey->members[i]);
     if (survey->members_count == 0) { /* the node is not in a cluster yet */
@@ -637,7 +616,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         enum trilith_status status;
         json_t *root = cli_get_json(cli->client, "/v1/status", &response, &status);
         /* The node's status serves as its member entry too, because it contains the address. */
-        if (root != NULL) add_groups(&table, &notes, root, root, -1);
+        if (root != NULL) add_node(&table, &notes, root, root, cli->options->group, is_sharded);
         note_readiness(&notes, cli_json_text(root, "address"), root);
         trilith_response_clear(&response);
         json_decref(root);

@@ -181,7 +181,9 @@ def disagreeing_nodes():
         if path == "/v1/status":
             if node is nodes[2]:
                 return {"stage": "bootstrap", "waits_for": "waiting for its seat", "groups": []}
-            return {"stage": "running", "groups": [{"group": 0, "role": "follower"}]}
+            roles = ["leader", "follower"] if node is nodes[0] else ["follower", "leader"]
+            groups = [{"group": group, "role": role} for group, role in enumerate(roles)]
+            return {"stage": "running", "ready": True, "groups": groups}
         groups = [
             {"group": 0, "leader": nodes[0].address, "can_lose": 1},
             {"group": 1, "leader": nodes[1].address, "can_lose": 0 if node is nodes[1] else 1},
@@ -207,8 +209,8 @@ def test_status_prefers_what_leaders_know():
     assert code == 0, err
     rows = [line.split()[:3] for line in out.splitlines()[1:4]]
     assert rows == [
-        [nodes[0].address, "0", "follower"],
-        [nodes[1].address, "0", "follower"],
+        [nodes[0].address, "follower", "ready"],
+        [nodes[1].address, "leader", "ready"],
         [nodes[2].address, "bootstrap"],
     ]
     assert f"{nodes[2].address}: waiting for its seat.\n" in out

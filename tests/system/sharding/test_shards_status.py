@@ -78,7 +78,7 @@ def test_an_unsharded_cluster_appears_as_one_shard(new_cluster):
         assert (shard["id"], shard["members"], shard["keys"]) == (1, [node.address], 1), shard
         row = rows(trilith(node, "-o", "table", "shards"))[node.address]
         assert row[:7] == ["1", node.address, "member", "yes", "1", "1", "1"]
-        assert len(trilith(node, "status").splitlines()) == 1 + 2 + 3, "one row for each group"
+        assert len(trilith(node, "status").splitlines()) == 1 + 1 + 2, "one row for the node"
 
     repeated(check_output)
     assert trilith(node, "reshard", "1") == "The cluster has 1 shard.\nCannot lose another node.\n"
@@ -164,15 +164,15 @@ def check_healthy(nodes):
     assert "has no" not in table
     # `trilith status` must print one row per node, and not one per Raft group.
     lines = trilith(a, "status").splitlines()
-    assert len(lines) == 1 + len(nodes) + 3
-    assert lines[-2:] == ["No backup has been recorded.", "Can lose 1 more node."], lines
-    assert all(line.split()[2] == "ready" for line in lines[1:-3]), lines
+    assert len(lines) == 1 + len(nodes) + 2
+    assert lines[-1] == "Can lose 1 more node.", lines
+    assert all(line.split()[2] == "ready" for line in lines[1:-2]), lines
     *lines, last = trilith(a, "-o", "table", "members").splitlines()[1:]
     assert last == "Can lose 1 more node."
     members = {line.split()[0]: line.split()[-1] for line in lines}
     assert members == {address: str(s["id"]) for s in (first, second) for address in s["members"]}
     lines = trilith(a, "status", "--group", "7").splitlines()
-    assert len(lines) == 1 + 3 + 3 and all(line.split()[1] == "7" for line in lines[1:-3]), lines
+    assert len(lines) == 1 + 3 + 2 and all(line.split()[1] == "7" for line in lines[1:-2]), lines
     assert "no node has a replica of group 25" in trilith(a, "status", "--group", "25", code=3)
     metrics = a.metrics()
     for shard in (first, second):
