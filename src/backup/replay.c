@@ -13,9 +13,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "trilith/base/progress.h"
 #include "replay_taint.h"
 #include "trilith/base/current_entry.h"
+#include "trilith/base/progress.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/restore.h"
 

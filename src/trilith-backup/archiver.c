@@ -98,8 +98,8 @@ struct archiver {
 
 static void warn(struct archiver *archiver, const char *what)
 {
-    if (backup_clock_ms() < archiver->warning_due_ms) return;
-    archiver->warning_due_ms = backup_clock_ms() + WARNING_INTERVAL_MS;
+    if (clock_monotonic_ms() < archiver->warning_due_ms) return;
+    archiver->warning_due_ms = clock_monotonic_ms() + WARNING_INTERVAL_MS;
     report_warning("%s: %s", what, archiver->writer.source.error);
 }
 
@@ -124,7 +124,7 @@ static void record(struct archiver *archiver, uint64_t time_ms)
     /* If backups help only briefly, an occasional new time would suppress the alert. */
     const struct service *service = archiver->service;
     bool is_recurring =
-        service->backup_pause_ms == BACKOFF_MS_MAX && backup_clock_ms() < service->backup_due_ms;
+        service->backup_pause_ms == BACKOFF_MS_MAX && clock_monotonic_ms() < service->backup_due_ms;
     if (time_ms != 0 && archiver->has_base && archiver->is_restorable && !is_recurring)
         cli_json_put(body, "time_ms", json_integer((json_int_t)time_ms));
     (void)writer_post(writer, "archived", body);
@@ -142,7 +142,7 @@ static void open_segment(struct archiver *archiver)
     }
     archiver->entries_bytes = 0;
     archiver->has_news = false;
-    archiver->stored_ms = backup_clock_ms();
+    archiver->stored_ms = clock_monotonic_ms();
 }
 
 static int write_segment(void *context)
@@ -247,7 +247,7 @@ static void add_page(struct archiver *archiver, raft_group id, const struct log_
  * skipped, because that time may still come. */
 static void observe_clock(struct archiver *archiver, uint64_t time_ms)
 {
-    uint64_t *offset_ms = &archiver->service->clock_offset_ms, now_ms = backup_clock_ms();
+    uint64_t *offset_ms = &archiver->service->clock_offset_ms, now_ms = clock_monotonic_ms();
     if (*offset_ms != 0 && time_ms > now_ms + *offset_ms + CLOCK_JUMP_MS)
         archiver->is_changed = archiver->needs_point = true;
     *offset_ms = time_ms - now_ms;
@@ -368,7 +368,7 @@ static bool check_destination(struct archiver *archiver)
     if (!writer_find_timeline(writer)) return false;
     archiver->is_restorable = writer->last_backup != NULL && writer_check_newest(writer);
     if (writer->catalog.has_failed) return false;
-    archiver->check_due_ms = backup_clock_ms() + check_pause_ms(archiver);
+    archiver->check_due_ms = clock_monotonic_ms() + check_pause_ms(archiver);
 
     const struct catalog_file *segment = writer->last_segment, *backup = writer->last_backup;
     const struct catalog_file *parent =
@@ -440,10 +440,10 @@ static void start_backup(struct service *service)
 {
     report_line(
         "Making a backup, because none with the present keys leads to the newest segments.");
-    bool is_recurring = backup_clock_ms() < service->backup_due_ms + BACKOFF_MS_MAX;
+    bool is_recurring = clock_monotonic_ms() < service->backup_due_ms + BACKOFF_MS_MAX;
     uint64_t pause_ms = is_recurring ? TL_MIN(2 * service->backup_pause_ms, BACKOFF_MS_MAX) : 0;
     service->backup_pause_ms = TL_MAX(pause_ms, BACKUP_PAUSE_MS_MIN);
-    service->backup_due_ms = backup_clock_ms() + service->backup_pause_ms;
+    service->backup_due_ms = clock_monotonic_ms() + service->backup_pause_ms;
     pipeline_add(&service->backup,
                  (struct stage){.run = make_backup, .context = service->settings});
     service->backup.stop_ms = BACKUP_STOP_MS;
@@ -461,14 +461,14 @@ static bool maintain(struct archiver *archiver)
     bool is_cut_off = !archiver->writer.has_lapsed && !writer_is_sole(&archiver->writer);
     if (is_cut_off && archiver->timeline != 0) return true;
 
-    uint64_t now_ms = backup_clock_ms();
+    uint64_t now_ms = clock_monotonic_ms();
     bool can_back_up = service->backup.count == 0 && now_ms >= service->backup_due_ms;
     bool is_due = now_ms >= archiver->check_due_ms || archiver->writer.has_lapsed;
     /* An idle cluster stores nothing that would show that a copy has continued its archive. */
     if (now_ms >= archiver->poll_due_ms) {
         is_due = is_due || writer_sees_others(&archiver->writer);
         uint64_t pages_count = 1 + archiver->writer.catalog.backups.count / PAGE_BACKUPS;
-        archiver->poll_due_ms = backup_clock_ms() + pages_count * archiver->interval_ms;
+        archiver->poll_due_ms = clock_monotonic_ms() + pages_count * archiver->interval_ms;
     }
     if (archiver->writer.destination.supervisor.has_stalled) return false;
 
@@ -484,7 +484,7 @@ static bool maintain(struct archiver *archiver)
  * round tries again. */
 static void end_interval(struct archiver *archiver, const struct round *round)
 {
-    uint64_t now_ms = backup_clock_ms(), waited_ms = now_ms - archiver->stored_ms;
+    uint64_t now_ms = clock_monotonic_ms(), waited_ms = now_ms - archiver->stored_ms;
     archiver->point_due_ms = now_ms + archiver->interval_ms;
     if (!archiver->needs_point && waited_ms < IDLE_POINT_INTERVALS * archiver->interval_ms) {
         record(archiver, archiver->current_ms);
@@ -525,7 +525,7 @@ static struct round run_round(struct archiver *archiver)
     if (archiver->point.time_ms == 0) {
         if (!round.has_failed && !round.has_more && !archiver->is_changed)
             archiver->current_ms = TL_MAX(archiver->current_ms, round.time_ms);
-        if (backup_clock_ms() >= archiver->point_due_ms && !archiver->is_ending)
+        if (clock_monotonic_ms() >= archiver->point_due_ms && !archiver->is_ending)
             end_interval(archiver, &round);
     } else if (round.has_failed) {
         /* The point would stop the other groups. */
@@ -538,7 +538,7 @@ static struct round run_round(struct archiver *archiver)
 
 static void run_rounds(struct archiver *archiver)
 {
-    uint64_t surveyed_ms = backup_clock_ms();
+    uint64_t surveyed_ms = clock_monotonic_ms();
     while (can_continue(archiver) && maintain(archiver)) {
         struct round round = run_round(archiver);
         if (!round.has_more && archiver->point.time_ms == 0 && !archiver->is_ending) {
@@ -547,13 +547,14 @@ static void run_rounds(struct archiver *archiver)
         }
 
         uint64_t survey_interval_ms = round.has_failed ? IDLE_PAUSE_MS : SURVEY_INTERVAL_MS;
-        if (backup_clock_ms() - surveyed_ms < survey_interval_ms || archiver->is_ending) continue;
+        if (clock_monotonic_ms() - surveyed_ms < survey_interval_ms || archiver->is_ending)
+            continue;
         if (!writer_survey(&archiver->writer)) {
             /* If the cluster is lost, these entries exist nowhere else. */
             if (archiver->has_news) store_segment(archiver);
             return;
         }
-        surveyed_ms = backup_clock_ms();
+        surveyed_ms = clock_monotonic_ms();
     }
 }
 
@@ -565,13 +566,13 @@ static void run_tenure(struct archiver *archiver)
     struct supervisor *supervisor = &archiver->writer.destination.supervisor;
     supervisor->stall_ms = TL_MIN(supervisor->stall_ms, service->stall_ms);
     report_line("Archiving to %s as %s.", service->settings->destination, archiver->writer.holder);
-    uint64_t begun_ms = backup_clock_ms();
+    uint64_t begun_ms = clock_monotonic_ms();
     run_rounds(archiver);
     open_segment(archiver); /* This frees the entries. */
 
     /* rclone shows no progress while it sends what it has buffered, so a slow link needs more time
      * than a hanging upload may cost. The limit therefore grows while the stalls keep recurring. */
-    if (backup_clock_ms() - begun_ms > service->stall_ms + BACKOFF_MS_MAX) {
+    if (clock_monotonic_ms() - begun_ms > service->stall_ms + BACKOFF_MS_MAX) {
         service->stall_ms = STALL_MS_MIN;
     } else if (supervisor->has_stalled) {
         service->stall_ms = TL_MIN(2 * service->stall_ms, BACKOFF_MS_MAX);

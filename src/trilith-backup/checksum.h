@@ -6,8 +6,8 @@
 #ifndef TRILITH_CHECKSUM_H
 #define TRILITH_CHECKSUM_H
 
-#include "trilith/backup/backup_file.h"
 #include "pipeline.h"
+#include "trilith/backup/backup_file.h"
 
 struct checksum {
     uint64_t bytes;

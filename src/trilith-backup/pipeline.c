@@ -277,8 +277,8 @@ void pipeline_stop(struct pipeline *pipeline)
             pid_t pid = pipeline->pids[i];
             if (pid != 0 && kill(-pid, signals[round]) != 0) (void)kill(pid, signals[round]);
         }
-        uint64_t deadline_ms = backup_clock_ms() + TL_MAX(STOP_MS, pipeline->stop_ms);
-        while (reap(pipeline) && backup_clock_ms() < deadline_ms) await_child();
+        uint64_t deadline_ms = clock_monotonic_ms() + TL_MAX(STOP_MS, pipeline->stop_ms);
+        while (reap(pipeline) && clock_monotonic_ms() < deadline_ms) await_child();
     }
     shared_destroy((void *)TL_TAKE(&pipeline->progress), sizeof *pipeline->progress);
 }
@@ -313,12 +313,12 @@ int pipeline_run(struct pipeline *pipeline, struct supervisor *supervisor, const
 
     bool is_reading = stream != NULL, is_ok = true;
     unsigned seen = 0;
-    uint64_t progress_ms = backup_clock_ms();
+    uint64_t progress_ms = clock_monotonic_ms();
     while (is_ok && (!pipeline_has_ended(pipeline) || (is_reading && pipeline->code == 0))) {
         if (seen != atomic_load(pipeline->progress)) {
             seen = atomic_load(pipeline->progress);
-            progress_ms = backup_clock_ms();
-        } else if (backup_clock_ms() - progress_ms > supervisor->stall_ms) {
+            progress_ms = clock_monotonic_ms();
+        } else if (clock_monotonic_ms() - progress_ms > supervisor->stall_ms) {
             supervisor->has_stalled = true;
             is_ok = report_error("%s has made no progress for %" PRIu64 "s", what,
                                  supervisor->stall_ms / 1000u);

@@ -24,9 +24,9 @@
 #include <unistd.h>
 
 #include "../trilith/admin/init.h"
-#include "trilith/backup/replay.h"
 #include "../trilith/common/node_config.h"
 #include "report.h"
+#include "trilith/backup/replay.h"
 #include "trilith/store/library.h"
 
 #define PROBE_TIMEOUT_MS 3000u
@@ -343,7 +343,8 @@ static bool build_store(struct recover *recover)
     struct pipeline node = {
         {{.run = run_node, .context = recover}}, .count = 1, .stop_ms = NODE_TIMEOUT_MS};
     pipeline_start(&node, -1, -1);
-    while (!pipeline_has_ended(&node) && !is_alive(recover->listeners[0])) backup_pause();
+    while (!pipeline_has_ended(&node) && !is_alive(recover->listeners[0]))
+        clock_sleep_ms(BACKUP_PAUSE_MS);
     bool is_restored = !pipeline_has_ended(&node) &&
                        restore_files(&cli, recover->inputs, recover->inputs_count,
                                      (struct cli_restore){.allows_torn = false}) == TRILITH_OK;

@@ -28,7 +28,7 @@ static bool refuse(struct archive_reader *reader, const char *reason)
     if (error->count == heading_bytes) strbuf_cut(error, reason_bytes);
 
     if (target->time_ms == 0) return report_error("%s", (const char *)error->data);
-    bool is_future = target->time_ms > backup_time_us() / 1000u;
+    bool is_future = target->time_ms > clock_wall_ns() / 1000000u;
     return report_error("%s%s cannot be restored: %s", time_text_of(target->time_ms).text,
                         is_future ? ", which is in the future," : "", (const char *)error->data);
 }

@@ -175,7 +175,7 @@ enum result {
 static enum result store_backup(struct writer *writer, struct upload *upload, bool is_listed)
 {
     if (!writer_probe(writer) || !name_backup(writer, &upload->name)) return RESULT_FAILED;
-    uint64_t begun_ms = backup_clock_ms();
+    uint64_t begun_ms = clock_monotonic_ms();
     if (!writer_upload(writer, upload)) return RESULT_FAILED;
 
     struct catalog *catalog = &writer->catalog;
@@ -190,7 +190,7 @@ static enum result store_backup(struct writer *writer, struct upload *upload, bo
             if (plan_is_forked(catalog)) result = RESULT_BRANCHED;
         }
     }
-    record_backup(writer, upload, backup_clock_ms() - begun_ms, result == RESULT_DONE);
+    record_backup(writer, upload, clock_monotonic_ms() - begun_ms, result == RESULT_DONE);
     return result;
 }
 

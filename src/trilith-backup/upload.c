@@ -33,7 +33,7 @@ static bool describe_backup(struct findings *findings)
         err = backup_reader_next_chunk(reader, &chunk);
         /* All data groups form a consistent cut, which precedes their first chunk. */
         if (findings->fixed_ms == 0 && summary->states[1].index != 0)
-            findings->fixed_ms = backup_clock_ms();
+            findings->fixed_ms = clock_monotonic_ms();
     }
 
     struct log_span *span = &findings->span;
@@ -179,7 +179,7 @@ bool writer_upload(struct writer *writer, struct upload *upload)
                                 .count = 3};
     maybe_add_encryption(&pipeline, writer->settings);
 
-    uint64_t begun_ms = backup_clock_ms();
+    uint64_t begun_ms = clock_monotonic_ms();
     bool is_stored = store(writer, &pipeline, upload->path, findings) && writer_confirm(writer);
     if (is_stored && findings->is_backup)
         findings->span.time_ms = upload->name.time_ms + (findings->fixed_ms - begun_ms);

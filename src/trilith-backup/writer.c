@@ -19,7 +19,7 @@
 uint64_t writer_random_id(void)
 {
     uint64_t number;
-    while (getrandom(&number, sizeof number, 0) != sizeof number) backup_pause();
+    while (getrandom(&number, sizeof number, 0) != sizeof number) clock_sleep_ms(BACKUP_PAUSE_MS);
     return 1 + number % FILE_ID_MAX;
 }
 
@@ -101,9 +101,9 @@ enum trilith_status writer_claim(struct writer *writer, uint64_t interval_s)
     json_t *body = describe_claim(writer);
     cli_json_put(body, "ttl", json_integer((json_int_t)(claim_ms(writer) / 1000u)));
     if (interval_s != 0) cli_json_put(body, "interval", json_integer((json_int_t)interval_s));
-    uint64_t sent_ms = backup_clock_ms();
+    uint64_t sent_ms = clock_monotonic_ms();
     enum trilith_status status = writer_post(writer, "claim", body);
-    writer->requested_ms = backup_clock_ms();
+    writer->requested_ms = clock_monotonic_ms();
     if (status != TRILITH_OK) return status;
 
     struct trilith_response *response = &writer->response;
@@ -156,7 +156,7 @@ static bool can_continue(struct writer *writer, bool is_renewing)
 
 bool writer_tick(struct writer *writer)
 {
-    uint64_t passed_ms = backup_clock_ms() - writer->requested_ms;
+    uint64_t passed_ms = clock_monotonic_ms() - writer->requested_ms;
     return can_continue(writer, passed_ms >= claim_ms(writer) / RENEWALS_COUNT);
 }
 
@@ -167,7 +167,7 @@ bool writer_confirm(struct writer *writer)
 
 bool writer_is_sole(const struct writer *writer)
 {
-    return !writer->has_lapsed && backup_clock_ms() - writer->granted_ms < claim_ms(writer);
+    return !writer->has_lapsed && clock_monotonic_ms() - writer->granted_ms < claim_ms(writer);
 }
 
 /* ---- the cluster ---- */
@@ -194,13 +194,13 @@ const json_t *writer_record(const struct writer *writer, bool is_archive)
 /* Reads the head of a group's log, and waits for an election if necessary. */
 static bool read_head(struct writer *writer, raft_group group, struct log_page *out_page)
 {
-    uint64_t deadline_ms = backup_clock_ms() + writer->cli.timeout_ms;
+    uint64_t deadline_ms = clock_monotonic_ms() + writer->cli.timeout_ms;
     while (log_source_read(&writer->source, group, 0, 0, out_page) != TL_OK) {
-        if (backup_clock_ms() >= deadline_ms) {
+        if (clock_monotonic_ms() >= deadline_ms) {
             return report_error("the log of group %u cannot be read: %s", group,
                                 writer->source.error);
         }
-        backup_pause();
+        clock_sleep_ms(BACKUP_PAUSE_MS);
         if (!writer_tick(writer) || !writer_survey(writer)) return false;
     }
     return true;

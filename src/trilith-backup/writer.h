@@ -79,7 +79,7 @@ bool writer_find_timeline(struct writer *writer);
 /* Returns whether other writers have changed the timeline since then. This needs one short listing,
  * after whose failure it returns false. */
 bool writer_sees_others(const struct writer *writer);
-/* Returns whether a restore of the newest restore point finds its files in the catalog, or else warns. */
+/* Returns whether the files of the newest restore point are in the catalog, or else warns. */
 bool writer_check_newest(struct writer *writer);
 /* Returns the timeline of the last backup according to the cluster's record, and sets that backup's
  * name. Returns 0 if there is no such record. */

@@ -7,11 +7,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "trilith/base/strbuf.h"
-
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/hints.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/store/library.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/schedule.h"
@@ -307,9 +306,8 @@ static void set_stop(const struct value *value)
     }
 }
 
-static void set_flag(struct cli *cli, int key)
+static void set_flag(struct cli_options *options, int key)
 {
-    struct cli_options *options = cli->options;
     options->write.if_absent |= key == OPTION_IF_ABSENT;
     options->is_all |= key == OPTION_ALL;
     options->is_delete_confirmed |= key == OPTION_YES;
@@ -326,7 +324,6 @@ static void set_flag(struct cli *cli, int key)
     options->backup.allows_missing |= key == OPTION_ALLOW_MISSING;
     options->restore.allows_missing |= key == OPTION_ALLOW_MISSING;
     options->restore.allows_torn |= key == OPTION_ALLOW_TORN;
-    cli->is_unrouted |= key == OPTION_NO_ROUTING;
     options->shows_tablets |= key == OPTION_TABLETS;
     options->demo.is_secure |= key == OPTION_SECURE;
     options->token.rights.is_admin |= key == OPTION_ADMIN;
@@ -542,7 +539,8 @@ bool command_set_option(struct command *command, int key, const char *text, size
     const struct value value = {command, option->name, text};
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);
     if (text == NULL) {
-        set_flag(command->cli, key);
+        set_flag(&command->options, key);
+        command->cli->is_unrouted |= key == OPTION_NO_ROUTING;
     } else if (!set_key_option(command, key, text, count)) {
         if (strlen(text) != count)
             return command_refuse(command, "--%s contains a NUL", option->name);
@@ -685,16 +683,11 @@ bool command_has_arguments(const struct command *command)
     return command->verb != NULL && command->cli->args_count > (command->verb->action != NULL);
 }
 
-static bool command_uses_lmdb(const struct command *command)
-{
-    const struct verb *verb = command->verb;
-    return command->options.backup.dir != NULL || verb->run == cli_inspect;
-}
-
 int command_run(const struct command *command)
 {
     struct tl_fault fault;
-    if (command_uses_lmdb(command) && store_check_library(&fault) != TL_OK) {
+    bool uses_lmdb = command->options.backup.dir != NULL || command->verb->run == cli_inspect;
+    if (uses_lmdb && store_check_library(&fault) != TL_OK) {
         (void)fprintf(stderr, "trilith: %s: %s\n", command->verb->name, fault.reason);
         return TRILITH_USAGE;
     }

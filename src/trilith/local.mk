@@ -14,28 +14,26 @@ libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/tr
     src/trilith/common/spelling.c src/trilith/common/spelling.h src/trilith/common/system.c \
     src/trilith/common/token_table.c
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
-    src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c \
-    src/trilith/keys/txn.c src/trilith/keys/watch.c
-libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c \
-    src/trilith/cluster/cluster.h src/trilith/cluster/events.c src/trilith/cluster/leader.c \
-    src/trilith/cluster/wait.c src/trilith/cluster/wait.h \
-    src/trilith/cluster/members.c src/trilith/cluster/reshard.c src/trilith/cluster/shards.c \
-    src/trilith/cluster/status.c src/trilith/cluster/status_security.c \
+    src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c src/trilith/keys/txn.c \
+    src/trilith/keys/watch.c
+libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c src/trilith/cluster/cluster.h \
+    src/trilith/cluster/events.c src/trilith/cluster/leader.c src/trilith/cluster/wait.c \
+    src/trilith/cluster/wait.h src/trilith/cluster/members.c src/trilith/cluster/reshard.c \
+    src/trilith/cluster/shards.c src/trilith/cluster/status.c src/trilith/cluster/status_security.c \
     src/trilith/cluster/summary.c src/trilith/cluster/survey.c
 libcli_a_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trilith/admin/init.c \
-    src/trilith/admin/init.h src/trilith/admin/log.c src/trilith/admin/log_show.c \
-    src/trilith/admin/maintenance.c src/trilith/admin/token.c
+    src/trilith/admin/init.h src/trilith/admin/log.c src/trilith/admin/log_show.c src/trilith/admin/maintenance.c \
+    src/trilith/admin/token.c
 libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h src/trilith/backup/backup_cluster.c \
     src/trilith/backup/backup_dir.c src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c \
     src/trilith/backup/schedule.c src/trilith/backup/restore.c src/trilith/backup/verify.c \
     src/trilith/backup/backup_report.c src/trilith/backup/backup_etcd.c src/trilith/backup/backup_spool.c \
     src/trilith/backup/etcd_users.c src/trilith/backup/etcd_client.c src/trilith/backup/etcd_client.h
-libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
-    src/trilith/export/export_backup.c src/trilith/export/export_backup.h \
-    src/trilith/export/export_file.c src/trilith/export/export_file.h src/trilith/export/history.c \
-    src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
-    src/trilith/export/import_input.c src/trilith/export/import_input.h \
-    src/trilith/export/import_row.c src/trilith/export/import_row.h
+libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/trilith/export/export_backup.c \
+    src/trilith/export/export_backup.h src/trilith/export/export_file.c src/trilith/export/export_file.h \
+    src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
+    src/trilith/export/import_input.c src/trilith/export/import_input.h src/trilith/export/import_row.c \
+    src/trilith/export/import_row.h
 # Only the command line uses gRPC, so this file is not in libtrilith.
 libcli_a_SOURCES += src/client/client_grpc.c include/trilith/client/client_grpc.h
 nodist_libcli_a_SOURCES = src/http/etcd/etcd.pb-c.c
@@ -44,12 +42,11 @@ libcli_a_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(INIH_CFLAGS) $(OPENSSL_CFLAGS) $(CURL_CFLAGS) $(PROTOBUF_C_CFLAGS)
 
 bin_PROGRAMS += trilith
-trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/help.c \
-    src/trilith/main.c src/trilith/verb_table.c
-trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c \
-    src/trilith/shell/local_cluster.h src/trilith/shell/shell.c src/trilith/shell/shell.h \
-    src/trilith/shell/shell_child.c src/trilith/shell/shell_complete.c \
-    src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
+trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/help.c src/trilith/main.c \
+    src/trilith/verb_table.c
+trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c src/trilith/shell/local_cluster.h \
+    src/trilith/shell/shell.c src/trilith/shell/shell.h src/trilith/shell/shell_child.c \
+    src/trilith/shell/shell_complete.c src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
     src/trilith/shell/shell_verbs.c
 trilith_CPPFLAGS = $(libcli_a_CPPFLAGS)
 trilith_LDADD = libcli.a libbackup.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \

@@ -9,8 +9,8 @@
 #ifndef TRILITH_BACKUP_MERGE_H
 #define TRILITH_BACKUP_MERGE_H
 
-#include "trilith/backup/cut.h"
 #include "trilith/backup/backup_file.h"
+#include "trilith/backup/cut.h"
 
 #define BACKUP_INPUTS_MAX 160u
 

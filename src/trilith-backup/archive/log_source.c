@@ -171,7 +171,7 @@ static bool may_have_entry(const struct log_source *source, const struct log_mem
 
 bool log_source_wait_for_replica(struct log_source *source, raft_group group, raft_index index)
 {
-    uint64_t now_ms = backup_clock_ms(), *until_ms = &source->absent_until_ms[group];
+    uint64_t now_ms = clock_monotonic_ms(), *until_ms = &source->absent_until_ms[group];
     if (source->absent_indexes[group] != index)
         *until_ms = now_ms + ABSENT_REPLICA_WAIT_S * UINT64_C(1000);
     source->absent_indexes[group] = index;

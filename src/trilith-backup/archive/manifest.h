@@ -11,9 +11,9 @@
 
 #include <openssl/types.h>
 
-#include "trilith/base/strbuf.h"
 #include "file_name.h"
 #include "segment.h"
+#include "trilith/base/strbuf.h"
 
 #define MANIFEST_SUFFIX ".manifest"
 #define MANIFEST_BYTES_MAX 4096u

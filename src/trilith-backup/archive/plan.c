@@ -125,7 +125,7 @@ static bool end_with(struct plan *plan, struct catalog *catalog, struct catalog_
     plan->backup = plan->last = last;
     if (last->name.kind == FILE_BACKUP) return true;
 
-    /* A part is not a consistent cut, so each of its groups may come from a later backup instead. */
+    /* A part is not consistent, so each of its groups may come from a later backup instead. */
     bool is_part = last->name.kind == FILE_PART;
     for (size_t i = catalog->backups.count; i-- > 0;) {
         struct catalog_file *backup = catalog->backups.all[i];

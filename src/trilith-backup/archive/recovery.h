@@ -11,14 +11,14 @@
 #ifndef TRILITH_RECOVERY_H
 #define TRILITH_RECOVERY_H
 
-#include "trilith/backup/replay.h"
 #include "segment.h"
+#include "trilith/backup/replay.h"
 
 struct recovery {
     /* These fields are set by the caller, and all others are zero at first. */
     const char *dir; /* an existing directory for the tables; borrowed */
     /* The restore point to end at. If its time_ms and `revision` are 0, it is the end of a segment
-     * instead. The result then has journals, and with shards need not form a consistent cut. A group in
+     * instead. The result then has journals, and with shards need not be consistent. A group in
      * which the backup is beyond such a target stays as it is. */
     struct log_span target;
     uint64_t revision; /* without shards, an earlier revision to end at, or 0 */

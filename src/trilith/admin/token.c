@@ -6,9 +6,9 @@
 #include <string.h>
 
 #include "../cluster/cluster.h"
+#include "trilith/wire/token.h"
 #include "trilith/base/strbuf.h"
 #include "trilith/security/secret.h"
-#include "trilith/wire/token.h"
 
 #define PATH "/v1/tokens"
 #define BLOCKED_PATH "/v1/blocked-names"
@@ -159,10 +159,8 @@ static int rotate(const struct cli *cli, const char *name)
     char path[PATH_BYTES];
     make_path(PATH, name, "/rotate", path);
     char expiry[32] = "";
-    if (cli->options->token.expires_s != 0) {
-        (void)snprintf(expiry, sizeof expiry, ",\"expires_in\":%u",
-                       (unsigned)cli->options->token.expires_s);
-    }
+    if (cli->options->token.expires_s != 0)
+        (void)snprintf(expiry, sizeof expiry, ",\"expires_in\":%u", cli->options->token.expires_s);
     char body[80];
     (void)snprintf(body, sizeof body, "{\"overlap\":%lld%s}",
                    (long long)cli->options->token.overlap_s, expiry);

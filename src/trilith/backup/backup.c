@@ -3,16 +3,12 @@
 #include "backup.h"
 
 #include <inttypes.h>
-#include <jansson.h>
 #include <libgen.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdlib.h>
-#include <time.h>
 #include <unistd.h>
-
-#define PAUSE_NS 50000000L
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
@@ -48,59 +44,6 @@ bool backup_is_interrupted(void)
     return caught_signal != 0;
 }
 
-/* ---- helpers ---- */
-
-static uint64_t clock_us(clockid_t clock)
-{
-    struct timespec now;
-    (void)clock_gettime(clock, &now); /* cannot fail with these arguments */
-    return (uint64_t)now.tv_sec * 1000000u + (uint64_t)now.tv_nsec / 1000u;
-}
-
-uint64_t backup_clock_ms(void)
-{
-    return clock_us(CLOCK_MONOTONIC) / 1000u;
-}
-
-uint64_t backup_time_us(void)
-{
-    return clock_us(CLOCK_REALTIME);
-}
-
-void backup_pause(void)
-{
-    const struct timespec time = {.tv_nsec = PAUSE_NS};
-    (void)nanosleep(&time, NULL); /* Waking early is harmless. */
-}
-
-void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES])
-{
-    TL_ASSERT(groups != 0 && groups >> BACKUP_GROUPS_MAX == 0);
-    const char *separator = (groups & (groups - 1)) == 0 ? "group " : "groups ";
-    size_t count = 0;
-    for (raft_group first = 0; first < BACKUP_GROUPS_MAX; first++) {
-        if ((groups >> first & 1) == 0) continue;
-        raft_group last = first;
-        while ((groups >> (last + 1) & 1) != 0) last++;
-        char *at = out_text + count;
-        size_t left = BACKUP_GROUPS_TEXT_BYTES - count;
-        count += (size_t)(last == first ? snprintf(at, left, "%s%u", separator, first)
-                                        : snprintf(at, left, "%s%u-%u", separator, first, last));
-        TL_ASSERT(count < BACKUP_GROUPS_TEXT_BYTES);
-        separator = ", ";
-        first = last;
-    }
-}
-
-json_t *backup_groups_json(uint32_t groups)
-{
-    json_t *array = json_array();
-    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
-        if ((groups >> group & 1) != 0) (void)json_array_append_new(array, json_integer(group));
-    }
-    return array;
-}
-
 /* ---- the output ---- */
 
 bool backup_output_check_new(const struct backup_output *output)
@@ -116,7 +59,7 @@ bool backup_output_check_new(const struct backup_output *output)
 void backup_output_begin(struct backup_output *output, struct backup_head head)
 {
     TL_ASSERT(output->writer == NULL);
-    head.time_us = backup_time_us();
+    head.time_us = clock_wall_ns() / 1000u;
     output->writer = backup_writer_create(output->file.out, &head);
     output->progress = progress_begin(0, "backup");
 }

@@ -1,17 +1,18 @@
 /* backup.h - the parts that backup, verify and restore share.
  *
  * Errors:     A function that returns false has printed the reason on standard error.
- * Thread:     one, except for backup_is_interrupted() and the clock and pause functions.
+ * Thread:     one, except for backup_is_interrupted().
  */
 
 #ifndef TRILITH_BACKUP_H
 #define TRILITH_BACKUP_H
 
-#include "trilith/base/strbuf.h"
-#include "trilith/backup/backup_file.h"
-#include "../common/cli.h"
+#include "../cluster/cluster.h"
 #include "../common/output_file.h"
+#include "trilith/backup/backup_file.h"
+#include "trilith/base/clock.h"
 #include "trilith/base/progress.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/wire/token.h"
 
@@ -38,15 +39,7 @@ bool backup_output_commit(struct backup_output *output);
 /* Returns whether a signal has asked the backup to release its resources and end. */
 bool backup_is_interrupted(void);
 
-uint64_t backup_clock_ms(void);
-uint64_t backup_time_us(void); /* Returns the Unix time. */
-void backup_pause(void);       /* Sleeps briefly between two attempts of a request. */
-
-#define BACKUP_GROUPS_TEXT_BYTES 96u
-/* Formats a non-empty set of groups as "group 3" or "groups 1, 13-24". */
-void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES]);
-/* Returns the numbers of a set as a new JSON array. */
-struct json_t *backup_groups_json(uint32_t groups);
+#define BACKUP_PAUSE_MS 50u /* the pause between two attempts of a request */
 
 /* ---- backup_cluster.c and backup_dir.c ---- */
 
@@ -102,6 +95,9 @@ enum trilith_status schedule_post(const struct cli *cli, const char *action,
 
 /* ---- backup_report.c ---- */
 
+#define BACKUP_GROUPS_TEXT_BYTES 96u
+/* Formats a non-empty set of groups as "group 3" or "groups 1, 13-24". */
+void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES]);
 #define BACKUP_TIME_TEXT_BYTES 64u
 #define BACKUP_RANGES_SHOWN_MAX 100u /* the limit for each group in messages */
 void backup_format_time(uint64_t time_us, char out_text[BACKUP_TIME_TEXT_BYTES]);

@@ -24,7 +24,6 @@
 #include <time.h>
 
 #include "backup.h"
-#include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/wire/attempt.h"
 
@@ -137,13 +136,13 @@ static bool request(struct source *source, const char *method, const char *path,
                     struct trilith_response *out_response)
 {
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
-    uint64_t begun_ms = backup_clock_ms();
+    uint64_t begun_ms = clock_monotonic_ms();
     enum trilith_status status =
         trilith_request(source->client, method, path, json, json != NULL ? strlen(json) : 0,
                         headers, false, out_response);
     if (out_response->http_status == 0) source->is_checked = false;
     source->is_silent =
-        out_response->http_status == 0 && backup_clock_ms() - begun_ms >= QUICK_FAILURE_MS;
+        out_response->http_status == 0 && clock_monotonic_ms() - begun_ms >= QUICK_FAILURE_MS;
     return status == TRILITH_OK;
 }
 
@@ -281,7 +280,7 @@ static bool is_ending(const struct fetch *fetch)
  * ignored, because it may be temporary, and a lost snapshot is noticed when it is read. */
 static void maybe_renew(struct fetch *fetch, const struct held *reading)
 {
-    if (backup_clock_ms() < fetch->renewed_ms + RENEW_MS) return;
+    if (clock_monotonic_ms() < fetch->renewed_ms + RENEW_MS) return;
     if (!reading->uses_checkpoint) notify(reading, "GET");
     if (fetch->ahead.source != NULL) notify(&fetch->ahead, "GET");
     for (uint32_t i = 0; i < TABLETS_COUNT && !is_ending(fetch); i++) {
@@ -289,7 +288,7 @@ static void maybe_renew(struct fetch *fetch, const struct held *reading)
         while (fetch->tablets[first].source != fetch->tablets[i].source) first++;
         if (first == i && fetch->tablets[i].source != NULL) notify(&fetch->tablets[i], "GET");
     }
-    fetch->renewed_ms = backup_clock_ms();
+    fetch->renewed_ms = clock_monotonic_ms();
 }
 
 static void report_progress(const struct fetch *fetch)
@@ -313,7 +312,7 @@ static void get_chunk(struct fetch *fetch, struct chunk_request *get)
             return;
         }
 
-        uint64_t now_ms = backup_clock_ms();
+        uint64_t now_ms = clock_monotonic_ms();
         bool is_busy = strcmp(get->response.code, "busy") == 0;
         if (is_busy && was_busy) {
             get->busy_ms = now_ms;
@@ -325,7 +324,7 @@ static void get_chunk(struct fetch *fetch, struct chunk_request *get)
         if (is_ending(fetch) || (!is_busy && !is_repeated)) return;
         trilith_response_clear(&get->response);
         maybe_renew(fetch, get->held);
-        backup_pause();
+        clock_sleep_ms(BACKUP_PAUSE_MS);
     }
 }
 
@@ -356,7 +355,7 @@ static enum outcome write_chunk(struct fetch *fetch, const struct held *held, st
     }
     fetch->written_count++;
     fetch->has_tablet_chunks |= held->uses_checkpoint;
-    fetch->progress_ms = backup_clock_ms();
+    fetch->progress_ms = clock_monotonic_ms();
     return OUTCOME_DONE;
 }
 
@@ -482,7 +481,7 @@ static enum outcome attempt(struct fetch *fetch, struct held *held)
 {
     bool is_new = held->source == NULL;
     struct source *source = is_new ? choose_source(fetch, fetch->group) : held->source;
-    if (source->failures_count > 0) backup_pause();
+    if (source->failures_count > 0) clock_sleep_ms(BACKUP_PAUSE_MS);
     if (is_new) *held = hold(fetch, source, fetch->group, 0);
     enum outcome outcome = OUTCOME_RETRY;
     if (held->source != NULL) {
@@ -600,7 +599,7 @@ static enum outcome attempt_tablets(struct fetch *fetch)
     if (outcome != OUTCOME_RETRY) return outcome;
 
     if (fetch->culprit != NULL && !fetch->is_busy) fetch->culprit->failures_count++;
-    backup_pause();
+    clock_sleep_ms(BACKUP_PAUSE_MS);
     /* No other member has the state of this checkpoint, so the next attempt needs a new one, and
      * cannot use the tablets that are already written. */
     outcome = fetch->has_tablet_chunks ? rewind_output(fetch, 1) : OUTCOME_DONE;
@@ -641,10 +640,10 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
     fetch->ahead.source = NULL;
     if (held.source != NULL && !held.source->is_checked) held.source = NULL;
 
-    uint64_t deadline_ms = backup_clock_ms() + fetch->cli->timeout_ms;
+    uint64_t deadline_ms = clock_monotonic_ms() + fetch->cli->timeout_ms;
     uint64_t paused_ms = 0;
     for (uint32_t renewals_count = 0;;) {
-        uint64_t begun_ms = backup_clock_ms();
+        uint64_t begun_ms = clock_monotonic_ms();
         fetch->progress_ms = 0;
         enum outcome outcome = is_checkpoint ? attempt_tablets(fetch) : attempt(fetch, &held);
         if (outcome == OUTCOME_DONE) return TRILITH_OK;
@@ -664,13 +663,13 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
         /* The cluster pauses between two checkpoints. That wait does not count against
          * --timeout. */
         if (fetch->lacks_checkpoint && fetch->is_busy && paused_ms < PAUSES_MS_MAX) {
-            while (backup_clock_ms() < begun_ms + PAUSE_POLL_MS) backup_pause();
-            uint64_t spent_ms = backup_clock_ms() - begun_ms;
+            while (clock_monotonic_ms() < begun_ms + PAUSE_POLL_MS) clock_sleep_ms(BACKUP_PAUSE_MS);
+            uint64_t spent_ms = clock_monotonic_ms() - begun_ms;
             paused_ms += spent_ms;
             deadline_ms += spent_ms;
         }
 
-        if (outcome == OUTCOME_BROKEN || backup_clock_ms() >= deadline_ms) {
+        if (outcome == OUTCOME_BROKEN || clock_monotonic_ms() >= deadline_ms) {
             return report_group(fetch, outcome);
         }
     }
@@ -699,11 +698,12 @@ static uint32_t find_unavailable(const struct cli_survey *survey)
 /* Repeats the survey for a while if a group has no quorum, because it may be electing a leader. */
 static int await_elections(struct cli *cli, struct cli_survey *survey)
 {
-    uint64_t deadline_ms = backup_clock_ms() + TL_MIN(cli->timeout_ms, ELECTION_WAIT_MS);
+    uint64_t deadline_ms = clock_monotonic_ms() + TL_MIN(cli->timeout_ms, ELECTION_WAIT_MS);
     int code = TRILITH_OK;
-    while (code == TRILITH_OK && find_unavailable(survey) != 0 && backup_clock_ms() < deadline_ms) {
+    while (code == TRILITH_OK && find_unavailable(survey) != 0 &&
+           clock_monotonic_ms() < deadline_ms) {
         if (backup_is_interrupted()) return TRILITH_ERROR;
-        backup_pause();
+        clock_sleep_ms(BACKUP_PAUSE_MS);
         cli_survey_end(survey);
         code = cli_survey_begin(cli, "backup", survey);
     }
@@ -734,7 +734,7 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey, uint32
                           .output = output,
                           .sources = calloc(survey->members_count, sizeof *fetch.sources),
                           .sources_count = survey->members_count,
-                          .renewed_ms = backup_clock_ms(),
+                          .renewed_ms = clock_monotonic_ms(),
                           .single_groups = is_checkpoint ? 1u : head.groups};
     TL_ASSERT(fetch.sources != NULL);
     (void)sem_init(&fetch.is_awaited, 0, 0); /* cannot fail with these arguments */

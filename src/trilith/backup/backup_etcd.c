@@ -355,7 +355,7 @@ int backup_from_etcd(struct cli *cli, struct backup_output *output)
     struct conversion conversion = {.spool = backup_spool_create(1),
                                     .progress = progress_begin(0, "keys"),
                                     .code = TRILITH_ERROR,
-                                    .time_us = backup_time_us()};
+                                    .time_us = clock_wall_ns() / 1000u};
 
     int code = etcd_client_open(&conversion.client, cli);
     if (code == TRILITH_OK) {

@@ -7,6 +7,25 @@
 #include "../literal/literal.h"
 #include "backup.h"
 
+void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES])
+{
+    TL_ASSERT(groups != 0 && groups >> BACKUP_GROUPS_MAX == 0);
+    const char *separator = (groups & (groups - 1)) == 0 ? "group " : "groups ";
+    size_t count = 0;
+    for (raft_group first = 0; first < BACKUP_GROUPS_MAX; first++) {
+        if ((groups >> first & 1) == 0) continue;
+        raft_group last = first;
+        while ((groups >> (last + 1) & 1) != 0) last++;
+        char *at = out_text + count;
+        size_t left = BACKUP_GROUPS_TEXT_BYTES - count;
+        count += (size_t)(last == first ? snprintf(at, left, "%s%u", separator, first)
+                                        : snprintf(at, left, "%s%u-%u", separator, first, last));
+        TL_ASSERT(count < BACKUP_GROUPS_TEXT_BYTES);
+        separator = ", ";
+        first = last;
+    }
+}
+
 void backup_format_time(uint64_t time_us, char out_text[BACKUP_TIME_TEXT_BYTES])
 {
     time_t seconds = (time_t)(time_us / 1000000u);

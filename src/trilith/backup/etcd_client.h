@@ -9,8 +9,8 @@
 #define TRILITH_ETCD_CLIENT_H
 
 #include "../common/cli.h"
-#include "trilith/base/strbuf.h"
 #include "src/http/etcd/etcd.pb-c.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/client/client_grpc.h"
 
 struct etcd_client {

@@ -18,10 +18,10 @@
 #include "backup.h"
 #include "trilith/backup/replay.h"
 #include "trilith/store/file_check.h"
-#include "trilith/store/salvage.h"
 #include "trilith/store/log_store.h"
-#include "trilith/wire/placement.h"
+#include "trilith/store/salvage.h"
 #include "trilith/store/table.h"
+#include "trilith/wire/placement.h"
 
 #define EXIT_NOT_OURS 3 /* in use, or not a data directory; the same code as trilithd's */
 #define MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file */

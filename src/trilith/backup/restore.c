@@ -15,7 +15,6 @@
 #include "backup.h"
 #include "trilith/backup/backup_merge.h"
 #include "trilith/backup/restore_intents.h"
-#include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
 
@@ -206,7 +205,7 @@ static void put_cut(const struct cut *cut, json_t *root)
         backup_append_ranges(torn, group, &cut->torn[group]);
     cli_json_put(root, "one_moment", json_boolean(cut->is_whole));
     cli_json_put(root, "torn_keys", torn);
-    cli_json_put(root, "unchecked_groups", backup_groups_json(cut->gaps));
+    cli_json_put(root, "unchecked_groups", cli_group_array(cut->gaps));
 }
 
 static void print_cut(const struct cut *cut)
@@ -294,7 +293,7 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
                     const char *content_type, struct bytes body)
 {
     const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
-    uint64_t deadline_ms = backup_clock_ms() + restore->cli->timeout_ms;
+    uint64_t deadline_ms = clock_monotonic_ms() + restore->cli->timeout_ms;
 
     /* Every request of a restore is idempotent, so it may be repeated after an unknown outcome. */
     struct trilith_response response;
@@ -303,11 +302,11 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
         status =
             trilith_request(client, "POST", path, body.data, body.count, headers, false, &response);
         if (status != TRILITH_UNAVAILABLE || cli_is_denied(&response) ||
-            atomic_load(&restore->is_failed) || backup_clock_ms() >= deadline_ms) {
+            atomic_load(&restore->is_failed) || clock_monotonic_ms() >= deadline_ms) {
             break;
         }
         trilith_response_clear(&response);
-        backup_pause();
+        clock_sleep_ms(BACKUP_PAUSE_MS);
     }
 
     json_t *root = NULL;
@@ -678,7 +677,7 @@ static void await_members(struct cli *cli)
 {
     struct cli_survey survey;
     (void)cli_survey_begin(cli, "restore", &survey); /* The restore is complete in any case. */
-    uint64_t deadline_ms = backup_clock_ms() + cli->timeout_ms;
+    uint64_t deadline_ms = clock_monotonic_ms() + cli->timeout_ms;
     for (size_t i = 0; i < survey.members_count; i++) {
         const struct cli_member *member = &survey.members[i];
         if (member->status == NULL) continue;
@@ -686,8 +685,8 @@ static void await_members(struct cli *cli)
         TL_ASSERT(client != NULL); /* The survey has used the same endpoint. */
         trilith_client_set_single_attempt(client);
         bool is_closed;
-        while ((is_closed = is_restoring(client)) && backup_clock_ms() < deadline_ms) {
-            backup_pause();
+        while ((is_closed = is_restoring(client)) && clock_monotonic_ms() < deadline_ms) {
+            clock_sleep_ms(BACKUP_PAUSE_MS);
         }
         if (is_closed) {
             (void)fprintf(stderr,
@@ -765,7 +764,7 @@ static void print_summary(const struct restore *restore)
     if (restore->cli->format == CLI_FORMAT_JSON) {
         json_t *root =
             json_pack("{s:I,s:o,s:o,s:o,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
-                      backup_groups_json(restore->missing), "tokens_restored",
+                      cli_group_array(restore->missing), "tokens_restored",
                       list_names(&restore->tokens, ACCESS_TOKEN, false), "tokens_kept",
                       list_names(&restore->tokens, ACCESS_TOKEN, true), "roles_kept",
                       list_names(&restore->tokens, ACCESS_ROLE, true));

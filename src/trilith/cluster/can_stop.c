@@ -16,9 +16,9 @@
 #include <jansson.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 #include "cluster.h"
+#include "trilith/base/clock.h"
 
 #include "trilith/wire/quorum.h"
 #include "trilith/wire/tablet.h"
@@ -312,13 +312,12 @@ static void print_text(const struct check *check)
 
 int cli_can_stop(struct cli *cli)
 {
-    static const struct timespec pause = {.tv_nsec = PAUSE_MS * 1000000L};
     struct check check = {.address = cli->options->members.zone == NULL ? cli->args[1] : NULL,
                           .zone = cli->options->members.zone,
                           .uncounted = json_object()};
     int code = run_check(cli, &check);
     if (code == TRILITH_OK) {
-        (void)nanosleep(&pause, NULL); /* waking early is harmless */
+        clock_sleep_ms(PAUSE_MS); /* waking early is harmless */
         code = run_check(cli, &check);
     }
     if (code == TRILITH_OK) {

@@ -355,8 +355,7 @@ static int pause_replacement(struct cli *cli)
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
                                                     {NULL, NULL}};
     char body[48];
-    (void)snprintf(body, sizeof body, "{\"seconds\":%llu}",
-                   (unsigned long long)cli->options->members.pause_s);
+    (void)snprintf(body, sizeof body, "{\"seconds\":%u}", cli->options->members.pause_s);
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", "/v1/cluster/pause-replacement", body, strlen(body),
@@ -369,8 +368,7 @@ static int pause_replacement(struct cli *cli)
     } else if (status == TRILITH_OK && cli->options->members.pause_s == 0) {
         (void)puts("Dead members are replaced again.");
     } else if (status == TRILITH_OK) {
-        (void)printf("No dead member is replaced for %llu s.\n",
-                     (unsigned long long)cli->options->members.pause_s);
+        (void)printf("No dead member is replaced for %u s.\n", cli->options->members.pause_s);
     }
 
     json_decref(root);

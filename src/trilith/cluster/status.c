@@ -280,10 +280,8 @@ static void add_node(struct cli_table *table, struct notes *notes, const json_t 
         add_replica(table, address, root, cli_find_group(root, only_group));
     }
 
-    size_t i;
-    json_t *group;
-    json_array_foreach(groups, i, group)
-    {
+    for (size_t i = 0; i < json_array_size(groups); i++) {
+        const json_t *group = json_array_get(groups, i);
         if (only_group >= 0 && cli_json_integer(group, "group") != only_group) continue;
         note_damage(notes, address, group);
         note_digests(notes, address, group);

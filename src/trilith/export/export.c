@@ -13,13 +13,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "trilith/backup/backup_file.h"
 #include "../cluster/cluster.h"
-#include "trilith/base/progress.h"
 #include "../common/retry.h"
 #include "export_backup.h"
 #include "export_file.h"
-
+#include "trilith/backup/backup_file.h"
+#include "trilith/base/progress.h"
 #include "trilith/wire/member_set.h"
 #include "trilith/wire/tablet.h"
 

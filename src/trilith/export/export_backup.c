@@ -12,9 +12,9 @@
 #include <stdlib.h>
 
 #include "../backup/backup.h"
-#include "trilith/backup/restore_intents.h"
 #include "export_file.h"
 #include "import_row.h"
+#include "trilith/backup/restore_intents.h"
 
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"

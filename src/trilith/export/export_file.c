@@ -44,7 +44,7 @@ bool export_file_add(struct export_file *file, json_t *item)
 static bool write_end(struct export_file *file)
 {
     json_t *end = json_pack("{s:I}", "keys", (json_int_t)file->keys_count);
-    if (file->missing != 0) cli_json_put(end, "missing_tablets", backup_groups_json(file->missing));
+    if (file->missing != 0) cli_json_put(end, "missing_tablets", cli_group_array(file->missing));
     bool is_written = write_line(file, end);
     json_decref(end);
     return is_written;

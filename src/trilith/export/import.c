@@ -25,10 +25,9 @@
 #include <sys/stat.h>
 
 #include "import_input.h"
-#include "trilith/base/progress.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
-
+#include "trilith/base/progress.h"
 #include "trilith/wire/tablet.h"
 
 #define BATCH_ROWS_MAX 128u /* the most operations that a transaction may have */

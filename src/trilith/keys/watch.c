@@ -38,8 +38,8 @@ static bool must_wait(const struct cli *cli, const struct watcher *watcher,
 
 int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
 {
-    struct watcher watcher = {.lines_left =
-                                  cli->options->limit != 0 ? cli->options->limit : UINT64_MAX};
+    uint64_t limit = cli->options->limit;
+    struct watcher watcher = {.lines_left = limit != 0 ? limit : UINT64_MAX};
     struct trilith_watch_options options = {.key = key,
                                             .key_bytes = key_bytes,
                                             .range = cli_range(cli),

@@ -5,8 +5,8 @@
 
 #include "../admin/init.h"
 #include "local_cluster.h"
-#include "trilith/base/strbuf.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/strbuf.h"
 
 static void print_open_commands(const struct local_cluster *cluster)
 {
