@@ -65,12 +65,12 @@ CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
 
 # The dashboard is part of the program. Each file becomes a plain and a compressed array, and an element of
 # ui_files[]. gzip -n stores no time, so the result is reproducible.
-ui_files = src/http/ui/index.html src/http/ui/style.css src/http/ui/icon.svg src/http/ui/api.js \
-    src/http/ui/app.js src/http/ui/bytes.js src/http/ui/charts.js src/http/ui/curl.js \
-    src/http/ui/dom.js src/http/ui/editor.js src/http/ui/entries.js src/http/ui/events.js \
-    src/http/ui/faults.js src/http/ui/format.js src/http/ui/history.js src/http/ui/keys.js \
-    src/http/ui/login.js src/http/ui/logs.js src/http/ui/model.js src/http/ui/nodes.js \
-    src/http/ui/raft.js src/http/ui/shards.js src/http/ui/summary.js
+ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.svg src/dashboard/api.js \
+    src/dashboard/app.js src/dashboard/bytes.js src/dashboard/charts.js src/dashboard/curl.js \
+    src/dashboard/dom.js src/dashboard/editor.js src/dashboard/entries.js src/dashboard/events.js \
+    src/dashboard/faults.js src/dashboard/format.js src/dashboard/history.js src/dashboard/keys.js \
+    src/dashboard/login.js src/dashboard/logs.js src/dashboard/model.js src/dashboard/nodes.js \
+    src/dashboard/raft.js src/dashboard/shards.js src/dashboard/summary.js
 src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk
 	$(AM_V_GEN)$(MKDIR_P) $(@D) && { \
 	    array() { echo "static const uint8_t $$1[] = {"; od -An -v -tx1 | sed 's/ \(..\)/0x\1,/g'; echo '};'; }; \
