@@ -74,6 +74,7 @@ include src/wire/local.mk
 include src/raft/local.mk
 include src/store/local.mk
 include src/kv/local.mk
+include src/placement/local.mk
 include src/node/local.mk
 include src/net/local.mk
 include src/http/local.mk

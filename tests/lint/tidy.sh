@@ -59,14 +59,14 @@ errors=$(
     # shellcheck disable=SC2086 # The list is split into files.
     awk '
         BEGIN {
-            n = split("base security wire raft store kv node net http trilithd", order, " ")
+            n = split("base security wire raft store kv placement node net http trilithd", order, " ")
             for (i = 1; i <= n; i++) rank[order[i]] = i
             confined["lmdb.h"] = "store"
             confined["uv.h"] = "net http trilithd bench"
             confined["curl/curl.h"] = "client"
             confined["pthread.h"] = "net http client"
             impure = " time.h unistd.h stdio.h pthread.h trilith/base/clock.h "
-            pure = " wire raft kv node "
+            pure = " wire raft kv placement node "
         }
         function listed(list, word) { return index(" " list " ", " " word " ") != 0 }
         FNR == 1 { split(FILENAME, path, "/"); module = path[1] == "include" ? path[3] : path[2] }

@@ -80,7 +80,7 @@ def page_size(kib):
 
 def healing(name, variables):
     """Returns a step that tries all short sequences of failures, joins and removals of nodes."""
-    command = f"{variables} build/tests/unit/test_node --filter 'placement_heal/*'"
+    command = f"{variables} build/tests/unit/test_placement --filter 'placement_heal/*'"
     return Step(name, command, HALF, ("build-unit",))
 
 

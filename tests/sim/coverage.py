@@ -20,7 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 SEEDS = 200
 SEEDS_PER_PROFILE = 12
-DIRECTORIES = ("src/raft", "src/node")
+# The folders that count toward each line of coverage.min.
+DIRECTORIES = {"src/raft": ["src/raft"], "src/node": ["src/node", "src/placement"]}
 
 
 def run(command, directory, **more):
@@ -28,10 +29,11 @@ def run(command, directory, **more):
 
 
 def files_in(directory, folder, ending):
-    """Returns the source files of the folder and its subfolders, relative to `directory`."""
+    """Returns the files below DIRECTORIES[folder], relative to `directory`."""
     paths = [
         os.path.join(where, name)
-        for where, _, names in os.walk(os.path.join(directory, folder))
+        for part in DIRECTORIES[folder]
+        for where, _, names in os.walk(os.path.join(directory, part))
         for name in names
     ]
     return sorted(os.path.relpath(path, directory) for path in paths if path.endswith(ending))

@@ -8,7 +8,7 @@
 
 #include "src/node/host/host.h"
 #include "trilith/base/crash_point.h"
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 
 #define STOP_NS (5 * SIM_S)        /* the time that a stopping server has to finish its requests */
 #define COMMIT_MAX_NS (19 * SIM_S) /* a process exits when a commit hangs for 20 s by its clock */

@@ -42,7 +42,7 @@ libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/env/lmdb_env.c src/stor
     src/store/env/lmdb_walk.c src/store/log/log_store_verify.c src/store/env/lmdb_crash.c
 libsimlog_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS) -include $(top_srcdir)/tests/sim/mirror_store.h
 
-SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libsecurity.a \
+SIM_LIBS = libsim.a libnode.a libplacement.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libsecurity.a \
     libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(LMDB_LIBS)
 
 noinst_PROGRAMS += trilith-sim

@@ -23,7 +23,7 @@
 #include "sim.h"
 #include "trilith/node/admin.h"
 #include "trilith/node/status.h"
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 #include "trilith/base/prng.h"
 #include "trilith/wire/formats.h"
 #include "trilith/wire/member_set.h"

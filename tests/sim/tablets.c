@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 
 #define TABLET_KEYS 2u /* the number of consecutive keys that share a hash tag, and so a tablet */
 

@@ -132,6 +132,16 @@ tests_unit_test_kv_SOURCES = tests/unit/kv/kv_fixture.c tests/unit/kv/test_kv_mo
 tests_unit_test_kv_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) $(JANSSON_CFLAGS)
 tests_unit_test_kv_LDADD = libkv.a libwire.a libbase.a $(UNIT_LIBS) $(JANSSON_LIBS)
 
+# ---- placement ----
+check_PROGRAMS += tests/unit/test_placement
+tests_unit_test_placement_SOURCES = tests/unit/placement/test_placement_change.c \
+    tests/unit/placement/test_placement_heal.c tests/unit/placement/test_placement_plan.c \
+    tests/unit/placement/test_placement_plan_zones.c tests/unit/placement/test_placement_replicas.c \
+    tests/lib/placement_pool.c
+tests_unit_test_placement_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=malloc -Wl,--wrap=free
+tests_unit_test_placement_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(CRITERION_CFLAGS)
+tests_unit_test_placement_LDADD = libplacement.a libraft.a libwire.a libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
+
 # ---- node ----
 check_PROGRAMS += tests/unit/test_node
 tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/node/test_node_defrag.c \
@@ -139,7 +149,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_optional_rebuild.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
-    tests/unit/node/placement_pool.c tests/unit/node/test_log_time.c \
+    tests/lib/placement_pool.c tests/unit/node/test_log_time.c \
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_backup.c \
     tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
@@ -160,18 +170,15 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_store.c tests/unit/node/test_node_tentative.c \
     tests/unit/node/test_node_time.c tests/unit/node/test_node_traits.c \
     tests/unit/node/test_node_write.c \
-    tests/unit/node/test_placement_change.c tests/unit/node/test_placement_plan.c \
     tests/unit/node/test_health.c tests/unit/node/test_node_demote.c \
-    tests/unit/node/test_placement_heal.c \
-    tests/unit/node/test_placement_plan_zones.c \
-    tests/unit/node/test_placement_replicas.c tests/unit/node/test_send_rate.c \
+    tests/unit/node/test_send_rate.c \
     tests/lib/lmdb_fault.h tests/lib/tmpdir.h tests/unit/node/node_cluster.h
 tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data_dir_free_bytes \
     -Wl,--wrap=data_dir_total_bytes -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply \
     -Wl,--wrap=malloc -Wl,--wrap=free
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(CRITERION_CFLAGS)
-tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) \
+tests_unit_test_node_LDADD = libnode.a libplacement.a libkv.a libstore.a libraft.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) \
     $(LMDB_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 
 # ---- net ----

@@ -31,7 +31,7 @@
 #include "trilith/base/log.h"
 #include "trilith/store/log_store.h"
 #include "trilith/store/prefetch.h"
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 
 #define NODE_GROUPS_MAX LOG_STORE_GROUPS_MAX
 #define NODE_DATA_GROUP 1u       /* the group of all keys in a cluster without shards */

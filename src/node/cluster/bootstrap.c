@@ -40,7 +40,7 @@
 
 #include <stdlib.h>
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 
 #define BOOTSTRAP_WAIT_NS 3000000000ull
 /* The addresses of a large view that a node asks in one round: if it needs the replies of all

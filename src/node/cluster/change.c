@@ -27,7 +27,7 @@
  */
 
 #include "../host/list.h"
-#include "../rules/zones.h"
+#include "trilith/placement/zones.h"
 #include "cluster.h"
 
 #include <stdlib.h>

@@ -4,7 +4,7 @@
 #define TL_NODE_CLUSTER_H
 
 #include "../leadership/leadership.h"
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 
 #define MEMBER_RETRY_NS 50000000ull /* delay before a failed membership step is retried */
 /* How long a member must be silent before a new member with the same address may replace it. */

@@ -13,7 +13,7 @@
  * peers are the members of the hint if there is one, or else of the applied placement.
  */
 
-#include "../rules/zones.h"
+#include "trilith/placement/zones.h"
 #include "cluster.h"
 
 #include <stdlib.h>

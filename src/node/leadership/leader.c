@@ -34,7 +34,7 @@
 
 #include "leadership.h"
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 
 #define NODE_LOG_COMMIT_HEALTHY_MS 100u
 

@@ -9,7 +9,7 @@
 #ifndef TL_HEALTH_H
 #define TL_HEALTH_H
 
-#include "trilith/node/placement_heal.h"
+#include "trilith/placement/placement_heal.h"
 #include "trilith/node/status.h"
 
 /* The most times that repeated failures double a wait. */

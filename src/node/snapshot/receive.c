@@ -15,7 +15,7 @@
 
 #include <stdatomic.h>
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 
 /* The sizes in an LMDB file: a page, a page's header, and an item's header and pointer. */
 #define PAGE_BYTES 4096u

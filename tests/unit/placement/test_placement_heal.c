@@ -11,8 +11,8 @@
 #include <xxhash.h>
 
 #include "tests/lib/unit.h"
-#include "trilith/node/placement_change.h"
-#include "trilith/node/placement_heal.h"
+#include "trilith/placement/placement_change.h"
+#include "trilith/placement/placement_heal.h"
 #include "trilith/wire/formats.h"
 
 #define NODES_MAX 9u

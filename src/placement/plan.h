@@ -6,7 +6,7 @@
 #ifndef TL_PLAN_H
 #define TL_PLAN_H
 
-#include "zones.h"
+#include "trilith/placement/zones.h"
 
 /* The wanted number of running replicas of a tablet, including guests. */
 #define REPLICAS_UP_MIN 3u

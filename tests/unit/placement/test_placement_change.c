@@ -5,8 +5,8 @@
 #include <stdlib.h>
 
 #include "tests/lib/unit.h"
-#include "trilith/node/placement_change.h"
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_change.h"
+#include "trilith/placement/placement_plan.h"
 #include "trilith/base/prng.h"
 
 #define GROUPS_COUNT 3u

@@ -5,7 +5,7 @@
  * member keeps its data and its shard, and gets its votes back when it returns.
  */
 
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 #include "healer.h"
 
 /* Returns whether an absent voter of the group may be dropped at the expense of the spread over the

@@ -1,6 +1,6 @@
 /* placement_heal.c - computes the best replicas of each group, and the next step towards them. */
 
-#include "trilith/node/placement_heal.h"
+#include "trilith/placement/placement_heal.h"
 
 #include "healer.h"
 

@@ -6,7 +6,7 @@
 #ifndef TL_HEALER_H
 #define TL_HEALER_H
 
-#include "trilith/node/placement_heal.h"
+#include "trilith/placement/placement_heal.h"
 #include "plan.h"
 
 struct healer {

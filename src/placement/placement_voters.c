@@ -1,6 +1,6 @@
 /* placement_voters.c - chooses the members of a sharded cluster that vote in group 0. */
 
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 #include "plan.h"
 
 /* The active members that a choice of voters depends on. */

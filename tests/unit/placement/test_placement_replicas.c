@@ -10,8 +10,8 @@
 
 #include "tests/lib/unit.h"
 #include "trilith/base/hash.h"
-#include "trilith/node/placement_change.h"
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_change.h"
+#include "trilith/placement/placement_plan.h"
 
 TestSuite(placement_replicas, .timeout = 600);
 

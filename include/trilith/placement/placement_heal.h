@@ -25,7 +25,7 @@
 #ifndef TL_PLACEMENT_HEAL_H
 #define TL_PLACEMENT_HEAL_H
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 #include "trilith/wire/member_set.h"
 
 /* The state of a member, from the worst to the best. */

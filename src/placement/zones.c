@@ -1,8 +1,8 @@
 /* zones.c - spreads the members of groups and of shards over zones. */
 
-#include "zones.h"
+#include "trilith/placement/zones.h"
 
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 
 /* The fewest zones in which a group can survive the loss of a zone. */
 #define ZONES_MIN 3u

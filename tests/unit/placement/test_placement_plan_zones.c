@@ -5,8 +5,8 @@
 
 #include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
-#include "trilith/node/placement_change.h"
-#include "trilith/node/placement_heal.h"
+#include "trilith/placement/placement_change.h"
+#include "trilith/placement/placement_heal.h"
 #include "trilith/wire/formats.h"
 
 #define NUMBERS_MAX 256u /* the limit on member numbers, which start at 1 */

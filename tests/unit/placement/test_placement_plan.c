@@ -4,8 +4,8 @@
 #include <time.h>
 
 #include "tests/lib/unit.h"
-#include "trilith/node/placement_change.h"
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_change.h"
+#include "trilith/placement/placement_plan.h"
 #include "trilith/base/prng.h"
 
 /* The first letter of each member's address, indexed by the member number, which starts at 1. */

@@ -8,7 +8,7 @@
 #ifndef TL_ZONES_H
 #define TL_ZONES_H
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 #include "trilith/wire/member_set.h"
 
 /* The zones of a list of members, numbered in the order of their first members. */

@@ -1,7 +1,7 @@
 /* placement_change.c - changes of the placement (the cluster's record of its members and of the
  * replicas that each holds), and the Raft configurations derived from it. */
 
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 
 #include "plan.h"
 

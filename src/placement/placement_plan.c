@@ -9,9 +9,9 @@
  *   2. an unused shard number has no members.
  */
 
-#include "trilith/node/placement_plan.h"
+#include "trilith/placement/placement_plan.h"
 
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 #include "plan.h"
 
 /* The minimum number of running members in a shard. */

@@ -8,7 +8,7 @@
 
 #include <stddef.h>
 
-#include "trilith/node/placement_change.h"
+#include "trilith/placement/placement_change.h"
 
 #define POOL_BLOCKS_MAX 16u
 #define BLOCK_BYTES sizeof(struct placement)
