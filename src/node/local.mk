@@ -20,9 +20,9 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/rules/flush_costs.c src/node/rules/flush_costs.h src/node/rules/health.c src/node/rules/health.h \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h src/node/rules/lease_clock.c \
     src/node/rules/lease_clock.h src/node/rules/log_time.c src/node/rules/log_time.h src/node/rules/send_rate.c \
-    src/node/rules/send_rate.h src/node/snapshot/backup.c src/node/snapshot/defrag.c src/node/snapshot/delegate.c \
-    src/node/snapshot/install.c src/node/snapshot/job.c src/node/snapshot/long_job.c src/node/snapshot/rebuild.c \
-    src/node/snapshot/receive.c src/node/snapshot/recheck.c src/node/snapshot/repair.c src/node/snapshot/scrub.c \
-    src/node/snapshot/send.c src/node/snapshot/snapshot.h src/node/status.c src/node/turn.c \
+    src/node/rules/send_rate.h src/node/snapshot/backup.c src/node/snapshot/copy.c src/node/snapshot/defrag.c \
+    src/node/snapshot/delegate.c src/node/snapshot/install.c src/node/snapshot/job.c src/node/snapshot/long_job.c \
+    src/node/snapshot/rebuild.c src/node/snapshot/receive.c src/node/snapshot/recheck.c src/node/snapshot/repair.c \
+    src/node/snapshot/scrub.c src/node/snapshot/send.c src/node/snapshot/snapshot.h src/node/status.c src/node/turn.c \
     include/trilith/node/admin.h include/trilith/node/node.h include/trilith/node/requests.h \
     include/trilith/node/status.h

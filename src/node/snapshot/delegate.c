@@ -28,6 +28,13 @@
  * are extended by node_send_grace_ns(). */
 #define DELEGATION_NS (3 * SNAPSHOT_ASK_NS)
 
+void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request)
+{
+    node->metrics.frames_sent_count++;
+    /* Losing this message does no harm, because the damaged replica repeats its repair request. */
+    (void)node->io.send_urgent(node->io.context, peer, repair_request_encode(request));
+}
+
 static bool needs_snapshot(const struct raft_status *status, raft_id replica)
 {
     for (uint32_t i = 0; i < status->peers_count; i++) {

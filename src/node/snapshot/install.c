@@ -265,7 +265,7 @@ static void step(struct node *node, struct node_receiving *receiving)
     if (receiving->state == RECEIVING_READY) {
         begin_install(node, receiving);
     } else if (receiving->state == RECEIVING_COPYING) {
-        node_defrag_step(node, receiving);
+        node_copy_step(node, receiving);
     } else if (receiving->state == RECEIVING_STAGING &&
                !node_receive_is_wanted(group, receiving->info.state.index)) {
         node_receive_reply(node, receiving, SNAPSHOT_REPLY_STALE, 0);

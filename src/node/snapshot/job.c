@@ -480,3 +480,11 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
     atomic_store(&job->is_running, false);
     return err;
 }
+
+void node_rebuild_yield(struct node_group *group)
+{
+    struct node *node = group->node;
+    if (group != node->snapshots.rebuilding || !node->snapshots.rebuild.is_optional) return;
+    group->rebuild.check_ns = node->now_ns + REBUILD_PAUSE_NS;
+    atomic_store(&node->snapshots.rebuild.is_canceled, true);
+}

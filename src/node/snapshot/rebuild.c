@@ -30,7 +30,6 @@
 #define SHORTAGE_PAUSE_NS 10000000000ull /* the pause after a shortage of descriptors or memory */
 /* An attempt that runs out of space raises the next estimate by 1/OVERRUN_SHARE. */
 #define OVERRUN_SHARE 4u
-#define OPTIONAL_PAUSE_NS 10000000000ull /* the pause after an optional rebuild has given way */
 #define COMFORT_FACTOR 2u /* the multiple of its space and memory that an optional rebuild needs */
 /* The most replaced tables beside which a rebuild is optional. Each keeps its map, its descriptors
  * and the buffers of its largest flush. */
@@ -129,14 +128,6 @@ bool node_rebuild_if_faster(struct node_group *group)
 
     if (!fits_comfortably(node, table_bytes) || !is_allowed(group)) return false;
     return begin(group, optional_reserve_bytes(node));
-}
-
-void node_rebuild_yield(struct node_group *group)
-{
-    struct node *node = group->node;
-    if (group != node->snapshots.rebuilding || !node->snapshots.rebuild.is_optional) return;
-    group->rebuild.check_ns = node->now_ns + OPTIONAL_PAUSE_NS;
-    atomic_store(&node->snapshots.rebuild.is_canceled, true);
 }
 
 /* ---- needed rebuilds ---- */

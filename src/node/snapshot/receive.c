@@ -132,7 +132,7 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
     if (receiving->peer == node->self && !was_dropping) {
         struct node_group *group = node_find_group(node, receiving->group);
         group->log.is_held = group->repair.is_damaged;
-        node_defrag_end(node, reason);
+        node_copy_end(node, reason);
     } else if (reason != NULL) {
         node->metrics.snapshots_failed_count++;
         node_log(node, LOG_LEVEL_WARN, "snapshot_receive_end",

@@ -30,13 +30,6 @@
  * another peer. */
 #define REPAIR_CONFIRM_NS 1000000000ull
 
-void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request)
-{
-    node->metrics.frames_sent_count++;
-    /* Losing this message does no harm, because the damaged replica repeats its repair request. */
-    (void)node->io.send_urgent(node->io.context, peer, repair_request_encode(request));
-}
-
 /* ---- the damaged replica ---- */
 
 /* Returns the next peer after the current repair source that may have a healthy replica, or

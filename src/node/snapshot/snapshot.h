@@ -12,6 +12,7 @@
  *   repair.c    a replica with a damaged table asks for a snapshot
  *   recheck.c   a suspect table that no peer replaces returns to service after a check
  *   delegate.c  a busy leader asks a follower to send a snapshot
+ *   copy.c      a replica receives a compact copy of its own table
  *   defrag.c    a replica replaces its table by a compact copy
  *   rebuild.c   a flush builds a new table, if that is necessary or faster
  *   backup.c    snapshots that clients download
@@ -84,6 +85,7 @@
 
 #define SNAPSHOT_ASK_NS 250000000ull     /* the interval between requests for a snapshot */
 #define SNAPSHOT_REPAIR_NS 3000000000ull /* the time for which a repair request stays valid */
+#define REBUILD_PAUSE_NS 10000000000ull  /* the pause after an optional rebuild has given way */
 
 /* ---- backup.c ---- */
 void node_backups_step(struct node *node);
@@ -97,13 +99,18 @@ void node_backups_yield_space(struct node *node, uint64_t missing_bytes);
 bool node_backup_is_using(const struct node_group *group);
 void node_backups_close(struct node *node);
 
-/* ---- defrag.c ---- */
+/* ---- copy.c ---- */
+/* Returns the free space that a copy must leave. A rewrite may use a part of the last reserve,
+ * because nothing else returns space to the file system. */
+uint64_t node_copy_reserve_bytes(const struct node *node);
 /* Advances a defragmentation: starts copying the table once it has been flushed, or cancels the
  * copy if the replica has stopped. */
-void node_defrag_step(struct node *node, struct node_receiving *receiving);
+void node_copy_step(struct node *node, struct node_receiving *receiving);
 /* Records and logs the outcome of a defragmentation. `reason` says why it has failed, or is NULL if
  * it has succeeded. */
-void node_defrag_end(struct node *node, const char *reason);
+void node_copy_end(struct node *node, const char *reason);
+
+/* ---- defrag.c ---- */
 /* Begins the rewrite of a table that is mostly free pages, when no other replica is rewritten. */
 void node_defrag_plan(struct node *node);
 uint64_t node_defrag_deadline(const struct node *node);
@@ -112,6 +119,7 @@ uint64_t node_defrag_deadline(const struct node *node);
 bool node_defrag_is_slow(const struct node_group *group);
 
 /* ---- delegate.c ---- */
+void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request);
 void node_delegations_step(struct node *node);
 uint64_t node_delegations_deadline(const struct node *node);
 void node_delegation_confirm(struct node_group *group, raft_id source,
@@ -121,8 +129,6 @@ void node_delegation_confirm(struct node_group *group, raft_id source,
 /* Begins to flush the oldest frozen memtable by an optional rebuild, if that is faster and nothing
  * is in the way. Returns false if the caller has to flush in place. */
 TL_MUST_CHECK bool node_rebuild_if_faster(struct node_group *group);
-/* Cancels an optional rebuild of the group's table, and begins no other for some time. */
-void node_rebuild_yield(struct node_group *group);
 /* Begins the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL, and cancels a rebuild
  * that is no longer wanted. */
 void node_rebuild_step(struct node *node);
@@ -134,7 +140,6 @@ void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_f
 void node_rebuild_switched(struct node *node);
 
 /* ---- repair.c ---- */
-void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request);
 void node_repairs_step(struct node *node);
 uint64_t node_repairs_deadline(const struct node *node);
 TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
@@ -204,6 +209,8 @@ const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault);
 bool node_snapshot_is_shortage(enum tl_err err);
 /* Frees the contents of a job that will not be executed. */
 void node_snapshot_job_clear(struct node_snapshot_job *job);
+/* Cancels an optional rebuild of the group's table, and begins no other for some time. */
+void node_rebuild_yield(struct node_group *group);
 
 /* ---- long_job.c ---- */
 /* Begins to watch a job, which pins pages or entries from now on. */
