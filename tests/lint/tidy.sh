@@ -8,7 +8,7 @@ set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
 # The subfolders of src/node, src/http, src/store and src/trilith in dependency order: none may use a later one.
-node_folders="rules host peers requests fetch outbox replica snapshot leadership cluster"
+node_folders="rules host peers requests fetch outbox replica snapshot maintenance leadership cluster"
 http_folders="syntax exchange status overview kv admin compat etcd router protocol"
 store_folders="env log memtable table view"
 trilith_folders="load common literal keys cluster admin backup export shell"

@@ -20,7 +20,7 @@
 /* The log's file never shrinks, so even a large disk gives only this much beyond the retention. */
 #define ARCHIVE_KEPT_BYTES_MAX (4ull * 1024 * 1024 * 1024)
 /* The divisors of the free space and of the log's map. Snapshots and repairs may take at least
- * twice as much (snapshot/long_job.c, snapshot/repair.c), so the archives yield first. */
+ * twice as much (snapshot/long_job.c, maintenance/repair.c), so the archives yield first. */
 #define FREE_SHARE 8u
 #define MAP_SHARE 4u
 /* An archive loses this fraction of its space for each archive that is ahead of it. */

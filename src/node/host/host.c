@@ -604,7 +604,7 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry)
 {
     struct node_store *store = &group->node->store;
     group->log.entry_bytes_max = TL_MAX(group->log.entry_bytes_max, entry->count);
-    if (!group->repair.is_damaged) { /* otherwise snapshot/repair.c keeps the space */
+    if (!group->repair.is_damaged) { /* otherwise maintenance/repair.c keeps the space */
         group->apply.backlog_bytes += entry->count;
         store->backlog_bytes += entry->count;
     }

@@ -78,7 +78,7 @@ void node_group_count_suspicion(struct node_group *group);
 /* Returns the lowest index that a replacement of the group's table may have. The log cannot supply
  * the entries up to this index, because they are deleted or damaged. */
 raft_index node_group_table_index_min(const struct node_group *group);
-/* Returns the set of groups whose table has yet to be verified (snapshot/scrub.c). */
+/* Returns the set of groups whose table has yet to be verified (maintenance/scrub.c). */
 uint64_t node_find_unchecked(const struct node *node);
 /* Returns whether another voter responds, and reports a table that is verified and not damaged. */
 bool node_group_has_checked_peer(const struct node_group *group);
@@ -88,7 +88,7 @@ bool node_group_defers_reads(const struct node_group *group);
 /* Returns whether the replica's memtables have at most their reserve left until a flush ends. */
 bool node_group_is_overloaded(const struct node_group *group);
 /* Returns whether fetches and applied entries may read the table: it is healthy, or it is the last
- * resort and its damage is confined to single items (snapshot/repair.c). */
+ * resort and its damage is confined to single items (maintenance/repair.c). */
 bool node_group_is_readable(const struct node_group *group);
 /* Returns whether the replica is applying log entries for a second time, because its LMDB table was
  * replaced by a copy with a lower applied index. */

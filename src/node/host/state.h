@@ -449,7 +449,7 @@ struct node_backup {
 
 enum scrub_stage { SCRUB_IDLE = 0, SCRUB_LOG_FILE, SCRUB_TABLE, SCRUB_LOG };
 
-/* The background check of all tables and logs (snapshot/scrub.c). */
+/* The background check of all tables and logs (maintenance/scrub.c). */
 struct node_scrub {
     uint64_t pending; /* the set of groups still to be checked for damage; 0 between passes */
     bool is_log_file_pending; /* true until this pass has checked the log's file */
@@ -669,7 +669,7 @@ struct group_flush {
     struct flush_costs costs;
 };
 
-/* A flush that builds a new table (snapshot/rebuild.c). */
+/* A flush that builds a new table (maintenance/rebuild.c). */
 struct group_rebuild {
     bool is_needed;         /* true if LMDB cannot write the oldest frozen memtable in place */
     uint64_t check_ns;      /* the earliest time of the next attempt */
@@ -677,10 +677,10 @@ struct group_rebuild {
     uint64_t missing_bytes; /* the additional free space for which the rebuild waits */
 };
 
-/* The state of a damaged table (host/host.c, snapshot/repair.c). */
+/* The state of a damaged table (host/host.c, maintenance/repair.c). */
 struct group_repair {
     bool is_damaged;
-    bool is_unchecked; /* true while the table waits for its verification (snapshot/scrub.c) */
+    bool is_unchecked; /* true while the table waits for its verification (maintenance/scrub.c) */
     enum table_marker mark;
     /* true if only single items are damaged, and applying an entry has not needed any of them */
     bool is_readable;
@@ -706,7 +706,7 @@ struct group_suspicions {
     uint64_t paused_until_ns; /* the time before which a suspect table stays out of service */
 };
 
-/* The check of a suspect table (snapshot/recheck.c). */
+/* The check of a suspect table (maintenance/recheck.c). */
 struct node_recheck {
     struct node_group *group; /* the group whose table is being checked, or NULL */
     struct table *table;      /* that table, once it is open */

@@ -3,7 +3,7 @@
 #ifndef TL_NODE_LEADERSHIP_H
 #define TL_NODE_LEADERSHIP_H
 
-#include "../snapshot/snapshot.h"
+#include "../maintenance/maintenance.h"
 
 /* ---- leader.c ---- */
 /* Returns the best target for a leadership transfer, which is an active voter that is not being

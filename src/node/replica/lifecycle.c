@@ -222,8 +222,8 @@ static enum tl_err open_table_file(struct node_group *group, const struct table_
                                    struct tl_fault *out_fault)
 {
     /* A data group opens a marked table here only if its damage is confined; a suspect table is
-     * checked later (snapshot/recheck.c). The node cannot run without the table of group 0, so
-     * the start itself checks that table if it is suspect (snapshot/scrub.c). */
+     * checked later (maintenance/recheck.c). The node cannot run without the table of group 0, so
+     * the start itself checks that table if it is suspect (maintenance/scrub.c). */
     enum table_marker mark = table_get_marker(options->dir);
     if (mark != TABLE_MARKER_NONE) {
         tl_fault_set(out_fault, options->dir, group->id, 0,

@@ -6,7 +6,7 @@
  *
  * 1. A reader reports the entry, and log.damaged_index records it.
  * 2. The table is flushed up to the entry. A damaged table is first replaced by a snapshot that
- *    contains the entry (snapshot/repair.c).
+ *    contains the entry (maintenance/repair.c).
  * 3. Log commits delete the entries up to the damaged entry, a bounded number in each commit.
  * 4. The rest of the log is verified, because every reader stops at the first damaged entry.
  */

@@ -1,4 +1,4 @@
-/* copy.c - a replica receives a compact copy of its own table, for snapshot/defrag.c. */
+/* copy.c - a replica receives a compact copy of its own table, for maintenance/defrag.c. */
 
 #include "snapshot.h"
 

@@ -20,7 +20,7 @@
  * pauses end. A check that long_job.c aborts is repeated later.
  */
 
-#include "snapshot.h"
+#include "maintenance.h"
 
 #define SCRUB_SLICE_BYTES (1024u * 1024u)
 /* The pause between checking two portions of a table for damage, unless the check is urgent. */

@@ -24,7 +24,7 @@
  * repaired.
  */
 
-#include "snapshot.h"
+#include "maintenance.h"
 
 /* How long a damaged replica waits for a peer to confirm its request for a snapshot, before it asks
  * another peer. */

@@ -16,7 +16,7 @@
  * ANNOUNCEMENT_NS, which delays reads but is safe.
  */
 
-#include "snapshot.h"
+#include "maintenance.h"
 
 #define CHECK_INTERVAL_NS 1000000000ull
 #define ANNOUNCEMENT_NS 2000000000ull /* the time from an announcement to its automatic rewrite */

@@ -19,7 +19,7 @@
  * A snapshot or a defrag also creates the group's next table, so neither runs beside a rebuild.
  */
 
-#include "snapshot.h"
+#include "maintenance.h"
 
 #include <stdatomic.h>
 

@@ -16,7 +16,7 @@
  * group 0 is checked while the node starts (scrub.c).
  */
 
-#include "snapshot.h"
+#include "maintenance.h"
 
 /* The time for which a suspect table waits for a healthy peer to connect. */
 #define WAIT_FOR_PEER_NS 2000000000ull
