@@ -12,5 +12,5 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     include/trilith/base/address.h include/trilith/base/assert.h include/trilith/base/buf.h \
     include/trilith/base/codec.h include/trilith/base/crash_point.h include/trilith/base/error.h \
     include/trilith/base/fault_command.h include/trilith/base/hash.h \
-    include/trilith/base/histogram.h include/trilith/base/log.h include/trilith/base/prng.h \
+    include/trilith/base/histogram.h include/trilith/base/list.h include/trilith/base/log.h include/trilith/base/prng.h \
     include/trilith/base/std_streams.h include/trilith/base/utf8.h

@@ -26,7 +26,6 @@
  *   3. only the addition of a node is ASKING.
  */
 
-#include "../host/list.h"
 #include "trilith/placement/zones.h"
 #include "cluster.h"
 
@@ -73,7 +72,7 @@ static void change_check(const struct node_change *change)
     }
 }
 
-REQUEST_LIST_DEFINE(change_list, node_change);
+TL_LIST_DEFINE(change_list, node_change);
 
 /* Begins a loop over the pending membership and shard changes, which walk_next() continues; both
  * return NULL at the end. A callback may cancel any change during the loop. */
@@ -95,7 +94,7 @@ static void forget(struct node *node, struct node_change *change)
 {
     TL_ASSERT(node->changes.count > 0);
     if (node->changes.next == change) node->changes.next = change->next;
-    list_remove(&node->changes.list, change);
+    change_list_remove(&node->changes.list, change);
     node->changes.count--;
 }
 
@@ -904,7 +903,7 @@ enum tl_err node_change(struct node *node, struct node_change *change)
         node->now_ns + CHANGE_ELECTION_TIMEOUTS * node->options.election_timeout_ns;
     enum tl_err err = read_placement(change);
     if (err != TL_OK) return err;
-    list_push(&node->changes.list, change);
+    change_list_push(&node->changes.list, change);
     node->changes.count++;
     change_check(change);
     return TL_OK;

@@ -40,7 +40,6 @@
  *   3. only key ranges and past revisions are read in several steps.
  */
 
-#include "../host/list.h"
 #include "fetch.h"
 
 #include <stdlib.h>
@@ -82,7 +81,7 @@ struct inbound_fetch {
 
 /* ---- lists and states ---- */
 
-REQUEST_LIST_DEFINE(fetch_list, node_fetch);
+TL_LIST_DEFINE(fetch_list, node_fetch);
 
 static void schedule_check(struct node *node, uint64_t time_ns)
 {
@@ -135,7 +134,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
 static void leave_state(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state != FETCH_IDLE);
-    list_remove(&node->fetches.lists[fetch->state], fetch);
+    fetch_list_remove(&node->fetches.lists[fetch->state], fetch);
     if (fetch->state == FETCH_ASKED) *slot_of(node, fetch->fetch.request_id) = NULL;
     if (fetch->state == FETCH_PREFETCH && node_prefetch_is_waiting(&fetch->prefetch))
         node_prefetch_cancel(node, &fetch->prefetch);
@@ -150,7 +149,7 @@ static void enter_state(struct node *node, struct node_fetch *fetch, enum fetch_
 {
     TL_ASSERT(fetch->state == FETCH_IDLE);
     fetch->state = state;
-    list_push(&node->fetches.lists[state], fetch);
+    fetch_list_push(&node->fetches.lists[state], fetch);
     fetch_check(node, fetch);
 }
 

@@ -23,7 +23,6 @@
  *      part, its client wants more events, and it is not waiting for a peer's reply.
  */
 
-#include "../host/list.h"
 #include "fetch.h"
 
 #include <stdlib.h>
@@ -66,7 +65,8 @@ struct watch_fetch {
     struct watch_part *part;
 };
 
-REQUEST_LIST_DEFINE(watch_list, node_watch);
+TL_LIST_DEFINE(watch_list, node_watch);
+TL_LIST_DEFINE(part_list, watch_part);
 
 static struct group_watches *watches_of(struct node *node, const struct watch_part *part)
 {
@@ -87,16 +87,9 @@ static void relist(struct node *node, struct node_watch *watch)
     bool can_be_served = watch->is_wanted && watch->behind != 0 && watch->fetch == NULL;
     bool is_ready = watch->outcome != TL_OK || can_be_served;
     if (is_ready == watch->is_ready) return;
-    list_remove(watch->is_ready ? &node->watches.ready : &node->watches.others, watch);
-    list_push(is_ready ? &node->watches.ready : &node->watches.others, watch);
+    watch_list_remove(watch->is_ready ? &node->watches.ready : &node->watches.others, watch);
+    watch_list_push(is_ready ? &node->watches.ready : &node->watches.others, watch);
     watch->is_ready = is_ready;
-}
-
-static void unlink_waiting(struct group_watches *watches, struct watch_part *part)
-{
-    *(part->previous != NULL ? &part->previous->next : &watches->waiting_first) = part->next;
-    *(part->next != NULL ? &part->next->previous : &watches->waiting_last) = part->previous;
-    watches->waiting_count--;
 }
 
 static void make_behind(struct node *node, struct watch_part *part)
@@ -108,7 +101,8 @@ static void make_behind(struct node *node, struct watch_part *part)
          * would have been woken earlier. */
         part->position = TL_MAX(part->position, watches->dispatched);
     } else if (part->state == PART_WAITING) {
-        unlink_waiting(watches, part);
+        part_list_remove(&watches->waiting, part);
+        watches->waiting_count--;
     }
     part->state = PART_BEHIND;
     part->watch->behind |= bit_of(part);
@@ -134,10 +128,7 @@ static void make_waiting(struct node *node, struct watch_part *part)
     TL_ASSERT(part->state == PART_BEHIND);
     part->state = PART_WAITING;
     part->watch->behind &= ~bit_of(part);
-    part->next = NULL;
-    part->previous = watches->waiting_last;
-    *(part->previous != NULL ? &part->previous->next : &watches->waiting_first) = part;
-    watches->waiting_last = part;
+    part_list_push(&watches->waiting, part);
     watches->waiting_count++;
 }
 
@@ -157,7 +148,7 @@ static void forget(struct node *node, struct node_watch *watch)
         make_behind(node, &watch->parts[i]);
         watches_of(node, &watch->parts[i])->parts_count--;
     }
-    list_remove(watch->is_ready ? &node->watches.ready : &node->watches.others, watch);
+    watch_list_remove(watch->is_ready ? &node->watches.ready : &node->watches.others, watch);
     free(TL_TAKE(&watch->parts));
     node->metrics.watches_count--;
 }
@@ -299,7 +290,7 @@ static void wake_waiting(struct node *node, raft_group id)
     }
     watches->recheck_count = TL_MIN(watches->recheck_count, watches->waiting_count);
     for (; watches->recheck_count > 0 && node->watches.work_left > 0; watches->recheck_count--) {
-        make_behind(node, watches->waiting_first);
+        make_behind(node, watches->waiting.first);
     }
 }
 
@@ -438,8 +429,8 @@ static bool serve_ready(struct node *node)
         }
         if (maybe_suspend(node, watch, 0)) continue;
 
-        list_remove(&watches->ready, watch);
-        list_push(&watches->ready, watch);
+        watch_list_remove(&watches->ready, watch);
+        watch_list_push(&watches->ready, watch);
         watches->serving = watch;
         stuck_count = serve(node, watch) ? 0 : stuck_count + 1;
         if (watches->serving != NULL) relist(node, watch);
@@ -520,7 +511,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
         (void)check_source(node, part->group);
     }
 
-    list_push(&node->watches.others, watch);
+    watch_list_push(&node->watches.others, watch);
     node->metrics.watches_count++;
     return TL_OK;
 }

@@ -9,7 +9,6 @@
  * their leader.
  */
 
-#include "list.h"
 #include "host.h"
 
 #define SCAN_JOBS_MAX 2u
@@ -19,7 +18,7 @@
 
 enum prefetch_state { PREFETCH_IDLE = 0, PREFETCH_QUEUED, PREFETCH_RUNNING, PREFETCH_DONE };
 
-REQUEST_LIST_DEFINE(prefetch_list, node_prefetch);
+TL_LIST_DEFINE(prefetch_list, node_prefetch);
 
 uint64_t node_prefetches_deadline(const struct node *node)
 {
@@ -39,10 +38,10 @@ bool node_is_cold(struct node *node)
 static void move(struct node_prefetch *request, enum prefetch_state state,
                  struct prefetch_list *list)
 {
-    if (node_prefetch_is_waiting(request)) list_remove(request->list, request);
+    if (node_prefetch_is_waiting(request)) prefetch_list_remove(request->list, request);
     request->state = state;
     request->list = list;
-    if (list != NULL) list_push(list, request);
+    if (list != NULL) prefetch_list_push(list, request);
 }
 
 static void enqueue(struct node *node, struct node_prefetch *request)

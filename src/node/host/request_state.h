@@ -4,6 +4,7 @@
 #define TL_NODE_REQUEST_STATE_H
 
 #include "throttle_state.h"
+#include "trilith/base/list.h"
 #include "trilith/node/requests.h"
 
 /* The number and size of waiting requests. */
@@ -25,15 +26,8 @@ static inline void node_load_remove(struct node_load *load, size_t bytes)
     load->bytes -= bytes;
 }
 
-struct write_list {
-    struct node_write *first;
-    struct node_write *last;
-};
-
-struct read_list {
-    struct node_read *first;
-    struct node_read *last;
-};
+TL_LIST(write_list, node_write);
+TL_LIST(read_list, node_read);
 
 /* The group's waiting writes (requests/write.c). */
 struct group_writes {

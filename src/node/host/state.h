@@ -140,10 +140,7 @@ struct node_inbound {
 
 #define NODE_FETCH_STATES_COUNT 10u
 
-struct prefetch_list {
-    struct node_prefetch *first;
-    struct node_prefetch *last;
-};
+TL_LIST(prefetch_list, node_prefetch);
 
 /* A prefetch job and the requests that wait for it. The slot is free if job.prefetch is NULL. */
 struct prefetch_slot {
@@ -162,10 +159,9 @@ struct node_prefetches {
     bool is_stuck; /* true while a job is stuck; no request is accepted then */
 };
 
-struct fetch_list {
-    struct node_fetch *first;
-    struct node_fetch *last;
-};
+TL_LIST(fetch_list, node_fetch);
+TL_LIST(watch_list, node_watch);
+TL_LIST(part_list, watch_part);
 
 /* The state of all clients' watches (subscriptions to changes of keys) on one group
  * (fetch/watch.c). A watch has one struct watch_part for each group that it covers. These structs
@@ -182,17 +178,11 @@ struct group_watches {
     /* true if waking the idle watches that have new events is unfinished, and continues in the next
      * turn of the event loop */
     bool is_waking;
-    struct watch_part *waiting_first;
-    struct watch_part *waiting_last;
+    struct part_list waiting;
     uint32_t waiting_count;
     /* how many watches at the head of the waiting list are still to be woken */
     uint32_t recheck_count;
     uint64_t reported; /* the group's highest revision that a leader has reported */
-};
-
-struct watch_list {
-    struct node_watch *first;
-    struct node_watch *last;
 };
 
 struct node_watches {
@@ -912,10 +902,7 @@ struct node_bootstrap {
 
 /* The list of operators' requests to change the cluster's members or shards (sets of nodes), which
  * cluster/change.c executes. */
-struct change_list {
-    struct node_change *first;
-    struct node_change *last;
-};
+TL_LIST(change_list, node_change);
 struct node_changes {
     struct change_list list;
     uint32_t count;
@@ -928,10 +915,7 @@ struct node_changes {
 
 /* Transfers of leadership: by request of operators (leadership/transfer.c), or by decision of this
  * node (leadership/leader.c). */
-struct transfer_list {
-    struct node_leader_transfer *first;
-    struct node_leader_transfer *last;
-};
+TL_LIST(transfer_list, node_leader_transfer);
 struct node_leadership {
     struct transfer_list transfers; /* the leadership transfers that operators have requested */
     uint32_t transfers_count;
@@ -967,10 +951,7 @@ struct node_flush {
 
 /* Queries that read entries from the Raft log, and the damage that they find
  * (requests/log_query.c). */
-struct log_query_list {
-    struct node_log_query *first;
-    struct node_log_query *last;
-};
+TL_LIST(log_query_list, node_log_query);
 struct node_log_queries {
     struct log_query_list queue; /* the queries in order of arrival, including the one being read */
     uint32_t count;              /* the number of queries from clients that read the Raft log */

@@ -22,7 +22,6 @@
  *   2. a dry run, which only checks whether the transfer is possible, never enters MOVING.
  */
 
-#include "../host/list.h"
 #include "leadership.h"
 
 #include <stdlib.h>
@@ -62,12 +61,12 @@ static void transfer_check(const struct node *node, const struct node_leader_tra
     }
 }
 
-REQUEST_LIST_DEFINE(transfer_list, node_leader_transfer);
+TL_LIST_DEFINE(transfer_list, node_leader_transfer);
 
 static void forget(struct node *node, struct node_leader_transfer *transfer)
 {
     TL_ASSERT(node->leadership.transfers_count > 0);
-    list_remove(&node->leadership.transfers, transfer);
+    transfer_list_remove(&node->leadership.transfers, transfer);
     node->leadership.transfers_count--;
 }
 
@@ -370,7 +369,7 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
     transfer->begun_ns = node->now_ns;
     transfer->retry_ns = 0;
     transfer->report = (struct node_leader_transfer_report){.is_changed = false};
-    list_push(&node->leadership.transfers, transfer);
+    transfer_list_push(&node->leadership.transfers, transfer);
     node->leadership.transfers_count++;
     node->requests.has_new = true;
     transfer_check(node, transfer);

@@ -17,7 +17,6 @@
  *   2. at most one disk read is in progress.
  */
 
-#include "../host/list.h"
 #include "requests.h"
 
 /* The amount of log that a verification reads in one step. A step takes a few milliseconds with a
@@ -55,7 +54,7 @@ enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader 
 
 /* ---- the queue ---- */
 
-REQUEST_LIST_DEFINE(log_query_list, node_log_query);
+TL_LIST_DEFINE(log_query_list, node_log_query);
 
 static void query_check(const struct node *node, const struct node_log_query *query)
 {
@@ -70,7 +69,7 @@ static void query_check(const struct node *node, const struct node_log_query *qu
 static void enqueue(struct node *node, struct node_log_query *query)
 {
     query_check(node, query);
-    list_push(&node->log_queries.queue, query);
+    log_query_list_push(&node->log_queries.queue, query);
 }
 
 static bool is_own(const struct node *node, const struct node_log_query *query)
@@ -91,7 +90,7 @@ static struct node_job *detach_read(struct node_log_query *query)
 static struct node_job *detach(struct node *node, struct node_log_query *query)
 {
     query_check(node, query);
-    list_remove(&node->log_queries.queue, query);
+    log_query_list_remove(&node->log_queries.queue, query);
     struct node_job *job = NULL;
     if (query->state == LOG_QUERY_READ_DONE) job = detach_read(query);
     query->read = NULL;
@@ -366,7 +365,7 @@ static void on_slice_read(struct node *node, struct node_log_query *query)
     node_free_job(node, job);
     if (!is_own(node, query)) query->deadline_ns = node->now_ns + query->timeout_ns;
     /* Requeue the query at the end, so that other queries get to read. */
-    list_remove(&node->log_queries.queue, query);
+    log_query_list_remove(&node->log_queries.queue, query);
     enqueue(node, query);
 }
 

@@ -28,7 +28,6 @@
  *   2. the linearizable reads of a group are ordered by round; reads without a round come last.
  */
 
-#include "../host/list.h"
 #include "requests.h"
 
 #define RECENT_AGE_MS 250u /* the age up to which a replica is taken to follow its leader */
@@ -41,7 +40,7 @@ enum read_state {
     READ_ENDING = 4,
 };
 
-REQUEST_LIST_DEFINE(read_list, node_read);
+TL_LIST_DEFINE(read_list, node_read);
 
 static void read_check(const struct node_read *read)
 {
@@ -65,7 +64,7 @@ static struct read_list *list_of(struct node *node, const struct node_read *read
 static void forget(struct node *node, struct node_read *read)
 {
     read_check(read);
-    list_remove(list_of(node, read), read);
+    read_list_remove(list_of(node, read), read);
     read->state = READ_IDLE;
     node_end_request(node, read->group, read->tenant, 0);
 }
@@ -76,10 +75,10 @@ static void finish_later(struct node *node, struct node_read *read, enum tl_err 
 {
     read_check(read);
     TL_ASSERT(read->state != READ_ENDING);
-    list_remove(list_of(node, read), read);
+    read_list_remove(list_of(node, read), read);
     read->state = READ_ENDING;
     read->outcome = err;
-    list_push(&node->requests.reads_ending, read);
+    read_list_push(&node->requests.reads_ending, read);
 }
 
 static void count_read(struct node *node, enum node_consistency consistency)
@@ -249,7 +248,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read->round = 0;
     read->read_index = 0;
     read->state = READ_GATHERING;
-    list_push(list_of(node, read), read);
+    read_list_push(list_of(node, read), read);
     read_check(read);
 
     /* The timer must fire at the first time at which expire_list() could end the read. */

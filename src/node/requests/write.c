@@ -34,7 +34,6 @@
  *   4. the proposed writes of a group are listed in log order.
  */
 
-#include "../host/list.h"
 #include "requests.h"
 
 enum write_state {
@@ -60,7 +59,7 @@ _Static_assert(NODE_SLOTS_MAX <= UINT16_MAX + 1u, "slots are numbered in 16 bits
 
 /* ---- lists ---- */
 
-REQUEST_LIST_DEFINE(write_list, node_write);
+TL_LIST_DEFINE(write_list, node_write);
 
 static struct write_list *list_of(struct node *node, const struct node_write *write)
 {
@@ -155,7 +154,7 @@ static void write_check(const struct node *node, const struct node_write *write)
 
 static void leave_state(struct node *node, struct node_write *write)
 {
-    list_remove(list_of(node, write), write);
+    write_list_remove(list_of(node, write), write);
     if (write->state == WRITE_FORWARDED) free_slot(node, write);
     if (write->state == WRITE_LOCKED) {
         struct group_writes *writes = &node_find_route(node, write->group)->writes;
@@ -168,7 +167,7 @@ static void enter_state(struct node *node, struct node_write *write, enum write_
 {
     TL_ASSERT(write->state == WRITE_IDLE);
     write->state = state;
-    list_push(list_of(node, write), write);
+    write_list_push(list_of(node, write), write);
     write_check(node, write);
 }
 

@@ -1,0 +1,38 @@
+/* list.h - doubly linked lists, whose links are in their items.
+ *
+ * Thread:     that of the list's owner.
+ */
+
+#ifndef TL_LIST_H
+#define TL_LIST_H
+
+#include "trilith/base/assert.h"
+
+#define TL_LIST(list_struct, item_struct) \
+    struct list_struct {                  \
+        struct item_struct *first, *last; \
+    }
+
+/* Defines <list_struct>_push() and <list_struct>_remove() for a struct with the fields `first` and
+ * `last`, whose items have `next` and `previous`. */
+#define TL_LIST_DEFINE(list_struct, item_struct)                                         \
+    static void list_struct##_push(struct list_struct *list, struct item_struct *item)   \
+    {                                                                                    \
+        item->next = NULL;                                                               \
+        item->previous = list->last;                                                     \
+        *(list->last != NULL ? &list->last->next : &list->first) = item;                 \
+        list->last = item;                                                               \
+    }                                                                                    \
+                                                                                         \
+    static void list_struct##_remove(struct list_struct *list, struct item_struct *item) \
+    {                                                                                    \
+        TL_ASSERT(item->previous != NULL || list->first == item);                        \
+        TL_ASSERT(item->next != NULL || list->last == item);                             \
+        *(item->previous != NULL ? &item->previous->next : &list->first) = item->next;   \
+        *(item->next != NULL ? &item->next->previous : &list->last) = item->previous;    \
+        item->next = NULL;                                                               \
+        item->previous = NULL;                                                           \
+    }                                                                                    \
+    struct list_struct
+
+#endif
