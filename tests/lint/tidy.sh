@@ -37,6 +37,8 @@ check_folders() {
             if (/^static/) is_static[FILENAME, name] = 1
             else home[name] = own
         }
+        # struct node embeds the state of all folders.
+        FILENAME == "src/node/host/state.h" && /^#include ".*\/state\.h"/ { next }
         is_second && /^#include "\.\.\// {
             split($2, part, "/")
             if ((part[3] == "" ? n + 1 : folder[part[2]]) > own) print FILENAME ":" FNR ": an include of a higher folder: " $2

@@ -1,11 +1,29 @@
-/* request_state.h - the state of the waiting writes, reads, transactions and checkpoints. */
+/* state.h - the state of the waiting writes, reads, transactions and log queries. */
 
-#ifndef TL_NODE_REQUEST_STATE_H
-#define TL_NODE_REQUEST_STATE_H
+#ifndef TL_NODE_REQUESTS_STATE_H
+#define TL_NODE_REQUESTS_STATE_H
 
-#include "throttle_state.h"
+#include "../rules/lease_clock.h"
 #include "trilith/base/list.h"
-#include "trilith/node/requests.h"
+#include "trilith/node/admin.h"
+
+#define NODE_SLOTS_MAX (NODE_REQUESTS_MAX + NODE_ADMIN_REQUESTS_MAX + NODE_RENEWALS_MAX)
+
+/* Returns the cost of log entries for a table, in bytes. Each entry has a fixed cost, because the
+ * limits of a memtable and the work of its flush also depend on the number of rows. */
+static inline uint64_t node_write_cost(uint64_t entries_count, uint64_t bytes)
+{
+    return 512 * entries_count + bytes;
+}
+
+#define THROTTLE_RATE_MIN 1u /* the rate of a replica whose memtables have no capacity left */
+
+/* A token bucket for the writes of a leader (delay.c). */
+struct write_bucket {
+    bool is_limited;
+    int64_t tokens; /* the cost that may pass, in thousandths; negative while writes must wait */
+    uint64_t filled_ms;
+};
 
 /* The number and size of waiting requests. */
 struct node_load {
@@ -29,7 +47,7 @@ static inline void node_load_remove(struct node_load *load, size_t bytes)
 TL_LIST(write_list, node_write);
 TL_LIST(read_list, node_read);
 
-/* The group's waiting writes (requests/write.c). */
+/* The group's waiting writes (write.c). */
 struct group_writes {
     struct write_list queued;
     struct write_list proposed; /* proposed writes, ordered by term, then index */
@@ -54,7 +72,7 @@ struct group_writes {
     uint64_t starved_until_ns; /* the time until which writes with a TTL count as refused */
 };
 
-/* The group's waiting reads (requests/read.c). */
+/* The group's waiting reads (read.c). */
 struct group_reads {
     struct read_list linearizable; /* linearizable reads, ordered by their Raft ReadIndex round */
     struct read_list causal;       /* causal and local reads */
@@ -68,13 +86,13 @@ struct group_reads {
     raft_index first_index; /* the read index of first_round; 0 until it is confirmed */
 };
 
-/* The hold of a checkpoint that this replica has seen last (requests/recovery.c). */
+/* The hold of a checkpoint that this replica has seen last (recovery.c). */
 struct group_hold {
     uint64_t id;
     uint64_t release_ns; /* when the leader ends the hold by itself */
 };
 
-/* The shares that the tokens have of a node's limits (requests/wait.c). */
+/* The shares that the tokens have of a node's limits (wait.c). */
 struct node_tenants {
     struct node_load loads[TENANTS_COUNT]; /* the waiting requests of each tenant */
     size_t results_bytes[TENANTS_COUNT];   /* the parts of node_attempts.results_bytes */
@@ -83,7 +101,7 @@ struct node_tenants {
     uint64_t shared_until_ns; /* the time until which several tenants count as active */
 };
 
-/* The rounds in which renewals wait for each other (requests/renewals.c). */
+/* The rounds in which renewals wait for each other (renewals.c). */
 struct node_renewals {
     uint64_t round;          /* the number of the latest round */
     uint64_t end_ns;         /* the end of the current round; 0 between rounds */
@@ -94,7 +112,7 @@ struct node_renewals {
     uint64_t shortest_until_ns; /* the time at which that TTL is forgotten */
 };
 
-/* The requests of all groups (requests/). */
+/* The requests of all groups. */
 struct node_requests {
     struct write_bucket guaranteed_bucket; /* the rate that no follower may deny the writes */
     uint64_t delayed_until_ns; /* the time up to which metrics.writes_delayed_ns is counted */
@@ -122,7 +140,7 @@ struct forget_batch {
 
 #define EARLY_FINISHES_MAX 1024u
 
-/* The state of transactions across tablets (requests/coordinator.c, requests/recovery.c). */
+/* The state of transactions across tablets (coordinator.c, recovery.c). */
 struct node_attempts {
     uint64_t count;            /* the attempts and checkpoints that this process has begun */
     uint32_t recoveries_count; /* the coordinators without a request */
@@ -136,27 +154,51 @@ struct node_attempts {
     struct forget_batch forgotten[TABLETS_COUNT + 1];
 };
 
-/* The checkpoints that this node takes as the leader of group 0 (fetch/checkpoint.c). */
-struct node_checkpoints {
-    struct write_list requests;
-    struct checkpoint_run *run; /* the checkpoint that is being taken, or NULL */
-    uint64_t next_ns;           /* the earliest beginning of the next checkpoint */
-    uint64_t held_ns;           /* the duration of the previous checkpoint */
+/* A write that a peer has forwarded to this node, the leader. */
+struct node_inbound {
+    struct node_write write;
+    struct node *node; /* the node that owns this struct */
+    raft_id peer;
+    uint64_t peer_request_id;
+    struct node_inbound *next_all;
+    struct node_inbound *next_free;
 };
 
-/* A replica's progress in getting older events from its peers (fetch/backfill.c). */
-struct group_backfill {
-    bool has_ended;
-    raft_id asked; /* the peer that was asked last, or RAFT_ID_NONE */
-    /* The following fields are reset by each piece that arrives. */
-    uint64_t stalled_ns; /* the time for which no peer could be asked, or has replied */
-    uint32_t lacking_count;
-    raft_id lacking[RAFT_MEMBERS_MAX]; /* the peers that lack the next revision */
+/* The writes that this node has forwarded, and those that peers have forwarded to it
+ * (forward.c). */
+struct node_forwards {
+    struct node_write *slots[NODE_SLOTS_MAX]; /* writes sent to a peer, indexed by request_id */
+    uint16_t slots_free[NODE_SLOTS_MAX];
+    uint32_t slots_free_count;
+    struct node_inbound *inbounds;
+    struct node_inbound *inbounds_free;
+    uint64_t sequence; /* the sequence number of the last write or read forwarded to a peer */
 };
 
-struct node_backfill {
-    raft_group awaited; /* the group whose reply this node waits for, or 0 */
-    uint64_t check_ns;  /* the end of that wait, or the time of the next request */
+/* The group's state for expiring keys and leases (expiry.c). Their deadlines refer to the
+ * lease clock, a logical clock that never runs faster than real time. The leader proposes ticks:
+ * log entries that record this clock and delete whatever has expired. */
+struct group_expiry {
+    struct lease_clock clock;
+    raft_term term; /* the term for which the leader's expiry state in this struct is valid */
+    /* the log index of the last proposed entry that expires keys and leases */
+    raft_index tick_index;
+    /* the time, on `clock`, at which the leader proposes the next log entry that records this
+     * clock, even if no key or lease has expired */
+    uint64_t record_us;
+    /* true if a log entry to expire keys and leases was due, but the leader could not propose it */
+    bool is_blocked;
+};
+
+/* Queries that read entries from the Raft log, and the damage that they find
+ * (log_query.c). */
+TL_LIST(log_query_list, node_log_query);
+struct node_log_queries {
+    struct log_query_list queue; /* the queries in order of arrival, including the one being read */
+    uint32_t count;              /* the number of queries from clients that read the Raft log */
+    bool is_reading;    /* true while the log is being read, possibly for a canceled query */
+    uint64_t damage_ns; /* when the node will exit because its log is damaged, or 0 */
+    struct tl_fault damage;
 };
 
 #endif

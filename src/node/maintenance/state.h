@@ -1,0 +1,80 @@
+/* state.h - the state of scrubs, repairs and rebuilds. */
+
+#ifndef TL_NODE_MAINTENANCE_STATE_H
+#define TL_NODE_MAINTENANCE_STATE_H
+
+#include "../snapshot/state.h"
+
+enum scrub_stage { SCRUB_IDLE = 0, SCRUB_LOG_FILE, SCRUB_TABLE, SCRUB_LOG };
+
+/* The background check of all tables and logs (scrub.c). */
+struct node_scrub {
+    uint64_t pending; /* the set of groups still to be checked for damage; 0 between passes */
+    bool is_log_file_pending; /* true until this pass has checked the log's file */
+    enum scrub_stage stage;
+    raft_group group;   /* the group that is being checked, or was checked last */
+    bool was_unchecked; /* the group's repair.is_unchecked when the check of its table began */
+    /* the job that checks the current group's table; keeps its read transaction between slices */
+    struct node_snapshot_job job;
+    /* the group's storage.table_number when the check for damage began; used to detect that the
+     * LMDB table has been replaced since */
+    uint64_t table_number;
+    /* true if another check of all tables and logs is to begin as soon as possible */
+    bool is_requested;
+    bool is_urgent;          /* true if the check for damage runs without pauses */
+    bool is_growing;         /* true if a table grows so fast that its check must not pause */
+    uint32_t aborts_count;   /* the checks that were aborted since one has ended */
+    uint64_t portion_ns;     /* when the check of the last portion began */
+    uint64_t requests_count; /* the reads and writes that had been executed by then */
+    uint64_t next_ns;        /* when the paused check for damage continues */
+    uint64_t due_ns;         /* when the next check of all tables and logs begins */
+    uint64_t began_ns;
+    uint64_t ended_ns;        /* when the last pass ended, or the process started */
+    uint64_t age_at_start_ns; /* the age of the last pass at the start; 0 after another pass */
+};
+
+/* A flush that builds a new table (rebuild.c). */
+struct group_rebuild {
+    bool is_needed;         /* true if LMDB cannot write the oldest frozen memtable in place */
+    uint64_t check_ns;      /* the earliest time of the next attempt */
+    uint64_t table_bytes;   /* the estimated size of the new table; 0 until it is estimated */
+    uint64_t missing_bytes; /* the additional free space for which the rebuild waits */
+};
+
+/* The state of a damaged table (host/host.c, repair.c). */
+struct group_repair {
+    bool is_damaged;
+    bool is_unchecked; /* true while the table waits for its verification (scrub.c) */
+    enum table_marker mark;
+    /* true if only single items are damaged, and applying an entry has not needed any of them */
+    bool is_readable;
+    bool is_last_resort; /* true if is_damaged and no healthy voter is connected */
+    raft_id source;      /* the member that is asked for a snapshot to replace the damaged table */
+    /* when the member asked for a snapshot was chosen, or last confirmed a request */
+    uint64_t confirmed_ns;
+    uint64_t chosen_ns;      /* when that member was chosen */
+    uint32_t failures_count; /* the sources that have confirmed, and then stopped */
+    uint64_t ask_ns;         /* when to next request a snapshot to replace the damaged table */
+    /* the free space that the repair lacks, in bytes */
+    uint64_t missing_bytes;
+    bool is_log_full;  /* true if the replica accepts no entries until it is repaired */
+    bool has_stand_in; /* true if storage.table is a stand-in without data */
+    /* the table that the stand-in has replaced, until its last reader has ended; or NULL */
+    const struct table *closing;
+};
+
+/* The failures of a replica's tables that were no evidence of damage. They are counted across
+ * repairs, because their cause may not be in the table. */
+struct group_suspicions {
+    uint32_t count;
+    uint64_t paused_until_ns; /* the time before which a suspect table stays out of service */
+};
+
+/* The check of a suspect table (recheck.c). */
+struct node_recheck {
+    struct node_group *group; /* the group whose table is being checked, or NULL */
+    struct table *table;      /* that table, once it is open */
+    struct node_snapshot_job job;
+};
+
+#endif
