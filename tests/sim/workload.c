@@ -906,7 +906,7 @@ static void fetch_done(struct node_fetch *fetch, enum tl_err err, const struct f
     }
     bool has_result = err == TL_OK || err == TL_ERR_NOT_FOUND;
     if (has_result && !is_broken(request)) {
-        tablets_record_result(sim, &fetch->fetch, err, result, &request->judgement);
+        tablets_record_result(sim, &fetch->query, err, result, &request->judgement);
         err = TL_OK;
     }
     finish(request, err, !is_broken(request));
@@ -926,8 +926,8 @@ static void start_fetch(struct sim_node *node, struct request *request)
     struct judgement *judgement = &request->judgement;
     struct node_fetch *fetch = request->fetch = calloc(1, sizeof *fetch);
     TL_ASSERT(fetch != NULL);
-    tablets_make_fetch(request->sim, judgement, request->keys, &fetch->fetch);
-    tablets_maybe_read_past(request->sim, judgement, &fetch->fetch);
+    tablets_make_fetch(request->sim, judgement, request->keys, &fetch->query);
+    tablets_maybe_read_past(request->sim, judgement, &fetch->query);
     fetch->deadline_ns = request->read.deadline_ns;
     fetch->on_done = fetch_done;
     fetch->context = request;

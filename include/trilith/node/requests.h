@@ -304,7 +304,7 @@ raft_group node_group_of_key(const struct node *node, struct bytes key);
  * node_write. */
 struct node_fetch {
     /* Set by the caller; the byte strings are borrowed until on_done or node_fetch_cancel(). */
-    struct fetch fetch; /* what to read; the node sets request_id and timeout_ms */
+    struct fetch query; /* what to read; the node sets request_id and timeout_ms */
     uint64_t deadline_ns;
     bool awaits_leader; /* true to wait for a leader until the deadline */
     /* The completion callback. err is TL_ERR_NOT_FOUND, with a result, if the row does not exist.

@@ -82,7 +82,7 @@ static void start_fetch(struct queue *queue, struct fetch fetch)
     struct http_server *server = server_of(queue);
     fetch.group = NODE_DATA_GROUP;
     queue->fetch = (struct node_fetch){
-        .fetch = fetch,
+        .query = fetch,
         .deadline_ns = clock_boottime_ns() + server->options.request_timeout_ns,
         .awaits_leader = queue->awaits_leader,
         .on_done = on_fetched,
@@ -179,7 +179,7 @@ static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct f
     queue->is_fetching = false;
     if (!fetch_has_result(err)) {
         queue->on_failed(queue, err);
-    } else if (fetch->fetch.kind == FETCH_PAGE) {
+    } else if (fetch->query.kind == FETCH_PAGE) {
         handle_page(queue, result);
     } else {
         handle_row(queue, result);

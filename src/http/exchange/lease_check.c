@@ -141,7 +141,7 @@ static bool proceed(struct lease_check *check, enum tl_err *out_err)
 
     const struct exchange *exchange = check->exchange;
     check->fetch = (struct node_fetch){
-        .fetch = {.kind = FETCH_LEASE,
+        .query = {.kind = FETCH_LEASE,
                   .group = exchange->group,
                   .tenant = exchange_tenant(exchange),
                   .lease = check->ids[check->at],

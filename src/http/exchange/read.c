@@ -262,16 +262,16 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
     enum tl_err err = TL_OK;
     for (uint32_t i = 0; i < fetches_count; i++) {
         fetching->all[i] = (struct node_fetch){
-            .fetch = fetches[i],
+            .query = fetches[i],
             .deadline_ns = exchange_deadline(exchange),
             .awaits_leader = exchange->awaits_leader,
             .on_done = on_fetch_done,
             .context = exchange,
         };
-        fetching->all[i].fetch.tenant = exchange_tenant(exchange);
+        fetching->all[i].query.tenant = exchange_tenant(exchange);
         if (exchange->options.at != NULL) {
-            fetching->all[i].fetch.is_at = true;
-            fetching->all[i].fetch.position = exchange->options.at[fetches[i].group - 1];
+            fetching->all[i].query.is_at = true;
+            fetching->all[i].query.position = exchange->options.at[fetches[i].group - 1];
         }
         err = node_fetch(server->node, &fetching->all[i]);
         if (err != TL_OK) break;

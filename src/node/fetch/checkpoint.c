@@ -60,7 +60,7 @@ static void on_held(struct node_write *write, enum tl_err err, const struct kv_r
     struct held_tablet *tablet = TL_CONTAINER_OF(write, struct held_tablet, write);
     tablet->may_be_held = err == TL_OK || err == TL_ERR_UNKNOWN;
     if (err == TL_OK && result->number > 0) {
-        tablet->fetch = (struct node_fetch){.fetch = {.kind = FETCH_COUNT, .group = write->group},
+        tablet->fetch = (struct node_fetch){.query = {.kind = FETCH_COUNT, .group = write->group},
                                             .deadline_ns = write->deadline_ns,
                                             .on_done = on_drained};
         err = node_fetch(tablet->run->node, &tablet->fetch);

@@ -91,7 +91,7 @@ static void schedule_check(struct node *node, uint64_t time_ns)
 static void count_as_waiting(struct node *node, const struct node_fetch *fetch)
 {
     /* The wait for a read index was counted as a request in place of this fetch, and has ended. */
-    node_continue_request(node, fetch->fetch.group, fetch->fetch.tenant);
+    node_continue_request(node, fetch->query.group, fetch->query.tenant);
 }
 
 static struct node_fetch **slot_of(struct node *node, uint64_t request_id)
@@ -105,7 +105,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
     switch ((enum fetch_state)fetch->state) {
     case FETCH_ASKED:
         /* (1) A read sent to a peer can be found by its request id. */
-        TL_ASSERT(*slot_of(node, fetch->fetch.request_id) == fetch);
+        TL_ASSERT(*slot_of(node, fetch->query.request_id) == fetch);
         TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
         TL_ASSERT(fetch->asked != RAFT_ID_NONE);
         TL_ASSERT(fetch->asked != node->self);
@@ -115,7 +115,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
         break;
     case FETCH_SCANNING:
         /* (3) Only key ranges and past revisions are read in time slices. */
-        TL_ASSERT(node_fetch_is_scan(fetch) || fetch->fetch.is_at);
+        TL_ASSERT(node_fetch_is_scan(fetch) || fetch->query.is_at);
         break;
     case FETCH_ENDING:
         TL_ASSERT(!fetch_has_result(fetch->outcome));
@@ -135,7 +135,7 @@ static void leave_state(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state != FETCH_IDLE);
     fetch_list_remove(&node->fetches.lists[fetch->state], fetch);
-    if (fetch->state == FETCH_ASKED) *slot_of(node, fetch->fetch.request_id) = NULL;
+    if (fetch->state == FETCH_ASKED) *slot_of(node, fetch->query.request_id) = NULL;
     if (fetch->state == FETCH_PREFETCH && node_prefetch_is_waiting(&fetch->prefetch))
         node_prefetch_cancel(node, &fetch->prefetch);
     if (fetch->state == FETCH_READING) {
@@ -173,7 +173,7 @@ static void forget(struct node *node, struct node_fetch *fetch)
     leave_proof(node, fetch);
     past_read_end(fetch);
     buf_release(TL_TAKE(&fetch->locked_key));
-    node_end_request(node, fetch->fetch.group, fetch->fetch.tenant, 0);
+    node_end_request(node, fetch->query.group, fetch->query.tenant, 0);
 }
 
 /* Completes the read request by calling its on_done callback, which may free the request. */
@@ -228,9 +228,9 @@ static void on_prefetched(struct node_prefetch *prefetch)
 
 static bool is_below_history(const struct node *node, const struct node_fetch *fetch)
 {
-    if (!fetch->fetch.is_at && fetch->fetch.kind != FETCH_EVENTS) return false;
-    const struct history *history = node_history(node, fetch->fetch.group);
-    return history != NULL && fetch->fetch.position < history_first(history) - 1;
+    if (!fetch->query.is_at && fetch->query.kind != FETCH_EVENTS) return false;
+    const struct history *history = node_history(node, fetch->query.group);
+    return history != NULL && fetch->query.position < history_first(history) - 1;
 }
 
 static enum tl_err submit(struct node *node, struct node_fetch *fetch)
@@ -238,13 +238,13 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     TL_ASSERT(fetch->on_done != NULL);
-    if (!node_begin_request(node, fetch->fetch.group, fetch->fetch.tenant, 0)) return TL_ERR_FULL;
+    if (!node_begin_request(node, fetch->query.group, fetch->query.tenant, 0)) return TL_ERR_FULL;
 
     fetch->submitted_ns = node->now_ns;
-    bool is_lease = fetch->fetch.kind == FETCH_LEASE; /* its keys are read without a time limit */
+    bool is_lease = fetch->query.kind == FETCH_LEASE; /* its keys are read without a time limit */
     fetch->prefetch = (struct node_prefetch){
-        .group = fetch->fetch.group,
-        .is_scan = fetch_has_range(&fetch->fetch) || fetch->fetch.kind == FETCH_EVENTS || is_lease,
+        .group = fetch->query.group,
+        .is_scan = fetch_has_range(&fetch->query) || fetch->query.kind == FETCH_EVENTS || is_lease,
         .is_required = is_lease,
         .describe = node_fetch_describe,
         .on_done = on_prefetched};
@@ -289,7 +289,7 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch)
  * with a damaged replica of group 0 stops, and so needs no bit. */
 static uint32_t bit_of(struct node *node, const struct node_fetch *fetch, raft_id store)
 {
-    raft_group group = fetch->fetch.group;
+    raft_group group = fetch->query.group;
     if (!node_is_sharded(node)) {
         const struct node_peer *peer = node_find_peer(node, store);
         return peer != NULL ? 1u << (peer - node->peers) : 0;
@@ -303,7 +303,7 @@ static uint32_t bit_of(struct node *node, const struct node_fetch *fetch, raft_i
 static bool is_damaged_here(const struct node_group *group, const struct node_fetch *fetch)
 {
     bool has_failed = (fetch->damaged_at & bit_of(group->node, fetch, group->node->self)) != 0;
-    if (fetch->fetch.is_at) return group->repair.is_damaged; /* it has no history */
+    if (fetch->query.is_at) return group->repair.is_damaged; /* it has no history */
     return group->repair.is_damaged && (has_failed || !group->repair.is_readable);
 }
 
@@ -369,9 +369,9 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
 {
     const struct node_peer *peer = node_find_peer(node, store);
     if (peer == NULL || store == node->self || !is_responsive(node, store)) return false;
-    if (fetch->fetch.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->fetch.group & 1) != 0) {
+    if (fetch->query.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->query.group & 1) != 0) {
         /* A damaged replica is not the first choice, and has no events. */
-        if (fetch->retry_ns == 0 || fetch->fetch.kind == FETCH_EVENTS) return false;
+        if (fetch->retry_ns == 0 || fetch->query.kind == FETCH_EVENTS) return false;
         if ((fetch->damaged_at & bit_of(node, fetch, store)) != 0) return false;
     }
     return peer->is_up[PEER_CLASS_FORWARD];
@@ -380,14 +380,14 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
 /* Returns true if damage has kept all reachable replicas from serving the fetch. */
 static bool is_damaged_everywhere(struct node *node, const struct node_fetch *fetch)
 {
-    const struct node_group *group = node_find_group(node, fetch->fetch.group);
+    const struct node_group *group = node_find_group(node, fetch->query.group);
     if (group != NULL ? !is_damaged_here(group, fetch) : fetch->damaged_at == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = node_list_stores(node, fetch->fetch.group, stores);
+    uint32_t count = node_list_stores(node, fetch->query.group, stores);
     for (uint32_t i = 0; i < count; i++) {
         const struct node_peer *peer = node_find_peer(node, stores[i]);
         if (peer == NULL || stores[i] == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
-        bool is_damaged = (peer->damaged >> fetch->fetch.group & 1) != 0;
+        bool is_damaged = (peer->damaged >> fetch->query.group & 1) != 0;
         if (!is_damaged || (fetch->damaged_at & bit_of(node, fetch, stores[i])) == 0) return false;
     }
     return true;
@@ -400,7 +400,7 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    raft_group group = fetch->fetch.group;
+    raft_group group = fetch->query.group;
     uint32_t count = node_list_stores(node, group, stores);
     if (count == 0) return RAFT_ID_NONE;
     raft_id leader = node_tablet_leader(node, group);
@@ -437,16 +437,16 @@ static void ask(struct node *node, struct node_fetch *fetch)
 
     uint64_t left_ms = (fetch->deadline_ns - node->now_ns) / 1000000;
     leave_state(node, fetch);
-    const struct node_group *group = node_find_group(node, fetch->fetch.group);
+    const struct node_group *group = node_find_group(node, fetch->query.group);
     fetch->is_substitute =
         group != NULL && (group->repair.is_damaged || node_group_is_rewound(group));
     fetch->asked = store;
-    fetch->fetch.request_id = allocate_slot(node, fetch);
-    fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
+    fetch->query.request_id = allocate_slot(node, fetch);
+    fetch->query.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
 
-    struct buf *frame = fetch_encode(&fetch->fetch);
+    struct buf *frame = fetch_encode(&fetch->query);
     if (!node->io.send(node->io.context, store, PEER_CLASS_FORWARD, frame)) {
         try_again(node, fetch); /* the message could not be sent */
         return;
@@ -477,7 +477,7 @@ static void check_locked(struct node *node)
     for (struct node_fetch *fetch = node->fetches.lists[FETCH_LOCKED].first, *next; fetch != NULL;
          fetch = next) {
         next = fetch->next;
-        const struct node_group *group = node_find_group(node, fetch->fetch.group);
+        const struct node_group *group = node_find_group(node, fetch->query.group);
         if (node_read_is_valid(node, &fetch->read) && is_fresh(group)) {
             if (!node_fetch_is_locked(group, fetch)) make_ready(node, fetch);
         } else if (fetch->is_inbound) {
@@ -520,18 +520,18 @@ static void read_here(struct node *node, struct node_fetch *fetch)
     TL_ASSERT(fetch->state == FETCH_SEEKING);
     leave_state(node, fetch);
     fetch->read = (struct node_read){
-        .group = fetch->fetch.group,
+        .group = fetch->query.group,
         .consistency = NODE_LINEARIZABLE,
         .deadline_ns = TL_MIN(fetch->deadline_ns, node->now_ns + node->options.election_timeout_ns),
         .awaits_leader = true,
         .accepts_damage = true,
-        .tenant = fetch->fetch.tenant,
+        .tenant = fetch->query.tenant,
         .on_ready = on_read_ready,
         .context = node,
     };
     bool is_ready = false;
     /* node_read() counts the request as waiting again, so avoid counting it twice. */
-    node_end_request(node, fetch->fetch.group, fetch->fetch.tenant, 0);
+    node_end_request(node, fetch->query.group, fetch->query.tenant, 0);
     enum tl_err err = node_read(node, &fetch->read, &is_ready);
     TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always needs a Raft read round */
     enter_state(node, fetch, FETCH_READING);
@@ -545,14 +545,14 @@ static bool should_abort(struct node *node, const struct node_fetch *fetch)
     TL_ASSERT(fetch->state == FETCH_SEEKING);
     if (fetch->awaits_leader || fetch->is_inbound) return false;
     return node->now_ns >= fetch->submitted_ns + NODE_LEADER_WAIT_NS &&
-           !hears_quorum(node, fetch->fetch.group);
+           !hears_quorum(node, fetch->query.group);
 }
 
 /* Returns true if the local replica can serve a request for the key changes after a given
  * revision: it has applied a later revision, and is not yet known to have discarded the changes. */
 static bool has_events_here(const struct node *node, const struct node_fetch *fetch)
 {
-    const struct fetch *asked = &fetch->fetch;
+    const struct fetch *asked = &fetch->query;
     const struct node_group *group = node_find_group(node, asked->group);
     if (fetch->is_compacted_here || node_history(node, asked->group) == NULL) return false;
     return group->state.group.revision > asked->position;
@@ -561,7 +561,7 @@ static bool has_events_here(const struct node *node, const struct node_fetch *fe
 static bool is_compacted_everywhere(struct node *node, const struct node_fetch *fetch)
 {
     raft_id stores[CLUSTER_MEMBERS_MAX];
-    uint32_t count = node_list_stores(node, fetch->fetch.group, stores);
+    uint32_t count = node_list_stores(node, fetch->query.group, stores);
     uint32_t askable_count = 0;
     for (uint32_t i = 0; i < count; i++) askable_count += may_ask(node, fetch, stores[i]) ? 1 : 0;
     if (askable_count > 0) return fetch->compacted_count >= askable_count;
@@ -573,7 +573,7 @@ static bool is_compacted_everywhere(struct node *node, const struct node_fetch *
  * the first peer until its deadline, and for the others briefly. */
 static void maybe_end_compacted(struct node *node, struct node_fetch *fetch)
 {
-    raft_group group = fetch->fetch.group;
+    raft_group group = fetch->query.group;
     if (fetch->was_below_history && node_history(node, group) != NULL &&
         !is_below_history(node, fetch)) {
         fetch->was_below_history = fetch->is_compacted_here = false;
@@ -605,14 +605,14 @@ static void seek_events(struct node *node, struct node_fetch *fetch)
  * fails when none of them has the history. */
 static bool awaits_frames(struct node *node, const struct node_fetch *fetch)
 {
-    raft_group group = fetch->fetch.group;
+    raft_group group = fetch->query.group;
     if (fetch->is_inbound || !node_is_sharded(node)) return false;
     raft_id leader = node_tablet_leader(node, group);
     node_pace_need(node, leader);
     if (group == 0) return false;
     raft_id stores[CLUSTER_MEMBERS_MAX];
     uint32_t count = node_list_stores(node, group, stores);
-    bool needs_all = fetch->fetch.is_at || fetch->fetch.kind == FETCH_EVENTS;
+    bool needs_all = fetch->query.is_at || fetch->query.kind == FETCH_EVENTS;
     bool is_waiting = false;
     for (uint32_t i = 0; i < count; i++) {
         node_pace_need(node, stores[i]);
@@ -632,12 +632,12 @@ void node_fetches_seek(struct node *node)
 
         /* The local replica is preferred. A peer's fetch that it cannot serve is refused, and that
          * peer tries the next replica (2). */
-        const struct node_group *group = node_find_group(node, fetch->fetch.group);
-        if (fetch->fetch.kind == FETCH_EVENTS) {
+        const struct node_group *group = node_find_group(node, fetch->query.group);
+        if (fetch->query.kind == FETCH_EVENTS) {
             seek_events(node, fetch);
-        } else if (fetch->fetch.is_at && past_read_is_possible(group, fetch)) {
+        } else if (fetch->query.is_at && past_read_is_possible(group, fetch)) {
             make_ready(node, fetch);
-        } else if (fetch->fetch.is_at && is_compacted_everywhere(node, fetch)) {
+        } else if (fetch->query.is_at && is_compacted_everywhere(node, fetch)) {
             maybe_end_compacted(node, fetch);
         } else if (group != NULL && is_fresh(group) && !is_damaged_here(group, fetch) &&
                    !fetch->is_compacted_here) {
@@ -665,8 +665,8 @@ void node_fetches_seek(struct node *node)
 static void handle_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
                           const struct fetch_result *result)
 {
-    raft_group group = fetch->fetch.group;
-    bool is_own_row = !fetch->is_inbound && fetch->fetch.kind == FETCH_ROW && !fetch->fetch.is_at &&
+    raft_group group = fetch->query.group;
+    bool is_own_row = !fetch->is_inbound && fetch->query.kind == FETCH_ROW && !fetch->query.is_at &&
                       fetch_has_result(err);
     if (is_own_row && group < NODE_GROUPS_MAX && result->applied < node->outbox.executed[group]) {
         try_again(node, fetch);
@@ -698,7 +698,7 @@ static bool maybe_prefetch(struct node *node, struct node_fetch *fetch)
  * deadlines, so these proofs get half of the time, and leave the rest for the other replicas. */
 static bool has_time_for_proof(const struct node *node, struct node_fetch *fetch)
 {
-    if (fetch->is_inbound || fetch->fetch.is_probe) {
+    if (fetch->is_inbound || fetch->query.is_probe) {
         return node->now_ns + fetch->proof_timeout_ns / 2 < fetch->deadline_ns;
     }
     fetch->deadline_ns = node->now_ns + fetch->proof_timeout_ns;
@@ -709,9 +709,9 @@ static bool has_time_for_proof(const struct node *node, struct node_fetch *fetch
 static enum tl_err step_events(struct node *node, struct node_fetch *fetch, uint64_t limit_ns,
                                struct fetch_result *out_result)
 {
-    struct node_group *group = node_find_group(node, fetch->fetch.group);
+    struct node_group *group = node_find_group(node, fetch->query.group);
     if (fetch->state == FETCH_READY) {
-        enum tl_err err = node_group_fetch_events(group, &fetch->fetch, out_result);
+        enum tl_err err = node_group_fetch_events(group, &fetch->query, out_result);
         if (err != TL_ERR_COMPACTED || !proof_begin(group, fetch)) return err;
         fetch->proof_timeout_ns = fetch->deadline_ns - TL_MIN(fetch->deadline_ns, node->now_ns);
         make_ready(node, fetch);
@@ -723,17 +723,17 @@ static enum tl_err step_events(struct node *node, struct node_fetch *fetch, uint
     if (proof->runner == fetch) {
         if (!proof->found.has_read_rows && maybe_prefetch(node, fetch)) return TL_ERR_BUSY;
         enum tl_err err = proof_step(group, fetch, limit_ns, out_result);
-        node->metrics.watch_proofs_count += err == TL_OK && !fetch->fetch.is_probe;
+        node->metrics.watch_proofs_count += err == TL_OK && !fetch->query.is_probe;
         if (err != TL_ERR_BUSY) return err;
     }
 
     if (!has_time_for_proof(node, fetch)) {
         /* After a probe, the watch itself reports whether it can resume. */
         *out_result = (struct fetch_result){.applied = group->state.group.index,
-                                            .revision = fetch->fetch.position,
+                                            .revision = fetch->query.position,
                                             .time_us = group->state.group.time_us,
                                             .has_events = true};
-        return fetch->fetch.is_probe ? TL_OK : TL_ERR_COMPACTED;
+        return fetch->query.is_probe ? TL_OK : TL_ERR_COMPACTED;
     }
     leave_state(node, fetch);
     enter_state(node, fetch, proof->runner == fetch ? FETCH_SCANNING : FETCH_SHARING);
@@ -763,24 +763,24 @@ static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t
 /* Returns whether a read index has shown that the fetch's revision does not exist yet. */
 static bool is_ahead(const struct node *node, const struct node_fetch *fetch)
 {
-    return fetch->fetch.is_at && fetch->has_read_index && node_read_is_valid(node, &fetch->read) &&
-           node_find_group(node, fetch->fetch.group)->state.group.revision < fetch->fetch.position;
+    return fetch->query.is_at && fetch->has_read_index && node_read_is_valid(node, &fetch->read) &&
+           node_find_group(node, fetch->query.group)->state.group.revision < fetch->query.position;
 }
 
 static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
-    if (fetch->fetch.kind == FETCH_EVENTS) {
+    if (fetch->query.kind == FETCH_EVENTS) {
         execute_events(node, fetch, limit_ns);
         return;
     }
 
-    struct node_group *group = node_find_group(node, fetch->fetch.group);
+    struct node_group *group = node_find_group(node, fetch->query.group);
     if (is_ahead(node, fetch)) {
         finish_later(node, fetch, TL_ERR_AHEAD);
         return;
     }
-    bool is_valid = fetch->fetch.is_at ? past_read_is_possible(group, fetch)
+    bool is_valid = fetch->query.is_at ? past_read_is_possible(group, fetch)
                                        : node_read_is_valid(node, &fetch->read);
     if (node->digests.is_diverged || (!is_valid && fetch->is_inbound)) {
         finish_later(node, fetch, node->digests.is_diverged ? TL_ERR_DIVERGED : TL_ERR_FOREIGN);
@@ -827,7 +827,7 @@ static struct node_fetch *find_due(struct node *node, enum fetch_state state)
     const struct node_io *io = &node->io;
     struct node_fetch *fetch = node->fetches.lists[state].first;
     while (fetch != NULL && io->delays_fetch != NULL &&
-           io->delays_fetch(io->context, &fetch->fetch)) {
+           io->delays_fetch(io->context, &fetch->query)) {
         fetch = fetch->next;
     }
     return fetch;
@@ -911,17 +911,17 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
 
     struct node_fetch *fetch = *slot_of(node, reply.request_id);
     /* Ignore a late reply to a request that has ended or has been restarted. */
-    if (fetch == NULL || fetch->fetch.request_id != reply.request_id) return TL_OK;
+    if (fetch == NULL || fetch->query.request_id != reply.request_id) return TL_OK;
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
-    if (reply.err == TL_OK && !fetch_is_served(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
+    if (reply.err == TL_OK && !fetch_is_served(&fetch->query, &reply.result)) return TL_ERR_INVALID;
 
-    if (reply.err == TL_OK || (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW)) {
-        struct node_group *group = node_find_group(node, fetch->fetch.group);
+    if (reply.err == TL_OK || (reply.err == TL_ERR_NOT_FOUND && fetch->query.kind == FETCH_ROW)) {
+        struct node_group *group = node_find_group(node, fetch->query.group);
         if (fetch->is_substitute && group != NULL)
             group->reads.fetched_index = TL_MAX(group->reads.fetched_index, reply.result.applied);
         handle_result(node, fetch, reply.err, &reply.result);
-    } else if (reply.err == TL_ERR_AHEAD && fetch->fetch.is_at) {
+    } else if (reply.err == TL_ERR_AHEAD && fetch->query.is_at) {
         finish(node, fetch, reply.err, NULL);
     } else if (reply.err == TL_ERR_COMPACTED) {
         fetch->compacted_count++;
@@ -1015,7 +1015,7 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     struct inbound_fetch *inbound = calloc(1, sizeof *inbound + payload.count);
     TL_ASSERT(inbound != NULL);
     memcpy(inbound->payload, payload.data, payload.count);
-    err = fetch_decode(bytes_make(inbound->payload, payload.count), &inbound->fetch.fetch);
+    err = fetch_decode(bytes_make(inbound->payload, payload.count), &inbound->fetch.query);
     /* The payload is a copy of bytes that have already been decoded successfully. */
     TL_ASSERT(err == TL_OK);
     inbound->node = node;

@@ -111,7 +111,7 @@ void proofs_trim(struct node *node, uint32_t unused_max);
 /* Returns whether the fetch reads from the local replica in several steps. */
 static inline bool node_fetch_is_scan(const struct node_fetch *fetch)
 {
-    return fetch_has_range(&fetch->fetch) || fetch->proof != NULL || fetch->past != NULL;
+    return fetch_has_range(&fetch->query) || fetch->proof != NULL || fetch->past != NULL;
 }
 /* Returns the part of the fetch's range that remains to be scanned. */
 struct scan_range node_fetch_range(const struct node_fetch *fetch);

@@ -31,7 +31,7 @@ static bool is_range_locked(const struct kv_state *state, struct node_fetch *fet
 bool node_fetch_is_locked(const struct node_group *group, struct node_fetch *fetch)
 {
     const struct kv_state *state = &group->state;
-    const struct fetch *asked = &fetch->fetch;
+    const struct fetch *asked = &fetch->query;
     raft_index index = fetch->read.read_index;
     if (state->group.intents_count == 0 || asked->kind == FETCH_RECORD || asked->is_probe ||
         asked->is_at)

@@ -39,7 +39,7 @@ bool past_read_is_possible(const struct node_group *group, const struct node_fet
     if (group->storage.views == NULL || node_history(group->node, group->id) == NULL) return false;
     uint64_t revision = group->state.group.revision;
     const struct past_read *past = fetch->past;
-    return revision >= (past != NULL ? past->scan.applied : fetch->fetch.position);
+    return revision >= (past != NULL ? past->scan.applied : fetch->query.position);
 }
 
 static bool is_time_up(void *context)
@@ -47,7 +47,7 @@ static bool is_time_up(void *context)
     struct step *step = context;
     const struct node_fetch *fetch = step->fetch;
     if (step->has_more) return true;
-    if (fetch->fetch.kind == FETCH_COUNT && step->rows_count >= fetch->prefetch.items_max)
+    if (fetch->query.kind == FETCH_COUNT && step->rows_count >= fetch->prefetch.items_max)
         return true;
     return ++step->checks_count % STEPS_PER_CLOCK_READ == 0 &&
            node_monotonic_ns(step->node) >= step->limit_ns;
@@ -55,7 +55,7 @@ static bool is_time_up(void *context)
 
 static bool is_page_full(const struct step *step)
 {
-    const struct fetch *asked = &step->fetch->fetch;
+    const struct fetch *asked = &step->fetch->query;
     return asked->kind == FETCH_PAGE &&
            (step->rows_count >= TL_MIN(asked->rows_max, FETCH_ROWS_MAX) ||
             step->bytes >= FETCH_PAGE_BYTES);
@@ -63,7 +63,7 @@ static bool is_page_full(const struct step *step)
 
 static bool add_row(struct step *step, struct bytes key, struct bytes row)
 {
-    const struct fetch *asked = &step->fetch->fetch;
+    const struct fetch *asked = &step->fetch->query;
     bool has_no_values = step->fetch->past->scan.has_no_values;
     struct row_header header;
     if (row_decode(row, !has_no_values, &header) != TL_OK) return false;
@@ -90,7 +90,7 @@ static bool add_row(struct step *step, struct bytes key, struct bytes row)
 static bool on_row(void *context, struct bytes key, struct bytes row)
 {
     struct step *step = context;
-    enum fetch_kind kind = step->fetch->fetch.kind;
+    enum fetch_kind kind = step->fetch->query.kind;
     step->has_more = is_page_full(step);
     if (step->has_more) return true;
     if (step->rows_count++ == 0 && kind == FETCH_PAGE)
@@ -139,10 +139,10 @@ enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
                            bool *out_is_done, bool *out_is_last, struct tl_fault *out_fault)
 {
     struct node *node = group->node;
-    enum fetch_kind kind = fetch->fetch.kind;
+    enum fetch_kind kind = fetch->query.kind;
     struct step step = {
         .node = node, .fetch = fetch, .reader = reader, .rows = rows, .limit_ns = limit_ns};
-    if (fetch->past == NULL) fetch->past = past_read_create(&fetch->fetch);
+    if (fetch->past == NULL) fetch->past = past_read_create(&fetch->query);
     fetch->past->scan.context = &step;
     enum tl_err err =
         revision_scan_run(&fetch->past->scan, reader, group->state.history, group->state.deletions,

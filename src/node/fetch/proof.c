@@ -75,11 +75,11 @@ static uint64_t proven_last(const struct proof_findings *found)
 bool proof_begin(const struct node_group *group, struct node_fetch *fetch)
 {
     uint64_t gap_last = history_first(group->state.history) - 1;
-    if (fetch->fetch.position >= gap_last) return false;
+    if (fetch->query.position >= gap_last) return false;
 
     struct proof **first = &group->node->fetches.proofs, **at = first;
-    while (*at != NULL && !is_for(*at, &fetch->fetch)) at = &(*at)->next;
-    struct proof *proof = *at != NULL ? *at : create(group, &fetch->fetch);
+    while (*at != NULL && !is_for(*at, &fetch->query)) at = &(*at)->next;
+    struct proof *proof = *at != NULL ? *at : create(group, &fetch->query);
     *at = proof->next;
     proof->next = *first;
     *first = proof;
@@ -230,7 +230,7 @@ static void adapt(struct proof *proof, const struct kv_state *state, uint64_t po
 bool proof_is_refuted(const struct node_fetch *fetch)
 {
     const struct proof_findings *found = &fetch->proof->found;
-    return found->last_change > fetch->fetch.position + (found->key_bytes > 0 ? 1 : 0);
+    return found->last_change > fetch->query.position + (found->key_bytes > 0 ? 1 : 0);
 }
 
 /* ---- the result ---- */
@@ -257,7 +257,7 @@ static enum tl_err rebuild_event(struct node_group *group, const struct node_fet
                                  struct bytes *out_events)
 {
     const struct proof *proof = fetch->proof;
-    const struct event_filter filter = fetch_filter(&fetch->fetch);
+    const struct event_filter filter = fetch_filter(&fetch->query);
     struct event event = {.revision = proof->found.last_change,
                           .key = bytes_make(proof->key, proof->found.key_bytes)};
     enum tl_err err = find_row(group, proof, event.key, &event.row);
@@ -269,7 +269,7 @@ static enum tl_err rebuild_event(struct node_group *group, const struct node_fet
         return TL_ERR_NOT_FOUND;
     }
     if (filter.has_previous && header.version > 1) return TL_ERR_COMPACTED;
-    if (fetch->fetch.is_probe) return TL_OK;
+    if (fetch->query.is_probe) return TL_OK;
 
     if (filter.has_no_values) event.row.count -= header.value_bytes;
     struct buf *events = node_reset_events(group->node);
@@ -284,9 +284,9 @@ enum tl_err proof_step(struct node_group *group, struct node_fetch *fetch, uint6
     const struct kv_state *state = &group->state;
     struct proof *proof = fetch->proof;
     struct proof_findings *found = &proof->found;
-    uint64_t position = fetch->fetch.position;
+    uint64_t position = fetch->query.position;
     if (position + 1 >= history_first(state->history))
-        return node_group_fetch_events(group, &fetch->fetch, out_result);
+        return node_group_fetch_events(group, &fetch->query, out_result);
     if (position + 1 < history_first(state->deletions)) return TL_ERR_COMPACTED;
 
     bool had_read_rows = found->has_read_rows;

@@ -56,10 +56,10 @@ static struct buf *reset_rows(struct node *node)
 static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch,
                             struct slice *slice, struct tl_fault *out_fault)
 {
-    TL_ASSERT(fetch->fetch.kind == FETCH_ROW);
+    TL_ASSERT(fetch->query.kind == FETCH_ROW);
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->fetch.key, buffer);
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->query.key, buffer);
     enum tl_err err = view_get(reader, env_key, &row, out_fault);
     struct row_header header;
     /* Cannot fail, because view_get() has validated the row. */
@@ -67,7 +67,7 @@ static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch
     if (err == TL_OK) err = scan_find_ttl(reader, slice->lease_time_us, &header, out_fault);
     fetch->rows_count = err == TL_OK;
     if (err != TL_OK) return err;
-    fetch_row_write(slice->rows, fetch->fetch.key, row);
+    fetch_row_write(slice->rows, fetch->query.key, row);
     fetch_row_write_ttl(slice->rows, &header);
     return TL_OK;
 }
@@ -77,12 +77,12 @@ static enum tl_err read_record(struct view_reader *reader, const struct node_fet
 {
     uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     struct bytes source;
-    struct bytes env_key = env_key_make(ENV_KEY_RECORD, fetch->fetch.key, key_buffer);
+    struct bytes env_key = env_key_make(ENV_KEY_RECORD, fetch->query.key, key_buffer);
     enum tl_err err = view_get(reader, env_key, &source, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
     struct record record;
     if (record_decode(source, &record) != TL_OK) {
-        tl_fault_set(out_fault, "", fetch->fetch.group, 0, "an idempotency record does not decode");
+        tl_fault_set(out_fault, "", fetch->query.group, 0, "an idempotency record does not decode");
         tl_fault_confine(out_fault);
         return TL_ERR_CORRUPT;
     }
@@ -94,7 +94,7 @@ static enum tl_err read_record(struct view_reader *reader, const struct node_fet
 
 struct scan_range node_fetch_range(const struct node_fetch *fetch)
 {
-    const struct fetch *asked = &fetch->fetch;
+    const struct fetch *asked = &fetch->query;
     const struct buf *seen = fetch->proof != NULL ? fetch->proof->seen : fetch->seen;
     return (struct scan_range){
         .prefix = asked->prefix,
@@ -108,7 +108,7 @@ struct scan_range node_fetch_range(const struct node_fetch *fetch)
 
 static void page_init(struct scan_page *page, const struct node_fetch *fetch)
 {
-    const struct fetch *asked = &fetch->fetch;
+    const struct fetch *asked = &fetch->query;
     TL_ASSERT(node_fetch_is_scan(fetch));
     bool is_page = asked->kind == FETCH_PAGE;
     bool is_proof = asked->kind == FETCH_EVENTS;
@@ -126,19 +126,19 @@ static void page_init(struct scan_page *page, const struct node_fetch *fetch)
 bool node_fetch_counts_all(const struct node_fetch *fetch)
 {
     const struct scan_range range = node_fetch_range(fetch);
-    return fetch->fetch.kind == FETCH_COUNT && !fetch->fetch.is_at && scan_range_is_all(&range);
+    return fetch->query.kind == FETCH_COUNT && !fetch->query.is_at && scan_range_is_all(&range);
 }
 
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch)
 {
     const struct node_fetch *fetch = TL_CONTAINER_OF(request, struct node_fetch, prefetch);
-    if (fetch->fetch.kind == FETCH_LEASE) {
-        prefetch_add_lease(prefetch, fetch->fetch.lease, fetch->fetch.after,
+    if (fetch->query.kind == FETCH_LEASE) {
+        prefetch_add_lease(prefetch, fetch->query.lease, fetch->query.after,
                            LEASE_PAGE_KEYS_MAX + 2, false);
-    } else if (fetch->fetch.kind == FETCH_ROW || !node_fetch_is_scan(fetch)) {
+    } else if (fetch->query.kind == FETCH_ROW || !node_fetch_is_scan(fetch)) {
         uint8_t buffer[ENV_KEY_BYTES_MAX];
-        enum env_key_kind kind = fetch->fetch.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
-        prefetch_add_key(prefetch, env_key_make(kind, fetch->fetch.key, buffer));
+        enum env_key_kind kind = fetch->query.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
+        prefetch_add_key(prefetch, env_key_make(kind, fetch->query.key, buffer));
     } else if (!node_fetch_counts_all(fetch)) {
         struct scan_page page;
         page_init(&page, fetch);
@@ -151,7 +151,7 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
                               struct slice *slice, bool *out_is_done, struct tl_fault *out_fault)
 {
     struct scan_page *page = &slice->page;
-    bool is_page = fetch->fetch.kind == FETCH_PAGE;
+    bool is_page = fetch->query.kind == FETCH_PAGE;
     page_init(page, fetch);
     page->lease_time_us = slice->lease_time_us;
     page->context = slice;
@@ -184,15 +184,15 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
     err = view_begin(reader, &applied, out_fault);
     if (err == TL_OK) {
         TL_ASSERT(applied == group->state.group.index);
-        if (fetch->fetch.is_at) {
+        if (fetch->query.is_at) {
             err = past_read_step(group, fetch, reader, slice->limit_ns, slice->rows, out_is_done,
                                  &slice->page.is_last, out_fault);
-        } else if (fetch->fetch.kind == FETCH_ROW) {
+        } else if (fetch->query.kind == FETCH_ROW) {
             err = read_row(reader, fetch, slice, out_fault);
-        } else if (fetch->fetch.kind == FETCH_RECORD) {
+        } else if (fetch->query.kind == FETCH_RECORD) {
             err = read_record(reader, fetch, &slice->record, out_fault);
-        } else if (fetch->fetch.kind == FETCH_LEASE) {
-            err = scan_lease_page(reader, fetch->fetch.lease, fetch->fetch.after,
+        } else if (fetch->query.kind == FETCH_LEASE) {
+            err = scan_lease_page(reader, fetch->query.lease, fetch->query.after,
                                   slice->lease_time_us, slice->rows, out_fault);
         } else {
             err = read_range(reader, fetch, slice, out_is_done, out_fault);
@@ -234,14 +234,14 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
 
     *out_result = (struct fetch_result){
         .applied = state->index,
-        .revision = fetch->fetch.is_at ? fetch->fetch.position : state->revision,
+        .revision = fetch->query.is_at ? fetch->query.position : state->revision,
         .time_us = state->time_us,
         .rows_count = fetch->rows_count,
-        .is_last = fetch->fetch.kind == FETCH_PAGE && slice.page.is_last,
+        .is_last = fetch->query.kind == FETCH_PAGE && slice.page.is_last,
         .rows = buf_bytes(slice.rows),
-        .has_lease = fetch->fetch.kind == FETCH_LEASE,
+        .has_lease = fetch->query.kind == FETCH_LEASE,
     };
-    if (fetch->fetch.kind == FETCH_RECORD) {
+    if (fetch->query.kind == FETCH_RECORD) {
         out_result->has_record = true;
         out_result->record = slice.record;
         out_result->record.records_first = state->records_first;
@@ -268,7 +268,7 @@ enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch
 
 enum tl_err node_group_get_row(struct node_group *group, struct bytes key, struct bytes *out_row)
 {
-    struct node_fetch fetch = {.fetch = {.kind = FETCH_ROW, .group = group->id, .key = key}};
+    struct node_fetch fetch = {.query = {.kind = FETCH_ROW, .group = group->id, .key = key}};
     struct fetch_result result;
     bool is_done;
     enum tl_err err = node_group_fetch(group, &fetch, NODE_NEVER, &result, &is_done);

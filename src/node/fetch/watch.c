@@ -60,7 +60,7 @@ struct watch_part {
 };
 
 struct watch_fetch {
-    struct node_fetch fetch;
+    struct node_fetch request;
     struct node *node;
     struct watch_part *part;
 };
@@ -141,7 +141,7 @@ static void end_fetch(struct node *node, struct node_watch *watch)
 static void forget(struct node *node, struct node_watch *watch)
 {
     if (watch->fetch != NULL) {
-        node_fetch_cancel(node, &watch->fetch->fetch);
+        node_fetch_cancel(node, &watch->fetch->request);
         end_fetch(node, watch);
     }
     for (uint32_t i = 0; i < watch->groups_count; i++) {
@@ -324,7 +324,7 @@ static void advance(struct node *node, struct watch_part *part, uint64_t positio
 
 static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
 {
-    struct watch_fetch *asked = TL_CONTAINER_OF(fetch, struct watch_fetch, fetch);
+    struct watch_fetch *asked = TL_CONTAINER_OF(fetch, struct watch_fetch, request);
     struct node *node = asked->node;
     struct watch_part *part = asked->part;
     end_fetch(node, part->watch);
@@ -347,13 +347,13 @@ static bool fetch_events(struct node *node, struct watch_part *part)
     TL_ASSERT(watch->fetch != NULL);
     node->watches.fetches_count++;
     *watch->fetch = (struct watch_fetch){.node = node, .part = part};
-    watch->fetch->fetch = (struct node_fetch){
-        .fetch = fetch_of_events(part->group, &watch->filter, part->position),
+    watch->fetch->request = (struct node_fetch){
+        .query = fetch_of_events(part->group, &watch->filter, part->position),
         .deadline_ns = node->now_ns + LEADERLESS_NS,
         .awaits_leader = true,
         .on_done = on_fetched,
     };
-    if (node_fetch(node, &watch->fetch->fetch) == TL_OK) return true;
+    if (node_fetch(node, &watch->fetch->request) == TL_OK) return true;
     end_fetch(node, watch); /* check_sources() ends the watch if fetching keeps failing */
     return false;
 }

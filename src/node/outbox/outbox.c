@@ -269,7 +269,7 @@ static void ask(struct node *node, const struct outbox_entry *entry)
     outbox->group = entry->group;
     hash_put(outbox->record_key, outbox_key(&node->store.id, entry->number));
     outbox->fetch = (struct node_fetch){
-        .fetch = {.group = entry->group,
+        .query = {.group = entry->group,
                   .kind = FETCH_RECORD,
                   .key = bytes_make(outbox->record_key, sizeof outbox->record_key)},
         .deadline_ns = node->now_ns + SEND_TIMEOUT_NS,

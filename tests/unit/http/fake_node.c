@@ -197,13 +197,13 @@ static struct buf *read_tablet(const struct fetch *fetch, struct fetch_result *r
 static void response_fetch(struct node_fetch *fetch)
 {
     struct fetch_result result;
-    enum tl_err err = fake.fetch_errs[fetch->fetch.group];
+    enum tl_err err = fake.fetch_errs[fetch->query.group];
     if (fake.fetches_count == fake.deletes_first_row_at) {
         buf_release(fake.rows[0].row);
         memmove(fake.rows, fake.rows + 1, --fake.rows_count * sizeof fake.rows[0]);
     }
-    struct buf *rows = read_tablet(&fetch->fetch, &result);
-    if (err == TL_OK && fetch->fetch.kind == FETCH_ROW && result.rows_count == 0) {
+    struct buf *rows = read_tablet(&fetch->query, &result);
+    if (err == TL_OK && fetch->query.kind == FETCH_ROW && result.rows_count == 0) {
         err = TL_ERR_NOT_FOUND;
     }
     fetch->on_done(fetch, err, fetch_has_result(err) ? &result : NULL);
@@ -488,12 +488,12 @@ void node_read_cancel(struct node *node, struct node_read *read)
 enum tl_err node_fetch(struct node *node, struct node_fetch *fetch)
 {
     (void)node;
-    TL_ASSERT(fetch->fetch.group >= 1);
-    TL_ASSERT(fetch->fetch.group <= TABLETS_COUNT);
-    if (fake.fetch_refusals[fetch->fetch.group] != TL_OK) {
-        return fake.fetch_refusals[fetch->fetch.group];
+    TL_ASSERT(fetch->query.group >= 1);
+    TL_ASSERT(fetch->query.group <= TABLETS_COUNT);
+    if (fake.fetch_refusals[fetch->query.group] != TL_OK) {
+        return fake.fetch_refusals[fetch->query.group];
     }
-    fake.seen_fetch = fetch->fetch;
+    fake.seen_fetch = fetch->query;
     fake.fetch_was_patient = fetch->awaits_leader;
     fake.fetches_count++;
     fetch->next = NULL;

@@ -130,7 +130,7 @@ Test(node_backfill, a_fetch_waits_for_the_peers_until_its_deadline)
     enum tl_err errs[2] = {TL_ERR_BUSY, TL_ERR_BUSY};
     const struct event_filter all = {.has_previous = true};
     for (uint32_t i = 0; i < 2; i++) {
-        fetches[i] = (struct node_fetch){.fetch = fetch_of_events(NODE_DATA_GROUP, &all, 10),
+        fetches[i] = (struct node_fetch){.query = fetch_of_events(NODE_DATA_GROUP, &all, 10),
                                          .deadline_ns = cluster->now_ns + (1 + 4 * i) * CLUSTER_S,
                                          .awaits_leader = true,
                                          .on_done = on_fetched,

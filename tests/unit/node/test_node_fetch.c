@@ -54,7 +54,7 @@ static enum tl_err start(struct query *query, struct site *site, struct fetch fe
     query->calls_count = 0;
     fetch.group = NODE_DATA_GROUP;
     query->fetch = (struct node_fetch){
-        .fetch = fetch,
+        .query = fetch,
         .deadline_ns = site->cluster->now_ns + site->ticked_ns + timeout_ns,
         .on_done = on_done,
         .context = query,
@@ -611,7 +611,7 @@ Test(node_fetch, replies_that_were_not_asked_for_are_not_taken)
     cr_assert_eq(start(&query, site, of_row("a"), 5 * CLUSTER_S), TL_OK);
     node_turn(site->node);
     cr_assert_eq(query.fetch.asked, cluster->sites[leader].id, "the leader is asked first");
-    reply.request_id = query.fetch.fetch.request_id;
+    reply.request_id = query.fetch.query.request_id;
     cr_assert_eq(deliver(site, other, FRAME_FETCH_REPLY, fetch_reply_encode(&reply)),
                  TL_ERR_INVALID, "not the node that was asked");
     cr_assert_eq(deliver(site, query.fetch.asked, FRAME_FETCH_REPLY, fetch_reply_encode(&reply)),

@@ -253,7 +253,7 @@ static void start_query(struct query *query, struct site *site, struct fetch fet
                         uint64_t timeout_ns)
 {
     fetch.group = TABLET;
-    *query = (struct query){.fetch = {.fetch = fetch,
+    *query = (struct query){.fetch = {.query = fetch,
                                       .deadline_ns = cluster->now_ns + timeout_ns,
                                       .on_done = on_fetched,
                                       .context = query}};

@@ -139,7 +139,7 @@ Test(node_pace, the_first_request_after_a_pause_waits_for_no_timer)
     await_pause(site);
     bool is_done = false;
     struct node_fetch fetch = {
-        .fetch = {.group = tablet(), .kind = FETCH_ROW, .key = bytes_of(KEY)},
+        .query = {.group = tablet(), .kind = FETCH_ROW, .key = bytes_of(KEY)},
         .deadline_ns = cluster->now_ns + CLUSTER_S,
         .on_done = on_fetched,
         .context = &is_done,

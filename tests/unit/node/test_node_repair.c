@@ -53,7 +53,7 @@ static enum tl_err fetch_key(struct site *site, const char *key)
 {
     enum tl_err err = TL_ERR_UNKNOWN;
     struct node_fetch fetch = {
-        .fetch = {.group = NODE_DATA_GROUP, .kind = FETCH_ROW, .key = bytes_of(key)},
+        .query = {.group = NODE_DATA_GROUP, .kind = FETCH_ROW, .key = bytes_of(key)},
         .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
         .on_done = on_fetched,
         .context = &err,

@@ -84,7 +84,7 @@ static void start_fetch(struct fetch_op *fetch_op, struct site *site, const char
 {
     *fetch_op = (struct fetch_op){.calls_count = 0};
     fetch_op->fetch = (struct node_fetch){
-        .fetch = {.group = tablet_of_key(bytes_of(key)), .kind = FETCH_ROW, .key = bytes_of(key)},
+        .query = {.group = tablet_of_key(bytes_of(key)), .kind = FETCH_ROW, .key = bytes_of(key)},
         .deadline_ns = site->cluster->now_ns + timeout_ns,
         .on_done = on_fetched,
         .context = fetch_op,
@@ -95,7 +95,7 @@ static void start_fetch(struct fetch_op *fetch_op, struct site *site, const char
 static void expect_fetch(struct fetch_op *fetch_op, struct site *site, const char *value)
 {
     cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, is_fetched, fetch_op));
-    cr_assert_eq(fetch_op->err, TL_OK, "group %u at %s: %s", fetch_op->fetch.fetch.group,
+    cr_assert_eq(fetch_op->err, TL_OK, "group %u at %s: %s", fetch_op->fetch.query.group,
                  site->address, tl_err_text(fetch_op->err));
     cr_assert_str_eq(fetch_op->value, value);
 }
@@ -724,7 +724,7 @@ Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetche
     struct fetch_op fetch_op;
     start_fetch(&fetch_op, site, "key0", 5 * CLUSTER_S);
     node_turn(site->node);
-    const struct fetch_reply old = {.request_id = fetch_op.fetch.fetch.request_id,
+    const struct fetch_reply old = {.request_id = fetch_op.fetch.query.request_id,
                                     .err = TL_ERR_NOT_FOUND,
                                     .result.applied = 1};
     struct buf *frame = fetch_reply_encode(&old);
