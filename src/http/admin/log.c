@@ -175,7 +175,8 @@ static void on_raw_entries(struct exchange *exchange, enum tl_err err,
         return;
     }
 
-    struct log_page_head *head = &exchange->raw_log_read->head;
+    struct raw_log_read *read = exchange->handler_state;
+    struct log_page_head *head = &read->head;
     if (query->entries_count > 0) head->previous_hash = query->previous_hash;
     size_t bytes = LOG_PAGE_HEAD_BYTES;
     for (uint32_t i = 0; i < query->entries_count; i++) bytes += query->entries[i]->count;
@@ -199,19 +200,20 @@ static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_
     exchange->has_position = false;
     if (!exchange_expect_ok(exchange, err)) return;
 
-    struct node_log_query *query = &exchange->raw_log_read->query;
+    struct raw_log_read *read = exchange->handler_state;
+    struct node_log_query *query = &read->query;
     struct node_group_status group;
     struct node_status node;
     node_get_group_status(exchange->server->node, query->group, &group);
     node_get_status(exchange->server->node, &node);
     const struct group_state *state = &group.state;
     uint64_t time_ms = node.is_clock_in_doubt ? 0 : node.clock_ms + 1;
-    exchange->raw_log_read->head = (struct log_page_head){.first = group.raft.first,
-                                                          .commit = state->index,
-                                                          .revision = state->revision,
-                                                          .time_ms = time_ms,
-                                                          .digest = group_state_digest(state),
-                                                          .previous_hash = state->chain_hash};
+    read->head = (struct log_page_head){.first = group.raft.first,
+                                        .commit = state->index,
+                                        .revision = state->revision,
+                                        .time_ms = time_ms,
+                                        .digest = group_state_digest(state),
+                                        .previous_hash = state->chain_hash};
 
     if (query->from == 0 || query->from > state->index) {
         on_raw_entries(exchange, TL_OK, query);
@@ -225,8 +227,8 @@ void log_raw_serve(struct exchange *exchange)
 {
     struct node_log_query query;
     if (!parse_query(exchange, &query)) return;
-    exchange->raw_log_read = exchange_alloc(exchange, sizeof *exchange->raw_log_read);
-    exchange->raw_log_read->query = query;
+    struct raw_log_read *read = exchange_create_state(exchange, sizeof *read);
+    read->query = query;
     exchange->group = query.group;
     exchange->options.consistency = NODE_LINEARIZABLE;
     if (!http_has_cluster(exchange->server)) {

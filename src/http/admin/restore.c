@@ -27,6 +27,11 @@ struct restore_step {
     uint32_t written_count; /* the number of data groups that have been written to */
 };
 
+static struct restore_step *step_of(const struct exchange *exchange)
+{
+    return exchange->handler_state;
+}
+
 static uint32_t data_groups_count(struct exchange *exchange)
 {
     return http_is_sharded(exchange->server) ? TABLETS_COUNT : 1;
@@ -39,7 +44,7 @@ static void on_state_read(struct exchange *exchange, enum tl_err err, struct vie
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
     } else {
-        exchange->restore_step->run(exchange);
+        step_of(exchange)->run(exchange);
     }
 }
 
@@ -63,14 +68,14 @@ static struct restore_step *create_step(struct exchange *exchange, bool has_grou
         return NULL;
     }
 
-    exchange->restore_step = exchange_alloc(exchange, sizeof *exchange->restore_step);
-    *exchange->restore_step = (struct restore_step){.group = (raft_group)number};
-    return exchange->restore_step;
+    struct restore_step *step = exchange_create_state(exchange, sizeof *step);
+    *step = (struct restore_step){.group = (raft_group)number};
+    return step;
 }
 
 static void start_step(struct exchange *exchange, void (*run)(struct exchange *exchange))
 {
-    exchange->restore_step->run = run;
+    step_of(exchange)->run = run;
     exchange->group = 0;
     exchange->options.consistency = NODE_LINEARIZABLE;
     exchange_view(exchange, on_state_read);
@@ -90,7 +95,7 @@ static void write_row(struct exchange *exchange, enum command_condition conditio
                       exchange_on_written on_written)
 {
     uint8_t value[RESTORE_BYTES];
-    restore_encode(&exchange->restore_step->restore, value);
+    restore_encode(&step_of(exchange)->restore, value);
     struct command command = {
         .type = COMMAND_PUT,
         .condition = condition,
@@ -104,7 +109,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
                         const struct fetch_result *result)
 {
     (void)at;
-    struct restore_step *step = exchange->restore_step;
+    struct restore_step *step = step_of(exchange);
     if (!exchange_expect_ok(exchange, err)) return;
     step->written_count += result->revision != node_unwritten_revision(exchange->server->node);
     if (exchange->waiting == EXCHANGE_IDLE) step->run(exchange);
@@ -118,7 +123,7 @@ static void count_written_groups(struct exchange *exchange, void (*run)(struct e
     for (uint32_t i = 0; i < count; i++) {
         fetches[i] = (struct fetch){.kind = FETCH_COUNT, .group = i + 1};
     }
-    exchange->restore_step->run = run;
+    step_of(exchange)->run = run;
     exchange_fetch(exchange, fetches, count, on_revision);
 }
 
@@ -149,9 +154,9 @@ static void on_begin_written(struct exchange *exchange, enum tl_err err,
 
 static void begin_if_empty(struct exchange *exchange)
 {
-    if (exchange->restore_step->written_count > 0) {
+    if (step_of(exchange)->written_count > 0) {
         respond_refusal(exchange, REFUSAL_NOT_EMPTY);
-    } else if (exchange->restore_step->is_dry_run) {
+    } else if (step_of(exchange)->is_dry_run) {
         respond_begun(exchange);
     } else {
         write_row(exchange, CONDITION_ABSENT, on_begin_written);
@@ -161,12 +166,12 @@ static void begin_if_empty(struct exchange *exchange)
 static void run_begin(struct exchange *exchange)
 {
     const struct restore *present = node_get_restore(exchange->server->node);
-    const struct restore *wanted = &exchange->restore_step->restore;
+    const struct restore *wanted = &step_of(exchange)->restore;
     if (present->stage == RESTORE_NONE) {
         count_written_groups(exchange, begin_if_empty);
     } else if (present->stage == RESTORE_DONE) {
         respond_refusal(exchange, REFUSAL_NOT_EMPTY);
-    } else if (!exchange->restore_step->is_dry_run &&
+    } else if (!step_of(exchange)->is_dry_run &&
                memcmp(present->name, wanted->name, RESTORE_NAME_BYTES) != 0) {
         respond_refusal(exchange, REFUSAL_OTHER_RESTORE);
     } else {
@@ -217,12 +222,12 @@ static void run_rows(struct exchange *exchange)
     if (!require_running(exchange)) return;
     struct command command = {
         .type = COMMAND_LOAD,
-        .is_timed = exchange->restore_step->traits.is_timed,
-        .has_records = exchange->restore_step->traits.has_records,
+        .is_timed = step_of(exchange)->traits.is_timed,
+        .has_records = step_of(exchange)->traits.has_records,
         .condition_revision = node_unwritten_revision(exchange->server->node),
         .value = exchange->request.body,
     };
-    exchange_write_group(exchange, exchange->restore_step->group, &command, on_loaded);
+    exchange_write_group(exchange, step_of(exchange)->group, &command, on_loaded);
 }
 
 /* Returns the id of the item if it is a lease, the lease of a row, or 0. */
@@ -293,9 +298,9 @@ static void run_seal(struct exchange *exchange)
     struct command command = {
         .type = COMMAND_SEAL,
         .condition_revision = node_unwritten_revision(exchange->server->node),
-        .value = seal_encode(&exchange->restore_step->seal, value),
+        .value = seal_encode(&step_of(exchange)->seal, value),
     };
-    exchange_write_group(exchange, exchange->restore_step->group, &command, on_sealed);
+    exchange_write_group(exchange, step_of(exchange)->group, &command, on_sealed);
 }
 
 /* Parses the text of hash_format(). */
@@ -348,7 +353,7 @@ static void on_end_written(struct exchange *exchange, enum tl_err err,
 
 static void end_if_sealed(struct exchange *exchange)
 {
-    if (exchange->restore_step->written_count < data_groups_count(exchange)) {
+    if (step_of(exchange)->written_count < data_groups_count(exchange)) {
         respond_refusal(exchange, REFUSAL_NOT_SEALED);
     } else {
         write_row(exchange, CONDITION_NONE, on_end_written);
@@ -357,7 +362,7 @@ static void end_if_sealed(struct exchange *exchange)
 
 static void run_end(struct exchange *exchange)
 {
-    struct restore *restore = &exchange->restore_step->restore;
+    struct restore *restore = &step_of(exchange)->restore;
     *restore = *node_get_restore(exchange->server->node);
     if (restore->stage == RESTORE_DONE) {
         respond_document(exchange, 200, json_object());

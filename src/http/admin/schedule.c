@@ -30,8 +30,9 @@ static void read_schedules(struct exchange *exchange);
 static void respond_done(struct exchange *exchange)
 {
     json_t *root = json_object();
-    json_put_store_id(root, "cluster_id", &exchange->schedule_change->cluster_id);
-    json_put_u64(root, "time_ms", exchange->schedule_change->now_ms);
+    const struct schedule_change *change = exchange->handler_state;
+    json_put_store_id(root, "cluster_id", &change->cluster_id);
+    json_put_u64(root, "time_ms", change->now_ms);
     respond_document(exchange, 200, root);
 }
 
@@ -99,7 +100,7 @@ static void on_read(struct exchange *exchange, enum tl_err err, struct view_read
     (void)reader;
     exchange->has_position = false;
     if (!exchange_expect_ok(exchange, err)) return;
-    struct schedule_change *change = exchange->schedule_change;
+    struct schedule_change *change = exchange->handler_state;
     struct node_status status;
     node_get_status(exchange->server->node, &status);
     change->now_ms = status.clock_ms;
@@ -164,10 +165,10 @@ static void serve(struct exchange *exchange,
                   enum refusal refusal)
 {
     if (!admin_expect_post(exchange)) return;
-    exchange->schedule_change = exchange_alloc(exchange, sizeof *exchange->schedule_change);
+    struct schedule_change *change = exchange_create_state(exchange, sizeof *change);
     json_t *root = json_parse_unique(exchange->request.body);
-    bool is_valid = json_is_object(root) && parse(root, exchange->schedule_change);
-    if (is_valid && !parse_name(root, &exchange->schedule_change->id)) {
+    bool is_valid = json_is_object(root) && parse(root, change);
+    if (is_valid && !parse_name(root, &change->id)) {
         refusal = REFUSAL_SCHEDULE_NAME;
     } else if (is_valid && json_object_size(root) == 0) {
         refusal = REFUSAL_NONE;
@@ -184,7 +185,7 @@ static void serve(struct exchange *exchange,
 
 static void execute_claim(struct exchange *exchange, const struct schedules *schedules)
 {
-    struct schedule_change *change = exchange->schedule_change;
+    struct schedule_change *change = exchange->handler_state;
     struct schedule schedule = copy_schedule(schedules, &change->id);
     change->claim.time_ms = change->now_ms;
     bool is_taken = schedule_is_taken(&schedule, &change->claim);
@@ -227,7 +228,7 @@ void schedule_claim_serve(struct exchange *exchange)
 
 static void execute_release(struct exchange *exchange, const struct schedules *schedules)
 {
-    const struct schedule_change *change = exchange->schedule_change;
+    const struct schedule_change *change = exchange->handler_state;
     /* A release must not bring back a forgotten schedule. */
     if (schedules_find(schedules, &change->id) == SCHEDULE_SLOT_NONE) {
         respond_done(exchange);
@@ -255,7 +256,7 @@ void schedule_release_serve(struct exchange *exchange)
 
 static void execute_record(struct exchange *exchange, const struct schedules *schedules)
 {
-    const struct schedule_change *change = exchange->schedule_change;
+    const struct schedule_change *change = exchange->handler_state;
     struct schedule schedule = copy_schedule(schedules, &change->id);
     uint64_t duration_ms = change->duration_s * UINT64_C(1000);
     schedule.last = change->record;
@@ -286,7 +287,7 @@ void schedule_record_serve(struct exchange *exchange)
 /* Accepts an earlier time too, because the stored time may come from clocks that were ahead. */
 static void execute_archived(struct exchange *exchange, const struct schedules *schedules)
 {
-    const struct schedule_change *change = exchange->schedule_change;
+    const struct schedule_change *change = exchange->handler_state;
     if (change->stored.count != 0 && change->stored.count != change->groups_count) {
         respond_refusal(exchange, REFUSAL_ARCHIVED_BODY);
         return;
@@ -345,7 +346,7 @@ static void on_deleted(struct exchange *exchange, enum tl_err err, const struct 
 
 static void execute_forget(struct exchange *exchange, const struct schedules *schedules)
 {
-    struct schedule_change *change = exchange->schedule_change;
+    struct schedule_change *change = exchange->handler_state;
     uint32_t slot = schedules_find_to_forget(schedules, &change->id);
     if (slot != SCHEDULE_SLOT_NONE) {
         change->has_found = true;

@@ -244,7 +244,7 @@ static const char *check_value(struct kvs_value *value)
  * takes several turns of the loop. */
 static void continue_value(struct exchange *exchange)
 {
-    struct kvs_value *value = exchange->kvs_value;
+    struct kvs_value *value = exchange->handler_state;
     size_t raw_at = value->form.raw_at;
     const char *error = form_decode(&value->form, HTTP_PIECE_BYTES) ? check_value(value) : bad_form;
     if (error != NULL) {
@@ -272,8 +272,8 @@ static void start_put(struct exchange *exchange, struct bytes raw)
         fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
-    exchange->kvs_value = exchange_alloc(exchange, sizeof *exchange->kvs_value);
-    *exchange->kvs_value = (struct kvs_value){
+    struct kvs_value *state = exchange_create_state(exchange, sizeof *state);
+    *state = (struct kvs_value){
         .form = {.raw = raw, .data = exchange_alloc(exchange, raw.count)},
     };
     continue_value(exchange);

@@ -17,7 +17,7 @@ struct auth_call {
 
 static struct auth_call *auth_of(const struct exchange *exchange)
 {
-    return exchange->etcd_call->state;
+    return call_of(exchange)->state;
 }
 
 static bool is_root_user(const char *name)
@@ -43,17 +43,17 @@ static Etcd__Header *header_of(struct etcd_call *call)
 static void respond_done(struct exchange *exchange)
 {
     Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
-    response.header = header_of(exchange->etcd_call);
-    call_respond(exchange->etcd_call, &response);
+    response.header = header_of(call_of(exchange));
+    call_respond(call_of(exchange), &response);
 }
 
 /* Responds with a list that may be too large to be sent without a reservation. */
 static void respond_list(struct exchange *exchange, const ProtobufCMessage *response)
 {
     if (exchange_reserve(exchange, 2 * protobuf_c_message_get_packed_size(response))) {
-        call_respond(exchange->etcd_call, response);
+        call_respond(call_of(exchange), response);
     } else {
-        call_fail(exchange->etcd_call, ETCD_OVERLOADED);
+        call_fail(call_of(exchange), ETCD_OVERLOADED);
     }
 }
 
@@ -72,7 +72,7 @@ static void respond_token(struct etcd_call *call, char *token)
 
 static void on_logged_in(struct exchange *exchange, const struct password_hash *hash)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     const Etcd__AuthenticateRequest *request = call->request;
     const struct secrets *secrets =
         &credentials_status(exchange->server->options.credentials)->secrets;
@@ -200,7 +200,7 @@ static const struct stored_token *expect_user(struct exchange *exchange)
 {
     const struct stored_token *stored = find_token(exchange);
     if (is_user(stored)) return stored;
-    call_fail(exchange->etcd_call, ETCD_NO_USER);
+    call_fail(call_of(exchange), ETCD_NO_USER);
     return NULL;
 }
 
@@ -210,7 +210,7 @@ static const struct role *expect_role(struct exchange *exchange)
     const struct stored_role *stored =
         token_cache_find_role(&exchange->server->tokens, bytes_of(auth_of(exchange)->role));
     if (stored != NULL) return &stored->role;
-    call_fail(exchange->etcd_call, ETCD_NO_ROLE);
+    call_fail(call_of(exchange), ETCD_NO_ROLE);
     return NULL;
 }
 
@@ -222,7 +222,7 @@ static void confirm_enabled(struct exchange *exchange)
     const struct stored_token *any = exchange->server->tokens.any_certificate;
     if (any != NULL && !stored_token_has_expired(any) &&
         (token_allows_some_key(&any->token, RIGHT_READ) || token_may_back_up(&any->token))) {
-        call_fail(exchange->etcd_call, ETCD_ANY_CERTIFICATE);
+        call_fail(call_of(exchange), ETCD_ANY_CERTIFICATE);
     } else {
         respond_done(exchange);
     }
@@ -263,7 +263,7 @@ static void on_hashed(struct exchange *exchange, const struct password_hash *has
 {
     auth_of(exchange)->has_password = true;
     auth_of(exchange)->password = *hash;
-    begin(exchange->etcd_call);
+    begin(call_of(exchange));
 }
 
 static void begin_with_password(struct etcd_call *call, const char *password)
@@ -299,7 +299,7 @@ static void put_user(struct exchange *exchange)
 static void add_user(struct exchange *exchange)
 {
     if (is_user(find_token(exchange))) {
-        call_fail(exchange->etcd_call, ETCD_USER_EXISTS);
+        call_fail(call_of(exchange), ETCD_USER_EXISTS);
     } else {
         put_user(exchange);
     }
@@ -336,7 +336,7 @@ void serve_change_password(struct etcd_call *call)
 static void delete_user(struct exchange *exchange)
 {
     if (is_root_user(auth_of(exchange)->user)) {
-        call_fail(exchange->etcd_call, ETCD_AUTH_MANAGEMENT);
+        call_fail(call_of(exchange), ETCD_AUTH_MANAGEMENT);
         return;
     }
     const struct stored_token *user = expect_user(exchange);
@@ -356,7 +356,7 @@ static void get_user(struct exchange *exchange)
 
     char *names[TOKEN_ROLES_MAX + 1];
     Etcd__RolesResponse response = ETCD__ROLES_RESPONSE__INIT;
-    response.header = header_of(exchange->etcd_call);
+    response.header = header_of(call_of(exchange));
     response.roles = names;
     for (uint32_t i = 0; i < user->token.roles_count; i++) {
         names[response.n_roles++] =
@@ -385,7 +385,7 @@ static void list_users(struct exchange *exchange)
 {
     const struct token_cache *cache = &exchange->server->tokens;
     Etcd__UsersResponse response = ETCD__USERS_RESPONSE__INIT;
-    response.header = header_of(exchange->etcd_call);
+    response.header = header_of(call_of(exchange));
     response.users = exchange_alloc(exchange, (cache->count + 1) * sizeof(char *));
     for (uint32_t i = 0; i < cache->count; i++) {
         struct stored_token *stored = cache->slots[i].stored;
@@ -416,7 +416,7 @@ static void grant_role(struct exchange *exchange)
     if (token_add_role(&token, bytes_of(auth->role), role)) {
         access_put_token(exchange, bytes_of(auth->user), &token);
     } else {
-        call_fail(exchange->etcd_call, ETCD_ROLES_FULL);
+        call_fail(call_of(exchange), ETCD_ROLES_FULL);
     }
 }
 
@@ -430,7 +430,7 @@ static void revoke_role(struct exchange *exchange)
 {
     const struct auth_call *auth = auth_of(exchange);
     if (is_root_user(auth->user) && is_root_role(auth->role)) {
-        call_fail(exchange->etcd_call, ETCD_AUTH_MANAGEMENT);
+        call_fail(call_of(exchange), ETCD_AUTH_MANAGEMENT);
         return;
     }
     const struct stored_token *user = expect_user(exchange);
@@ -440,7 +440,7 @@ static void revoke_role(struct exchange *exchange)
     if (token_remove_role(&token, bytes_of(auth->role))) {
         access_put_token(exchange, bytes_of(auth->user), &token);
     } else {
-        call_fail(exchange->etcd_call, ETCD_ROLE_NOT_GRANTED);
+        call_fail(call_of(exchange), ETCD_ROLE_NOT_GRANTED);
     }
 }
 
@@ -463,9 +463,9 @@ static void add_role(struct exchange *exchange)
 {
     const struct token_cache *cache = &exchange->server->tokens;
     if (token_cache_find_role(cache, bytes_of(auth_of(exchange)->role)) != NULL) {
-        call_fail(exchange->etcd_call, ETCD_ROLE_EXISTS);
+        call_fail(call_of(exchange), ETCD_ROLE_EXISTS);
     } else if (cache->roles_count >= ROLES_MAX) {
-        call_fail(exchange->etcd_call, ETCD_ROLES_FULL);
+        call_fail(call_of(exchange), ETCD_ROLES_FULL);
     } else {
         struct role role = {.grants_count = 0};
         int err = uv_random(NULL, NULL, &role.id, sizeof role.id, 0, NULL);
@@ -487,7 +487,7 @@ static void delete_role(struct exchange *exchange)
 {
     const char *name = auth_of(exchange)->role;
     if (is_root_role(name)) {
-        call_fail(exchange->etcd_call, ETCD_AUTH_MANAGEMENT);
+        call_fail(call_of(exchange), ETCD_AUTH_MANAGEMENT);
     } else if (expect_role(exchange) != NULL) {
         access_delete(exchange, ACCESS_ROLE, bytes_of(name));
     }
@@ -522,7 +522,7 @@ static void get_role(struct exchange *exchange)
     }
 
     Etcd__RoleResponse response = ETCD__ROLE_RESPONSE__INIT;
-    response.header = header_of(exchange->etcd_call);
+    response.header = header_of(call_of(exchange));
     response.n_perm = role->grants_count;
     response.perm = list;
     respond_list(exchange, &response.base);
@@ -540,7 +540,7 @@ static void list_roles(struct exchange *exchange)
 {
     const struct token_cache *cache = &exchange->server->tokens;
     Etcd__RolesResponse response = ETCD__ROLES_RESPONSE__INIT;
-    response.header = header_of(exchange->etcd_call);
+    response.header = header_of(call_of(exchange));
     response.n_roles = cache->roles_count;
     response.roles = exchange_alloc(exchange, (cache->roles_count + 1) * sizeof(char *));
     for (uint32_t i = 0; i < cache->roles_count; i++) response.roles[i] = cache->roles[i]->name;
@@ -570,7 +570,7 @@ static enum etcd_status convert_permission(const Etcd__Permission *permission,
 
 static void grant_permission(struct exchange *exchange)
 {
-    const Etcd__GrantPermissionRequest *request = exchange->etcd_call->request;
+    const Etcd__GrantPermissionRequest *request = call_of(exchange)->request;
     const struct role *present = expect_role(exchange);
     if (present == NULL) return;
 
@@ -581,7 +581,7 @@ static void grant_permission(struct exchange *exchange)
     if (status == ETCD_OK) {
         put_role(exchange, &role);
     } else {
-        call_fail(exchange->etcd_call, status);
+        call_fail(call_of(exchange), status);
     }
 }
 
@@ -593,7 +593,7 @@ void serve_grant_permission(struct etcd_call *call)
 
 static void revoke_permission(struct exchange *exchange)
 {
-    const Etcd__RevokePermissionRequest *request = exchange->etcd_call->request;
+    const Etcd__RevokePermissionRequest *request = call_of(exchange)->request;
     const struct role *present = expect_role(exchange);
     if (present == NULL) return;
 
@@ -604,7 +604,7 @@ static void revoke_permission(struct exchange *exchange)
         role_remove_grant(&role, grant)) {
         put_role(exchange, &role);
     } else {
-        call_fail(exchange->etcd_call, ETCD_PERMISSION_NOT_GRANTED);
+        call_fail(call_of(exchange), ETCD_PERMISSION_NOT_GRANTED);
     }
 }
 

@@ -349,7 +349,7 @@ bool call_hold(struct etcd_call *call, size_t *counted_bytes, size_t bytes)
 static void on_exchange_written(struct exchange *exchange, enum tl_err err,
                                 const struct kv_result *result)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     if (err != TL_OK) {
         call_fail_with(call, err);
     } else if (result->status == KV_NO_LEASE || result->status == KV_NOT_OWNER) {
@@ -464,12 +464,11 @@ void etcd_serve(struct exchange *exchange)
     if (!exchange_expect_post(exchange)) return;
 
     const struct method *method = find_method(exchange);
-    struct etcd_call *call = exchange_alloc(exchange, sizeof *call);
+    struct etcd_call *call = exchange_create_state(exchange, sizeof *call);
     *call = (struct etcd_call){
         .exchange = exchange,
         .encoding = etcd_is_grpc(exchange) ? ENCODING_PROTOBUF : ENCODING_JSON,
     };
-    exchange->etcd_call = call;
     exchange->is_position_hidden = true;
     exchange->is_head_minimal = call->encoding == ENCODING_PROTOBUF;
 

@@ -179,6 +179,11 @@ struct etcd_call {
     void *state;                                 /* the handler's own state */
 };
 
+static inline struct etcd_call *call_of(const struct exchange *exchange)
+{
+    return exchange->handler_state;
+}
+
 /* Allocates a message with default values in the call's pool. */
 void *call_new(const struct etcd_call *call, const ProtobufCMessageDescriptor *type);
 /* Returns the header of the call's response. A revision of 0 is left out. */

@@ -87,7 +87,7 @@ void serve_alarm(struct etcd_call *call)
 /* Responds to Defragment when the rewrite of the table has ended. */
 static void await_defrag(struct exchange *exchange)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     struct node_status status;
     node_get_status(exchange->server->node, &status);
     if (exchange->server->state != SERVER_OPEN) {

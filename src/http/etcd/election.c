@@ -109,7 +109,7 @@ static void delete_key(struct ticket *ticket)
 /* Ends the wait of a call, and deletes its key in the background. */
 static void withdraw(struct exchange *exchange)
 {
-    struct contender *contender = exchange->etcd_call->state;
+    struct contender *contender = call_of(exchange)->state;
     struct ticket *ticket = TL_TAKE(&contender->ticket);
     queue_stop(&contender->queue);
     ticket->contender = NULL;
@@ -296,7 +296,7 @@ static void on_lease_granted(struct etcd_call *call, const struct kv_result *res
 
 static void on_lease_checked(struct exchange *exchange, enum tl_err err)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     const struct contender *contender = call->state;
     if (err == TL_OK) {
         put_key(call, (int64_t)contender->lease);
@@ -454,7 +454,7 @@ static void on_leader_failed(struct queue *queue, enum tl_err err)
 
 static void cancel_leader(struct exchange *exchange)
 {
-    queue_stop(exchange->etcd_call->state);
+    queue_stop(call_of(exchange)->state);
 }
 
 void serve_leader(struct etcd_call *call)

@@ -36,7 +36,7 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
         ETCD_ERROR_LIST(ETCD_ERROR_ROW)
 #undef ETCD_ERROR_ROW
     };
-    const struct etcd_call *call = exchange->etcd_call;
+    const struct etcd_call *call = call_of(exchange);
     bool has_written = call != NULL && call->has_written;
     if (has_written && promises_no_effect(status)) status = ETCD_UNKNOWN;
     if (has_written && status == ETCD_RESPONSE_LARGE) status = ETCD_EXECUTED_LARGE;

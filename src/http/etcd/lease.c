@@ -59,7 +59,7 @@ static void await_last_key(struct exchange *exchange);
 static void on_view_of_revoked(struct exchange *exchange, enum tl_err err,
                                struct view_reader *reader)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     const Etcd__LeaseId *request = call->request;
     if (err != TL_OK) {
         call_fail(call, ETCD_UNKNOWN);
@@ -383,7 +383,7 @@ static void respond_renewed(struct etcd_call *call, uint64_t revision, int64_t t
 static void on_renewed_once(struct exchange *exchange, enum tl_err err,
                             const struct kv_result *result)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     if (err != TL_OK || result->status == KV_NOT_OWNER) {
         call_fail(call, err != TL_OK ? ETCD_NOT_EXECUTED : ETCD_DENIED);
     } else {
@@ -483,7 +483,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
 static void describe_listing(struct exchange *exchange, struct prefetch *prefetch)
 {
     static const uint8_t kinds[] = {ENV_KEY_LEASE, ENV_KEY_LEASE + 1};
-    const struct etcd_call *call = exchange->etcd_call;
+    const struct etcd_call *call = call_of(exchange);
     const struct listing *listing = call->state;
     struct bytes next = key_copy_bytes(&listing->next);
     if (call->request_type == &etcd__time_to_live_request__descriptor) {
@@ -572,7 +572,7 @@ static bool fill_time_to_live(struct etcd_call *call, struct view_reader *reader
 
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     const struct listing *listing = call->state;
     if (err != TL_OK) {
         call_fail_with(call, err);

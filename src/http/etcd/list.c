@@ -143,7 +143,7 @@ static bool is_slice_over(void *context)
 
 static void describe_batch(struct exchange *exchange, struct prefetch *prefetch)
 {
-    const struct list *list = exchange->etcd_call->state;
+    const struct list *list = call_of(exchange)->state;
     const struct revision_scan *scan = &list->scan;
     const struct prefetch_range range = {
         .start = scan->last.count > 0 ? scan->last : scan->start,
@@ -187,7 +187,7 @@ static enum etcd_status read_slice(struct list *list, struct view_reader *reader
 
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    struct list *list = exchange->etcd_call->state;
+    struct list *list = call_of(exchange)->state;
     const Etcd__RangeRequest *request = list->call->request;
     if (err != TL_OK) {
         fail(list, etcd_error_of_failure(exchange, failure_of_err(err)));
@@ -261,7 +261,7 @@ static void end_wait(struct list *list)
 /* Continues a waiting list. Sleeping exchanges keep their order, so the oldest list goes first. */
 static void on_woken(struct exchange *exchange)
 {
-    struct list *list = exchange->etcd_call->state;
+    struct list *list = call_of(exchange)->state;
     bool is_open = list->server->state == SERVER_OPEN;
     if (allocate_batch(list)) {
         end_wait(list);
@@ -296,7 +296,7 @@ static void request_batch(struct list *list)
 
 static void proceed(struct exchange *exchange)
 {
-    struct list *list = exchange->etcd_call->state;
+    struct list *list = call_of(exchange)->state;
     if (list->head.count > 0) {
         send_piece(list, &list->head, false);
     } else if (list->body.count > 0) {

@@ -513,7 +513,7 @@ static void discard(struct reads *reads)
 
 static void restart(struct exchange *exchange)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     struct reads *reads = call->reads;
     if (clock_boottime_ns() >= exchange_deadline(exchange) ||
         exchange->server->state != SERVER_OPEN) {
@@ -532,7 +532,7 @@ static void restart(struct exchange *exchange)
 
 static void on_history_wait(struct exchange *exchange)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     if (clock_boottime_ns() >= exchange_deadline(exchange) ||
         exchange->server->state != SERVER_OPEN) {
         call_fail(call, ETCD_NOT_EXECUTED);
@@ -614,7 +614,7 @@ static void describe_range(const struct reads *reads, const struct read_state *s
 /* Adds the next reads to a prefetch, up to and including the first read of a range. */
 static void describe_reads(struct exchange *exchange, struct prefetch *prefetch)
 {
-    struct reads *reads = exchange->etcd_call->reads;
+    struct reads *reads = call_of(exchange)->reads;
     reads->prefetched_end = reads->done_count;
     if (reads->stage == READ_SORTING) {
         reads->prefetched_end++; /* the rows of the current read have all been read */
@@ -632,7 +632,7 @@ static void describe_reads(struct exchange *exchange, struct prefetch *prefetch)
 
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     struct reads *reads = call->reads;
     if (err != TL_OK) {
         discard(reads);
@@ -761,11 +761,11 @@ static void on_caught_up(struct exchange *exchange, enum tl_err err, struct view
 {
     (void)reader;
     if (err != TL_OK) {
-        call_fail_with(exchange->etcd_call, err);
+        call_fail_with(call_of(exchange), err);
         return;
     }
     exchange->deadline_ns = 0; /* the write gets a timeout of its own */
-    exchange->etcd_call->start_write(exchange->etcd_call);
+    call_of(exchange)->start_write(call_of(exchange));
 }
 
 void reads_admit_write(struct etcd_call *call, bool has_reads,

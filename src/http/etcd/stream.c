@@ -119,10 +119,10 @@ bool call_stream_await_memory(struct etcd_call *call, size_t events_bytes)
 
 static void stop(struct exchange *exchange)
 {
-    struct call_stream *stream = exchange->etcd_call->stream;
+    struct call_stream *stream = call_of(exchange)->stream;
     if (stream->is_stopped) return;
     stream->is_stopped = true;
-    stream->on_stop(exchange->etcd_call);
+    stream->on_stop(call_of(exchange));
 }
 
 static void end_with(struct etcd_call *call, struct etcd_error error)
@@ -147,7 +147,7 @@ void call_stream_fail(struct etcd_call *call, const struct failure *failure)
 
 static void proceed(struct exchange *exchange)
 {
-    struct etcd_call *call = exchange->etcd_call;
+    struct etcd_call *call = call_of(exchange);
     if (exchange->server->state != SERVER_OPEN) call_stream_end(call, ETCD_NOT_EXECUTED);
     flush(call);
     if (!call->stream->is_stopped) call->stream->proceed(call);
@@ -168,7 +168,7 @@ static void check_leader(struct etcd_call *call)
 
 static void on_tick(struct exchange *exchange)
 {
-    check_leader(exchange->etcd_call);
+    check_leader(call_of(exchange));
     proceed(exchange);
 }
 

@@ -535,21 +535,9 @@ struct exchange {
     enum exchange_waiting waiting;
     bool is_unlimited;   /* true if the wait is so long that it must end with the client */
     bool is_client_gone; /* true after exchange_on_client_gone() */
-    bool wants_indexes;  /* true if the response to a checkpoint has the log indexes */
-    bool wants_only_ttl; /* true if a lease is shown without its keys */
-    enum command_type command_type;
-    const struct txn *txn;
-    struct txn_response *txn_response;
-    struct scan *scan;
-    struct range_deletion *range_deletion;
-    struct watch *watch;
-    struct lease *lease;
-    struct etcd_call *etcd_call;
+    void *handler_state; /* private to the route's handler; NULL until that sets it */
+    enum command_type command_type;          /* the type of the last write */
     struct method_counters *method_counters; /* the server's; NULL once the call's end is counted */
-    struct kvs_value *kvs_value;
-    struct restore_step *restore_step;
-    struct schedule_change *schedule_change;
-    struct raw_log_read *raw_log_read;
     struct access_change *access_change;
     struct login *login;
     struct lease_check *lease_check; /* owned; NULL unless the exchange waits for it */
@@ -792,6 +780,11 @@ bool exchange_is_from_browser(const struct exchange *exchange);
 static inline void *exchange_alloc(const struct exchange *exchange, size_t bytes)
 {
     return h2o_mem_alloc_pool(exchange->pool, bytes);
+}
+/* Allocates and returns exchange->handler_state, which is uninitialized. */
+static inline void *exchange_create_state(struct exchange *exchange, size_t bytes)
+{
+    return exchange->handler_state = exchange_alloc(exchange, bytes);
 }
 /* Returns the memory that the exchange holds for its client, besides the request itself. */
 size_t exchange_held_bytes(const struct exchange *exchange);

@@ -87,16 +87,17 @@ static void start_write(struct exchange *exchange, const struct command *command
 
     TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
+    exchange->command_type = command->type;
+    bool spans_tablets = exchange->family == FAMILY_TXN && exchange->group == GROUP_NONE;
     exchange->write = (struct node_write){
-        .group = exchange->txn != NULL && exchange->group == GROUP_NONE ? NODE_ACROSS_TABLETS
-                                                                        : exchange->group,
+        .group = spans_tablets ? NODE_ACROSS_TABLETS : exchange->group,
         .tenant = exchange_tenant(exchange),
         .entry = command_encode(command),
         .deadline_ns = exchange_deadline(exchange),
         .causal_token_us = command->causal_token_us,
         .may_resend = may_be_repeated,
         .awaits_leader = exchange->awaits_leader,
-        .needs_leader = command->type == COMMAND_RENEW && exchange->etcd_call != NULL,
+        .needs_leader = command->type == COMMAND_RENEW && exchange->family == FAMILY_ETCD,
         .may_be_tentative = may_be_tentative(exchange),
         .seen_us = exchange->seen_time_us,
         .on_done = on_write_done,

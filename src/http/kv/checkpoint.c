@@ -40,10 +40,11 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
 static void on_checkpoint(struct exchange *exchange, enum tl_err err,
                           const struct kv_result *result)
 {
+    const bool *wants_indexes = exchange->handler_state;
     struct checkpoint checkpoint;
     if (err == TL_OK && checkpoint_decode(result->results, &checkpoint)) {
         respond_checkpoint(exchange, checkpoint.revisions,
-                           exchange->wants_indexes ? checkpoint.indexes : NULL, TABLETS_COUNT);
+                           *wants_indexes ? checkpoint.indexes : NULL, TABLETS_COUNT);
         return;
     }
     respond_checkpoint_failure(exchange, err);
@@ -52,9 +53,10 @@ static void on_checkpoint(struct exchange *exchange, enum tl_err err,
 static const struct failure *check_request(struct exchange *exchange)
 {
     bool is_tied;
+    bool *wants_indexes = exchange_create_state(exchange, sizeof *wants_indexes);
     struct query_param indexes = {.name = "indexes"};
     const struct failure *failure = exchange_parse_query(exchange, &indexes, 1);
-    if (failure == NULL) failure = kv_parse_flag(exchange, &indexes, &exchange->wants_indexes);
+    if (failure == NULL) failure = kv_parse_flag(exchange, &indexes, wants_indexes);
     if (failure == NULL) failure = kv_parse_tie(exchange, &is_tied);
     if (failure != NULL) return failure;
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);

@@ -22,7 +22,8 @@ static void start_step(struct exchange *exchange);
 
 static void respond_error(struct exchange *exchange, const struct failure *failure)
 {
-    uint64_t deleted_count = exchange->range_deletion->deleted_count;
+    const struct range_deletion *deletion = exchange->handler_state;
+    uint64_t deleted_count = deletion->deleted_count;
     struct failure partial = *failure;
     partial.is_unknown |= deleted_count > 0;
     respond_failure_with(exchange, &partial, "deleted", deleted_count);
@@ -30,7 +31,7 @@ static void respond_error(struct exchange *exchange, const struct failure *failu
 
 static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    struct range_deletion *deletion = exchange->range_deletion;
+    struct range_deletion *deletion = exchange->handler_state;
     const struct failure *failure =
         err != TL_OK ? failure_of_err(err) : failure_of_outcome(result->status);
 
@@ -71,7 +72,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
 
 static void start_step(struct exchange *exchange)
 {
-    struct range_deletion *deletion = exchange->range_deletion;
+    struct range_deletion *deletion = exchange->handler_state;
     exchange->options.idempotency_key = deletion->idempotency_key;
     exchange->options.idempotency_key.low += deletion->steps_count++;
     struct command command = {
@@ -112,12 +113,11 @@ void delete_range_serve(struct exchange *exchange)
         return;
     }
     if (!exchange_authorize_deletion(exchange, &range)) return;
-    struct range_deletion *deletion = exchange_alloc(exchange, sizeof *deletion);
+    struct range_deletion *deletion = exchange_create_state(exchange, sizeof *deletion);
     *deletion = (struct range_deletion){.idempotency_key = exchange->options.idempotency_key,
                                         .group = NODE_DATA_GROUP};
     event_filter_set_range(&deletion->bounds, range.prefix, range.start, range.end,
                            exchange_alloc(exchange, range.prefix.count + 1));
     deletion->start = deletion->bounds.start;
-    exchange->range_deletion = deletion;
     start_step(exchange);
 }

@@ -55,12 +55,6 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     respond_json(exchange, is_created ? 201 : 200, &text);
 }
 
-static void start_write(struct exchange *exchange, struct command *command)
-{
-    exchange->command_type = command->type;
-    exchange_write(exchange, command, on_written);
-}
-
 /* ---- parsing requests ---- */
 
 enum { PARAM_KEY, PARAM_CONSISTENCY, PARAM_TTL, PARAM_LEASE, PARAM_OP, PARAM_BY, PARAMS_COUNT };
@@ -134,7 +128,7 @@ static void serve_key_put(struct exchange *exchange)
     struct params params;
     struct command command = {.type = COMMAND_PUT};
     if (!parse_request(exchange, &params, &command) || !set_value(exchange, &command)) return;
-    start_write(exchange, &command);
+    exchange_write(exchange, &command, on_written);
 }
 
 static void serve_key_delete(struct exchange *exchange)
@@ -142,7 +136,7 @@ static void serve_key_delete(struct exchange *exchange)
     struct params params;
     struct command command = {.type = COMMAND_DELETE};
     if (!parse_request(exchange, &params, NULL)) return;
-    start_write(exchange, &command);
+    exchange_write(exchange, &command, on_written);
 }
 
 /* Parses the operation of a POST into `command`. Returns why it is refused, or REFUSAL_NONE. */
@@ -176,7 +170,7 @@ static void serve_post(struct exchange *exchange)
     if (refusal != REFUSAL_NONE) {
         respond_refusal(exchange, refusal);
     } else if (!command_has_flag(command.type, CMD_HAS_VALUE) || set_value(exchange, &command)) {
-        start_write(exchange, &command);
+        exchange_write(exchange, &command, on_written);
     }
 }
 

@@ -6,6 +6,17 @@
 
 #define RESPONSE_BYTES 256u
 
+struct lease_request {
+    uint64_t id;
+    uint64_t ttl_s;
+    bool wants_only_ttl; /* true if the lease is shown without its keys */
+};
+
+static struct lease_request *lease_of(const struct exchange *exchange)
+{
+    return exchange->handler_state;
+}
+
 static struct text begin_response(struct exchange *exchange, uint64_t id)
 {
     struct text text = respond_make_text(exchange, RESPONSE_BYTES);
@@ -24,7 +35,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         respond_failure(exchange, failure);
         return;
     }
-    const struct lease *lease = exchange->lease;
+    const struct lease_request *lease = lease_of(exchange);
     bool is_grant = exchange->command_type == COMMAND_GRANT;
     uint64_t number = (uint64_t)result->number;
     struct text text = begin_response(exchange, is_grant ? number : lease->id);
@@ -46,9 +57,8 @@ static void start_write(struct exchange *exchange, enum command_type type, raft_
     struct command command = {.type = type,
                               .is_timed = true,
                               .by = type == COMMAND_GRANT ? tablet : 0,
-                              .ttl_s = exchange->lease->ttl_s,
-                              .lease = exchange->lease->id};
-    exchange->command_type = type;
+                              .ttl_s = lease_of(exchange)->ttl_s,
+                              .lease = lease_of(exchange)->id};
     exchange_set_tablet(exchange, tablet, true);
     exchange_write_in(exchange, group_of(exchange, tablet), &command, on_written);
 }
@@ -90,7 +100,7 @@ static void respond_page(struct exchange *exchange, struct bytes source)
         return;
     }
 
-    bool has_keys = !exchange->wants_only_ttl;
+    bool has_keys = !lease_of(exchange)->wants_only_ttl;
     if (has_keys && !exchange_may_use_lease(exchange, &page.lease)) {
         respond_failure(exchange, failure_of_outcome(KV_NOT_OWNER));
         return;
@@ -100,7 +110,7 @@ static void respond_page(struct exchange *exchange, struct bytes source)
         return;
     }
 
-    struct text text = begin_response(exchange, exchange->lease->id);
+    struct text text = begin_response(exchange, lease_of(exchange)->id);
     item_add_number(&text, ",\"ttl\":", page.lease.ttl_s);
     item_add_number(&text, ",\"remaining\":", page.remaining_s);
     if (has_keys) add_keys(&text, &page);
@@ -121,7 +131,7 @@ static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
 
 static void describe_lease(struct exchange *exchange, struct prefetch *prefetch)
 {
-    prefetch_add_lease(prefetch, exchange->lease->id, exchange->key, LEASE_PAGE_KEYS_MAX + 2,
+    prefetch_add_lease(prefetch, lease_of(exchange)->id, exchange->key, LEASE_PAGE_KEYS_MAX + 2,
                        false);
 }
 
@@ -131,7 +141,7 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
     struct buf *page = buf_create(LEASE_PAGE_BYTES_MAX);
     struct tl_fault fault;
     uint64_t now_us = node_lease_time_us(exchange->server->node, NODE_DATA_GROUP);
-    err = scan_lease_page(reader, exchange->lease->id, exchange->key, now_us, page, &fault);
+    err = scan_lease_page(reader, lease_of(exchange)->id, exchange->key, now_us, page, &fault);
     if (err == TL_OK) {
         respond_page(exchange, buf_bytes(page));
     } else {
@@ -150,8 +160,10 @@ static void start_read(struct exchange *exchange, raft_group tablet)
         exchange_view(exchange, on_view);
         return;
     }
-    const struct fetch fetch = {
-        .kind = FETCH_LEASE, .group = tablet, .lease = exchange->lease->id, .after = exchange->key};
+    const struct fetch fetch = {.kind = FETCH_LEASE,
+                                .group = tablet,
+                                .lease = lease_of(exchange)->id,
+                                .after = exchange->key};
     exchange->group = tablet;
     exchange_set_tablet(exchange, tablet, false);
     exchange_drop_causal_token(exchange);
@@ -165,8 +177,8 @@ static void start_read(struct exchange *exchange, raft_group tablet)
 static bool parse_request(struct exchange *exchange, struct query_param *params,
                           size_t params_count)
 {
-    exchange->lease = exchange_alloc(exchange, sizeof *exchange->lease);
-    *exchange->lease = (struct lease){.id = 0};
+    struct lease_request *lease = exchange_create_state(exchange, sizeof *lease);
+    *lease = (struct lease_request){.id = 0};
     const struct failure *failure = exchange_parse_query(exchange, params, params_count);
     if (failure == NULL) failure = exchange_parse_options(exchange, NULL);
     if (failure == NULL && exchange->options.condition != CONDITION_NONE) {
@@ -194,7 +206,7 @@ void leases_serve(struct exchange *exchange)
 
     if (!parse_request(exchange, params, TL_COUNT_OF(params))) return;
     if (!exchange_authorize_leases(exchange)) return;
-    if (!parse_ttl(ttl->value, &exchange->lease->ttl_s)) {
+    if (!parse_ttl(ttl->value, &lease_of(exchange)->ttl_s)) {
         respond_refusal(exchange, REFUSAL_TTL);
     } else if (tag->is_present && !is_tag(tag->value)) {
         respond_failure(
@@ -218,21 +230,22 @@ void lease_serve(struct exchange *exchange)
     }
 
     if (!parse_request(exchange, params, is_get ? TL_COUNT_OF(params) : 0)) return;
-    const struct failure *failure = kv_parse_flag(exchange, ttl_only, &exchange->wants_only_ttl);
-    bool is_allowed = is_get ? exchange_authorize_lease_read(exchange, exchange->wants_only_ttl)
+    struct lease_request *lease = lease_of(exchange);
+    const struct failure *failure = kv_parse_flag(exchange, ttl_only, &lease->wants_only_ttl);
+    bool is_allowed = is_get ? exchange_authorize_lease_read(exchange, lease->wants_only_ttl)
                              : exchange_authorize_leases(exchange);
     if (!is_allowed) return;
 
     /* Without keys `after` is ignored, so that the time of the read reveals no names. */
-    if (!exchange->wants_only_ttl) exchange->key = after->value;
-    if (!parse_lease(bytes_skip(exchange->path, strlen(LEASES_PREFIX)), &exchange->lease->id)) {
+    if (!lease->wants_only_ttl) exchange->key = after->value;
+    if (!parse_lease(bytes_skip(exchange->path, strlen(LEASES_PREFIX)), &lease->id)) {
         respond_refusal(exchange, REFUSAL_LEASE_ID);
         return;
     }
 
     /* The id names the lease's tablet, so no lookup is needed to find its group. */
-    raft_group tablet = lease_id_tablet(exchange->lease->id);
-    if (failure == NULL) failure = kv_check_lease(exchange, exchange->lease->id, tablet);
+    raft_group tablet = lease_id_tablet(lease->id);
+    if (failure == NULL) failure = kv_check_lease(exchange, lease->id, tablet);
     if (failure == NULL) failure = http_check_key_bytes(after->value.count);
     if (failure != NULL) {
         respond_failure(exchange, failure);

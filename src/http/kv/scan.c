@@ -44,6 +44,11 @@ struct scan {
     uint32_t sources[TABLETS_COUNT]; /* the merge source of each fetch in this round */
 };
 
+static struct scan *scan_of(const struct exchange *exchange)
+{
+    return exchange->handler_state;
+}
+
 /* ---- parsing requests ---- */
 
 enum {
@@ -204,7 +209,7 @@ static bool is_time_up(void *context)
 /* Writes the end of the response, after the items. */
 static void respond_scan(struct exchange *exchange, uint64_t rows_count)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     text_add_string(&scan->text, "]");
     item_add_next(&scan->text,
                   bytes_make(scan->page.next, scan->page.is_last ? 0 : scan->page.next_bytes));
@@ -217,7 +222,7 @@ static void respond_scan(struct exchange *exchange, uint64_t rows_count)
 
 static enum tl_err run(struct exchange *exchange, struct view_reader *reader, uint64_t time_ns)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     struct tl_fault fault;
     scan->limit_ns = clock_boottime_ns() + time_ns;
     scan->page.lease_time_us = node_lease_time_us(exchange->server->node, exchange->group);
@@ -227,7 +232,7 @@ static enum tl_err run(struct exchange *exchange, struct view_reader *reader, ui
 
 static void describe_page(struct exchange *exchange, struct prefetch *prefetch)
 {
-    scan_prefetch(&exchange->scan->page, prefetch);
+    scan_prefetch(&scan_of(exchange)->page, prefetch);
 }
 
 static void serve_tablets(struct exchange *exchange);
@@ -240,13 +245,13 @@ static void fail_here(struct exchange *exchange, enum tl_err err)
         respond_failure(exchange, failure_of_err(err));
         return;
     }
-    exchange->scan->text.count = strlen(RESPONSE_HEAD);
+    scan_of(exchange)->text.count = strlen(RESPONSE_HEAD);
     serve_tablets(exchange);
 }
 
 static void on_page_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     if (err == TL_OK) {
         err = run(exchange, reader, PAGE_TIME_NS);
         if (scan->text.is_refused) err = TL_ERR_FULL;
@@ -268,13 +273,13 @@ static void respond_count_of_all(struct exchange *exchange)
 {
     struct node_group_status status;
     node_get_group_status(exchange->server->node, exchange->group, &status);
-    exchange->scan->page.is_last = true;
+    scan_of(exchange)->page.is_last = true;
     respond_scan(exchange, status.state.rows_count);
 }
 
 static void on_count_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     struct scan_page *page = &scan->page;
     if (err == TL_OK && scan_range_is_all(&page->range)) {
         respond_count_of_all(exchange);
@@ -314,14 +319,14 @@ static void on_all_counted(struct exchange *exchange, enum tl_err err, uint64_t 
         respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
-    exchange->scan->page.is_last = true;
+    scan_of(exchange)->page.is_last = true;
     /* The replica on this node may have counted the first part of the range. */
-    respond_scan(exchange, exchange->scan->rows_count + count);
+    respond_scan(exchange, scan_of(exchange)->rows_count + count);
 }
 
 static void respond_merged(struct exchange *exchange)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     struct scan_page *page = &scan->page;
     const struct merge *merge = scan->merge;
     uint32_t count = merge_count_certain(merge);
@@ -381,7 +386,7 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
 /* Asks the tablets that may have more rows of the page. Returns false if there are none. */
 static bool ask_tablets(struct exchange *exchange)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     struct fetch fetches[TABLETS_COUNT];
     uint32_t count = 0;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
@@ -409,7 +414,7 @@ static bool ask_tablets(struct exchange *exchange)
 /* Begins to merge the rows of a set of tablets, in which bit n stands for tablet n. */
 static void begin_pass(struct exchange *exchange, uint32_t tablets)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     *scan->merge = (struct merge){
         .pool = exchange->pool,
         .is_reverse = scan->page.range.is_reverse,
@@ -427,8 +432,8 @@ static void begin_pass(struct exchange *exchange, uint32_t tablets)
 /* Restricts the scan's range to the keys up to and including `last`, in the scan's direction. */
 static void narrow_range(struct exchange *exchange, struct bytes last)
 {
-    struct scan_page *page = &exchange->scan->page;
-    exchange->scan->is_narrowed = true;
+    struct scan_page *page = &scan_of(exchange)->page;
+    scan_of(exchange)->is_narrowed = true;
     last.data = memcpy(exchange_alloc(exchange, last.count), last.data, last.count);
     page->next = last.data; /* in case all rows are deleted meanwhile */
     page->next_bytes = last.count;
@@ -439,7 +444,7 @@ static void narrow_range(struct exchange *exchange, struct bytes last)
     /* The end is exclusive, so it is the next possible key. */
     struct event_filter only_last;
     uint8_t *space = exchange_alloc(exchange, last.count + 1);
-    if (is_folder(exchange->scan, last)) {
+    if (is_folder(scan_of(exchange), last)) {
         event_filter_set_range(&only_last, last, last, page->range.end, space);
     } else {
         event_filter_set_key(&only_last, last, space);
@@ -450,7 +455,7 @@ static void narrow_range(struct exchange *exchange, struct bytes last)
 /* Begins the second pass if the page lacks a value. Returns whether it has begun. */
 static bool maybe_fetch_values(struct exchange *exchange)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     const struct merge *merge = scan->merge;
     if (!scan->omits_large_values || scan->page.has_no_values) return false;
 
@@ -478,14 +483,14 @@ static bool maybe_fetch_values(struct exchange *exchange)
 static bool reserve_for_merge(const struct exchange *exchange, struct bytes page)
 {
     size_t kept_bytes = exchange->kept != NULL ? exchange->kept->capacity : 0;
-    size_t merged_bytes = exchange->scan->merge->rows.count + page.count;
+    size_t merged_bytes = scan_of(exchange)->merge->rows.count + page.count;
     return exchange_reserve_growth(exchange, kept_bytes, merged_bytes);
 }
 
 static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t at,
                            const struct fetch_result *result)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     if (err == TL_OK && !reserve_for_merge(exchange, result->rows)) err = TL_ERR_FULL;
     if (err != TL_OK) {
         exchange_cancel_fetches(exchange);
@@ -512,7 +517,7 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
 /* Scans the tablet that the request names, or else all tablets. */
 static void serve_tablets(struct exchange *exchange)
 {
-    struct scan *scan = exchange->scan;
+    struct scan *scan = scan_of(exchange);
     uint32_t tablets = exchange->group != GROUP_NONE ? 1u << exchange->group : TABLETS_ALL;
     if (exchange->options.at != NULL && exchange->group != GROUP_NONE)
         exchange->revision = exchange->options.at[exchange->group - 1];
@@ -550,12 +555,11 @@ void scan_serve(struct exchange *exchange)
         return;
     }
 
-    struct scan *scan = exchange_alloc(exchange, sizeof *scan);
+    struct scan *scan = exchange_create_state(exchange, sizeof *scan);
     *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
     if (!parse_request(exchange, scan)) return;
     if (!exchange_authorize_range(exchange, RIGHT_READ, &scan->page.range)) return;
 
-    exchange->scan = scan;
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, RESPONSE_BYTES);
     text_add_string(&scan->text, RESPONSE_HEAD);

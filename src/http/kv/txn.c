@@ -8,6 +8,7 @@
 
 /* A response that is being written as JSON: a small one in one turn, a large one in slices. */
 struct txn_response {
+    const struct txn *txn; /* the request; begin_response() sets the other fields */
     bool has_succeeded;
     uint64_t revision;
     struct text text;
@@ -94,7 +95,7 @@ static void add_outcome(struct text *text, const struct txn_response *response)
 static void respond_without_results(struct exchange *exchange)
 {
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
-    add_outcome(&text, exchange->txn_response);
+    add_outcome(&text, exchange->handler_state);
     text_add_string(&text, "null}");
     respond_json(exchange, 200, &text);
 }
@@ -111,7 +112,7 @@ static bool only_reads(const struct txn_response *response)
  * without results, because 429 would mean that nothing was executed. */
 static void respond_without_memory(struct exchange *exchange)
 {
-    if (only_reads(exchange->txn_response)) {
+    if (only_reads(exchange->handler_state)) {
         respond_failure(exchange, failure_of_err(TL_ERR_FULL));
     } else {
         respond_without_results(exchange);
@@ -120,7 +121,7 @@ static void respond_without_memory(struct exchange *exchange)
 
 static void continue_response(struct exchange *exchange)
 {
-    struct txn_response *response = exchange->txn_response;
+    struct txn_response *response = exchange->handler_state;
     struct text *text = &response->text;
     while (response->position < response->ops_count && !text->is_refused) {
         /* Only results that keep_results() has kept survive a pause. Others are borrowed from the
@@ -168,7 +169,7 @@ static size_t results_bytes_max(const struct txn_response *response)
  * otherwise many partial responses could use up the memory, and few of them would be completed. */
 static void keep_results(struct exchange *exchange, const struct kv_result *result)
 {
-    struct txn_response *response = exchange->txn_response;
+    struct txn_response *response = exchange->handler_state;
     struct buf *shared = result->results_buf;
     size_t kept_bytes = shared != NULL ? shared->capacity : result->results.count;
     size_t response_bytes = results_bytes_max(response);
@@ -186,15 +187,15 @@ static void begin_response(struct exchange *exchange, const struct kv_result *re
 {
     bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
     enum txn_branch branch = has_succeeded ? TXN_THEN : TXN_ELSE;
-    struct txn_response *response = exchange_alloc(exchange, sizeof *response);
+    struct txn_response *response = exchange->handler_state;
     *response = (struct txn_response){
+        .txn = response->txn,
         .has_succeeded = has_succeeded,
         .revision = result->revision,
         .results = reader_make(result->results),
-        .ops = exchange->txn->ops[branch],
-        .ops_count = exchange->txn->ops_count[branch],
+        .ops = response->txn->ops[branch],
+        .ops_count = response->txn->ops_count[branch],
     };
-    exchange->txn_response = response;
 
     /* The request is a repeat whose results were too large for the idempotency record, or the
      * results of a transaction across tablets were lost. */
@@ -232,18 +233,18 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
 
 /* Returns the group that holds all keys of the transaction, or GROUP_NONE if they are in
  * several. */
-static raft_group group_of(const struct exchange *exchange)
+static raft_group group_of(const struct exchange *exchange, const struct txn *txn)
 {
-    uint32_t tablets = http_is_sharded(exchange->server) ? txn_tablets(exchange->txn) : 0;
+    uint32_t tablets = http_is_sharded(exchange->server) ? txn_tablets(txn) : 0;
     if (tablets == 0) return NODE_DATA_GROUP; /* without keys any group will do */
     return __builtin_popcount(tablets) == 1 ? (raft_group)__builtin_ctz(tablets) : GROUP_NONE;
 }
 
 /* Returns why the transaction cannot use its leases in the group that group_of() has returned, or
  * NULL. */
-static const struct failure *check_leases(const struct exchange *exchange, raft_group group)
+static const struct failure *check_leases(const struct exchange *exchange, const struct txn *txn,
+                                          raft_group group)
 {
-    const struct txn *txn = exchange->txn;
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             uint64_t lease = txn->ops[branch][i].lease;
@@ -256,19 +257,20 @@ static const struct failure *check_leases(const struct exchange *exchange, raft_
     return NULL;
 }
 
-static void start_write(struct exchange *exchange)
+static void start_write(struct exchange *exchange, const struct txn *txn)
 {
-    raft_group group = group_of(exchange);
-    const struct failure *failure = check_leases(exchange, group);
+    struct txn_response *response = exchange_create_state(exchange, sizeof *response);
+    response->txn = txn;
+    raft_group group = group_of(exchange, txn);
+    const struct failure *failure = check_leases(exchange, txn, group);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;
     }
-    struct buf *body = txn_encode(exchange->txn);
+    struct buf *body = txn_encode(txn);
     TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
-    struct command command = {.type = COMMAND_TXN,
-                              .value = buf_bytes(body),
-                              .is_timed = txn_traits(exchange->txn).is_timed};
+    struct command command = {
+        .type = COMMAND_TXN, .value = buf_bytes(body), .is_timed = txn_traits(txn).is_timed};
     if (group != GROUP_NONE) exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
@@ -302,12 +304,12 @@ void txn_serve(struct exchange *exchange)
     }
 
     struct failure refused;
-    exchange->txn =
+    const struct txn *txn =
         txn_parse(exchange->pool, body, exchange->server->options.value_bytes_max, &refused);
-    if (exchange->txn == NULL) {
+    if (txn == NULL) {
         respond_failure(exchange, &refused);
         return;
     }
 
-    if (exchange_authorize_txn(exchange, exchange->txn)) start_write(exchange);
+    if (exchange_authorize_txn(exchange, txn)) start_write(exchange, txn);
 }

@@ -30,6 +30,11 @@ struct watch {
     const struct failure *failure;
 };
 
+static struct watch *watch_of(const struct exchange *exchange)
+{
+    return exchange->handler_state;
+}
+
 /* ---- sending ---- */
 
 /* Builds a piece with `add` and sends it. The piece uses a temporary pool, because the exchange's
@@ -40,8 +45,8 @@ static void send_text(struct exchange *exchange, void (*add)(struct watch *, str
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     struct text text = text_make(&pool, TEXT_BYTES);
-    add(exchange->watch, &text);
-    exchange->watch->sent_ns = clock_boottime_ns();
+    add(watch_of(exchange), &text);
+    watch_of(exchange)->sent_ns = clock_boottime_ns();
     stream_send(exchange, text_bytes(&text), is_last);
     h2o_mem_clear_pool(&pool);
 }
@@ -69,7 +74,7 @@ static void add_events(struct watch *watch, struct text *text)
 /* Continues after a piece was sent, or when there is something new to send. */
 static void proceed(struct exchange *exchange)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     struct http_server *server = exchange->server;
     if (stream_is_busy(exchange)) return;
     if (exchange->kept != NULL) {
@@ -83,15 +88,15 @@ static void proceed(struct exchange *exchange)
 
 static void fail(struct exchange *exchange, const struct failure *failure)
 {
-    node_watch_close(exchange->server->node, &exchange->watch->node_watch);
-    exchange->watch->failure = failure;
+    node_watch_close(exchange->server->node, &watch_of(exchange)->node_watch);
+    watch_of(exchange)->failure = failure;
     proceed(exchange);
 }
 
 /* Ends the watch and returns false if the caller's token has been removed or has lost its right. */
 static bool is_still_allowed(struct exchange *exchange)
 {
-    enum refusal refusal = exchange_check_again(exchange, &exchange->watch->range);
+    enum refusal refusal = exchange_check_again(exchange, &watch_of(exchange)->range);
     if (refusal != REFUSAL_NONE) fail(exchange, failure_of_refusal(refusal));
     return refusal == REFUSAL_NONE;
 }
@@ -100,7 +105,7 @@ static bool is_still_allowed(struct exchange *exchange)
  * whether any position has changed. */
 static bool copy_positions(struct exchange *exchange, uint32_t skipped)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     bool has_moved = false;
     for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
         if (i == skipped) continue;
@@ -129,7 +134,7 @@ static bool is_blocked(struct node_watch *node_watch, size_t events_bytes)
 static void on_events(struct node_watch *node_watch, uint32_t place, struct bytes events)
 {
     struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     if (!is_still_allowed(exchange)) return;
 
     /* The position of the events' own group advances only as they are encoded, so that no line has
@@ -163,22 +168,23 @@ static void on_tick(struct exchange *exchange)
     if (!is_still_allowed(exchange)) return;
     bool has_moved = copy_positions(exchange, UINT32_MAX);
     /* Ticks are a second apart, so the time is rounded to the nearest second. */
-    uint64_t silence_s = (clock_boottime_ns() - exchange->watch->sent_ns + NS_PER_S / 2) / NS_PER_S;
-    if (has_moved || silence_s >= exchange->watch->progress_s) {
+    uint64_t silence_s =
+        (clock_boottime_ns() - watch_of(exchange)->sent_ns + NS_PER_S / 2) / NS_PER_S;
+    if (has_moved || silence_s >= watch_of(exchange)->progress_s) {
         send_text(exchange, add_progress, false);
     }
 }
 
 static void on_stop(struct exchange *exchange)
 {
-    node_watch_close(exchange->server->node, &exchange->watch->node_watch);
+    node_watch_close(exchange->server->node, &watch_of(exchange)->node_watch);
 }
 
 /* ---- starting ---- */
 
 static void open_stream(struct exchange *exchange)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     enum tl_err err =
         node_watch_open(exchange->server->node, &watch->node_watch, watch->lines.positions);
     if (err != TL_OK) {
@@ -207,7 +213,7 @@ static void on_probed(struct exchange *exchange, enum tl_err err, uint32_t at,
 
 static void probe_histories(struct exchange *exchange)
 {
-    const struct watch *watch = exchange->watch;
+    const struct watch *watch = watch_of(exchange);
     struct fetch fetches[TABLETS_COUNT];
     uint32_t count = 0;
     for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
@@ -226,7 +232,7 @@ static void probe_histories(struct exchange *exchange)
 static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
                         const struct fetch_result *result)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     if (err != TL_OK) {
         respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
@@ -246,7 +252,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
  * linearizable read that touches no row. */
 static void read_revisions(struct exchange *exchange)
 {
-    const struct node_watch *node_watch = &exchange->watch->node_watch;
+    const struct node_watch *node_watch = &watch_of(exchange)->node_watch;
     struct fetch fetches[TABLETS_COUNT];
     for (uint32_t i = 0; i < node_watch->groups_count; i++) {
         fetches[i] = (struct fetch){
@@ -270,7 +276,7 @@ enum {
 
 static const struct failure *parse_keys(struct exchange *exchange, const struct query_param *params)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     struct node_watch *node_watch = &watch->node_watch;
     const struct failure *failure = kv_parse_range(params, &watch->range);
     if (failure != NULL) return failure;
@@ -302,7 +308,7 @@ static const struct failure *parse_keys(struct exchange *exchange, const struct 
 
 static const struct failure *parse_since(struct exchange *exchange, struct query_param since)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     struct watch_lines *lines = &watch->lines;
 
     /* An EventSource reconnects with its original URL, so the header overrides `since`. */
@@ -335,13 +341,13 @@ static const struct failure *parse_progress(struct exchange *exchange)
             return exchange_wrong_param(exchange, PROGRESS_HEADER, "a number from 1 to 30");
         }
     }
-    exchange->watch->progress_s = seconds;
+    watch_of(exchange)->progress_s = seconds;
     return NULL;
 }
 
 static const struct failure *parse_request(struct exchange *exchange)
 {
-    struct watch *watch = exchange->watch;
+    struct watch *watch = watch_of(exchange);
     struct event_filter *filter = &watch->node_watch.filter;
     struct query_param params[PARAMS_COUNT] = {
         {.name = "prefix"},   {.name = "start"},     {.name = "end"},   {.name = "key"},
@@ -372,8 +378,8 @@ void watch_serve(struct exchange *exchange)
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
         return;
     }
-    exchange->watch = exchange_alloc(exchange, sizeof *exchange->watch);
-    *exchange->watch = (struct watch){
+    struct watch *watch = exchange_create_state(exchange, sizeof *watch);
+    *watch = (struct watch){
         .node_watch = {.on_events = on_events,
                        .is_blocked = is_blocked,
                        .on_end = on_end,
@@ -382,7 +388,7 @@ void watch_serve(struct exchange *exchange)
     const struct failure *failure = parse_request(exchange);
     if (failure != NULL) {
         respond_failure(exchange, failure);
-    } else if (exchange_authorize_range(exchange, RIGHT_READ, &exchange->watch->range)) {
+    } else if (exchange_authorize_range(exchange, RIGHT_READ, &watch->range)) {
         read_revisions(exchange);
     }
 }
