@@ -47,14 +47,15 @@ static struct command command_of_intent(const struct attempt_item *intent)
                             .value = intent->part};
 }
 
+TL_LIST_DEFINE(kv_attempts, kv_attempt);
+
 static void index_item(struct kv_attempts *attempts, const struct attempt_item *item)
 {
     struct kv_attempt *attempt = malloc(sizeof *attempt);
     TL_ASSERT(attempt != NULL);
-    *attempt = (struct kv_attempt){.item = *item, .previous = attempts->last};
+    *attempt = (struct kv_attempt){.item = *item};
     attempt->item.part = bytes_make(NULL, 0);
-    *(attempts->last != NULL ? &attempts->last->next : &attempts->first) = attempt;
-    attempts->last = attempt;
+    kv_attempts_push(attempts, attempt);
     struct kv_attempt **inserted = tsearch(attempt, &attempts->tree, compare_attempts);
     TL_ASSERT(inserted != NULL && *inserted == attempt);
 
@@ -66,8 +67,7 @@ static void index_item(struct kv_attempts *attempts, const struct attempt_item *
 
 static void unindex(struct kv_attempts *attempts, struct kv_attempt *attempt)
 {
-    *(attempt->previous != NULL ? &attempt->previous->next : &attempts->first) = attempt->next;
-    *(attempt->next != NULL ? &attempt->next->previous : &attempts->last) = attempt->previous;
+    kv_attempts_remove(attempts, attempt);
     (void)tdelete(attempt, &attempts->tree, compare_attempts);
     free(attempt);
 }

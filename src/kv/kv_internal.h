@@ -9,6 +9,7 @@
 #ifndef TL_KV_INTERNAL_H
 #define TL_KV_INTERNAL_H
 
+#include "trilith/base/list.h"
 #include "trilith/kv/kv_state.h"
 #include "trilith/wire/formats.h"
 #include "trilith/wire/txn.h"
