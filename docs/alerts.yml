@@ -346,4 +346,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps refusing peers that lack its secret"
-          description: "A node has a different secret file, or a stranger reaches the peer port. Compare security.secrets in /v1/status of the nodes."
+          description: "A node has a different secret file, or an unknown host reaches the peer port. Compare security.secrets in /v1/status of the nodes."

@@ -49,7 +49,7 @@ libhttp_a_SOURCES += src/http/protocol/chunks.c src/http/protocol/chunks.h \
     src/http/protocol/http2_head.c src/http/protocol/http2_head.h src/http/protocol/http2_memory.c \
     src/http/protocol/http2_request.c src/http/protocol/http2_response.c \
     src/http/protocol/http2_socket.c src/http/protocol/input.c src/http/protocol/protocol.h \
-    src/http/protocol/socket.c src/http/protocol/strangers.c src/http/protocol/tls.c \
+    src/http/protocol/socket.c src/http/protocol/preauth.c src/http/protocol/tls.c \
     src/http/protocol/transfer.c src/http/protocol/transfer.h
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
     $(PROTOBUF_C_CFLAGS)

@@ -105,13 +105,13 @@ static void on_connection(uv_stream_t *listener, int status)
 {
     struct http_server *server = TL_CAST(http_server, listener->data, HTTP_SERVER_MAGIC);
     check(server);
-    struct admission *strangers = http_listener_admission(server, listener);
+    struct admission *preauth = http_listener_admission(server, listener);
     if (status != 0) {
         server->counters.accept_failures_count++;
-    } else if (admission_may_accept(strangers, listener)) {
+    } else if (admission_may_accept(preauth, listener)) {
         do {
             http_connection_accept(server, listener);
-        } while (admission_may_accept_another(strangers, listener));
+        } while (admission_may_accept_another(preauth, listener));
     }
 }
 

@@ -1,4 +1,4 @@
-/* admission.c - limits for the strangers of a port: its connections that have not authenticated. */
+/* admission.c - limits for the connections of a port that have not authenticated. */
 
 #include "trilith/net/admission.h"
 

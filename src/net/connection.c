@@ -112,7 +112,7 @@ static void on_handle_closed(uv_handle_t *handle)
     connection_unuse(connection);
 }
 
-static bool connection_is_stranger(const struct peer_connection *connection)
+static bool connection_is_preauth(const struct peer_connection *connection)
 {
     return connection->purpose == CONNECTION_ACCEPTED &&
            (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_DRAINING);
@@ -148,7 +148,7 @@ void connection_close(struct peer_connection *connection)
     }
     connection_check(connection);
 
-    admission_remove(&connection->transport->strangers, &connection->stranger);
+    admission_remove(&connection->transport->preauth, &connection->preauth);
     if (connection->endpoint != NULL) {
         endpoint_release(TL_TAKE(&connection->endpoint));
     }
@@ -221,7 +221,7 @@ static void on_deadline(uv_timer_t *timer)
     struct peer_connection *connection = TL_CAST(peer_connection, timer->data, CONNECTION_MAGIC);
     if (connection->is_silenced) {
         connection_end(connection, END_LOST);
-    } else if (connection_is_stranger(connection)) {
+    } else if (connection_is_preauth(connection)) {
         connection_reject(connection, NULL, "silent");
     } else if (connection->state == CONNECTION_CONNECTING) {
         connect_failed(connection, UV_ETIMEDOUT);
@@ -349,8 +349,8 @@ static enum tl_err decode_next_frame(struct peer_connection *connection, struct 
 
     /* Until the other side has identified itself, it must not make this node allocate a large
      * buffer. */
-    size_t payload_bytes_max = connection->state == CONNECTION_UP ? FRAME_PAYLOAD_BYTES_MAX
-                                                                  : CONNECTION_STRANGER_BYTES_MAX;
+    size_t payload_bytes_max =
+        connection->state == CONNECTION_UP ? FRAME_PAYLOAD_BYTES_MAX : CONNECTION_PREAUTH_BYTES_MAX;
     if (connection->purpose == CONNECTION_INQUIRY) payload_bytes_max = INQUIRY_REPLY_BYTES_MAX;
     if (header.payload_bytes > payload_bytes_max) {
         return TL_ERR_INVALID;
@@ -702,7 +702,7 @@ void connection_start(struct peer_connection *connection)
     }
 }
 
-static void name_stranger(struct peer_connection *connection)
+static void name_accepted(struct peer_connection *connection)
 {
     struct sockaddr_storage from;
     int from_bytes = sizeof from;
@@ -727,18 +727,18 @@ void connection_accept(struct transport *transport, uv_stream_t *listener)
         return;
     }
 
-    name_stranger(connection);
+    name_accepted(connection);
     transport->pump->metrics.connections_accepted_count++;
 
     /* In a large cluster, the connections of the peers alone could reach the usual limit. */
     uint32_t extra_count = (transport_scale(transport) - 1) * RAFT_MEMBERS_MAX * PEER_CLASSES_COUNT;
-    if (transport->strangers.count >= PUMP_STRANGERS_MAX + extra_count) {
-        struct admission_entry *victim = admission_choose_victim(&transport->strangers);
-        connection_reject(TL_CONTAINER_OF(victim, struct peer_connection, stranger), NULL,
+    if (transport->preauth.count >= PUMP_PREAUTH_MAX + extra_count) {
+        struct admission_entry *victim = admission_choose_victim(&transport->preauth);
+        connection_reject(TL_CONTAINER_OF(victim, struct peer_connection, preauth), NULL,
                           "too_many");
     }
 
-    admission_add(&transport->strangers, &connection->stranger, &connection->tcp);
+    admission_add(&transport->preauth, &connection->preauth, &connection->tcp);
     tcp_set_options(connection);
     begin(connection);
 }

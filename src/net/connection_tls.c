@@ -23,7 +23,7 @@ enum credentials_line connection_line(const struct peer_connection *connection)
 void connection_charge(struct peer_connection *connection, uint64_t began_ns)
 {
     if (connection->purpose != CONNECTION_ACCEPTED) return;
-    admission_charge(&connection->transport->strangers, &connection->stranger,
+    admission_charge(&connection->transport->preauth, &connection->preauth,
                      clock_thread_cpu_ns() - began_ns);
 }
 
@@ -103,7 +103,7 @@ bool connection_receive_bytes(struct peer_connection *connection, size_t count)
     }
 
     if (is_accepted && is_handshake &&
-        !admission_may_continue(&connection->transport->strangers, &connection->stranger)) {
+        !admission_may_continue(&connection->transport->preauth, &connection->preauth)) {
         int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
         TL_ASSERT(rc == 0);
         return false;

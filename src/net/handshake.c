@@ -167,7 +167,7 @@ static void on_hello(struct peer_connection *connection, const struct hello *hel
     bool is_successor =
         hello->is_successor && connection->tag == peer->process.tag && link_accepts_successor(link);
     if (connection->purpose == CONNECTION_ACCEPTED) {
-        admission_admit(&transport->strangers, &connection->stranger);
+        admission_admit(&transport->preauth, &connection->preauth);
         send_hello(connection, link, is_successor);
     }
 

@@ -291,7 +291,7 @@ enum connection_end {
 #define CONNECTION_RECEIVE_KEPT_BYTES (1024u * 1024u)
 /* The largest frame payload accepted before the handshake is complete. It bounds the memory that an
  * unidentified node can use. */
-#define CONNECTION_STRANGER_BYTES_MAX (PLACEMENT_BYTES_MAX + 4096u)
+#define CONNECTION_PREAUTH_BYTES_MAX (PLACEMENT_BYTES_MAX + 4096u)
 
 /* A partly received frame counts as evidence that its sender is alive, but only for a limited time:
  * CONNECTION_PARTIAL_NS, plus the time that the bytes received so far would take at the rate
@@ -355,7 +355,7 @@ struct peer_connection {
     bool is_silenced;
     /* This connection's entry in the list of accepted connections that have not completed the
      * handshake. */
-    struct admission_entry stranger;
+    struct admission_entry preauth;
     /* The connection's TLS session, which it owns; NULL if the connection is not encrypted. */
     struct tls *tls;
     /* True if this connection is opened to replace a working one to the same peer. */
@@ -470,7 +470,7 @@ void connection_tls_begin(struct peer_connection *connection);
  * connection uses TLS. May close the connection. Returns false if the bytes must not be handled
  * now; connection_resume_handshake() does that unless the connection was closed. */
 bool connection_receive_bytes(struct peer_connection *connection, size_t count);
-/* Charges the thread's CPU time since began_ns to the strangers, if the connection was accepted. */
+/* Charges the thread's CPU time since began_ns to the admission, if the connection was accepted. */
 void connection_charge(struct peer_connection *connection, uint64_t began_ns);
 /* Continues the TLS handshake, and decrypts pending input into the connection's receive buffer. May
  * close the connection. */
@@ -635,7 +635,7 @@ struct transport {
     /* Connections that have sent as many bytes as one transport_work() call allows, and continue in
      * the next call. */
     struct peer_connection *dirty_later;
-    struct admission strangers;
+    struct admission preauth;
     /* Connections that will carry a message about forming or joining a cluster, and have yet to
      * start connecting. */
     struct peer_connection *asks;

@@ -19,10 +19,10 @@ static void on_connection(uv_stream_t *listener, int status)
 {
     struct pump *pump = TL_CAST(pump, listener->data, PUMP_MAGIC);
     /* An error means that the client has gone, or that no descriptor is free. */
-    if (status == 0 && admission_may_accept(&pump->transport.strangers, listener)) {
+    if (status == 0 && admission_may_accept(&pump->transport.preauth, listener)) {
         do {
             connection_accept(&pump->transport, listener);
-        } while (admission_may_accept_another(&pump->transport.strangers, listener));
+        } while (admission_may_accept_another(&pump->transport.preauth, listener));
     }
 }
 
@@ -87,7 +87,7 @@ void transport_close(struct transport *transport)
     }
     TL_ASSERT(transport->dirty == NULL);
     TL_ASSERT(transport->dirty_later == NULL);
-    TL_ASSERT(transport->strangers.count == 0);
+    TL_ASSERT(transport->preauth.count == 0);
     resolver_close(transport);
 }
 
@@ -299,13 +299,13 @@ static void peers_renew(struct transport *transport)
 
 void transport_resume_handshakes(struct transport *transport)
 {
-    struct admission *strangers = &transport->strangers;
-    admission_begin_turn(strangers, uv_hrtime());
-    for (uv_stream_t *listener; (listener = admission_dequeue_listener(strangers)) != NULL;) {
+    struct admission *preauth = &transport->preauth;
+    admission_begin_turn(preauth, uv_hrtime());
+    for (uv_stream_t *listener; (listener = admission_dequeue_listener(preauth)) != NULL;) {
         connection_accept(transport, listener);
     }
-    for (struct admission_entry *entry; (entry = admission_dequeue(strangers)) != NULL;) {
-        connection_resume_handshake(TL_CONTAINER_OF(entry, struct peer_connection, stranger));
+    for (struct admission_entry *entry; (entry = admission_dequeue(preauth)) != NULL;) {
+        connection_resume_handshake(TL_CONTAINER_OF(entry, struct peer_connection, preauth));
     }
 }
 

@@ -141,8 +141,7 @@ static void on_prepare(uv_prepare_t *handle)
     check_deadline(pump);
     int rc = 0;
     bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL ||
-                    pump->transport.has_held_reads ||
-                    admission_has_work(&pump->transport.strangers);
+                    pump->transport.has_held_reads || admission_has_work(&pump->transport.preauth);
     if (has_work && pump->stage < PUMP_ENDING_WORKERS) {
         rc = uv_idle_start(&pump->idle, on_idle);
     } else {

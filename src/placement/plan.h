@@ -54,7 +54,7 @@ uint32_t plan_replicas_max(const struct plan *plan, uint32_t shard);
 struct member_set plan_holders(const struct plan *plan, uint32_t tablets);
 /* Adds members without a shard to the shard until it has `size` members, and returns the added
  * members. Only candidates with enough space are added: first those that hold the shard's tablets,
- * then the preferred ones. A member of a crowded zone does not join, so that the place remains free
+ * then the preferred ones. A member of an overfull zone does not join, so that the place remains free
  * for a member of the missing zone. */
 struct member_set plan_recruit(struct plan *plan, uint32_t shard, uint32_t size,
                                struct member_set candidates, struct member_set preferred);

@@ -10,7 +10,7 @@
 
 #include "trilith/security/credentials.h"
 
-/* The groups of a node's key exchanges. A stranger chooses among them, so P-384 and P-521, which
+/* The groups of a node's key exchanges. Any client chooses among them, so P-384 and P-521, which
  * take many times longer, are absent. */
 #define TLS_EXCHANGE_GROUPS "X25519:P-256"
 /* The groups for clients of a node with --allow-p384. */

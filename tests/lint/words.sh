@@ -2,9 +2,9 @@
 # words.sh - prints the lines, in any language, that break the rules about words in docs/style.md. Run by tidy.sh.
 set -eu
 cd "${srcdir:-.}"
-terms='answer(s|ed|ing)?|births?|newcomers?|rooms?|is_right|carry_out|given_up'
-# An error message that may contain a banned word, because users' scripts may depend on its exact text.
-allowed='Socket address does not answer'
+terms='answer(s|ed|ing)?|births?|crowd(s|ed)?|newcomers?|strangers?|rooms?|is_right|carry_out|given_up'
+# Messages and metrics that may contain a banned word, because users' scripts may depend on their exact text.
+allowed='Socket address does not answer|(trilith_|")http_strangers|"inquiry_of_stranger"'
 
 search() { # Arguments: the options and the pattern for grep.
     find src include tests bench -type f ! -name words.sh ! -path '*/corpus/*' |
@@ -16,7 +16,7 @@ report() { # Argument: the message to print for each matching line.
     cut -d: -f1,2 | sed "s,\$,: $1,"
 }
 
-search -i "(^|[^a-z])(un)?($terms)([^a-z]|\$)" | grep -vF "$allowed" |
+search -i "(^|[^a-z])(un)?($terms)([^a-z]|\$)" | grep -vE "$allowed" |
     report 'nonstandard term; see "Terms" in docs/style.md'
 # These words are banned only in the names of structs and functions, because "best effort" is a standard term.
 search 'struct (effort|glance)|(effort|glance)s?[_(]|_(effort|glance)' |

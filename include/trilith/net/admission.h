@@ -1,4 +1,4 @@
-/* admission.h - limits for the strangers of a port: its connections that have not authenticated.
+/* admission.h - limits for the connections of a port that have not authenticated.
  *
  * Role:       Anyone can open such connections, so they must not use up the resources of others.
  *             This module limits their time on the loop thread, decides whose turn it is, and
@@ -6,7 +6,7 @@
  *             on time, a burst of TLS handshakes would delay heartbeats and cause an election.
  * Thread:     the loop thread.
  * Ownership:  an entry is a field of its connection. Zeroed structs are valid and empty.
- * Limits:     Strangers get ADMISSION_TURN_NS of each turn. After a burst of ADMISSION_BURST_NS,
+ * Limits:     Preauth connections get ADMISSION_TURN_NS of each turn. After a burst of ADMISSION_BURST_NS,
  *             they get ADMISSION_SHARE_PERCENT of the elapsed time. The time of a connection that
  *             authenticates is refunded, so the share does not limit legitimate clients.
  */
@@ -108,7 +108,7 @@ struct admission_entry *admission_choose_holder(const struct admission *admissio
 /* Begins a turn of the loop. now_ns is the time of a monotonic clock. */
 void admission_begin_turn(struct admission *admission, uint64_t now_ns);
 /* Charges CPU time that the loop thread has spent on a connection, even if its entry has been
- * removed meanwhile. With elapsed time, other processes could use up the strangers' share. */
+ * removed meanwhile. With elapsed time, other processes could use up the preauth share. */
 void admission_charge(struct admission *admission, struct admission_entry *entry, uint64_t ns);
 /* Queues an entry that has work to do, unless it is queued already. The queues of all addresses and
  * kinds take turns. In a queue the newest entry is first, so that some connections complete in time

@@ -40,7 +40,7 @@ struct uv_loop_s;
 #define PUMP_QUEUE_FRAMES_MAX 4096u
 /* Limit of accepted connections that have not sent a hello. At the limit, a new connection closes
  * the oldest connection of the source address that has the most. */
-#define PUMP_STRANGERS_MAX 128u
+#define PUMP_PREAUTH_MAX 128u
 
 struct pump_options {
     struct node_options node;

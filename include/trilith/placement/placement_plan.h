@@ -23,7 +23,7 @@
  * group exists exactly if there are members in three zones. So if the members that are up are in at
  * least three zones, then after placement_plan_first(), _reshard(), _assign() and _members() every
  * tablet that has a quorum survives the loss of any zone, unless the cluster has one replica for
- * each shard. To that end a tablet leaves out members of its shard that are in a crowded zone, and
+ * each shard. To that end a tablet leaves out members of its shard that are in an overfull zone, and
  * has guests if its shard is in fewer than three zones. With two zones, each tablet has a replica
  * in both. A division of the members gives every shard three zones if any division into shards of
  * the same sizes does. If no two members share a zone, zones have no effect on shards and replicas.

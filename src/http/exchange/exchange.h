@@ -103,7 +103,7 @@ enum handshake_result {
     HANDSHAKE_COMPLETED,
     HANDSHAKE_FAILED,
     HANDSHAKE_TIMEOUT,
-    HANDSHAKE_EVICTED, /* closed because the strangers had reached a limit */
+    HANDSHAKE_EVICTED, /* closed because a limit of protocol/preauth.c was reached */
     HANDSHAKE_RESULTS_COUNT
 };
 
@@ -136,8 +136,8 @@ struct http_counters {
     uint64_t records_refusals_count;  /* writes refused for lack of a free idempotency record */
     uint64_t denials[REFUSALS_COUNT]; /* requests refused by respond_denial(), by reason */
     uint64_t handshakes[HANDSHAKE_RESULTS_COUNT];
-    uint64_t strangers_evicted_count;
-    uint64_t strangers_ns;      /* the loop thread's time for connections that were not admitted */
+    uint64_t preauth_evicted_count;
+    uint64_t preauth_ns;        /* the loop thread's time for connections that were not admitted */
     uint64_t bad_records_count; /* TLS connections that failed after their handshake */
     uint64_t anonymous_count;   /* requests that need a token, and were admitted without one */
     uint64_t plain_count;       /* requests that need a token, and were admitted without TLS */
@@ -251,8 +251,8 @@ struct http_server {
     uint32_t other_fds_count; /* the open descriptors besides these connections, as last listed */
     size_t held_bytes;        /* memory held by incomplete request bodies and unsent responses */
     /* The connections without an admitted caller and their memory, at the start of the turn. */
-    uint32_t strangers_count;
-    size_t strangers_bytes;
+    uint32_t preauth_count;
+    size_t preauth_bytes;
     uint32_t exchanges_waiting_count;
     uint32_t exchanges_writing_count;
     h2o_linklist_t starved;       /* streams that wait for memory, longest wait first */
@@ -319,7 +319,7 @@ struct http_remote {
     bool is_on_metrics_port;   /* true if the client has connected to --metrics-listen */
     uint32_t source;           /* the number of the address, below ADMISSION_SOURCES_COUNT */
     enum { LOGIN_NONE, LOGIN_WAITING, LOGIN_ENDED } first_login;
-    /* The callback that lifts the limits of a stranger after a login; may be NULL. */
+    /* The callback that lifts the preauth limits after a login; may be NULL. */
     void (*on_logged_in)(struct http_remote *remote);
 };
 

@@ -355,7 +355,7 @@ void exchange_log_in(struct exchange *exchange, struct bytes name, struct bytes 
     if (remote->first_login == LOGIN_NONE) remote->first_login = LOGIN_WAITING;
     exchange->is_unlimited = true; /* a client that has left must not cost a hash */
 
-    /* Go's client logs in before each stream. Strangers at its address must not hinder that. */
+    /* Go's client logs in before each stream. Attackers at its address must not hinder that. */
     bool is_known = bytes_equal(exchange_caller_name(exchange), name);
     enqueue(exchange, 2 * remote->source + is_known,
             (struct login){.name = name, .password = password, .on_hashed = on_valid});

@@ -7,7 +7,7 @@
  * counted and never refused for this reason. When the number of connections is at its limit, the
  * one that has been idle for longest is closed to admit a new one. An HTTP/2 connection has many
  * requests, so all of them are counted, however small they are. Connections on which no caller has
- * been admitted have limits of their own (strangers.c).
+ * been admitted have limits of their own (preauth.c).
  *
  * A handler may abort a connection, but the connection's memory is freed only in a later turn, and
  * is counted until then. Up to ABORTED_CREDIT_BYTES of that memory can be reserved in advance, so
@@ -31,8 +31,8 @@
 #define SLOW_CLIENT_CHECKS_MAX 64u
 #define UNREADABLE_RESPONSE_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
-/* At the connection limit, this many strangers may take the places of idle admitted connections. */
-#define DISPLACING_STRANGERS_MAX 64u
+/* At the connection limit, this many preauth connections may replace idle admitted connections. */
+#define DISPLACING_PREAUTH_MAX 64u
 #define ABORTED_CREDIT_BYTES (16u * 1024u * 1024u)
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
@@ -105,12 +105,11 @@ void http_connection_count(struct http_connection *connection)
     struct http_server *server = connection->server;
     size_t bytes = held_bytes_of(connection);
 
-    /* A stranger's memory has a limit of its own, so that it cannot displace admitted clients. */
+    /* Preauth memory has a limit of its own, so that it cannot displace admitted clients. */
     if (!connection->is_admitted) {
         if (connection->tls != NULL) bytes += tls_memory_bytes(connection->tls);
-        if (admission_contains(&connection->stranger))
-            admission_set_bytes(http_connection_admission(connection), &connection->stranger,
-                                bytes);
+        if (admission_contains(&connection->preauth))
+            admission_set_bytes(http_connection_admission(connection), &connection->preauth, bytes);
         return;
     }
 
@@ -221,7 +220,7 @@ bool http_connection_reserve(const struct http_connection *connection, size_t by
                              size_t bytes_max)
 {
     if (connection->is_admitted) return http_reserve_memory(connection->server, bytes, bytes_max);
-    return held_bytes_of(connection) + bytes <= http_stranger_bytes_max(connection);
+    return held_bytes_of(connection) + bytes <= http_preauth_bytes_max(connection);
 }
 
 /* ---- the end of a connection ---- */
@@ -256,10 +255,10 @@ void http_connections_shut_down(const struct http_server *server, int how)
         for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
             struct http_connection *connection =
                 TL_CONTAINER_OF(link, struct http_connection, link);
-            /* A stranger would have to wait for its turn to notice the shutdown. */
-            if (admission_contains(&connection->stranger) &&
+            /* A preauth connection would have to wait for its turn to notice the shutdown. */
+            if (admission_contains(&connection->preauth) &&
                 (how == SHUT_RDWR || !connection->has_received)) {
-                http_stranger_remove(connection);
+                http_preauth_remove(connection);
                 http_connection_cut(connection);
             } else if (connection->http2 != NULL && how == SHUT_RD) {
                 http2_stop(connection->http2);
@@ -290,7 +289,7 @@ static void on_connection_closed(uv_handle_t *handle)
     }
 
     tls_destroy(TL_TAKE(&connection->tls));
-    http_stranger_remove(connection);
+    http_preauth_remove(connection);
     http_input_forget(connection);
     h2o_linklist_unlink(&connection->link);
     TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
@@ -616,7 +615,7 @@ static void maybe_check_caller(struct http_connection *connection)
 
     connection->is_caller_checked = true;
     if (refusal == REFUSAL_NONE) {
-        http_stranger_admit(connection);
+        http_preauth_admit(connection);
         return;
     }
     connection->server->counters.denials[refusal]++;
@@ -727,14 +726,13 @@ static bool close_idlest(struct http_server *server)
 }
 
 /* Closes a connection for a new one at the limit. Returns false if none can be closed. Without the
- * exception for a few strangers, new clients would evict each other while old ones are idle. */
+ * exception for a few connections, new clients would evict each other while old ones are idle. */
 static bool close_another(struct http_server *server)
 {
-    uint32_t count = server->http1->strangers.count;
-    bool are_few =
-        count < TL_MIN(DISPLACING_STRANGERS_MAX, server->options.connections_max / 4 + 1);
+    uint32_t count = server->http1->preauth.count;
+    bool are_few = count < TL_MIN(DISPLACING_PREAUTH_MAX, server->options.connections_max / 4 + 1);
     if (are_few && close_idlest(server)) return true;
-    if (count > 0) http_strangers_evict_one(server);
+    if (count > 0) http_preauth_evict_one(server);
     return count > 0;
 }
 
@@ -761,7 +759,7 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
     }
 
     connection->is_admitted = server->options.credentials == NULL && !is_scraper;
-    if (!connection->is_admitted) http_stranger_add(connection);
+    if (!connection->is_admitted) http_preauth_add(connection);
     /* Best effort; a response is a single write anyway. */
     (void)uv_tcp_nodelay(&connection->tcp, 1);
     (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* best effort */

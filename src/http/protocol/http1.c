@@ -190,8 +190,8 @@ static int on_request(h2o_handler_t *handler, h2o_req_t *req)
     const struct failure *failure = http_connection_check(connection);
     struct exchange *exchange = create_exchange(connection, req);
     req->http1_is_persistent = is_persistent(req);
-    /* A pipelined request is not read from the socket, so it would escape a stranger's limits. */
-    if (http_stranger_identify(connection, &exchange->request) != REFUSAL_NONE &&
+    /* A pipelined request is not read from the socket, so it would escape the preauth limits. */
+    if (http_preauth_identify(connection, &exchange->request) != REFUSAL_NONE &&
         (connection->head.is_chunked || has_next(exchange))) {
         req->http1_is_persistent = 0;
     }
@@ -272,14 +272,14 @@ void http1_on_turn(struct http_server *server)
     server->counters.unreadable_count =
         server->http1->unparsed_count + errors[H2O_STATUS_ERROR_400] + errors[H2O_STATUS_ERROR_417];
     server->counters.bodies_too_large_count = errors[H2O_STATUS_ERROR_413];
-    server->strangers_count = server->http1->strangers.count + server->http1->scrapers.count;
-    server->strangers_bytes = server->http1->strangers.bytes + server->http1->scrapers.bytes;
+    server->preauth_count = server->http1->preauth.count + server->http1->scrapers.count;
+    server->preauth_bytes = server->http1->preauth.bytes + server->http1->scrapers.bytes;
 }
 
 bool http1_has_work(const struct http_server *server)
 {
     struct http1 *http1 = server->http1;
     return !h2o_linklist_is_empty(&http1->written) || http1->unread_count > 0 ||
-           admission_has_work(&http1->strangers) || admission_has_work(&http1->scrapers) ||
-           http_strangers_can_unpark(server);
+           admission_has_work(&http1->preauth) || admission_has_work(&http1->scrapers) ||
+           http_preauth_can_unpark(server);
 }

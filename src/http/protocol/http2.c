@@ -21,9 +21,9 @@
 /* The rate limit for frames that transfer nothing: a burst of this many, plus one per
  * millisecond and one per response. */
 #define WASTE_BURST 10000u
-/* The output of a stranger in one step. It is less than a piece, so that a large response waits for
- * the strangers' time again. */
-#define STRANGER_WRITE_BYTES (HTTP_PIECE_BYTES / 2)
+/* The output of a preauth connection in one step. It is less than a piece, so that a large response waits for
+ * the preauth time again. */
+#define PREAUTH_WRITE_BYTES (HTTP_PIECE_BYTES / 2)
 #define OUTPUT_TURN_NS 4000000u /* the time after which a turn runs no further session */
 /* The limit of unsent acknowledgements of pings and settings. A single read cannot cause this many,
  * so only a client that does not read reaches the limit. */
@@ -320,7 +320,7 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
 
     bool is_small = session->unsent_bytes <= HTTP_SMALL_BYTES || !connection->is_admitted;
     size_t bytes_max = is_small ? HTTP_TURN_BYTES : *budget_bytes;
-    if (!connection->is_admitted) bytes_max = STRANGER_WRITE_BYTES;
+    if (!connection->is_admitted) bytes_max = PREAUTH_WRITE_BYTES;
     if (connection->is_aborted) bytes_max = HTTP_TURN_BYTES;
     size_t bytes = http2_socket_flush(session, bytes_max);
     if (!is_small) *budget_bytes -= TL_MIN(bytes, *budget_bytes);
@@ -363,7 +363,7 @@ void http2_end_writes(struct http_server *server)
 }
 
 /* Runs a session, and removes it from its list. Returns whether the session must run again in the
- * next turn. A stranger waits among the other strangers instead. */
+ * next turn. A preauth connection waits in its admission instead. */
 static bool run_turn(struct http2_session *session, size_t *budget_bytes)
 {
     struct http_connection *connection = session->connection;
@@ -372,9 +372,9 @@ static bool run_turn(struct http2_session *session, size_t *budget_bytes)
         if (session->is_broken) close_socket(session);
         return false;
     }
-    uint64_t began_ns = http_stranger_begin_work(connection);
+    uint64_t began_ns = http_preauth_begin_work(connection);
     bool has_work = run_session(session, budget_bytes);
-    http_stranger_end_work(connection, began_ns);
+    http_preauth_end_work(connection, began_ns);
     if (has_work && !connection->is_admitted) http_input_enqueue(connection);
     return has_work && connection->is_admitted;
 }

@@ -13,7 +13,7 @@
 
 /* The limit of all fields, which allows for a path with four percent-encoded keys. */
 #define HTTP2_HEAD_BYTES_MAX (64u * 1024u)
-/* The limit of all fields without the path, and of all fields of a stranger. */
+/* The limit of all fields without the path, and of all fields before authentication. */
 #define HTTP2_FIELDS_BYTES_MAX (16u * 1024u)
 #define HTTP2_FIELD_OVERHEAD_BYTES 32u /* RFC 9113 6.5.2 adds this to the size of each field */
 

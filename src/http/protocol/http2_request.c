@@ -252,10 +252,10 @@ static void end_request(struct http2_call *call)
 
 /* Admits the connection if the call has valid credentials. If the node requires TLS, a connection
  * without TLS ends with its first request other than a health check. */
-static void identify_stranger(struct http2_call *call)
+static void identify_preauth(struct http2_call *call)
 {
     struct http2_session *session = call->session;
-    if (http_stranger_identify(session->connection, &call->head.request) != REFUSAL_TLS_REQUIRED ||
+    if (http_preauth_identify(session->connection, &call->head.request) != REFUSAL_TLS_REQUIRED ||
         router_is_health_check(call->head.request.target)) {
         return;
     }
@@ -274,8 +274,8 @@ static bool end_head(struct http2_call *call, bool has_body)
     http2_head_end(head, !router_is_health_check(head->request.target));
     http2_call_count(call);
 
-    identify_stranger(call);
-    /* The path precedes the token, so a stranger's long path can be refused only now. */
+    identify_preauth(call);
+    /* The path precedes the token, so a long path without a token can be refused only now. */
     if (!session->connection->is_admitted && head->bytes > HTTP2_FIELDS_BYTES_MAX &&
         head->failure == NULL)
         head->failure = failure_of_refusal(REFUSAL_FIELDS_LARGE);

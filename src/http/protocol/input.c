@@ -2,7 +2,7 @@
  *
  * libuv only reports that a socket has input. A connection then reads and parses for one step of
  * about HTTP_INPUT_STEP_NS. An admitted connection does that at once while the turn has time left,
- * and otherwise waits in a queue. Strangers always wait, follow the admitted connections, and have
+ * and otherwise waits in a queue. Preauth connections always wait, follow the admitted connections, and have
  * a time limit of their own (admission.h). Input that waits stays in the kernel, whose flow control
  * slows the sender down.
  */
@@ -12,14 +12,14 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-#define STRANGER_READ_BYTES 4096u
+#define PREAUTH_READ_BYTES 4096u
 /* The number of queued connections that the loop continues to poll. Pausing a socket costs system
  * calls, but libuv repeats its poll as long as 1,024 sockets are ready. */
 #define POLLED_UNREAD_MAX 512u
 
 ssize_t http_input_receive(struct http_connection *connection, void *out_bytes, size_t capacity)
 {
-    capacity = TL_MIN(capacity, connection->is_admitted ? HTTP_PIECE_BYTES : STRANGER_READ_BYTES);
+    capacity = TL_MIN(capacity, connection->is_admitted ? HTTP_PIECE_BYTES : PREAUTH_READ_BYTES);
     uv_os_fd_t fd;
     if (uv_fileno((const uv_handle_t *)&connection->tcp, &fd) != 0) return -1;
     ssize_t count = recv(fd, out_bytes, capacity, 0);
@@ -32,7 +32,7 @@ ssize_t http_input_receive(struct http_connection *connection, void *out_bytes, 
 static void read_step(struct http_connection *connection)
 {
     bool is_admitted = connection->is_admitted;
-    uint64_t work_ns = http_stranger_begin_work(connection);
+    uint64_t work_ns = http_preauth_begin_work(connection);
     uint64_t began_ns = uv_hrtime();
     if (connection->http2 != NULL) {
         http2_socket_read(connection->http2, began_ns + HTTP_INPUT_STEP_NS);
@@ -42,14 +42,14 @@ static void read_step(struct http_connection *connection)
         http_connection_discard(connection);
     }
     if (is_admitted) connection->server->http1->input_ns += uv_hrtime() - began_ns;
-    http_stranger_end_work(connection, work_ns);
+    http_preauth_end_work(connection, work_ns);
 }
 
 void http_input_enqueue(struct http_connection *connection)
 {
     struct http1 *http1 = connection->server->http1;
-    if (admission_contains(&connection->stranger)) {
-        http_stranger_enqueue(connection);
+    if (admission_contains(&connection->preauth)) {
+        http_preauth_enqueue(connection);
     } else if (!h2o_linklist_is_linked(&connection->unread)) {
         h2o_linklist_insert(&http1->unread, &connection->unread);
         http1->unread_count++;
@@ -102,19 +102,19 @@ static void resume(struct http_connection *connection)
     read_step(connection);
 }
 
-/* Accepts and reads the waiting strangers of one port. */
-static void resume_strangers(struct http_server *server, struct admission *strangers)
+/* Accepts and reads the waiting preauth connections of one port. */
+static void resume_preauth(struct http_server *server, struct admission *preauth)
 {
-    for (uv_stream_t *listener; (listener = admission_dequeue_listener(strangers)) != NULL;) {
+    for (uv_stream_t *listener; (listener = admission_dequeue_listener(preauth)) != NULL;) {
         http_connection_accept(server, listener);
     }
-    for (struct admission_entry *entry; (entry = admission_dequeue(strangers)) != NULL;) {
-        resume(TL_CONTAINER_OF(entry, struct http_connection, stranger));
+    for (struct admission_entry *entry; (entry = admission_dequeue(preauth)) != NULL;) {
+        resume(TL_CONTAINER_OF(entry, struct http_connection, preauth));
     }
 
-    /* The strangers' turn begins here, so that their output counts against their next input. */
-    admission_begin_turn(strangers, uv_hrtime());
-    if (admission_has_queued(strangers)) exchanges_wake_later(server);
+    /* Their turn begins here, so that their output counts against their next input. */
+    admission_begin_turn(preauth, uv_hrtime());
+    if (admission_has_queued(preauth)) exchanges_wake_later(server);
 }
 
 void http_input_on_turn(struct http_server *server)
@@ -128,9 +128,9 @@ void http_input_on_turn(struct http_server *server)
         resume(connection);
     }
 
-    struct http_connection *unparked = http_strangers_unpark(server);
+    struct http_connection *unparked = http_preauth_unpark(server);
     if (unparked != NULL) resume(unparked);
-    resume_strangers(server, &http1->strangers);
-    if (server->options.metrics_port != 0) resume_strangers(server, &http1->scrapers);
+    resume_preauth(server, &http1->preauth);
+    if (server->options.metrics_port != 0) resume_preauth(server, &http1->scrapers);
     if (!h2o_linklist_is_empty(&http1->parked)) exchanges_wake_later(server);
 }

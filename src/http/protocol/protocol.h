@@ -28,18 +28,18 @@
 /* The kernel's limit of unsent bytes per socket. */
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES)
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
-/* The limits for strangers, that is, connections on which no caller has been admitted yet. Together
- * they may have half as much memory as held_bytes_max, but at most HTTP_STRANGERS_BYTES_MAX. */
-#define HTTP_STRANGERS_MAX 4096u
-#define HTTP_STRANGERS_BYTES_MAX (64u * 1024u * 1024u)
-/* The connections of the metrics port stay strangers, and have these limits of their own. */
+/* The limits for preauth connections, on which no caller has been admitted yet. Together
+ * they may have half as much memory as held_bytes_max, but at most HTTP_PREAUTH_TOTAL_BYTES_MAX. */
+#define HTTP_PREAUTH_MAX 4096u
+#define HTTP_PREAUTH_TOTAL_BYTES_MAX (64u * 1024u * 1024u)
+/* The connections of the metrics port stay preauth, and have these limits of their own. */
 #define HTTP_SCRAPERS_MAX 128u
 #define HTTP_SCRAPERS_BYTES_MAX (8u * 1024u * 1024u)
 /* The limit of one such connection, which holds the metrics of the largest cluster. */
 #define HTTP_SCRAPER_BYTES_MAX (2u * 1024u * 1024u)
-/* The memory limit for the requests of one stranger. It allows for a browser, which requests all
+/* The memory limit for the requests of one preauth connection. It allows for a browser, which requests all
  * files of the dashboard at once and without a token. */
-#define HTTP_STRANGER_BYTES_MAX (32u * HTTP_SMALL_BYTES)
+#define HTTP_PREAUTH_BYTES_MAX (32u * HTTP_SMALL_BYTES)
 /* The time for which one turn reads and parses the input of admitted connections. */
 #define HTTP_INPUT_TURN_NS 4000000u
 /* The time after which a connection lets the others read. */
@@ -56,18 +56,18 @@ struct http1 {
     h2o_linklist_t connections; /* connections, sorted by the time of their last request */
     /* Connections with a running stream; these are not in `connections`. */
     h2o_linklist_t streaming;
-    h2o_linklist_t holding;  /* connections that hold memory, longest wait first */
-    h2o_linklist_t unsent;   /* connections with a write that has not begun */
-    h2o_linklist_t written;  /* connections with a completed write that h2o has not been told of */
-    h2o_linklist_t failing;  /* aborted HTTP/1.1 connections that h2o has not closed yet */
-    size_t aborted_bytes;    /* the part of server->held_bytes that aborted connections hold */
-    uint64_t unparsed_count; /* inputs that h2o has refused without counting them */
-    size_t untrimmed_bytes;  /* growth of the held memory since the heap was last trimmed */
-    struct admission strangers; /* the strangers of the main port */
-    struct admission scrapers;  /* the connections of the metrics port */
-    h2o_linklist_t parked;    /* strangers that wait for the memory of a handshake, oldest first */
-    uint64_t unpark_retry_ms; /* when to look again for a stranger to evict for a parked one */
-    h2o_linklist_t unread;    /* admitted connections whose input waits for a later turn */
+    h2o_linklist_t holding;   /* connections that hold memory, longest wait first */
+    h2o_linklist_t unsent;    /* connections with a write that has not begun */
+    h2o_linklist_t written;   /* connections with a completed write that h2o has not been told of */
+    h2o_linklist_t failing;   /* aborted HTTP/1.1 connections that h2o has not closed yet */
+    size_t aborted_bytes;     /* the part of server->held_bytes that aborted connections hold */
+    uint64_t unparsed_count;  /* inputs that h2o has refused without counting them */
+    size_t untrimmed_bytes;   /* growth of the held memory since the heap was last trimmed */
+    struct admission preauth; /* the admission of the main port */
+    struct admission scrapers; /* the connections of the metrics port */
+    h2o_linklist_t parked;     /* connections that wait for memory for TLS, oldest first */
+    uint64_t unpark_retry_ms;  /* when to look again for a victim for a parked connection */
+    h2o_linklist_t unread;     /* admitted connections whose input waits for a later turn */
     uint32_t unread_count;
     uint64_t input_ns; /* the part of HTTP_INPUT_TURN_NS that this turn has used */
     h2o_timeout_t handshake_timeout;
@@ -104,7 +104,7 @@ struct http_connection {
     struct tls *tls;         /* owned; NULL if the connection does not use TLS */
     struct buf *records;     /* the output of TLS or HTTP/2 that `rest` is writing, or NULL */
     struct http_remote remote;
-    struct admission_entry stranger; /* the entry in its admission, until a caller is admitted */
+    struct admission_entry preauth; /* the entry in its admission, until a caller is admitted */
     bool is_admitted;
     uint64_t received_first_ms;            /* when the first byte was read */
     h2o_linklist_t parked;                 /* the link in http1->parked */
@@ -207,7 +207,7 @@ void http_connection_close(struct http_connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
  * slow clients if that is necessary. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
-/* Returns whether a connection may allocate `bytes`: within the limit of one stranger, or else as
+/* Returns whether a connection may allocate `bytes`: within the limit of one preauth connection, or else as
  * by http_reserve_memory(). */
 bool http_connection_reserve(const struct http_connection *connection, size_t bytes,
                              size_t bytes_max);
@@ -227,7 +227,7 @@ ssize_t http_input_receive(struct http_connection *connection, void *out_bytes, 
 /* Reads the queued connections and accepts postponed ones, as far as the turn's time allows. */
 void http_input_on_turn(struct http_server *server);
 
-/* ---- strangers.c ---- */
+/* ---- preauth.c ---- */
 
 /* These functions return the limits of the port to which a listener or a connection belongs. */
 struct admission *http_listener_admission(const struct http_server *server,
@@ -235,35 +235,34 @@ struct admission *http_listener_admission(const struct http_server *server,
 struct admission *http_connection_admission(const struct http_connection *connection);
 /* Returns the part of connections_max that is reserved for the metrics port. */
 uint32_t http_scrapers_max(const struct http_server *server);
-/* Returns the memory limit for the requests of this stranger. */
-size_t http_stranger_bytes_max(const struct http_connection *connection);
-/* Makes an accepted connection a stranger, and evicts another if there are too many. */
-void http_stranger_add(struct http_connection *connection);
-void http_stranger_remove(struct http_connection *connection);
-/* Queues a stranger for its next step. */
-void http_stranger_enqueue(struct http_connection *connection);
-/* Ends the limits of a stranger. Does nothing for an admitted connection, or on the metrics
+/* Returns the memory limit for the requests of this preauth connection. */
+size_t http_preauth_bytes_max(const struct http_connection *connection);
+/* Begins the limits of an accepted connection, and evicts another if there are too many. */
+void http_preauth_add(struct http_connection *connection);
+void http_preauth_remove(struct http_connection *connection);
+/* Queues a preauth connection for its next step. */
+void http_preauth_enqueue(struct http_connection *connection);
+/* Ends the limits of a preauth connection. Does nothing for an admitted connection, or on the metrics
  * port. */
-void http_stranger_admit(struct http_connection *connection);
-/* Admits a stranger whose request has valid credentials. Returns why they are refused, or
+void http_preauth_admit(struct http_connection *connection);
+/* Admits a preauth connection whose request has valid credentials. Returns why they are refused, or
  * REFUSAL_NONE, which an admitted connection always gets. */
-enum refusal http_stranger_identify(struct http_connection *connection,
-                                    const struct http_request *request);
-/* Evicts the main port's oldest stranger of the address that has the most. There must be a
- * stranger. */
-void http_strangers_evict_one(struct http_server *server);
-/* Returns whether the first bytes of a stranger may be read. Otherwise they begin a TLS handshake
+enum refusal http_preauth_identify(struct http_connection *connection,
+                                   const struct http_request *request);
+/* Evicts the main port's oldest preauth connection of the address that has the most. There must be one. */
+void http_preauth_evict_one(struct http_server *server);
+/* Returns whether the first bytes of a preauth connection may be read. Otherwise they begin a TLS handshake
  * for which there is no memory, and the connection is parked until there is. */
-bool http_stranger_may_begin(struct http_connection *connection);
+bool http_preauth_may_begin(struct http_connection *connection);
 /* Returns a parked connection that the caller must read now, or NULL if there is no time or no
  * memory for another handshake. */
-struct http_connection *http_strangers_unpark(struct http_server *server);
-/* Returns whether http_strangers_unpark() is worth calling. */
-bool http_strangers_can_unpark(const struct http_server *server);
-/* These functions enclose work for a connection. If it is a stranger, the time is charged, and
- * strangers that exceed the memory limits are evicted, possibly this one. */
-uint64_t http_stranger_begin_work(const struct http_connection *connection);
-void http_stranger_end_work(struct http_connection *connection, uint64_t began_ns);
+struct http_connection *http_preauth_unpark(struct http_server *server);
+/* Returns whether http_preauth_unpark() is worth calling. */
+bool http_preauth_can_unpark(const struct http_server *server);
+/* These functions enclose work for a connection. If it is not admitted, the time is charged, and
+ * preauth connections that exceed the memory limits are evicted, possibly this one. */
+uint64_t http_preauth_begin_work(const struct http_connection *connection);
+void http_preauth_end_work(struct http_connection *connection, uint64_t began_ns);
 
 /* ---- http2.c ---- */
 

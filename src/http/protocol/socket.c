@@ -65,7 +65,7 @@ static void pass_shared(struct http_connection *connection, struct bytes arrived
         if (arrived.data[0] == TLS_FIRST_BYTE && !connection->remote.is_on_metrics_port)
             http_tls_begin(connection);
         if (connection->tls == NULL && http_is_open(connection->server))
-            http_stranger_admit(connection);
+            http_preauth_admit(connection);
     }
 
     if (connection->tls != NULL) {
@@ -116,8 +116,8 @@ void http_socket_read(struct http_connection *connection, uint64_t deadline_ns)
         if (connection->exchange != NULL) exchange_on_client_gone(connection->exchange);
         return;
     }
-    bool is_new_stranger = !connection->has_received && admission_contains(&connection->stranger);
-    if (is_new_stranger && !http_stranger_may_begin(connection)) return;
+    bool is_new_preauth = !connection->has_received && admission_contains(&connection->preauth);
+    if (is_new_preauth && !http_preauth_may_begin(connection)) return;
     while (read_once(connection) && connection->socket != NULL &&
            h2o_socket_is_reading(connection->socket) && uv_hrtime() < deadline_ns) {
     }
@@ -148,11 +148,11 @@ static void end_write(struct http_connection *connection)
     h2o_socket_t *socket = connection->socket;
     h2o_socket_cb on_written = TL_TAKE(&socket->_cb.write);
     TL_ASSERT(on_written != NULL);
-    uint64_t began_ns = http_stranger_begin_work(connection);
+    uint64_t began_ns = http_preauth_begin_work(connection);
     /* The callback may close the connection, or start a pipelined request. */
     on_written(socket, TL_TAKE(&connection->write_error));
     check_input(connection);
-    http_stranger_end_work(connection, began_ns);
+    http_preauth_end_work(connection, began_ns);
 }
 
 static void on_rest_written(uv_write_t *request, int status)
@@ -290,9 +290,9 @@ void http_socket_send_responses(struct http_server *server)
         struct http_connection *connection =
             TL_CONTAINER_OF(unsent->next, struct http_connection, written);
         h2o_linklist_unlink(&connection->written);
-        uint64_t began_ns = http_stranger_begin_work(connection);
+        uint64_t began_ns = http_preauth_begin_work(connection);
         begin_write(connection);
-        http_stranger_end_work(connection, began_ns);
+        http_preauth_end_work(connection, began_ns);
     }
 }
 

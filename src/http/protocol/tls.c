@@ -46,7 +46,7 @@ static bool continue_handshake(struct http_connection *connection)
     if (state == TLS_HANDSHAKING) return false;
     server->counters.handshakes[HANDSHAKE_COMPLETED]++;
     h2o_timeout_unlink(&connection->handshake_timeout);
-    if (http_is_open(server)) http_stranger_admit(connection);
+    if (http_is_open(server)) http_preauth_admit(connection);
     return true;
 }
 

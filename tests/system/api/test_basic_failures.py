@@ -133,15 +133,15 @@ def test_a_node_of_another_cluster_is_refused_and_counted(new_cluster):
 
 def test_a_view_does_not_move_a_node_with_data_to_another_cluster(cluster, new_cluster):
     other = new_cluster(1)
-    stranger, member = other.nodes[0], cluster.nodes[0]
-    assert stranger.put("theirs", "x").status == 201
+    outsider, member = other.nodes[0], cluster.nodes[0]
+    assert outsider.put("theirs", "x").status == 201
     # A single-node cluster does not wait for other nodes.
-    assert "event=bootstrap" not in stranger.log_text()
+    assert "event=bootstrap" not in outsider.log_text()
 
-    stranger.kill()
-    stranger.start(view=f"{stranger.address},{member.address}")
+    outsider.kill()
+    outsider.start(view=f"{outsider.address},{member.address}")
     other.wait_ready()
-    assert stranger.get("theirs").body == b"x" and member.get("theirs").status == 404
+    assert outsider.get("theirs").body == b"x" and member.get("theirs").status == 404
 
 
 @pytest.mark.tier(2)
@@ -155,10 +155,10 @@ def test_status_warns_of_old_machines_that_return_after_a_recovery(new_cluster):
     gauge = "trilith_called_by_other_cluster"
 
     # Callers without the secret cause no warning. These two have a leader, which calls at once.
-    strangers = Keys(f"{cluster.dir}/strangers")
+    outsiders = Keys(f"{cluster.dir}/outsiders")
     for node in old:
-        node.start(env={"TRILITH_SECRET_FILE": strangers.secret_file})
-    wait_output(old, ["--secret-file", strangers.secret_file, "put", "key", "value"], 0)
+        node.start(env={"TRILITH_SECRET_FILE": outsiders.secret_file})
+    wait_output(old, ["--secret-file", outsiders.secret_file, "put", "key", "value"], 0)
     wait_metric(survivor, SECRET_REFUSALS, survivor.metrics()[SECRET_REFUSALS] + 1)
     assert survivor.metrics()[gauge] == 0
 

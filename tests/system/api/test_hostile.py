@@ -65,7 +65,7 @@ TURN_MS_MAX = 20  # the CPU time limit for one iteration of the event loop on a 
 LONG_TURN_MS = 200  # the CPU time limit for one iteration of the event loop on any machine
 # The time after which a node with many pending TLS handshakes closes a stalled handshake.
 STALLED_S = 10
-STRANGER = "127.0.0.2"
+OUTSIDER = "127.0.0.2"
 ESTABLISHED = 1
 IP_BIND_ADDRESS_NO_PORT = 24
 
@@ -273,7 +273,7 @@ def send_once(port, text, tls):
     s.settimeout(2)
     try:
         s.setsockopt(socket.IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
-        s.bind((STRANGER, 0))
+        s.bind((OUTSIDER, 0))
         s.connect(("127.0.0.1", port))
         s = tls.wrap_socket(s, server_hostname="127.0.0.1") if tls else s
         s.setblocking(False)
@@ -476,7 +476,7 @@ def test_escapes_stay_within_the_client_memory_with_shards(settings, seed):
 
 
 @contextlib.contextmanager
-def strangers(node, *attacks):
+def outsiders(node, *attacks):
     """Attacks the node during a `with` block. Each attack is a tuple of arguments for waves(), and
     runs in its own process."""
     stop = FORK.Event()
@@ -562,7 +562,7 @@ def rate_of(node, seconds):
 
 @pytest.fixture(scope="module")
 def cluster():
-    """A secured cluster, whose clients with a token must not notice the attacks of strangers."""
+    """A secured cluster, whose clients with a token must not notice the attacks of outsiders."""
     with Cluster(3, ["--client-memory", str(CLIENT_MEMORY)], secured=True) as cluster:
         expect(cluster.leader().put("large", b"v" * 1000 * 1000), 201)
         yield cluster
@@ -585,7 +585,7 @@ def test_unfinished_header_blocks_stay_within_the_client_memory(cluster, node):
         wait_for(
             lambda: memory.growth() > CLIENT_MEMORY or sum(map(is_open, sockets)) < 1000,
             60,
-            "most strangers to be evicted",
+            "most outsiders to be evicted",
             node,
         )
         status = ask(node, cluster.headers, "GET", "/metrics").status
@@ -595,7 +595,7 @@ def test_unfinished_header_blocks_stay_within_the_client_memory(cluster, node):
 
 
 def test_floods_of_frames_cause_no_long_turn_and_no_election(cluster, node, settings):
-    with judging_turns("floods", cluster), strangers(node, *floods_of(cluster)):
+    with judging_turns("floods", cluster), outsiders(node, *floods_of(cluster)):
         time.sleep(settings.seconds)
 
 
@@ -605,15 +605,15 @@ def test_unfinished_requests_do_not_disturb_a_client_with_a_token(cluster, node,
     attacks = unfinished_requests_of(cluster)
     with Grpc(node, cluster.keys.root) as client:
         watches = [client.watch(key=b"watched") for _ in range(20)]
-        with strangers(node, *attacks):
+        with outsiders(node, *attacks):
             use_watches(client, watches, settings.seconds)
 
         attacks += [(2000, [unfinished_block()]), *floods_of(cluster)[:2]]
         # Measure the leader's baseline rate while a follower is attacked, so that the attackers use
         # as much CPU time as when they attack the leader.
-        with strangers(next(other for other in cluster.nodes if other is not node), *attacks):
+        with outsiders(next(other for other in cluster.nodes if other is not node), *attacks):
             control = rate_of(node, settings.seconds)
-        with judging_turns("all attacks", cluster), strangers(node, *attacks):
+        with judging_turns("all attacks", cluster), outsiders(node, *attacks):
             rate = rate_of(node, settings.seconds)
             use_watches(client, watches, settings.seconds / 2)
     print(f"hostile: all attacks: {rate} requests a second, control {control}")
@@ -650,7 +650,7 @@ def test_2000_clients_with_tokens_connect_at_once(cluster, node):
     wait_for(
         lambda: node.metrics().get("trilith_http_strangers", 0) < 10,
         60,
-        "the strangers of earlier attacks to be closed",
+        "the outsiders of earlier attacks to be closed",
         node,
     )
     began, evicted = time.monotonic(), []

@@ -193,7 +193,10 @@ def test_a_browser_without_a_token_gets_the_whole_dashboard(new_cluster):
     """The browser requests the last file before the first has arrived."""
     names = [
         "chart.min.js",
-        *(name.replace("index.html", "") for name in os.listdir(os.path.join(ROOT, "src/dashboard"))),
+        *(
+            name.replace("index.html", "")
+            for name in os.listdir(os.path.join(ROOT, "src/dashboard"))
+        ),
     ]
     cluster = new_cluster(1, ["--client-memory", str(CLIENT_MEMORY)], secured=True)
     node = cluster.nodes[0]

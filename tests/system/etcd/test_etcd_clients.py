@@ -519,15 +519,15 @@ class TestSecured:
 
     @pytest.mark.parametrize("transport", [Grpc, Gateway])
     def test_calls_without_a_valid_token_are_refused(self, node, token, transport):
-        with transport(node) as stranger, transport(node, token[:-4] + "0000") as guesser:
+        with transport(node) as outsider, transport(node, token[:-4] + "0000") as guesser:
             for name in set(CALLS) - {"members", "authenticate"}:
-                expect_error(stranger.call(name), INVALID, "etcdserver: user name is empty")
+                expect_error(outsider.call(name), INVALID, "etcdserver: user name is empty")
                 expect_error(guesser.call(name), UNAUTHENTICATED, "etcdserver: invalid auth token")
-            assert len(stranger.must("members")["members"]) == 3
-            assert stranger.must("authenticate", name="shop", password=token)["token"] == token
+            assert len(outsider.must("members")["members"]) == 3
+            assert outsider.must("authenticate", name="shop", password=token)["token"] == token
             for name, password in (("root", token), ("shop", token[:-1]), ("shop", ""), ("", "")):
                 expect_error(
-                    stranger.call("authenticate", name=name, password=password),
+                    outsider.call("authenticate", name=name, password=password),
                     INVALID,
                     "authentication failed",
                 )

@@ -345,7 +345,7 @@ def test_a_backup_has_users_roles_and_blocked_names(new_cluster, node, admin):
 
 
 def test_a_thousand_right_logins_after_a_restart_succeed(node, admin, settings):
-    """Each login has its own connection. Together they need more than the strangers' memory."""
+    """Each login has its own connection. Together they need more than the preauth memory."""
     users_count = settings.users
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

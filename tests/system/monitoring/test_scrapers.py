@@ -234,7 +234,7 @@ def test_a_flood_of_one_port_displaces_no_client_of_the_other(new_cluster, secur
     cluster = start(new_cluster, 1, secured=secured, wrapper=["prlimit", f"--nofile={files}"])
     (node,) = cluster.nodes
     with contextlib.ExitStack() as stack:
-        # On the secured node this is the oldest stranger of the flood's address.
+        # On the secured node this is the oldest connection of the flood's address.
         client = stack.enter_context(Session(node, cluster.tls, cluster.headers))
         for _ in range(files):
             with contextlib.suppress(ConnectionError):
@@ -292,9 +292,9 @@ def test_each_call_is_counted_once_with_its_outcome(new_cluster):
     assert node.metrics()["etcd_server_proposals_pending"] == 0
 
     # This gives each method its series, and so makes the response as large as it gets.
-    with Grpc(node) as stranger:
+    with Grpc(node) as outsider:
         for name in CALLS:
-            stranger.start(name, b"").read()
+            outsider.start(name, b"").read()
     expect(ask(node, {}, "POST", "/v3/kv/lease/revoke"), 400)
     wait_for(lambda: count("started_total") == count("handled_total"), 20, "the calls", node)
     assert count("handled_total", "LeaseRevoke", "InvalidArgument") == 2

@@ -48,7 +48,7 @@ pytestmark = [pytest.mark.needs("openssl"), pytest.mark.slow, pytest.mark.usefix
 PEER_PORT_OFFSET = 10000
 FRAME_MAGIC = b"TRL1"
 ATTACKER = "127.0.0.2"
-STRANGERS_MAX = 128
+PREAUTH_MAX = 128
 BAD_RECORDS = "trilith_tls_bad_records_total"
 OTHER_REFUSALS = 'trilith_peer_connections_refused_total{reason="other"}'
 REFUSED_FOR_SECRET = "event=peer_connection_refused .*reason=secret"
@@ -124,7 +124,7 @@ def check_forged_frames(node, other):
     wait_for(replies, 20, "a reply with the right key", node)
 
 
-def make_stranger(node, keys):
+def make_outsider(node, keys):
     """Configures the node with another cluster's secret, or with no secret if `keys` is None."""
     node.env = {"TRILITH_SECRET_FILE": keys.secret_file} if keys else {}
     node.wrapper = [] if keys else ["env", "-u", "TRILITH_SECRET_FILE"]
@@ -138,7 +138,7 @@ def wait_refusals(node):
     wait_logged(node, REFUSED_FOR_SECRET, since)
 
 
-def end_stranger(node):
+def end_outsider(node):
     stop(node)
     assert "event=cluster_joined" not in node.log_text(), node.log_text()
     node.empty()
@@ -149,15 +149,15 @@ def end_stranger(node):
 def test_no_cluster_forms_with_a_node_that_lacks_the_secret(new_cluster):
     cluster = new_cluster(2, secured=True, start=False)
     other = Keys(os.path.join(cluster.dir, "other"))
-    for node, stranger in (cluster.nodes, cluster.nodes[::-1]):
+    for node, outsider in (cluster.nodes, cluster.nodes[::-1]):
         wait_live(node.start())
         check_forged_frames(node, other)
         for keys in (None, other):
-            wait_live(make_stranger(stranger, keys).start())
-            wait_logged(stranger, REFUSED_FOR_SECRET)
+            wait_live(make_outsider(outsider, keys).start())
+            wait_logged(outsider, REFUSED_FOR_SECRET)
             wait_refusals(node)
-            end_stranger(stranger)
-        end_stranger(node)
+            end_outsider(outsider)
+        end_outsider(node)
     cluster.wait_ready([node.start() for node in cluster.nodes])
     stop(*cluster.nodes)
 
@@ -171,11 +171,11 @@ def test_a_node_without_the_secret_cannot_become_a_member(new_cluster):
     members = first.members()
     check_forged_frames(first, other)
     for keys in (None, other):
-        stranger = cluster.add(first)
-        cluster.drop(stranger)
-        make_stranger(stranger, keys).start()
+        outsider = cluster.add(first)
+        cluster.drop(outsider)
+        make_outsider(outsider, keys).start()
         wait_refusals(first)
-        end_stranger(stranger)
+        end_outsider(outsider)
 
     def refusals():
         """Counts the peer connections that were refused for a wrong secret. All nodes' logs are
@@ -185,20 +185,20 @@ def test_a_node_without_the_secret_cannot_become_a_member(new_cluster):
     stop(third)
     os.remove(os.path.join(third.dir, "secured"))
     wait_for(
-        lambda: first.put("later", b"not for strangers").status in (200, 201), 30, "a write", first
+        lambda: first.put("later", b"not for outsiders").status in (200, 201), 30, "a write", first
     )
     for keys in (None, other):
         before = refusals()
-        wait_live(make_stranger(third, keys).start())
+        wait_live(make_outsider(third, keys).start())
         wait_for(lambda: refusals() >= before + 3, 20, "refusals", third)
         stop(third)
         with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
-            assert b"not for strangers" not in file.read(64 * MIB)
+            assert b"not for outsiders" not in file.read(64 * MIB)
     third.env = {}
     cluster.wait_ready([third.start()])
     cluster.wait_equal()
     with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
-        assert b"not for strangers" in file.read(64 * MIB)
+        assert b"not for outsiders" in file.read(64 * MIB)
     assert first.members() == members
     stop(*cluster.nodes)
 
@@ -266,7 +266,7 @@ def test_a_fake_member_receives_no_data(new_cluster):
                 before = node.metrics()[SECRET_REFUSALS]
                 wait_for(is_refused, 20, "the impostor to be refused", node)
         wait_logged(node, REFUSED_FOR_SECRET)
-        end_stranger(node)
+        end_outsider(node)
 
 
 def test_an_http_port_is_not_accepted_as_a_peer(new_cluster):
@@ -281,7 +281,7 @@ def test_an_http_port_is_not_accepted_as_a_peer(new_cluster):
     wait_refusals(node)
     wait_metric(server, handshakes("failed"), 3)
     assert server.metrics()[denied("tls_required")] == 0
-    end_stranger(node)
+    end_outsider(node)
 
 
 # ---- stalled and invalid TLS handshakes ----
@@ -379,8 +379,8 @@ def test_floods_of_handshakes_evict_only_the_attacker(new_cluster):
                 node,
                 node.port + PEER_PORT_OFFSET,
                 data,
-                3 * STRANGERS_MAX,
-                lambda: node.metrics()[metric] >= 4 * STRANGERS_MAX,
+                3 * PREAUTH_MAX,
+                lambda: node.metrics()[metric] >= 4 * PREAUTH_MAX,
             )
         at_most("elections during floods of handshakes", elections_of(cluster.nodes) - elections, 0)
 
@@ -393,7 +393,7 @@ def test_floods_of_handshakes_evict_only_the_attacker(new_cluster):
             node,
             node.port + PEER_PORT_OFFSET,
             hello[:-1],
-            3 * STRANGERS_MAX,
+            3 * PREAUTH_MAX,
             lambda: member.ready()
             and re.search(f"from={ATTACKER} reason=too_many", node.log_text()[since:]),
         )
@@ -681,22 +681,22 @@ def test_handshakes_from_many_addresses_do_not_block_a_client(new_cluster):
 
 
 def test_unread_responses_do_not_block_a_client(new_cluster):
-    """Checks that a new client is served promptly while strangers at its address hold all memory
+    """Checks that a new client is served promptly while outsiders at its address hold all memory
     for handshakes in responses that they do not read."""
     cluster = new_cluster(1, ["--client-memory", "32MiB"], secured=True)
     with contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
-        strangers = [stack.enter_context(socket.socket()) for _ in range(150)]
-        for i, sock in enumerate(strangers):
+        outsiders = [stack.enter_context(socket.socket()) for _ in range(150)]
+        for i, sock in enumerate(outsiders):
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
             sock.settimeout(TIMEOUT)
             sock.connect((node.host, node.port))
-            strangers[i] = stack.enter_context(
+            outsiders[i] = stack.enter_context(
                 cluster.tls.wrap_socket(sock, server_hostname=node.host)
             )
         with Session(node, cluster.tls, cluster.headers) as monitor:
             expect(monitor.request("GET", "/v1/status"), 200)
-            for sock in strangers:
+            for sock in outsiders:
                 sock.sendall(head("GET", "/ui/chart.min.js"))
 
             def held_bytes():

@@ -371,7 +371,7 @@ Test(http_access, only_an_admin_sees_hashes_of_the_data)
     cr_assert(has_hashes(request("GET", "/v1/status", "", NULL)));
 }
 
-Test(http_access, a_stranger_is_refused_before_a_large_body)
+Test(http_access, an_outsider_is_refused_before_a_large_body)
 {
     static const char head[] = "PUT /v1/kv/k HTTP/1.1\r\nHost: a\r\nContent-Length: 16385\r\n\r\n";
     int fd = client_connect();

@@ -558,11 +558,11 @@ Test(http_shards, shards_as_they_are)
                    "\"shard-id-key-count\":%u}",
                    (unsigned)(200 - odd_count));
     expect("GET", SHARD "shard-id-key-count/3", NULL, 200, expected);
-    static const char *const strangers[] = {"0", "2", "4", "24", "25", "32", "33", "64", "x"};
-    for (size_t i = 0; i < TL_COUNT_OF(strangers); i++) {
-        expect("GET", target_of(SHARD "shard-id-members/", strangers[i]), NULL, 404,
+    static const char *const outsiders[] = {"0", "2", "4", "24", "25", "32", "33", "64", "x"};
+    for (size_t i = 0; i < TL_COUNT_OF(outsiders); i++) {
+        expect("GET", target_of(SHARD "shard-id-members/", outsiders[i]), NULL, 404,
                "{\"message\":\"ERROR: shard-id does not exist\"}");
-        expect("GET", target_of(SHARD "shard-id-key-count/", strangers[i]), NULL, 404,
+        expect("GET", target_of(SHARD "shard-id-key-count/", outsiders[i]), NULL, 404,
                "{\"message\":\"ERROR: shard-id does not exist\"}");
     }
     (void)snprintf(expected, sizeof expected, "{\"count\":%u}", (unsigned)odd_count);

@@ -97,7 +97,7 @@ static uint64_t run_turns(uint64_t from_ns, uint64_t to_ns)
     return used_ns;
 }
 
-Test(admission, strangers_get_their_share_after_a_burst_and_admitted_ones_a_refund)
+Test(admission, outsiders_get_their_share_after_a_burst_and_admitted_ones_a_refund)
 {
     cr_assert_eq(run_turns(0, 1000 * MS), 500 * ADMISSION_TURN_NS);
     (void)run_turns(1000 * MS, 2000 * MS);

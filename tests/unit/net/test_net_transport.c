@@ -259,7 +259,7 @@ Test(net_transport, garbage_closes_the_connection_and_is_counted)
     }
 }
 
-Test(net_transport, stranger_cannot_make_the_node_take_a_large_frame)
+Test(net_transport, outsider_cannot_make_the_node_take_a_large_frame)
 {
     struct buf *frame = world_frame(1024 * 1024, 1);
     int fd = world_connect(ports[0]);
@@ -271,7 +271,7 @@ Test(net_transport, stranger_cannot_make_the_node_take_a_large_frame)
     buf_release(frame);
 }
 
-Test(net_transport, silent_stranger_is_closed_after_a_second)
+Test(net_transport, silent_outsider_is_closed_after_a_second)
 {
     int fd = world_connect(ports[0]);
     struct wanted wanted = {low, 1};
@@ -282,9 +282,9 @@ Test(net_transport, silent_stranger_is_closed_after_a_second)
     (void)close(fd);
 }
 
-Test(net_transport, strangers_are_bounded)
+Test(net_transport, outsiders_are_bounded)
 {
-    int fds[PUMP_STRANGERS_MAX + 10];
+    int fds[PUMP_PREAUTH_MAX + 10];
     uint64_t timeout_ms = uv_now(&world_loop) + PUMP_HELLO_TIMEOUT_MS;
     for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
         fds[i] = world_connect(ports[0]);
@@ -413,7 +413,7 @@ Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
         cr_assert(world_run(has_refused, &wanted, 500), "%s", cases[i].what);
         struct hello reply = receive_hello(fd);
         cr_assert(reply.is_refused);
-        cr_assert(store_id_is_zero(&reply.cluster_id), "a stranger learns nothing");
+        cr_assert(store_id_is_zero(&reply.cluster_id), "an outsider learns nothing");
         cr_assert(store_id_is_zero(&reply.from));
         cr_assert(is_closed(fd));
         (void)close(fd);

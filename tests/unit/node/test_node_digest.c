@@ -360,7 +360,7 @@ Test(node_digest, a_majority_that_comes_later_decides)
     cluster_destroy(cluster);
 }
 
-Test(node_digest, garbage_is_refused_and_strangers_groups_are_ignored)
+Test(node_digest, garbage_is_refused_and_outsiders_groups_are_ignored)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
     cluster_form(cluster);

@@ -89,7 +89,7 @@ static struct fetch of_row(const char *key)
 }
 
 /* Returns a follower that behaves as if it had no replica of the data group. */
-static struct site *make_stranger(struct cluster *cluster)
+static struct site *make_outsider(struct cluster *cluster)
 {
     uint32_t seeds_count = cluster->sites[0].options.seeds_count;
     struct site *site = &cluster->sites[(cluster_leader(cluster) + 1) % seeds_count];
@@ -164,7 +164,7 @@ Test(node_fetch, each_sees_the_write_before_it)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     static struct query query;
     for (uint32_t i = 0; i < 20; i++) {
         char value[16], expected[32];
@@ -211,7 +211,7 @@ Test(node_fetch, pages_go_on_where_the_one_before_ended_in_both_directions)
         snprintf(expected[0] + strlen(expected[0]), 32, "k%03d=%d ", i, i);
         snprintf(expected[1] + strlen(expected[1]), 32, "k%03d=%d ", 24 - i, 24 - i);
     }
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     for (uint32_t is_reverse = 0; is_reverse < 2; is_reverse++) {
         struct fetch fetch = {.kind = FETCH_PAGE,
                               .prefix = bytes_of("k"),
@@ -249,7 +249,7 @@ Test(node_fetch, page_of_large_rows_ends_early)
     cr_assert_eq(site_put(&cluster->sites[leader], "k001", large, NULL), TL_OK);
     cr_assert_eq(site_put(&cluster->sites[leader], "k002", large, NULL), TL_OK);
     free(large);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     static struct query query;
     struct fetch fetch = {.kind = FETCH_PAGE, .rows_max = 10};
     run(&query, site, fetch);
@@ -276,7 +276,7 @@ Test(node_fetch, page_omits_large_values)
     cr_assert_eq(site_put(&cluster->sites[leader], "a", large, NULL), TL_OK);
     cr_assert_eq(site_put(&cluster->sites[leader], "b", large + 1, NULL), TL_OK);
     static struct query query;
-    run(&query, make_stranger(cluster),
+    run(&query, make_outsider(cluster),
         (struct fetch){.kind = FETCH_PAGE, .rows_max = 10, .omits_large_values = true});
     cr_assert_str_eq(query.rows, "a= b=xxxxxxxxxxxxxxxx ");
     cluster_destroy(cluster);
@@ -340,15 +340,15 @@ Test(node_fetch, cancelled_ones_are_not_heard_of_again)
     uint32_t leader = cluster_form(cluster);
     static struct query query;
     struct site *leading = &cluster->sites[leader];
-    struct site *stranger = make_stranger(cluster);
+    struct site *outsider = make_outsider(cluster);
     for (uint32_t turns_count = 0; turns_count < 3; turns_count++) {
-        cr_assert_eq(start(&query, stranger, of_row("a"), CLUSTER_S), TL_OK);
-        for (uint32_t i = 0; i < turns_count; i++) node_turn(stranger->node);
-        node_fetch_cancel(stranger->node, &query.fetch);
+        cr_assert_eq(start(&query, outsider, of_row("a"), CLUSTER_S), TL_OK);
+        for (uint32_t i = 0; i < turns_count; i++) node_turn(outsider->node);
+        node_fetch_cancel(outsider->node, &query.fetch);
         cr_assert_eq(start(&query, leading, of_row("a"), CLUSTER_S), TL_OK);
         for (uint32_t i = 0; i < turns_count; i++) node_turn(leading->node);
         node_fetch_cancel(leading->node, &query.fetch);
-        cr_assert_eq(waiting_count(stranger) + waiting_count(leading), 0);
+        cr_assert_eq(waiting_count(outsider) + waiting_count(leading), 0);
     }
     cluster_pass(cluster, 2 * CLUSTER_S);
     cr_assert_eq(query.calls_count, 0);
@@ -361,7 +361,7 @@ Test(node_fetch, lost_link_is_followed_by_another_try)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
     cr_assert_eq(site_put(&cluster->sites[0], "a", "1", NULL), TL_OK);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     static struct query query;
     cr_assert_eq(start(&query, site, of_row("a"), 5 * CLUSTER_S), TL_OK);
     node_turn(site->node);
@@ -404,7 +404,7 @@ Test(node_fetch, silent_replica_is_left_for_another)
     struct cluster *cluster = cluster_create(CLUSTER_SITES);
     cluster_form(cluster);
     cr_assert_eq(site_put(&cluster->sites[0], "a", "1", NULL), TL_OK);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     static struct query query;
     cr_assert_eq(start(&query, site, of_row("a"), 5 * CLUSTER_S), TL_OK);
     node_turn(site->node);
@@ -427,7 +427,7 @@ Test(node_fetch, without_a_quorum_it_ends_early_unless_it_is_patient)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     cluster_isolate(cluster, site->place);
     static struct query hasty, patient, late;
     uint64_t began_ns = cluster->now_ns;
@@ -453,7 +453,7 @@ Test(node_fetch, refusals_without_a_quorum_end_it_early)
 {
     struct cluster *cluster = cluster_create(CLUSTER_SITES);
     uint32_t leader = cluster_form(cluster);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     uint32_t other = (leader + 2) % CLUSTER_SITES;
     for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
         if (i == site->place || i == other) continue;
@@ -477,7 +477,7 @@ Test(node_fetch, refusal_leads_to_the_next_replica)
     struct cluster *cluster = cluster_create(CLUSTER_SITES);
     uint32_t leader = cluster_form(cluster);
     cr_assert_eq(site_put(&cluster->sites[leader], "a", "1", NULL), TL_OK);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     uint32_t away = (leader + 2) % CLUSTER_SITES;
     for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
         if (i != away && i != site->place) cluster_cut(cluster, away, i);
@@ -500,7 +500,7 @@ Test(node_fetch, reply_without_space_in_the_queue_becomes_a_refusal)
     uint32_t leader = cluster_form(cluster);
     write_rows(&cluster->sites[leader], 0, 50, false);
     cluster_pass(cluster, CLUSTER_S);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     cluster->sites[leader].queue_bytes = 4096;
     static struct query query;
     uint64_t began_ns = cluster->now_ns;
@@ -533,24 +533,24 @@ Test(node_fetch, close_and_stop_end_all)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *leading = &cluster->sites[leader];
-    struct site *stranger = make_stranger(cluster);
+    struct site *outsider = make_outsider(cluster);
     static struct query queries[6];
     for (uint32_t i = 0; i < 3; i++) {
-        cr_assert_eq(start(&queries[i], stranger, of_row("a"), CLUSTER_S), TL_OK);
+        cr_assert_eq(start(&queries[i], outsider, of_row("a"), CLUSTER_S), TL_OK);
         cr_assert_eq(start(&queries[3 + i], leading, of_row("a"), CLUSTER_S), TL_OK);
         if (i == 2) break; /* Leave some reads unstarted, to test that shutdown ends them. */
-        node_turn(stranger->node);
+        node_turn(outsider->node);
         node_turn(leading->node);
     }
-    site_kill(stranger);
+    site_kill(outsider);
     site_kill(leading);
     for (uint32_t i = 0; i < 6; i++) {
         cr_assert_eq(queries[i].calls_count, 1, "%u", i);
         cr_assert_eq(queries[i].err, TL_ERR_STOPPING);
     }
     site_start(leading);
-    stranger->lacks_data_group = false;
-    site_start(stranger);
+    outsider->lacks_data_group = false;
+    site_start(outsider);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cr_assert_eq(start(&queries[0], leading, of_row("a"), CLUSTER_S), TL_OK);
     node_stop(leading->node);
@@ -602,7 +602,7 @@ Test(node_fetch, replies_that_were_not_asked_for_are_not_taken)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     raft_id other = cluster->sites[(leader + 2) % CLUSTER_NODES].id;
     static struct query query;
     struct fetch_reply reply = {.request_id = 1, .result = {.rows_count = 3}};
@@ -630,7 +630,7 @@ Test(node_fetch, as_many_may_wait_as_there_may_be_requests)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
-    struct site *site = make_stranger(cluster);
+    struct site *site = make_outsider(cluster);
     struct query *queries = calloc(NODE_REQUESTS_MAX + 1, sizeof *queries);
     cr_assert_not_null(queries);
     for (uint32_t i = 0; i < NODE_REQUESTS_MAX; i++) {
@@ -782,7 +782,7 @@ Test(node_fetch, a_past_revision_is_read_here_or_at_a_peer)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct site *leader = &cluster->sites[cluster_form(cluster)];
     uint64_t position = write_past(leader);
-    struct site *sites[] = {leader, make_stranger(cluster)};
+    struct site *sites[] = {leader, make_outsider(cluster)};
     for (size_t i = 0; i < TL_COUNT_OF(sites); i++) {
         run(&query, sites[i], at(position, of_row("k001")));
         cr_assert_str_eq(query.rows, "k001=1 ");

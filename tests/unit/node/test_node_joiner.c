@@ -6,7 +6,7 @@
 #include "tests/lib/unit.h"
 
 #define JOINER 3u
-#define STRANGERS 100u
+#define OUTSIDERS 100u
 #define CALLS_MAX 16u
 
 TestSuite(node_joiner, .timeout = 600);
@@ -125,15 +125,15 @@ Test(node_joiner, replies_of_itself_and_of_nodes_without_a_cluster_are_of_no_use
     cluster_destroy(cluster);
 }
 
-Test(node_joiner, strangers_cause_no_more_than_some_calls)
+Test(node_joiner, outsiders_cause_no_more_than_some_calls)
 {
     struct cluster *cluster = cluster_with_joiner();
     struct site *asked = &cluster->sites[0];
     uint32_t before_count = asked->asks_count;
-    for (uint8_t i = 1; i <= STRANGERS; i++) ask_as(asked, &cluster->sites[JOINER], i);
+    for (uint8_t i = 1; i <= OUTSIDERS; i++) ask_as(asked, &cluster->sites[JOINER], i);
     cr_assert_eq(asked->asks_count - before_count, CALLS_MAX, "the others are put off");
     cluster_pass(cluster, CLUSTER_S);
-    for (uint32_t i = 0; i < STRANGERS; i++) ask_as(asked, &cluster->sites[JOINER], 1);
+    for (uint32_t i = 0; i < OUTSIDERS; i++) ask_as(asked, &cluster->sites[JOINER], 1);
     cr_assert_leq(asked->asks_count - before_count, CALLS_MAX + 1, "one is called once a second");
     cr_assert_eq(members_count(asked), CLUSTER_NODES);
     cluster_destroy(cluster);

@@ -283,8 +283,8 @@ Test(node_leader_transfer, an_unknown_group_and_too_many_are_refused_at_once)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
-    struct node_leader_transfer stranger = {.group = 7};
-    cr_assert_eq(node_leader_transfer(site->node, &stranger), TL_ERR_NOT_FOUND);
+    struct node_leader_transfer outsider = {.group = 7};
+    cr_assert_eq(node_leader_transfer(site->node, &outsider), TL_ERR_NOT_FOUND);
     for (uint32_t i = 0; i < NODE_LEADER_TRANSFERS_MAX; i++) {
         cr_assert_eq(handover_start(&handovers[i], site, site), TL_OK);
     }

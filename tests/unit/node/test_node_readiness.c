@@ -232,7 +232,7 @@ Test(node_readiness, a_recovered_cluster_warns_while_old_members_call)
     cluster_destroy(cluster);
 }
 
-Test(node_readiness, a_view_that_names_strangers_causes_a_warning)
+Test(node_readiness, a_view_that_names_outsiders_causes_a_warning)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];

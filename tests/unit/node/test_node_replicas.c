@@ -290,17 +290,17 @@ Test(node_replicas, a_node_without_a_replica_is_pessimistic_after_a_restart)
     struct cluster *cluster = form(3);
     move(cluster, 3);
     cluster_pass(cluster, 3 * CLUSTER_S);
-    struct site *stranger = &cluster->sites[2];
-    cr_assert_not(holds(stranger) || node_get_quorum(stranger->node, TABLET).is_lost);
+    struct site *outsider = &cluster->sites[2];
+    cr_assert_not(holds(outsider) || node_get_quorum(outsider->node, TABLET).is_lost);
 
     site_kill(&cluster->sites[0]);
     for (int is_restarted = 0; is_restarted < 2; is_restarted++) {
         cluster_pass(cluster, 3 * CLUSTER_S);
-        struct quorum quorum = node_get_quorum(stranger->node, TABLET);
+        struct quorum quorum = node_get_quorum(outsider->node, TABLET);
         cr_assert(quorum.is_lost && quorum.is_unknown == is_restarted);
         cr_assert_eq(member_set_count(quorum.must_return), 1);
-        site_kill(stranger);
-        site_start(stranger);
+        site_kill(outsider);
+        site_start(outsider);
     }
     cluster_destroy(cluster);
 }

@@ -219,9 +219,9 @@ Test(raft_conf_change, one_change_comes_to_the_same_as_many_small_ones)
         for (uint32_t i = 0; i < TARGETS; i++) {
             struct sets now = in_force(c, 1);
             struct sets target = draw(&prng, now.epoch + 1);
-            uint32_t strangers = target.voters & ~(now.voters | now.learners);
-            target.voters &= ~strangers; /* New nodes must join as learners. */
-            target.learners |= strangers;
+            uint32_t outsiders = target.voters & ~(now.voters | now.learners);
+            target.voters &= ~outsiders; /* New nodes must join as learners. */
+            target.learners |= outsiders;
             change_to(c, target);
             change_in_steps(small, &prng, target);
             check_same(c, small, target, walk);

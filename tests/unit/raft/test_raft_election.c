@@ -352,7 +352,7 @@ Test(raft_election, fast_path_survives_the_end_of_an_own_write)
 
 /* A node may vote for an unknown candidate, because its own configuration may be outdated (Raft
  * thesis, section 4.2.3). */
-Test(raft_election, strangers_are_voted_for_and_may_lead_but_their_replies_do_not_count)
+Test(raft_election, outsiders_are_voted_for_and_may_lead_but_their_replies_do_not_count)
 {
     for (raft_id id = 1; id <= 3; id++) cluster_at(c, id)->conf = cluster_conf(2, 0);
     cluster_start_all(c);
