@@ -54,8 +54,8 @@ uint32_t plan_replicas_max(const struct plan *plan, uint32_t shard);
 struct member_set plan_holders(const struct plan *plan, uint32_t tablets);
 /* Adds members without a shard to the shard until it has `size` members, and returns the added
  * members. Only candidates with enough space are added: first those that hold the shard's tablets,
- * then the preferred ones. A member of an overfull zone does not join, so that the place remains free
- * for a member of the missing zone. */
+ * then the preferred ones. A member of an overfull zone does not join, so that the place remains
+ * free for a member of the missing zone. */
 struct member_set plan_recruit(struct plan *plan, uint32_t shard, uint32_t size,
                                struct member_set candidates, struct member_set preferred);
 /* Returns the largest group of the pool's members that has the spread, with REPLICAS_UP_MIN to

@@ -6,7 +6,7 @@
  *             on time, a burst of TLS handshakes would delay heartbeats and cause an election.
  * Thread:     the loop thread.
  * Ownership:  an entry is a field of its connection. Zeroed structs are valid and empty.
- * Limits:     Preauth connections get ADMISSION_TURN_NS of each turn. After a burst of ADMISSION_BURST_NS,
+ * Limits:     They get ADMISSION_TURN_NS of each turn. After a burst of ADMISSION_BURST_NS,
  *             they get ADMISSION_SHARE_PERCENT of the elapsed time. The time of a connection that
  *             authenticates is refunded, so the share does not limit legitimate clients.
  */
@@ -15,6 +15,8 @@
 #define TL_ADMISSION_H
 
 #include "trilith/net/listener.h"
+
+#include "trilith/base/list.h"
 
 #define ADMISSION_TURN_NS 1000000u
 #define ADMISSION_BURST_NS 500000000u
@@ -37,10 +39,7 @@ struct admission_link {
     bool is_linked;
 };
 
-struct admission_list {
-    struct admission_link *first;
-    struct admission_link *last;
-};
+TL_LIST(admission_list, admission_link);
 
 /* The queued entries of one address and one kind. */
 struct admission_queue {

@@ -23,10 +23,11 @@
  * group exists exactly if there are members in three zones. So if the members that are up are in at
  * least three zones, then after placement_plan_first(), _reshard(), _assign() and _members() every
  * tablet that has a quorum survives the loss of any zone, unless the cluster has one replica for
- * each shard. To that end a tablet leaves out members of its shard that are in an overfull zone, and
- * has guests if its shard is in fewer than three zones. With two zones, each tablet has a replica
- * in both. A division of the members gives every shard three zones if any division into shards of
- * the same sizes does. If no two members share a zone, zones have no effect on shards and replicas.
+ * each shard. To that end a tablet leaves out members of its shard that are in an overfull zone,
+ * and has guests if its shard is in fewer than three zones. With two zones, each tablet has a
+ * replica in both. A division of the members gives every shard three zones if any division into
+ * shards of the same sizes does. If no two members share a zone, zones have no effect on shards and
+ * replicas.
  *
  * With --replicas the number of shards follows from the number of members: the smallest that can
  * hold all of them, but at most TABLETS_COUNT; further members belong to no shard. With --shards an

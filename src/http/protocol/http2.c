@@ -21,8 +21,8 @@
 /* The rate limit for frames that transfer nothing: a burst of this many, plus one per
  * millisecond and one per response. */
 #define WASTE_BURST 10000u
-/* The output of a preauth connection in one step. It is less than a piece, so that a large response waits for
- * the preauth time again. */
+/* The output of a preauth connection in one step. It is less than a piece, so that a large response
+ * waits for the preauth time again. */
 #define PREAUTH_WRITE_BYTES (HTTP_PIECE_BYTES / 2)
 #define OUTPUT_TURN_NS 4000000u /* the time after which a turn runs no further session */
 /* The limit of unsent acknowledgements of pings and settings. A single read cannot cause this many,

@@ -2,9 +2,9 @@
  *
  * libuv only reports that a socket has input. A connection then reads and parses for one step of
  * about HTTP_INPUT_STEP_NS. An admitted connection does that at once while the turn has time left,
- * and otherwise waits in a queue. Preauth connections always wait, follow the admitted connections, and have
- * a time limit of their own (admission.h). Input that waits stays in the kernel, whose flow control
- * slows the sender down.
+ * and otherwise waits in a queue. Preauth connections always wait, follow the admitted connections,
+ * and have a time limit of their own (admission.h). Input that waits stays in the kernel, whose
+ * flow control slows the sender down.
  */
 
 #include "protocol.h"

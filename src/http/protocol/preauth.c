@@ -1,9 +1,9 @@
 /* preauth.c - limits the connections on which no caller has been admitted yet.
  *
  * A connection is "preauth" until it presents a valid token, password or client certificate, or
- * the node admits anonymous callers. All such connections share a fixed amount of time (input.c), memory
- * and connections. Their memory is not a part of server->held_bytes, so they cannot cause a refusal
- * or the disconnection of an admitted client.
+ * the node admits anonymous callers. All such connections share a fixed amount of time (input.c),
+ * memory and connections. Their memory is not a part of server->held_bytes, so they cannot cause a
+ * refusal or the disconnection of an admitted client.
  *
  * At a limit, the oldest connection of the address that has the most is evicted. But legitimate
  * clients behind one address must not evict each other. So when memory is short, new TLS handshakes
@@ -162,9 +162,9 @@ static bool has_busy_address(const struct http_connection *connection)
     return connection->preauth.source->count > BUSY_ADDRESS_COUNT;
 }
 
-/* Returns whether the preauth connections have so much memory that the handshake of `waiter` should not
- * begin. Some memory is left for the handshakes that have begun, and a busy address leaves some more for
- * other addresses. */
+/* Returns whether the preauth connections have so much memory that the handshake of `waiter` should
+ * not begin. Some memory is left for the handshakes that have begun, and a busy address leaves some
+ * more for other addresses. */
 static bool is_memory_short(const struct http_connection *waiter)
 {
     const struct http_server *server = waiter->server;
@@ -172,8 +172,8 @@ static bool is_memory_short(const struct http_connection *waiter)
     return server->http1->preauth.bytes > bytes_max_of(server) / 8 * eighths;
 }
 
-/* Returns whether a connection may well be a legitimate client that needs a little more time, so that
- * the handshake of `waiter` should not evict it. */
+/* Returns whether a connection may well be a legitimate client that needs a little more time, so
+ * that the handshake of `waiter` should not evict it. */
 static bool is_spared(const struct http_connection *connection,
                       const struct http_connection *waiter)
 {

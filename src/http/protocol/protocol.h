@@ -37,8 +37,8 @@
 #define HTTP_SCRAPERS_BYTES_MAX (8u * 1024u * 1024u)
 /* The limit of one such connection, which holds the metrics of the largest cluster. */
 #define HTTP_SCRAPER_BYTES_MAX (2u * 1024u * 1024u)
-/* The memory limit for the requests of one preauth connection. It allows for a browser, which requests all
- * files of the dashboard at once and without a token. */
+/* The memory limit for the requests of one preauth connection. It allows for a browser, which
+ * requests all files of the dashboard at once and without a token. */
 #define HTTP_PREAUTH_BYTES_MAX (32u * HTTP_SMALL_BYTES)
 /* The time for which one turn reads and parses the input of admitted connections. */
 #define HTTP_INPUT_TURN_NS 4000000u
@@ -207,8 +207,8 @@ void http_connection_close(struct http_connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
  * slow clients if that is necessary. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
-/* Returns whether a connection may allocate `bytes`: within the limit of one preauth connection, or else as
- * by http_reserve_memory(). */
+/* Returns whether a connection may allocate `bytes`: within the limit of one preauth connection, or
+ * else as by http_reserve_memory(). */
 bool http_connection_reserve(const struct http_connection *connection, size_t bytes,
                              size_t bytes_max);
 
@@ -242,17 +242,17 @@ void http_preauth_add(struct http_connection *connection);
 void http_preauth_remove(struct http_connection *connection);
 /* Queues a preauth connection for its next step. */
 void http_preauth_enqueue(struct http_connection *connection);
-/* Ends the limits of a preauth connection. Does nothing for an admitted connection, or on the metrics
- * port. */
+/* Ends the limits of a preauth connection. Does nothing for an admitted connection, or on the
+ * metrics port. */
 void http_preauth_admit(struct http_connection *connection);
 /* Admits a preauth connection whose request has valid credentials. Returns why they are refused, or
  * REFUSAL_NONE, which an admitted connection always gets. */
 enum refusal http_preauth_identify(struct http_connection *connection,
                                    const struct http_request *request);
-/* Evicts the main port's oldest preauth connection of the address that has the most. There must be one. */
+/* Evicts the main port's oldest preauth connection of the busiest address. There must be one. */
 void http_preauth_evict_one(struct http_server *server);
-/* Returns whether the first bytes of a preauth connection may be read. Otherwise they begin a TLS handshake
- * for which there is no memory, and the connection is parked until there is. */
+/* Returns whether the first bytes of a preauth connection may be read. Otherwise they begin a TLS
+ * handshake for which there is no memory, and the connection is parked until there is. */
 bool http_preauth_may_begin(struct http_connection *connection);
 /* Returns a parked connection that the caller must read now, or NULL if there is no time or no
  * memory for another handshake. */

@@ -18,7 +18,7 @@ struct ui_file {
     uint64_t hash; /* the beginning of the SHA-256 of `bytes` */
 };
 
-#include "src/http/ui_files.inc" /* local.mk generates ui_files[] from src/dashboard/ and Chart.js */
+#include "src/http/ui_files.inc" /* ui_files[], generated from src/dashboard/ and Chart.js */
 
 static const char *content_type_of(const struct ui_file *file)
 {

@@ -152,11 +152,10 @@ struct node_readiness_state {
 /* The changes of the placement that this node makes by itself (replace.c). */
 struct node_replacement {
     struct node_replacement_status status;
-    uint64_t check_ns; /* when this node next checks the members */
-    uint64_t
-        observed_ns;    /* when this node last observed the members; 0 if it has no observations */
-    uint64_t outage_ns; /* when a quarter of the members was last down, or 0 */
-    uint64_t zone_ns;   /* when this node next tries to record its zone, or 0 */
+    uint64_t check_ns;    /* when this node next checks the members */
+    uint64_t observed_ns; /* when this node last observed the members; 0 without observations */
+    uint64_t outage_ns;   /* when a quarter of the members was last down, or 0 */
+    uint64_t zone_ns;     /* when this node next tries to record its zone, or 0 */
     /* The log event and the description of the change that is being written; NULL if none is. */
     const char *proposed_event;
     char proposal[NODE_REPLACEMENT_TEXT_BYTES];

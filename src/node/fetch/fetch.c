@@ -19,8 +19,8 @@
  * Reads are safe to repeat, so if one replica fails, the next is tried after a short delay. A fetch
  * from a peer is not retried here: this node replies with an error, and the peer tries other nodes.
  *
- * If all replicas are damaged, each may still have the rows intact (maintenance/repair.c). The fetch
- * fails with TL_ERR_DAMAGED when every reachable replica has failed to serve it.
+ * If all replicas are damaged, each may still have the rows intact (maintenance/repair.c). The
+ * fetch fails with TL_ERR_DAMAGED when every reachable replica has failed to serve it.
  *
  * Each fetch counts once against the node's limit on waiting requests (requests/wait.c). The bytes
  * of its keys are not counted: they belong to the local caller, or to a peer's message, and there

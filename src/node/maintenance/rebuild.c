@@ -25,8 +25,7 @@
 
 #include "trilith/base/crash_point.h"
 
-#define CHECK_INTERVAL_NS \
-    1000000000ull /* the interval at which a waiting rebuild is reconsidered */
+#define CHECK_INTERVAL_NS 1000000000ull  /* how often a waiting rebuild is reconsidered */
 #define SHORTAGE_PAUSE_NS 10000000000ull /* the pause after a shortage of descriptors or memory */
 /* An attempt that runs out of space raises the next estimate by 1/OVERRUN_SHARE. */
 #define OVERRUN_SHARE 4u
