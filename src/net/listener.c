@@ -13,8 +13,6 @@
 
 #define LISTEN_BACKLOG 1024 /* large, because many clients connect at once after a restart */
 
-_Static_assert(LISTEN_SOCKETS_MAX >= ADDRESS_LIST_MAX, "one for each address");
-
 static socklen_t address_bytes(const union socket_address *address)
 {
     return address->any.sa_family == AF_INET6 ? sizeof address->v6 : sizeof address->v4;
@@ -104,6 +102,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
     }
 
     struct listen_sockets sockets = {.count = 0};
+    list.count = TL_MIN(list.count, LISTEN_SOCKETS_MAX);
     int reason = listen_at_all(&list, port, &sockets);
     if (reason != 0) {
         listen_sockets_close(&sockets);

@@ -183,7 +183,8 @@ void background_execute(struct worker *worker, struct job_list *jobs);
 
 /* ---- resolving host names (resolver.c, address_list.c) ---- */
 
-#define ADDRESS_LIST_MAX 8u
+/* The name in --join may list all machines of a cluster, and the dead ones first. */
+#define ADDRESS_LIST_MAX SHARDED_MEMBERS_MAX
 /* The maximum number of cached HOST:PORT addresses: enough for the cluster's members, the initial
  * nodes listed in the --view option, and a few nodes that are being added. */
 #define ENDPOINTS_MAX (2u * CLUSTER_MEMBERS_MAX)

@@ -48,6 +48,8 @@ class Group:
 
         self.cluster = new_cluster(0, options, start=False, secured=True)
         self.credentials = ["--secret-file", self.cluster.keys.secret_file]
+        dead = "".join(f"127.0.9.{i} trilith.internal\n" for i in range(1, 11))
+        Path(self.cluster.dir, "hosts").write_text(dead)
         view = ",".join(self.add_machine().address for _ in range(3 * max(shards, 1)))
         if zones:
             self.cluster.spread_over(*ZONES)
