@@ -154,13 +154,19 @@ def overwrite(node, page, data):
         file.write(data)
 
 
+def stores_a_write(node):
+    """Returns whether a write reaches the node's own log. A follower may acknowledge a write that
+    only the other nodes have stored, but must store the write before it can read it."""
+    return node.put("probe", b"1").status in (200, 201) and node.get("probe").status == 200
+
+
 def survives(node):
     """Starts the node, and returns whether it accepts writes and verifies its logs. A node that
     exits instead must have written the file `damaged`."""
     node.start()
     wait_for(lambda: node.ready() or not node.running, 30, "the node to be ready or to exit")
     try:
-        if all(node.put("probe", b"1").status in (200, 201) for _ in range(3)) and all(
+        if all(stores_a_write(node) for _ in range(3)) and all(
             node.request("GET", f"/v1/log/verify?group={group}").json().get("ok")
             for group in (0, 1)
         ):
