@@ -11,7 +11,7 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. Version 7 is closed, and version 8 is open. */
+/* These numbers are stored, and must not change. The versions 7 and 8 are closed. */
 #define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
 #define FORMATS_OLDEST 7u /* the oldest version that this program reads */
 #define FORMATS_NEWEST 8u /* the version of a new cluster */

@@ -3,7 +3,7 @@
 stored_formats/N.tar.xz was written when format version N was closed, and never changes. For a node
 without shards and for a node with shards, the archive has a data directory, a backup, and the
 responses to some reads. The node was killed, so half of its writes are in the tables, and the other
-half must be replayed from the log.
+half must be replayed from the log. Since format 8, the last commit is only in a redo record.
 
 stored_formats/too-old.tar.xz has a data directory and a backup in format 6. In `marked`, it has both
 again after an upgrade to format 7.
@@ -15,6 +15,7 @@ import json
 import os
 import pathlib
 import signal
+import struct
 import subprocess
 import sys
 
@@ -22,6 +23,7 @@ from urllib.parse import quote
 
 import pytest
 
+from lib.backups import LOG
 from lib.cluster import ROOT, Cluster, Node, run_trilith
 from lib.etcd_api import Gateway, add_user
 from lib.secured import add_token, ask, bearer, expect
@@ -36,7 +38,7 @@ pytestmark = [
 ]
 
 ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
-CLOSED_VERSIONS = [7]
+CLOSED_VERSIONS = [7, 8]
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
 ALL_ROWS = "/v1/kv"
@@ -167,7 +169,20 @@ def write_data(cluster, kind, name):
     return [f"/v1/leases/{lease}", f"{ALL_ROWS}?at={position}"], token
 
 
-def write_kind(kind, directory):
+def undo_last_commit(data_dir):
+    """Discards the log's newest meta page, as a power cut could, if a redo record has its commit.
+    Returns whether there is such a record."""
+    with open(os.path.join(data_dir, LOG), "r+b") as file:
+        pages = file.read(4096), file.read(4096)
+        meta_id, record_id = min(struct.unpack_from("<144xQ368xQ", page) for page in pages)
+        if record_id != meta_id + 1:
+            return False
+        file.seek(record_id % 2 * 4096 + 16)
+        file.write(pages[meta_id % 2][16:144] + struct.pack("<Q", meta_id - 1))
+        return True
+
+
+def write_kind(kind, directory, needs_redo):
     """Saves a node's data directory, backup and responses in `directory`, and returns their format
     version."""
     os.mkdir(directory)
@@ -178,6 +193,7 @@ def write_kind(kind, directory):
         cluster.node.start()
         cluster.wait_ready()
         logged_paths, tokens["logged"] = write_data(cluster, kind, "logged")
+        expect(cluster.node.put("redone", "value"), 201)
         responses = {
             path: cluster.read(path)
             for path in (ALL_ROWS, "/v1/tokens", *flushed_paths, *logged_paths)
@@ -189,6 +205,9 @@ def write_kind(kind, directory):
             ["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")],
             check=True,
         )
+        has_redo = undo_last_commit(os.path.join(directory, "data"))
+        assert has_redo or not needs_redo, "the last commit was no small write; repeat the test"
+
         # Take the backup after copying the data directory, because a backup flushes the tables and
         # the copy must need log replay.
         cluster.node.start()
@@ -275,7 +294,7 @@ def test_a_record_of_an_archive_replaces_the_stored_indexes():
 @pytest.mark.tier(3)
 def test_data_of_the_open_format_is_read_back(tmp_path, settings):
     """With `--set write=yes`, this test also saves the archive that closes the format."""
-    [version] = {write_kind(kind, tmp_path / kind) for kind in KINDS}
+    [version] = {write_kind(kind, tmp_path / kind, settings.write) for kind in KINDS}
     if settings.write:
         assert version not in CLOSED_VERSIONS, "a change needs a new format version"
         options = ["--sparse", "--owner=0", "--group=0", "-C", tmp_path]

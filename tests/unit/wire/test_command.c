@@ -56,8 +56,8 @@ Test(command, is_enabled_from_its_first_format_on)
         cr_assert_not(command_is_enabled(&command, first - 1));
         cr_assert_eq(command_is_enabled(&command, FORMATS_NONE), first == FORMATS_OLDEST);
 
-        /* A new command must not claim the closed format 7, which has 24 types. */
-        cr_assert_eq(first <= 7, (int)type <= 24, "%s", command_row(type)->name);
+        /* A new command must not claim a closed format. These have 24 types. */
+        cr_assert_eq(first <= 8, (int)type <= 24, "%s", command_row(type)->name);
     }
 }
 
