@@ -48,7 +48,7 @@ void node_long_job_begin(const struct node_group *group, struct long_job *job,
         .kind = kind,
         .group = group->id,
         .table_number = group->storage.table_number,
-        .free_bytes = node_space_now(node)->free_bytes,
+        .free_bytes = node_free_bytes(node), /* a cached value could set too high a limit */
         .progress_ns = node->now_ns,
     };
     measure_files(group, job);
