@@ -990,9 +990,10 @@ static struct placement_member *find_heir(struct placement *placement, raft_id s
     return NULL;
 }
 
-void placement_plan_return(struct placement *placement, raft_id store)
+struct plan_result placement_plan_return(struct placement *placement, raft_id store,
+                                         const struct plan_outlook *outlook)
 {
-    if (placement->genesis.shards_count == 0) return;
+    if (placement->genesis.shards_count == 0) return refuse(PLAN_SAME);
     uint32_t best = 0;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         uint32_t shard = placement->tablets[tablet - 1].shard;
@@ -1009,6 +1010,14 @@ void placement_plan_return(struct placement *placement, raft_id store)
         heir->shard = 0;
     }
     placement->members[placement_find(placement, store) - placement->members].shard = best;
+
+    /* The next plan considers the shard unchanged, and would skip its tablets without a quorum. */
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        if (placement->tablets[tablet - 1].shard != best) continue;
+        if (!outlook->has_quorum(outlook->context, tablet))
+            return (struct plan_result){PLAN_NO_QUORUM, best};
+    }
+    return (struct plan_result){.verdict = PLAN_CHANGED};
 }
 
 uint64_t placement_missing_bytes(const struct placement *placement, raft_id store,

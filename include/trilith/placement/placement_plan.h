@@ -129,8 +129,10 @@ void placement_plan_vacancy(struct placement *placement, const char *address);
 
 /* Assigns a member whose removal was canceled to a shard of which it still has a replica: a shard
  * with a vacancy, the shard in which a spare has got its place, or else the smallest. That spare
- * becomes a spare again. placement_plan_members() completes the change. */
-void placement_plan_return(struct placement *placement, raft_id store);
+ * becomes a spare again. Unless the result is PLAN_NO_QUORUM, placement_plan_members() completes
+ * the change. */
+struct plan_result placement_plan_return(struct placement *placement, raft_id store,
+                                         const struct plan_outlook *outlook);
 
 /* Returns how much free space the store lacks for the replicas that it has still to receive, or 0.
  * Replicas that move away from the store do not count as free space, because they may be removed

@@ -477,7 +477,8 @@ static void write_change(struct node_change *change, const struct placement *nex
 
 /* Cancels the removal of the member at change->address. Several members that are being removed may
  * share that address, because one replaced another; only the one that still runs is kept. */
-static enum placement_verdict keep_member(struct node_change *change, struct placement *next)
+static enum placement_verdict keep_member(struct node_change *change, struct placement *next,
+                                          const struct plan_outlook *outlook)
 {
     enum placement_verdict verdict = PLACEMENT_UNKNOWN;
     if (placement_holder(next, change->address) != NULL) return PLACEMENT_SAME;
@@ -490,7 +491,8 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
         if (!is_reachable(change, id)) continue;
         change->report.refusal_code = change->report.refusal = NULL;
         verdict = placement_keep(next, id);
-        if (verdict == PLACEMENT_CHANGED) placement_plan_return(next, id);
+        if (verdict == PLACEMENT_CHANGED)
+            refuse_by_plan(change, placement_plan_return(next, id, outlook));
     }
     return verdict;
 }
@@ -507,7 +509,7 @@ static enum placement_verdict plan_members(struct node_change *change, struct pl
     enum placement_verdict verdict =
         change->kind == NODE_CHANGE_ADD      ? node_member_add(change->node, next, joiner)
         : change->kind == NODE_CHANGE_REMOVE ? placement_remove(next, change->address)
-                                             : keep_member(change, next);
+                                             : keep_member(change, next, outlook);
     if (verdict != PLACEMENT_CHANGED) {
         refuse_by_verdict(change, verdict);
         return verdict;

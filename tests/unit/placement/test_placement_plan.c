@@ -768,12 +768,21 @@ Test(placement_plan, a_member_needs_space_for_all_new_replicas_and_a_margin)
                  11 * 1000 + 2 * 5000 + 100);
 }
 
+Test(placement_plan, a_removal_is_not_canceled_for_only_some_tablets)
+{
+    form(6, 2, 0);
+    remove_unfilled("f:1");
+    is_stuck[TABLETS_COUNT] = true;
+    cr_assert_eq(placement_keep(&placement, store_of(6)), PLACEMENT_CHANGED);
+    expect_result(placement_plan_return(&placement, store_of(6), &outlook), PLAN_NO_QUORUM, 2);
+}
+
 Test(placement_plan, a_canceled_removal_restores_the_replicas)
 {
     form(6, 2, 0);
     remove_unfilled("f:1");
     cr_assert_eq(placement_keep(&placement, store_of(6)), PLACEMENT_CHANGED);
-    placement_plan_return(&placement, store_of(6));
+    cr_assert_eq(placement_plan_return(&placement, store_of(6), &outlook).verdict, PLAN_CHANGED);
     cr_assert_eq(placement_plan_members(&placement, &outlook).verdict, PLAN_CHANGED);
     cr_assert_eq(placement_find(&placement, store_of(6))->shard, 2);
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
