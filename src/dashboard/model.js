@@ -237,7 +237,7 @@ export function describeCluster(overview, previous) {
         zones: zonesOf(nodes),
         survivesZoneLoss: cluster.survives_zone_loss ?? null, // Null without zones, or if unknown.
         // Without any schedule, one row says that there is no backup.
-        backups: cluster.backups?.length ? cluster.backups : [{name: "", last: null}],
+        backups: cluster.backups ?? [],
         archives: cluster.archives ?? [],
         groups,
         dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),

@@ -263,7 +263,7 @@ function describeZones({survivesZoneLoss}, isTroubled) {
 
 function describeBackup({name, last}) {
     const suffix = name && ` for ${name}`;
-    if (last === null) return [name ? "warn" : "note", `No backup has been recorded${suffix}.`];
+    if (last === null) return ["warn", `No backup has been recorded${suffix}.`];
     const {age_s: ageS, interval_s: intervalS, bytes, destination} = last;
     const age = duration(1000 * ageS);
     return ageS > 2 * intervalS

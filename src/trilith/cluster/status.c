@@ -10,6 +10,7 @@
 
 #include "cluster.h"
 #include "trilith/base/assert.h"
+#include "trilith/wire/tablet.h"
 
 #define NOTES_BYTES 65536u
 #define PROBLEMS_SHOWN_MAX 10u /* limit of the nodes and of the links listed for a large cluster */
@@ -232,19 +233,31 @@ static const char *state_of(const json_t *root)
     return json_is_true(json_object_get(root, "ready")) ? "ready" : "not ready";
 }
 
+/* Returns the number of committed entries that a replica has not applied. A replica without a
+ * leader does not know the commit index. */
+static unsigned long long lag_of(const struct cli_survey *survey, const json_t *group)
+{
+    long long id = cli_json_integer(group, "group");
+    const struct cli_member *leader = cli_survey_leader(survey, id);
+    unsigned long long commit = cli_json_number(group, "leader_commit");
+    if (leader != NULL && !json_is_string(json_object_get(group, "leader")))
+        commit = cli_json_number(cli_find_group(leader->status, id), "commit");
+    unsigned long long applied = cli_json_number(group, "applied");
+    return commit > applied ? commit - applied : 0;
+}
+
 /* Adds a row for all groups of a node. Without shards, its role is that in the data group. */
 static void add_summary(struct cli_table *table, const char *address, const json_t *root,
-                        bool is_sharded)
+                        const struct cli_survey *survey)
 {
+    bool is_sharded = cli_is_sharded(survey->cluster);
     unsigned tablets_count = 0, led_count = 0;
-    unsigned long long lag = 0; /* the entries that are committed but not yet applied here */
+    unsigned long long lag = 0;
     size_t i;
     json_t *group;
     json_array_foreach(json_object_get(root, "groups"), i, group)
     {
-        unsigned long long commit = cli_json_number(group, "leader_commit");
-        unsigned long long applied = cli_json_number(group, "applied");
-        if (commit > applied) lag += commit - applied;
+        lag += lag_of(survey, group);
         if (cli_json_number(group, "group") == 0) continue; /* group 0 is not a tablet */
         tablets_count++;
         led_count += strcmp(cli_json_text(group, "role"), "leader") == 0;
@@ -266,7 +279,7 @@ static void add_summary(struct cli_table *table, const char *address, const json
 /* Adds the row of a node and the notes on its groups, or on `only_group` unless that is -1. `root`
  * is the node's /v1/status, or NULL if the node does not respond. */
 static void add_node(struct cli_table *table, struct notes *notes, const json_t *member,
-                     const json_t *root, int64_t only_group, bool is_sharded)
+                     const json_t *root, int64_t only_group, const struct cli_survey *survey)
 {
     const char *address = cli_json_text(member, "address");
     const json_t *groups = json_object_get(root, "groups");
@@ -275,7 +288,7 @@ static void add_node(struct cli_table *table, struct notes *notes, const json_t 
         return;
     }
     if (only_group < 0) {
-        add_summary(table, address, root, is_sharded);
+        add_summary(table, address, root, survey);
     } else {
         add_replica(table, address, root, cli_find_group(root, only_group));
     }
@@ -506,7 +519,7 @@ static void print_archive(const json_t *archive)
     const json_t *last = json_object_get(archive, "last");
     (void)printf("Log archive for %s: ", cli_json_text(archive, "name"));
     if (json_is_object(last)) {
-        (void)printf("the newest moment is ");
+        (void)printf("the newest restore point is ");
         cli_print_duration(cli_json_number(last, "age_s"));
         (void)puts(json_is_true(json_object_get(archive, "overdue")) ? " old (overdue)." : " old.");
     } else {
@@ -531,17 +544,34 @@ static void print_backups(const struct cli_survey *survey)
         print_archive(json_array_get(archives, i));
 }
 
+/* Returns whether a node that does not respond may have a replica of the group. */
+static bool may_have_replica(const struct cli_survey *survey, const char *address, long long id)
+{
+    bool is_known = false;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *group = cli_find_group(survey->members[i].cluster, id);
+        const json_t *voters = json_object_get(group, "voters");
+        if (cli_lists(voters, address) || cli_lists(json_object_get(group, "learners"), address) ||
+            cli_lists(json_object_get(group, "outgoing"), address))
+            return true;
+        is_known |= json_array_size(voters) > 0;
+    }
+    return !is_known && id <= (cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1);
+}
+
 /* Adds the rows and the notes of a member. With zones, the table's last column is the zone. */
 static void add_member(struct cli_table *table, struct notes *notes, const struct cli *cli,
                        const struct cli_survey *survey, const struct cli_member *member)
 {
     uint32_t row = table->rows_count;
-    bool is_sharded = cli_is_sharded(survey->cluster);
-    add_node(table, notes, member->entry, member->status, cli->options->group, is_sharded);
-    if (is_sharded && cli->options->group < 0) cli_table_set_shard(table, row, 1, member->entry);
+    int64_t group = cli->options->group;
+    if (group < 0 || member->status != NULL || may_have_replica(survey, member->address, group))
+        add_node(table, notes, member->entry, member->status, group, survey);
+    if (cli_is_sharded(survey->cluster) && group < 0)
+        cli_table_set_shard(table, row, 1, member->entry);
     if (row < table->rows_count && cli_has_zones(survey->cluster))
         cli_table_set_zone(table, row, table->columns_count - 1, member->entry);
-    if (member->lacks_security) cli_table_set(table, table->rows_count - 1, 2, "open");
+    if (row < table->rows_count && member->lacks_security) cli_table_set(table, row, 2, "open");
     note_readiness(notes, member->address, member->status);
     note_health(notes, member);
     note_other_store(notes, survey, member);
@@ -614,7 +644,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         enum trilith_status status;
         json_t *root = cli_get_json(cli->client, "/v1/status", &response, &status);
         /* The node's status serves as its member entry too, because it contains the address. */
-        if (root != NULL) add_node(&table, &notes, root, root, cli->options->group, is_sharded);
+        if (root != NULL) add_node(&table, &notes, root, root, cli->options->group, survey);
         note_readiness(&notes, cli_json_text(root, "address"), root);
         trilith_response_clear(&response);
         json_decref(root);

@@ -3,6 +3,7 @@ identity of endpoints and members, endpoints outside the cluster's network, brok
 disks, and the exit codes of status and --dry-run."""
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -189,7 +190,9 @@ def test_status_fails_if_the_endpoint_is_cut_off(unsharded):
         "The endpoints refuse writes",
         f"{alone.address} is not ready: group 1",
     )
-    wait_output(others, ["status"], 0, "is broken")
+    wait_output(others, ["put", "missed", "value"], 0)
+    lagging = re.compile(rf"{alone.address} .* not ready +\d+ +\d+ +[1-9]")
+    wait_for(lambda: lagging.search(wait_output(others, ["status"], 0, "is broken")), 20, "a lag")
     for node in others:
         fault(alone, "fixLink", node.address)
 

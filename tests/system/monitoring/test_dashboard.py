@@ -306,7 +306,6 @@ def test_a_large_cluster_is_summarized_with_its_zones_and_backups(browser, new_c
     cluster.wait_ready()
     browser.visit(f"http://{cluster.nodes[0].address}/ui/")
     browser.wait_summary("good", "All nodes are up", "No group depends on a single zone.")
-    browser.wait_summary("good", "No backup has been recorded.")
     for age_s, kind, text in (
         (300000, "warn", "the last backup is 3 days old"),
         (0, "good", "(2 KiB, in <b>s3:)"),

@@ -218,6 +218,10 @@ def check_one_lost(asked):
     assert hears_all_leaders(asked)
     assert "has no" not in trilith(asked, "-o", "table", "shards")
     assert min(s["can_lose"] for s in shards(asked)) == 0
+    for group in range(1, 25):
+        table = trilith(asked, "status", "--group", str(group))
+        assert len(re.findall(r"(?m)^\S+:\d+  ", table)) == 3, table
+    trilith(asked, "status", "--group", "25", code=3)
 
 
 def check_both_lost(asked, lost):
