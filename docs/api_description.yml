@@ -346,7 +346,7 @@ paths:
     post:
       operationId: createCheckpoint
       tags: [values]
-      summary: Returns the position of one moment of the whole cluster, for at and since
+      summary: Returns the position of a consistent state of the whole cluster, for at and since
       parameters:
         - {name: indexes, in: query, description: Asks for the field tablets in a cluster with shards, schema: {type: boolean}}
         - {name: Trilith-Tie-Positions, in: header, description: Asks for a position that another cluster refuses, schema: {type: string, enum: ['true']}}
@@ -2354,7 +2354,7 @@ paths:
     post:
       operationId: recordArchive
       tags: [backup]
-      summary: Records the newest moment in a log archive
+      summary: Records the newest restore point in a log archive
       requestBody:
         required: true
         content:
@@ -3995,7 +3995,7 @@ components:
         last:
           type: object
           nullable: true
-          description: The newest archived moment; null if there is none
+          description: The newest restore point; null if there is none
           required: [time_ms, age_s]
           properties:
             time_ms: {type: integer, format: int64}

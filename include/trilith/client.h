@@ -202,8 +202,8 @@ void trilith_response_clear(struct trilith_response *response);
 enum trilith_status trilith_get(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const char *consistency, struct trilith_response *out_response);
 
-/* Takes a checkpoint: one moment of the whole cluster, at which keys can be read, and after which a
- * watch can begin. The position is tied to the cluster, and is set only for TRILITH_OK. */
+/* Takes a checkpoint: a consistent state of the whole cluster, at which keys can be read, and after
+ * which a watch can begin. The position is tied to the cluster, and is set only for TRILITH_OK. */
 enum trilith_status trilith_checkpoint(struct trilith_client *client,
                                        char out_position[TRILITH_POSITION_BYTES],
                                        struct trilith_response *out_response);

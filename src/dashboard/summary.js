@@ -275,8 +275,8 @@ function describeArchive({name, last, overdue}) {
     if (last === null) return ["warn", `Nothing has been archived for ${name}.`];
     const age = duration(1000 * last.age_s);
     return overdue
-        ? ["warn", `The log archive for ${name} is overdue: its newest moment is ${age} old.`]
-        : ["note", `The newest moment in the log archive for ${name} is ${age} old.`];
+        ? ["warn", `The log archive for ${name} is overdue: its newest restore point is ${age} old.`]
+        : ["note", `The newest restore point in the log archive for ${name} is ${age} old.`];
 }
 
 function describeElection(cluster, elections) {

@@ -269,7 +269,7 @@ bool writer_check_newest(struct writer *writer)
     struct plan plan = {.backup = NULL};
     bool is_made = plan_make(&plan, &writer->catalog, &(struct plan_target){.path = NULL});
     if (!is_made)
-        report_warning("a restore of the newest moment would fail: %s",
+        report_warning("a restore of the newest state would fail: %s",
                        (const char *)plan.error.data);
     plan_clear(&plan);
     return is_made;

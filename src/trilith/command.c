@@ -83,7 +83,7 @@ const struct argp_option command_options[] = {
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
      "continue although some groups or ranges of keys are unavailable", 0},
     {"allow-torn", OPTION_ALLOW_TORN, NULL, 0,
-     "continue although the data is not known to be of one moment", 0},
+     "continue although the data is not known to be consistent", 0},
     {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups (1d)", 0},
     {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
     {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},

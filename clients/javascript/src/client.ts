@@ -200,7 +200,7 @@ export class Client implements Disposable {
     return this.#transport.call(call, ({ body }) => Number(toInteger(parseJson<{ deleted: number }>(body).deleted)));
   }
 
-  /** Returns the position of one moment of the whole cluster, for use as `at` or `since`. */
+  /** Returns the position of a consistent state of the whole cluster, for use as `at` or `since`. */
   async checkpoint(options: CallOptions = {}): Promise<string> {
     checkOptions(options, ["signal"]);
     const headers = { "trilith-tie-positions": "true" };

@@ -119,8 +119,8 @@ void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes);
 TL_MUST_CHECK enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
                                               struct attempt_item *out_item);
 
-/* One moment of all tablets, indexed by the tablet's number minus 1. A COMMAND_HOLD for group 0
- * requests a checkpoint, and the `results` of its result are this struct. */
+/* A consistent state of all tablets, indexed by the tablet's number minus 1. A COMMAND_HOLD for
+ * group 0 requests a checkpoint, and the `results` of its result are this struct. */
 struct checkpoint {
     uint64_t revisions[TABLETS_COUNT];
     raft_index indexes[TABLETS_COUNT]; /* the index of the tablet's COMMAND_RELEASE */

@@ -36,7 +36,7 @@ struct schedule_id {
     bool is_archive;                        /* true only with a name */
 };
 
-/* The record of an archive has only time_ms, which is the newest archived moment. */
+/* The record of an archive has only time_ms, which is the newest restore point. */
 struct backup_record {
     uint64_t time_ms;    /* the Unix time at which the backup began; 0 if there is no backup */
     uint64_t bytes;      /* the size at the destination */

@@ -1,4 +1,4 @@
-/* checkpoint.c - POST /v1/checkpoints: one moment of the whole cluster, as a position. */
+/* checkpoint.c - POST /v1/checkpoints: a consistent state of the whole cluster, as a position. */
 
 #include "kv.h"
 #include "watch_lines.h"

@@ -414,7 +414,7 @@ static void add_archives(struct text *text, const struct node_status *node)
     uint32_t count = schedules_list(node->schedules, true, list);
     if (count == 0) return;
     add_head(text, "archive_age_seconds", "gauge",
-             "Age of the newest moment in the destination's log archive; +Inf if there is none.");
+             "Age of the newest restore point in the log archive; +Inf if there is none.");
     for (uint32_t i = 0; i < count; i++) {
         add_destination(text, "archive_age_seconds", list[i]);
         add_age(text, list[i], node->clock_ms);

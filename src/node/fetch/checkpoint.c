@@ -1,4 +1,4 @@
-/* checkpoint.c - finds one moment of all tablets.
+/* checkpoint.c - finds a consistent state of all tablets.
  *
  * A request for a checkpoint is a COMMAND_HOLD for group 0. The leader of that group does not
  * propose the command, but serves it here, so that requests share checkpoints and these are spaced.

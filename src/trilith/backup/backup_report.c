@@ -143,6 +143,6 @@ void backup_print_missing(FILE *out, const struct backup_head *head)
     backup_format_groups(missing, groups);
     bool is_sharded = head->data_groups_count > 1;
     (void)fprintf(out, "The backup is %s: it does not contain %s%s.\n",
-                  is_sharded ? "neither complete nor of one moment" : "not complete", groups,
+                  is_sharded ? "neither complete nor consistent" : "not complete", groups,
                   is_sharded ? ", and transactions across tablets may be torn" : "");
 }

@@ -245,9 +245,10 @@ static bool check_cut(struct restore *restore)
     }
     (void)fflush(stdout); /* The reason follows the list. */
     (void)fputs(
-        "trilith: restore: the data is not known to be of one moment, so nothing was restored\n"
+        "trilith: restore: the data is not known to be consistent, so nothing was restored\n"
         "trilith: restore: add the files of other survivors, or accept that with --allow-torn; "
-        "for an earlier single moment, use trilith-backup restore, or one regular backup alone\n",
+        "for a consistent older state, use trilith-backup restore, or one regular backup "
+        "alone\n",
         stderr);
     return false;
 }
@@ -257,7 +258,7 @@ static bool check_pipe_end(struct restore *restore)
 {
     if (!backup_merge_judge(&restore->merge, &restore->cut)) return false;
     if (restore->cut.is_whole || restore->options.allows_torn) return true;
-    (void)fputs("trilith: restore: the data is not known to be of one moment; accept that with "
+    (void)fputs("trilith: restore: the data is not known to be consistent; accept that with "
                 "--allow-torn\n",
                 stderr);
     return false;

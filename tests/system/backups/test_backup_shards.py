@@ -219,8 +219,8 @@ def test_a_backup_may_omit_a_shard_without_quorum(new_cluster):
     expect(
         1, "does not replace a file", [node], "--timeout", "2s", "backup", "--allow-missing", whole
     )
-    expect(1, "neither complete nor of one moment", [node], "backup", "--allow-missing", partial)
-    expect(0, "neither complete nor of one moment", [], "verify", partial)
+    expect(1, "neither complete nor consistent", [node], "backup", "--allow-missing", partial)
+    expect(0, "neither complete nor consistent", [], "verify", partial)
     assert (verify(whole)["missing_groups"], verify(partial)["missing_groups"]) == ([], missing)
     assert node.request("GET", "/v1/cluster").json()["last_backup"] is None
     kill_all(old)

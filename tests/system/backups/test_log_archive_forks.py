@@ -162,7 +162,7 @@ def test_a_restore_that_would_fail_is_reported_as_overdue(site):
     name = f"29990101T000000.000Z-9999-9999-{'f' * 12}-{'e' * 12}.backup.zst"
     planted = site.back_up().with_name(name)
     with replaced({planted: b"data", f"{planted}.manifest": b"data"}):
-        finish(site.start("run", "--force"), 1, "a restore of the newest moment would fail")
+        finish(site.start("run", "--force"), 1, "a restore of the newest state would fail")
         assert b"Nothing to do" in finish(site.start("run"))
         Archiver(site).wait_output("would fail", 2)
         site.wait_point()
@@ -170,4 +170,4 @@ def test_a_restore_that_would_fail_is_reported_as_overdue(site):
         assert is_overdue("archives")
     site.back_up()
     assert not is_overdue("backups")
-    wait_for(lambda: not is_overdue("archives"), 30, "an archived moment")
+    wait_for(lambda: not is_overdue("archives"), 30, "a restore point")

@@ -106,7 +106,7 @@ def test_the_requests_do_not_grow_with_the_archive():
 
         with counted(server, "a takeover"):
             archive("second")
-        with counted(server, "a restore of the newest moment"):
+        with counted(server, "a restore of the newest state"):
             rows, moment = site.restored()
         assert rows == site.rows()
         with counted(server, "a restore of a time"):

@@ -39,7 +39,7 @@ def check_protected(site, names):
 
 
 def test_a_running_archiver_follows_its_settings_and_keys(site):
-    """Each new key causes a backup, so that this key alone restores the newest moment."""
+    """Each new key causes a backup, so that this key alone restores the newest state."""
     site.invent_backups(f"202001{day}T0000" for day in range(10, 20))
     configure(site, **KEEP_NOTHING)
     archiver = site.begin()

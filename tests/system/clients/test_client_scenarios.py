@@ -121,7 +121,7 @@ def test_copies_of_the_command_line_lose_no_write(copy_shim):
 
 
 def test_transaction_functions_end(command, options):
-    """Checks that a run sees one moment without shards, is repeated with shards, and ends at the
+    """Checks that a run sees a consistent state without shards, is repeated with shards, and ends at the
     timeout."""
     with Scene(command, options) as scene:
         walker = scene.start("walk")

@@ -170,7 +170,7 @@ class Archive(Site):
         return archiver
 
     def recorded_time(self):
-        """Returns the newest archived moment according to the metric, or 0."""
+        """Returns the newest restore point according to the metric, or 0."""
         now = time.time()
         return now - self.node.metrics().get(
             f'trilith_archive_age_seconds{{destination="{self.store}"}}', now
@@ -178,7 +178,7 @@ class Archive(Site):
 
     def wait_recorded(self, moment):
         wait_for(
-            lambda: time.sleep(0.2) or self.recorded_time() > moment, 30, "a newer archived moment"
+            lambda: time.sleep(0.2) or self.recorded_time() > moment, 30, "a newer restore point"
         )
 
 
