@@ -858,6 +858,24 @@ Test(node_snapshot, a_repeated_job_does_not_get_another_quarter_of_the_free_spac
     cluster_destroy(scene.cluster);
 }
 
+Test(node_snapshot, a_job_that_begins_just_after_the_disk_has_filled_gets_a_low_limit)
+{
+    struct scene scene = formed();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    put_rows(&scene, 0, ROWS_COUNT);
+    cluster_pass(scene.cluster, CLUSTER_S);
+    leader->node->options.free_bytes_min = LITTLE_SPACE / 16;
+    leader->node->store.space_read_ns = 0;
+    cr_assert_gt(node_space_now(leader->node)->free_bytes, 2 * LITTLE_SPACE);
+
+    leader->free_bytes = LITTLE_SPACE;
+    leader->holds_snapshots = true;
+    (void)begin_backup(leader);
+    (void)write_until_aborted(&scene, NODE_JOB_BACKUP);
+    leader->holds_snapshots = false;
+    cluster_destroy(scene.cluster);
+}
+
 Test(node_snapshot, a_backup_is_aborted_for_space_before_a_snapshot)
 {
     struct scene scene = isolate_and_compact();
