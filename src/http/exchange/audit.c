@@ -57,18 +57,24 @@ void exchange_begin_audit(struct exchange *exchange, bool is_refused)
         !is_refused || (exchange->caller != NULL && count_event(&server->audit[AUDIT_REQUESTS]));
 }
 
-/* Returns the prefix of a range, or else START..END, in the exchange's pool. */
-static const char *describe_range(struct exchange *exchange, const struct scan_range *range)
+/* Adds a range to the target of the line, as PREFIX, START..END or PREFIX:START..END. */
+static void add_range(struct exchange *exchange, const struct scan_range *range)
 {
     struct text text = text_make(exchange->pool, AUDIT_PATH_BYTES);
-    if (range->prefix.count == 0) {
+    if (exchange->audited_name != NULL) {
+        text_add_string(&text, exchange->audited_name);
+        text_add_string(&text, ",");
+    }
+    text_add(&text, range->prefix);
+    if (range->start.count > 0 || range->end.count > 0) {
+        if (range->prefix.count > 0) text_add_string(&text, ":");
         text_add(&text, range->start);
         text_add_string(&text, "..");
         text_add(&text, range->end);
     }
     char *copy = exchange_alloc(exchange, AUDIT_PATH_BYTES);
-    copy_for_log(text.count > 0 ? text_bytes(&text) : range->prefix, copy);
-    return copy;
+    copy_for_log(text_bytes(&text), copy);
+    exchange->audited_name = copy;
 }
 
 void exchange_audit_deletion(struct exchange *exchange, const struct scan_range *range,
@@ -78,11 +84,15 @@ void exchange_audit_deletion(struct exchange *exchange, const struct scan_range 
     /* No key is empty, so etcd's clients name all keys by the start "\0". */
     bool is_all = range->prefix.count == 0 && range->end.count == 0 &&
                   bytes_compare(range->start, bytes_make("", 1)) <= 0;
-    bool is_further_range = !is_all && exchange->audited_action != NULL;
-    if (server->options.credentials == NULL || is_further_range) return;
+    if (server->options.credentials == NULL) return;
+    if (!is_all && exchange->audited_action != NULL) { /* a further range of a transaction */
+        if (exchange->audited_name != NULL) add_range(exchange, range);
+        return;
+    }
 
     exchange->audited_action = is_all ? "delete_all" : "delete_range";
-    exchange->audited_name = is_all ? NULL : describe_range(exchange, range);
+    exchange->audited_name = NULL;
+    if (!is_all) add_range(exchange, range);
     if (is_all || is_refused || count_event(&server->audit[AUDIT_DELETIONS]))
         exchange_begin_audit(exchange, is_refused);
 }

@@ -408,6 +408,7 @@ def test_the_audit_names_clients_dry_runs_and_deletions_of_all_keys(node, root, 
 
 def test_the_audit_names_deleted_ranges_within_a_limit(node, root):
     expect(root.request("DELETE", "/v1/kv?prefix=a%0A"), 200)
+    expect(root.request("DELETE", "/v1/kv?prefix=q&start=q5&end=q6"), 200)
     with Grpc(node, add_token(node, "writer", write=[""])) as client:
         client.must("delete", key=b"single")
         client.must("txn", success=[{"request_put": {"key": b"single"}}])
@@ -419,9 +420,10 @@ def test_the_audit_names_deleted_ranges_within_a_limit(node, root):
 
     log = node.log_text()
     lines = re.findall(r"client=127\S+ name=(\S+) .*action=delete_range target=(.*)", log)
-    assert lines[:3] == [("root", "a?"), ("writer", "b..c"), ("writer", "d/..d0")]
+    assert lines[:2] == [("root", "a?"), ("root", "q:q5..q6")]
+    assert lines[2:4] == [("writer", "b..c,c..d"), ("writer", "d/..d0")]
     suppressed = sum(map(int, re.findall(r"kind=deletions count=(\d+)", log)))
-    assert 0 < suppressed == 32 - len(lines) and "action=delete_all" in log
+    assert 0 < suppressed == 33 - len(lines) and "action=delete_all" in log
 
 
 def test_the_audit_names_refused_credentials_within_a_limit(node):
