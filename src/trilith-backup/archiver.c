@@ -72,7 +72,7 @@ struct archiver {
     uint64_t parent;     /* the id of the last segment, or 0 */
     struct day_name day; /* the folder of that segment */
     bool has_base;       /* true if a backup leads to the open segment, or lies after its start */
-    bool is_restorable;  /* true if the last check has found a plan for the newest restore point */
+    bool is_restorable;  /* true if, by the last check, the newest restore point can be restored */
     bool needs_backup;   /* true without a base for the present recipients, or with branches */
     bool is_marked;      /* true once the timeline has the marker of this tenure */
     uint64_t current_ms; /* the time until which the last restore point was current, or 0 */
@@ -405,8 +405,11 @@ static bool check_destination(struct archiver *archiver)
     archiver->service->has_own_backup |= is_own;
     archiver->needs_backup =
         !has_base || !archiver->service->has_own_backup || plan_is_forked(&writer->catalog);
-    if (backup != NULL && !is_own)
-        report_warning("the last backup is for other keys than BACKUP_RECIPIENTS of this machine");
+    if (backup == NULL || is_own) return true;
+
+    /* Until the next backup, a restore needs the keys of both machines, so the alert must fire. */
+    report_warning("the last backup is for other keys than BACKUP_RECIPIENTS of this machine");
+    if (archiver->service->has_own_backup) archiver->is_restorable = false;
     return true;
 }
 

@@ -67,6 +67,20 @@ def test_a_running_archiver_follows_its_settings_and_keys(site):
     check_protected(site, site.files() - before)
 
 
+def test_the_archive_falls_behind_while_the_last_backup_has_other_recipients(site):
+    site.settings["BACKUP_RECIPIENTS"] = site.create_identity("age.key")
+    archiver = site.begin()
+    site.back_up(BACKUP_RECIPIENTS=site.create_identity("other.key"))
+    archiver.wait_output("for other keys")
+    for number in range(4):
+        assert site.node.put(f"key{number}", "value").status == 201
+        site.wait_point()
+    assert site.recorded_time() < site.points()[-2] - 0.5
+
+    site.back_up()
+    site.wait_recorded(site.write("last", *IDENTITY)[1] - 1)
+
+
 def test_nothing_is_stored_while_the_settings_are_defective(site):
     config = site.dir / "backup.conf"
     without_keys = config.read_bytes()
