@@ -462,7 +462,7 @@ static bool recover_locked(struct recover *recover)
                             "\"After a lost majority\" in the manual");
     }
     if (code == EXIT_ALONE) {
-        report_line("Nothing is left to recover, so no backup or archive was read.");
+        report_line("Nothing is left to recover, so no backup, archive or old member was checked.");
     } else if (code == TRILITH_OK) {
         report_line("The old store is in %s/" DATA_DIR_RECOVERY ".", dir);
     } else {

@@ -271,7 +271,8 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
         /* A restored node may have the only copy of the data, and the caller is its old cluster. */
         const char *remedy =
             node->membership.restore.stage != RESTORE_NONE
-                ? "this node has recovered data, so stop that machine, and keep it off"
+                ? "this node has recovered data, so stop that machine, keep it off, and save its "
+                  "data, which may have newer writes"
                 : "remove the address from that cluster, or save this node's keys with `trilith "
                   "export --consistency local`, empty its data directory and start it with --join";
         (void)text_format(out_readiness->reason, sizeof out_readiness->reason,

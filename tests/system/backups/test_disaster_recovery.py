@@ -209,7 +209,7 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
             return survivor.request("GET", "/readyz", repeats=False).body
 
         cluster.wait_ready([node.start() for node in lost])
-        wait_for(lambda: b"stop that machine" in readiness(), 60, "the call of an old member")
+        wait_for(lambda: b"keep it off, and save" in readiness(), 60, "the call of an old member")
         assert survivor.get("new", repeats=False).status == 503 and b"empty" not in readiness()
         assert "another cluster keeps calling" in machine.run("trilith status", None)
 
