@@ -34,6 +34,9 @@ GET_BYTES_MAX = 3 * mmap.PAGESIZE
 # of RUN_BYTES of sequential data. Counting pages instead of reads would let the kernel's read-ahead
 # alone pass the test.
 FAULTS_SLACK, FAULTS_SHARE, RUN_BYTES = 8, 0.05, 64 << 10
+# A node learns from its first faults that the cache is cold. With shards, a peer may serve only one
+# tablet's part of a scan, whose rows are on about a dozen pages.
+SCAN_FAULTS_SLACK = 32
 FAULTS = "trilith_loop_major_faults_total"
 JOBS = "trilith_prefetch_jobs_total"
 DEPTH = "trilith_prefetch_queue_depth"
@@ -155,7 +158,7 @@ class Table:
         return values
 
     @contextlib.contextmanager
-    def measured(self, keys=None, gets=None, restart=True):
+    def measured(self, keys=None, gets=None, restart=True, slack=FAULTS_SLACK):
         """Checks the disk reads and page faults during a `with` block, in which each node looks up
         `keys` keys, or scans if `keys` is None."""
         if restart:
@@ -167,7 +170,7 @@ class Table:
         self.wait_applied()
         read = [read_bytes(pid) - b[0] for pid, b in zip(pids, before)]
         faults = [loop_faults(pid) - b[1] for pid, b in zip(pids, before)]
-        allowed = [FAULTS_SLACK + int(FAULTS_SHARE * (keys or size / RUN_BYTES)) for size in read]
+        allowed = [slack + int(FAULTS_SHARE * (keys or size / RUN_BYTES)) for size in read]
         print(
             f"cold_cache: {self.label}: {time.monotonic() - start:.1f} s, "
             f"pages read {[r // mmap.PAGESIZE for r in read]}, "
@@ -324,7 +327,7 @@ def test_a_compared_range_is_prefetched(table):
 
 def scan(table, reverse=False, prefix="row/", restart=True):
     found, after = [], ""
-    with table.measured(restart=restart):
+    with table.measured(restart=restart, slack=SCAN_FAULTS_SLACK):
         while after is not None:
             query = "&reverse" * reverse + (after and f"&after={quote(after)}")
             response = table.nodes[0].request("GET", f"/v1/kv?prefix={prefix}&limit=1000{query}")
