@@ -8,7 +8,7 @@
  * several consecutive windows. A window ends with a commit, so a single stall counts once. */
 #define WINDOW_NS 250000000ull
 #define CONGESTED_WINDOWS_COUNT 4u
-#define CONGESTED_WAIT_US 1000u
+#define CONGESTED_WAIT_US 750u /* below the wait of 0.8 to 1 ms if commits use up 3,000 IOPS */
 #define COMMIT_US_MAX 1000000u /* the limit that keeps the sum of squares from overflowing */
 
 #define BACKOFF_COUNT_MAX 1024u

@@ -13,6 +13,7 @@
 
 struct model {
     uint32_t slice_commits_max; /* the disk's limit of commits in a slice, or 0 */
+    uint64_t commit_ns;         /* the duration of a commit under a smooth limit, or 0 */
     bool stalls_once;
     uint32_t clients_count; /* the clients that wait for each response */
     uint64_t interval_ns;   /* without such clients, the time between two entries */
@@ -30,6 +31,7 @@ struct outcome {
 static uint64_t commit_end_ns(const struct model *model, uint64_t number, uint64_t now_ns)
 {
     static uint64_t slice, used_count;
+    if (model->commit_ns != 0) return now_ns + model->commit_ns;
     if (number == 0 || now_ns / SLICE_NS != slice) used_count = 0;
     slice = now_ns / SLICE_NS;
     if (model->stalls_once && number == 1000) return now_ns + 2000 * MS;
@@ -99,6 +101,14 @@ Test(commit_delay, a_few_clients_share_each_commit_and_do_not_wait_for_the_time_
 Test(commit_delay, a_steady_load_leaves_most_of_a_limited_disk_free)
 {
     struct outcome outcome = run((struct model){.slice_commits_max = 60, .interval_ns = MS});
+    cr_assert_lt(outcome.commits_per_s, 200);
+    cr_assert_geq(outcome.entries_per_s, 999);
+}
+
+/* At 3,000 IOPS, the five writes of a commit with one flush take 1.7 ms. */
+Test(commit_delay, a_steady_load_does_not_saturate_a_cloud_volume)
+{
+    struct outcome outcome = run((struct model){.commit_ns = 1700 * US, .interval_ns = MS});
     cr_assert_lt(outcome.commits_per_s, 200);
     cr_assert_geq(outcome.entries_per_s, 999);
 }
