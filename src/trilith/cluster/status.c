@@ -179,7 +179,7 @@ static void add_node_without_groups(struct cli_table *table, struct notes *notes
         cli_table_set(table, row, 2, "%s", cli_json_text(root, "stage"));
     } else if (json_is_true(json_object_get(member, "live"))) {
         cli_table_set(table, row, 2, "unreachable");
-        note(notes, "%s runs, but cannot be reached from here.\n", address);
+        note(notes, "%s does not respond here, but the cluster counts it as up.\n", address);
     } else {
         cli_table_set(table, row, 2, "down");
     }
