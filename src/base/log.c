@@ -81,19 +81,6 @@ static void line_add_text(struct line *line, const char *text)
     line_add(line, text, strlen(text));
 }
 
-/* Replaces control characters and invalid UTF-8, for example in a file name, with question marks,
- * so that the log line stays one line of UTF-8. */
-static void replace_unprintable(char *text)
-{
-    size_t count = strlen(text);
-    for (size_t i = 0; i < count;) {
-        size_t sequence = utf8_sequence((const uint8_t *)text + i, count - i);
-        bool is_control = (unsigned char)text[i] < 0x20 || text[i] == 0x7f;
-        if (sequence == 0 || is_control) text[i] = '?';
-        i += TL_MAX(sequence, 1u);
-    }
-}
-
 /* Appends the text, escaped as the contents of a JSON string. */
 static void line_add_escaped(struct line *line, const char *text, size_t count)
 {
@@ -150,7 +137,7 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
     char pairs[LINE_BYTES_MAX] = "";
     if (format != NULL) {
         (void)vsnprintf(pairs, sizeof pairs, format, args);
-        replace_unprintable(pairs);
+        utf8_mask_unprintable(pairs);
     }
 
     struct timespec now;

@@ -49,3 +49,15 @@ bool utf8_is_valid(struct bytes text)
 {
     return utf8_valid_count(text) == text.count;
 }
+
+void utf8_mask_unprintable(char *text)
+{
+    size_t count = strlen(text);
+    for (size_t i = 0; i < count;) {
+        const uint8_t *at = (const uint8_t *)text + i;
+        size_t sequence = utf8_sequence(at, count - i);
+        bool is_control = at[0] < 0x20 || at[0] == 0x7f || (at[0] == 0xc2 && at[1] < 0xa0);
+        if (sequence == 0 || is_control) text[i] = '?';
+        i += text[i] == '?' ? 1 : sequence;
+    }
+}

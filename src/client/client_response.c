@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "client_internal.h"
+#include "trilith/base/utf8.h"
 
 #define BODY_BYTES_MAX (64u * 1024u * 1024u)
 
@@ -85,9 +86,7 @@ static void set_plain_reason(struct trilith_response *response)
 static void parse_error(struct trilith_response *response, char *out_outcome, size_t outcome_bytes)
 {
     out_outcome[0] = '\0';
-    if (response->http_status < 400) {
-        return;
-    }
+    if (response->http_status < 400) return;
 
     set_plain_reason(response);
     json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
@@ -102,6 +101,8 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
         (void)snprintf(out_outcome, outcome_bytes, "%s", outcome != NULL ? outcome : "");
     }
     json_decref(root);
+    utf8_mask_unprintable(response->code);
+    utf8_mask_unprintable(response->message);
 }
 
 /* Classifies a response by its status and the "outcome" of its error body ("" if absent). */

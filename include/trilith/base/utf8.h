@@ -17,5 +17,8 @@ size_t utf8_sequence(const uint8_t *at, size_t left_bytes);
 bool utf8_is_valid(struct bytes text);
 /* Returns the length of the longest valid prefix of the text. */
 size_t utf8_valid_count(struct bytes text);
+/* Replaces each byte of a control character (C0, DEL or C1) or of invalid UTF-8 with a question
+ * mark, so that the string is one line and cannot control a terminal. */
+void utf8_mask_unprintable(char *text);
 
 #endif

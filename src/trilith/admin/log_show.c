@@ -49,7 +49,8 @@ static void add_block(struct cli_table *table, const json_t *block)
     cli_table_set(table, row, 1, "%llu", cli_json_number(block, "term"));
     cli_table_set(table, row, 2, "%s", cli_json_text(block, "type"));
     cli_table_set(table, row, 3, "%s", cli_json_text(block, "time"));
-    cli_table_set(table, row, 4, "%s", cli_json_text(operation, "op"));
+    const char *op = cli_json_text(operation, "op");
+    cli_table_set_bytes(table, row, 4, op, strlen(op));
     struct strbuf subject = {.count = 0};
     add_subject(&subject, operation);
     cli_table_set_bytes(table, row, 5, subject.data, subject.count);

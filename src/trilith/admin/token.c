@@ -30,7 +30,7 @@ static json_t *parse_response(struct trilith_response *response, enum trilith_st
 {
     json_t *root = NULL;
     if (status == TRILITH_OK) {
-        root = json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
+        root = cli_parse_json(response);
         (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
         status = TRILITH_ERROR;
     }

@@ -3,21 +3,12 @@
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "cluster.h"
 
 #define UNREACHABLE_NAMED_MAX 5u
 #define LIMIT_DEFAULT 100u
 #define LIMIT_MAX 1000u /* The nodes return no more events than this. */
-
-static void print_plain(FILE *file, const char *text)
-{
-    size_t count = strlen(text);
-    for (size_t i = 0; i < count; i++) {
-        (void)fputc(cli_plain_byte((const uint8_t *)text, count, i), file);
-    }
-}
 
 /* Prints the events as a table. Their texts are too long and too many for a struct cli_table. */
 static void print_events(const json_t *events)
@@ -27,12 +18,8 @@ static void print_events(const json_t *events)
     json_t *event;
     json_array_foreach(events, i, event)
     {
-        char head[64];
-        (void)snprintf(head, sizeof head, "%-24.24s  %-7.7s  ", cli_json_text(event, "time"),
-                       cli_json_text(event, "level"));
-        print_plain(stdout, head);
-        print_plain(stdout, cli_json_text(event, "text"));
-        (void)putchar('\n');
+        (void)printf("%-24.24s  %-7.7s  %s\n", cli_json_text(event, "time"),
+                     cli_json_text(event, "level"), cli_json_text(event, "text"));
     }
 }
 
@@ -50,9 +37,9 @@ static void warn_of_unreachable(const json_t *addresses)
     json_t *address;
     json_array_foreach(addresses, i, address)
     {
-        (void)fputs("trilith: events: the events of ", stderr);
-        print_plain(stderr, json_is_string(address) ? json_string_value(address) : "a member");
-        (void)fputs(" may be missing, because it is unreachable\n", stderr);
+        (void)fprintf(
+            stderr, "trilith: events: the events of %s may be missing, because it is unreachable\n",
+            json_is_string(address) ? json_string_value(address) : "a member");
     }
 }
 

@@ -266,8 +266,8 @@ void cli_table_print(const struct cli_table *table);
 struct json_t;
 /* Parses the body of a response. Returns NULL if the body is not JSON. */
 struct json_t *cli_parse_json(const struct trilith_response *response);
-/* Sends a GET request, and returns the parsed body. Returns NULL after an error, which is described
- * by *out_status and response->message. The caller clears the response in both cases. */
+/* Sends a GET request, and returns the parsed body with control characters masked, or NULL after an
+ * error that *out_status and response->message describe. The caller always clears the response. */
 struct json_t *cli_get_json(struct trilith_client *client, const char *path,
                             struct trilith_response *response, enum trilith_status *out_status);
 unsigned long long cli_json_number(const struct json_t *object, const char *name); /* 0 if absent */

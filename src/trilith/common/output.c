@@ -10,6 +10,7 @@
 #include "cli.h"
 
 #include "trilith/base/assert.h"
+#include "trilith/base/utf8.h"
 
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
 
@@ -37,9 +38,7 @@ bool cli_is_denied(const struct trilith_response *response)
 
 void cli_table_set(struct cli_table *table, uint32_t row, uint32_t column, const char *format, ...)
 {
-    if (row >= CLI_TABLE_ROWS_MAX || column >= CLI_TABLE_COLUMNS_MAX) {
-        return;
-    }
+    if (row >= CLI_TABLE_ROWS_MAX || column >= CLI_TABLE_COLUMNS_MAX) return;
     if (row >= table->rows_count) table->rows_count = row + 1;
     if (column >= table->columns_count) table->columns_count = column + 1;
     char *cell = table->cells[row][column];
@@ -94,18 +93,34 @@ json_t *cli_parse_json(const struct trilith_response *response)
     return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
+/* Masks the strings of a document, except the keys and values in the operation of a log entry. */
+static void mask_strings(json_t *json)
+{
+    char *text = json_is_string(json) ? strdup(json_string_value(json)) : NULL;
+    if (text != NULL) {
+        utf8_mask_unprintable(text);
+        (void)json_string_set(json, text);
+        free(text);
+    }
+    for (size_t i = 0; i < json_array_size(json); i++) mask_strings(json_array_get(json, i));
+    for (void *at = json_object_iter(json); at != NULL; at = json_object_iter_next(json, at)) {
+        if (strcmp(json_object_iter_key(at), "operation") != 0)
+            mask_strings(json_object_iter_value(at));
+    }
+}
+
 json_t *cli_get_json(struct trilith_client *client, const char *path,
                      struct trilith_response *response, enum trilith_status *out_status)
 {
     *out_status = trilith_request(client, "GET", path, NULL, 0, NULL, false, response);
-    if (*out_status != TRILITH_OK) {
-        return NULL;
-    }
+    if (*out_status != TRILITH_OK) return NULL;
+
     json_t *root = cli_parse_json(response);
     if (root == NULL) {
         *out_status = TRILITH_ERROR;
         (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
     }
+    mask_strings(root);
     return root;
 }
 

@@ -125,8 +125,7 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
 
         struct trilith_response response;
         if (trilith_scan(client, &options, &response) == TRILITH_OK && response.body != NULL) {
-            json_t *page =
-                json_loadb((const char *)response.body, response.body_bytes, JSON_ALLOW_NUL, NULL);
+            json_t *page = cli_parse_json(&response);
             add_keys(page, candidates);
             json_decref(page);
         }

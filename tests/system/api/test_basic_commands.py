@@ -225,6 +225,23 @@ def test_status_in_json_prefers_what_leaders_know():
     assert [group["can_lose"] for group in status["groups"]] == [1, 0]
 
 
+@pytest.mark.parametrize("verb", ["status", "members", "events"])
+@pytest.mark.parametrize("http_status", [200, 400])
+def test_a_response_cannot_control_the_terminal(verb, http_status):
+    text = "a\x1b[2J\x07\n\u009b\x7fé"
+    document = {
+        "members": [{"address": "127.0.0.1:1", "role": text, "fault": text}],
+        "groups": [],
+        "last_backup": {"destination": text},
+        "events": [{"text": text}],
+        "error": {"code": text, "message": text},
+    }
+    node = Fake(lambda *_: (http_status, document))
+    _, out, err = ask_fakes([node], "-o", "table", verb)
+    assert "a?[2J?????é" in out + err
+    assert (out + err).replace("\n", "").isprintable()
+
+
 def test_status_distinguishes_a_dead_node_from_an_unreachable_one():
     members = [{"address": "127.0.0.1:1", "live": True}, {"address": "127.0.0.1:2", "live": False}]
     node = Fake(lambda *_: {"members": members, "groups": [], "can_lose": 0})
