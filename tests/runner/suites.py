@@ -244,20 +244,22 @@ KUBERNETES = from_conda("kubernetes", "kube-apiserver", "kubernetes-{server,clie
 KUBERNETES_BIN = "$PWD/build/kubernetes/bin"
 
 
-def debian(release):
-    """Returns the steps for a release of Debian. The packages that they test are published."""
-    variable, packages = f"RELEASE={release} ", f"{FILES}/debian-{release}"
-    backup = variable + pytest("backup_s3", "--tier 4", packages=packages)
-    commands = "'scripts/quickstart --once && scripts/test --expect-skips ^$'"
+def package_tests(release):
+    """Returns the steps that test the packages for a release of Debian, which are then published.
+    These steps mostly wait for timers in containers, so they run beside the steps that compile."""
+    variable, directory = f"RELEASE={release} ", f"{FILES}/debian-{release}"
+    package = variable + pytest("package", "--tier 4", output=directory)
+    backup = variable + pytest("backup_s3", "--tier 4", packages=directory)
     return [
-        Step(f"package-{release}", variable + pytest("package", "--tier 4", output=packages)),
-        Step(
-            f"backup-s3-{release}",
-            from_conda("seaweedfs", "weed", "seaweedfs") + backup,
-            after=("build", f"package-{release}"),
-        ),
-        Step(f"fresh-{release}", f"{variable}scripts/check-fresh {commands}", after=()),
+        Step(f"package-{release}", package, QUARTER),
+        Step(f"backup-s3-{release}", backup, QUARTER, ("build-seaweedfs", f"package-{release}")),
     ]
+
+
+def fresh(release):
+    """Returns a step that runs the two commands of README.md on a new system."""
+    commands = "'scripts/quickstart --once && scripts/test --expect-skips ^$'"
+    return Step(f"fresh-{release}", f"RELEASE={release} scripts/check-fresh {commands}", HALF, ())
 
 
 RELEASE = [
@@ -272,11 +274,18 @@ RELEASE = [
     Step("archive", f"scripts/build-archive build {FILES}; " + pytest("archive", "--tier 4")),
     # Debian 13 has no h2o, so a release must remain buildable when Debian 12 has left the mirrors.
     Step("h2o-sources", f"mkdir -p {FILES}; scripts/build-h2o --download {FILES}", after=()),
-    *debian(12),
-    *debian(13),
-    Step("symbolic", "scripts/check-fresh tests/system/installation/symbolic.sh", after=()),
-    Step("containers", pytest("containers", "--tier 4")),
-    Step("statefulset", KUBERNETES + pytest("statefulset", "--tier 4", bin=KUBERNETES_BIN)),
+    Step("build-seaweedfs", from_conda("seaweedfs", "weed", "seaweedfs"), QUARTER),
+    *package_tests(12),
+    *package_tests(13),
+    fresh(12),
+    fresh(13),
+    Step("symbolic", "scripts/check-fresh tests/system/installation/symbolic.sh", HALF, ()),
+    Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4"), HALF),
+    Step("containers", pytest("containers", "--tier 4"), QUARTER),
+    Step(
+        "statefulset", KUBERNETES + pytest("statefulset", "--tier 4", bin=KUBERNETES_BIN), QUARTER
+    ),
+    # The remaining steps run alone, because they install packages or need free CPU time.
     Step("kubernetes", KUBERNETES + pytest("kubernetes", "--tier 4", bin=KUBERNETES_BIN)),
     Step("patroni", install("patroni python3-etcd postgresql") + pytest("patroni", "--tier 4")),
     Step("etcd-e2e", install("golang-go golang-etcd-server-dev") + pytest("etcd_e2e", "--tier 4")),
@@ -285,7 +294,6 @@ RELEASE = [
         install("golang-go golang-etcd-server-dev default-jdk-headless")
         + pytest("go_java", "--tier 4"),
     ),
-    Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4")),
 ]
 
 MEASURE = "--tier 4 --measure -s"

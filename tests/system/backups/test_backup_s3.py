@@ -186,7 +186,7 @@ def manual(request, network, image, server):
     yield manual
 
     if request.session.testsfailed > failures_count:
-        for machine in manual.cluster:
+        for machine in filter(lambda machine: machine.succeeds("true"), manual.cluster):
             for unit in ("trilith-backup", "trilith-archive"):
                 lines = log_of(machine, unit).splitlines()[-20:]
                 print(f"--- {machine.name}, {unit}", *lines, sep="\n")
