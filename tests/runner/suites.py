@@ -280,12 +280,12 @@ RELEASE = [
     fresh(12),
     fresh(13),
     Step("symbolic", "scripts/check-fresh tests/system/installation/symbolic.sh", HALF, ()),
-    Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4"), HALF),
     Step("containers", pytest("containers", "--tier 4"), QUARTER),
     Step(
         "statefulset", KUBERNETES + pytest("statefulset", "--tier 4", bin=KUBERNETES_BIN), QUARTER
     ),
     # The remaining steps run alone, because they install packages or need free CPU time.
+    Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4")),
     Step("kubernetes", KUBERNETES + pytest("kubernetes", "--tier 4", bin=KUBERNETES_BIN)),
     Step("patroni", install("patroni python3-etcd postgresql") + pytest("patroni", "--tier 4")),
     Step("etcd-e2e", install("golang-go golang-etcd-server-dev") + pytest("etcd_e2e", "--tier 4")),
