@@ -93,7 +93,7 @@ json_t *cli_parse_json(const struct trilith_response *response)
     return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
-/* Masks the strings of a document, except the keys and values in the operation of a log entry. */
+/* Masks the strings of a document, except the operation of a log entry, which has user data. */
 static void mask_strings(json_t *json)
 {
     char *text = json_is_string(json) ? strdup(json_string_value(json)) : NULL;
