@@ -61,10 +61,12 @@ size_t client_on_header(char *data, size_t size, size_t count, void *context)
         response->ttl_s = (uint32_t)strtoul(text, NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Lease", text, sizeof text)) {
         response->lease = strtoull(text, NULL, 10);
-    } else if (!header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node) &&
-               !header_is(data, bytes, "Trilith-Leader", response->leader,
-                          sizeof response->leader) &&
-               !header_is(data, bytes, "Trilith-Causal-Token", response->causal_token,
+    } else if (header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node)) {
+        utf8_mask_unprintable(response->node);
+    } else if (header_is(data, bytes, "Trilith-Leader", response->leader,
+                         sizeof response->leader)) {
+        utf8_mask_unprintable(response->leader);
+    } else if (!header_is(data, bytes, "Trilith-Causal-Token", response->causal_token,
                           sizeof response->causal_token)) {
         (void)header_is(data, bytes, "Content-Type", response->content_type,
                         sizeof response->content_type);

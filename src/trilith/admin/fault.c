@@ -43,8 +43,6 @@ static void print_text(const struct cli *cli, const char *text)
 
 int cli_fault(struct cli *cli)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
     struct fault_command command;
     if (!fault_command_parse(cli->args_count, cli->args, &command)) {
         (void)fprintf(stderr, "trilith: the commands of fault injection are\n%s",
@@ -60,8 +58,8 @@ int cli_fault(struct cli *cli)
     uint64_t begin_ms = clock_monotonic_ms();
     struct trilith_response response;
     enum trilith_status status =
-        trilith_request(client, command.method, command.path, body, strlen(command.body), headers,
-                        is_write, &response);
+        trilith_request(client, command.method, command.path, body, strlen(command.body),
+                        cli_json_headers, is_write, &response);
 
     /* A node that the fault has killed sends no response. It differs from a node that hangs in that
      * the request ends before the timeout. */

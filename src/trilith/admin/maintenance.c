@@ -27,10 +27,8 @@ static unsigned long long clock_s(void)
 static json_t *post(struct trilith_client *client, const char *path, const char *body,
                     struct trilith_response *response, enum trilith_status *out_status)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
-    *out_status =
-        trilith_request(client, "POST", path, body, strlen(body), headers, false, response);
+    *out_status = trilith_request(client, "POST", path, body, strlen(body), cli_json_headers, false,
+                                  response);
     if (*out_status != TRILITH_OK) return NULL;
     json_t *root = cli_parse_json(response);
     if (root == NULL) {

@@ -28,13 +28,7 @@ bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix
 static json_t *parse_response(struct trilith_response *response, enum trilith_status status,
                               const char *verb, int *out_code)
 {
-    json_t *root = NULL;
-    if (status == TRILITH_OK) {
-        root = cli_parse_json(response);
-        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
-        status = TRILITH_ERROR;
-    }
-    *out_code = root != NULL ? TRILITH_OK : cli_report(response, status, verb);
+    json_t *root = cli_parse_or_report(response, status, verb, out_code);
     trilith_response_clear(response);
     return root;
 }
@@ -81,10 +75,9 @@ static json_t *send_once(const struct cli *cli, const char *verb, const char *me
 static json_t *post_once(const struct cli *cli, const char *verb, const char *path,
                          const char *body, int *out_code)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
     struct trilith_response response;
-    enum trilith_status status =
-        trilith_request_once(cli->client, "POST", path, body, strlen(body), headers, &response);
+    enum trilith_status status = trilith_request_once(cli->client, "POST", path, body, strlen(body),
+                                                      cli_json_headers, &response);
     return parse_response(&response, status, verb, out_code);
 }
 

@@ -135,11 +135,10 @@ static void record_failure(struct fetch *fetch, const struct source *source,
 static bool request(struct source *source, const char *method, const char *path, const char *json,
                     struct trilith_response *out_response)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
     uint64_t begun_ms = clock_monotonic_ms();
     enum trilith_status status =
         trilith_request(source->client, method, path, json, json != NULL ? strlen(json) : 0,
-                        headers, false, out_response);
+                        cli_json_headers, false, out_response);
     if (out_response->http_status == 0) source->is_checked = false;
     source->is_silent =
         out_response->http_status == 0 && clock_monotonic_ms() - begun_ms >= QUICK_FAILURE_MS;
@@ -153,7 +152,7 @@ static json_t *request_json(struct fetch *fetch, struct source *source, const ch
     struct trilith_response response;
     json_t *root = NULL;
     if (request(source, method, path, json, &response)) {
-        root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
+        root = cli_parse_json(&response);
         if (root == NULL) set_error(fetch, source, "the response is not JSON");
     } else {
         record_failure(fetch, source, &response);

@@ -312,7 +312,7 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
 
     json_t *root = NULL;
     if (status == TRILITH_OK) {
-        root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
+        root = cli_parse_json(&response);
         /* This message is used only if the parsing has failed. */
         (void)snprintf(response.message, sizeof response.message, "the response is not JSON");
     }
@@ -808,9 +808,8 @@ static bool check_leases(const struct restore *restore, struct trilith_client *c
     if (lease == 0) return true;
     struct trilith_response response;
     (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
-    json_t *root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
-    const char *mode = json_string_value(json_object_get(root, "mode"));
-    bool is_sharded = mode != NULL && strcmp(mode, "unsharded") != 0;
+    json_t *root = cli_parse_json(&response);
+    bool is_sharded = cli_is_sharded(root);
     json_decref(root);
     trilith_response_clear(&response);
     if (is_sharded) report_unshardable(lease);

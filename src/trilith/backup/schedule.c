@@ -43,13 +43,12 @@ static const char *describe_request(json_t *body, const struct cli *cli)
 enum trilith_status schedule_post(const struct cli *cli, const char *action, const json_t *body,
                                   struct trilith_response *out_response)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
     char path[32];
     (void)snprintf(path, sizeof path, "/v1/schedule/%s", action);
     char *text = json_dumps(body, JSON_COMPACT);
     TL_ASSERT(text != NULL);
-    enum trilith_status status =
-        trilith_request(cli->client, "POST", path, text, strlen(text), headers, true, out_response);
+    enum trilith_status status = trilith_request(cli->client, "POST", path, text, strlen(text),
+                                                 cli_json_headers, true, out_response);
     free(text);
     return status;
 }

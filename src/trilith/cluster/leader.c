@@ -9,23 +9,18 @@
 
 #define PATH "/v1/cluster/leader"
 
-static const char *text(const json_t *object, const char *name)
-{
-    const char *value = json_string_value(json_object_get(object, name));
-    return value != NULL ? value : "-";
-}
-
 static void print_transfer(const struct cli *cli, long long group, const json_t *root)
 {
     const char *refused = json_string_value(json_object_get(root, "refused"));
     if (refused != NULL) {
-        (void)printf("Group %lld: would be refused: %s (%s).\n", group, text(root, "reason"),
-                     refused);
+        (void)printf("Group %lld: would be refused: %s (%s).\n", group,
+                     cli_json_text(root, "reason"), refused);
     } else if (!json_is_true(json_object_get(root, "changed"))) {
-        (void)printf("Group %lld: %s leads already.\n", group, text(root, "leader"));
+        (void)printf("Group %lld: %s leads already.\n", group, cli_json_text(root, "leader"));
     } else {
-        (void)printf("Group %lld: %s %s, previously %s.\n", group, text(root, "leader"),
-                     cli->options->is_dry_run ? "would lead" : "leads", text(root, "from"));
+        (void)printf("Group %lld: %s %s, previously %s.\n", group, cli_json_text(root, "leader"),
+                     cli->options->is_dry_run ? "would lead" : "leads",
+                     cli_json_text(root, "from"));
     }
 }
 
@@ -42,8 +37,6 @@ static char *make_body(const char *address, long long group)
 static json_t *ask(struct cli *cli, long long group, const char *address, bool is_dry_run,
                    int *out_code)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
     char *body = make_body(address, group);
     if (body == NULL) {
         (void)fprintf(stderr, "trilith: \"%s\" is not a HOST:PORT\n", address);
@@ -54,17 +47,11 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", is_dry_run ? PATH "?dry_run=1" : PATH, body,
-                        strlen(body), headers, !is_dry_run, &response);
+                        strlen(body), cli_json_headers, !is_dry_run, &response);
     free(body);
 
-    json_t *root = NULL;
-    *out_code = TRILITH_OK;
-    if (status != TRILITH_OK) {
-        *out_code = cli_report(&response, status, "leader");
-    } else if ((root = cli_parse_json(&response)) == NULL) {
-        (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
-        *out_code = TRILITH_ERROR;
-    } else if (address == NULL && cli->options->group > 0) {
+    json_t *root = cli_parse_or_report(&response, status, "leader", out_code);
+    if (root != NULL && address == NULL && cli->options->group > 0) {
         cli_stay_at_node(cli, &response); /* Another node may have no replica of the group. */
     }
     trilith_response_clear(&response);
@@ -79,7 +66,7 @@ static json_t *find_successor(struct cli *cli, long long group, int *out_code)
     json_t *root = ask(cli, group, NULL, true, out_code);
     const char *refused = json_string_value(json_object_get(root, "refused"));
     if (refused != NULL) {
-        (void)fprintf(stderr, "trilith: leader: %s (%s)\n", text(root, "reason"), refused);
+        (void)fprintf(stderr, "trilith: leader: %s (%s)\n", cli_json_text(root, "reason"), refused);
     } else if (root != NULL && !json_is_string(json_object_get(root, "leader"))) {
         (void)fprintf(stderr, "trilith: leader: the response names no successor\n");
     } else {
@@ -99,7 +86,7 @@ static int transfer(struct cli *cli, long long group, bool *is_temporary)
     if (address == NULL && !cli->options->is_dry_run) {
         successor = find_successor(cli, group, &code);
         if (successor == NULL) return code;
-        address = text(successor, "leader");
+        address = cli_json_text(successor, "leader");
     }
 
     json_t *root = ask(cli, group, address, cli->options->is_dry_run, &code);
@@ -123,13 +110,8 @@ static int transfer_all(struct cli *cli, bool *is_temporary)
     enum trilith_status status =
         trilith_request(cli->client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
     int code = TRILITH_OK;
-    json_t *cluster = NULL;
-    if (status != TRILITH_OK) {
-        code = cli_report(&response, status, "leader");
-    } else if ((cluster = json_loads((const char *)response.body, 0, NULL)) == NULL) {
-        (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
-        code = TRILITH_ERROR;
-    } else if (json_array_size(json_object_get(cluster, "groups")) == 0) {
+    json_t *cluster = cli_parse_or_report(&response, status, "leader", &code);
+    if (cluster != NULL && json_array_size(json_object_get(cluster, "groups")) == 0) {
         (void)fprintf(stderr, "trilith: leader: there is no cluster yet\n");
         code = TRILITH_UNAVAILABLE;
     } else if (cli_is_sharded(cluster) && cli->args_count <= 1) {

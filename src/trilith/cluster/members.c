@@ -260,13 +260,11 @@ static void print_change(const struct cli *cli, const json_t *root, const char *
 static json_t *ask(const struct wait *wait, const char *method, const char *path, const char *body,
                    int *out_code)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
     const char *address = wait->cli->args[1];
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(wait->cli->client, method, path, body, body != NULL ? strlen(body) : 0,
-                        body != NULL ? headers : NULL, true, &response);
+                        body != NULL ? cli_json_headers : NULL, true, &response);
 
     /* An unknown address may be mistyped, so it counts as removed only if it was listed just now.
      * That happens if a response was lost, or an earlier removal has ended meanwhile. */
@@ -276,11 +274,8 @@ static json_t *ask(const struct wait *wait, const char *method, const char *path
         json_int_t epoch = cli_json_integer(wait->cluster, "placement_epoch") + 1;
         report = json_pack("{s:s, s:b, s:I}", "address", address, "changed", false, "epoch", epoch);
         if (report == NULL) abort();
-    } else if (status != TRILITH_OK) {
-        *out_code = cli_report(&response, status, address);
-    } else if ((report = cli_parse_json(&response)) == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", address);
-        *out_code = TRILITH_ERROR;
+    } else {
+        report = cli_parse_or_report(&response, status, address, out_code);
     }
     trilith_response_clear(&response);
     return report;
@@ -352,22 +347,20 @@ static int change_member(struct cli *cli, const char *base, const struct change 
 
 static int pause_replacement(struct cli *cli)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
     char body[48];
     (void)snprintf(body, sizeof body, "{\"seconds\":%u}", cli->options->members.pause_s);
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", "/v1/cluster/pause-replacement", body, strlen(body),
-                        headers, true, &response);
+                        cli_json_headers, true, &response);
 
-    json_t *root = status == TRILITH_OK ? cli_parse_json(&response) : NULL;
-    int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, cli->args[0]);
+    int code;
+    json_t *root = cli_parse_or_report(&response, status, cli->args[0], &code);
     if (root != NULL && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
-    } else if (status == TRILITH_OK && cli->options->members.pause_s == 0) {
+    } else if (root != NULL && cli->options->members.pause_s == 0) {
         (void)puts("Dead members are replaced again.");
-    } else if (status == TRILITH_OK) {
+    } else if (root != NULL) {
         (void)printf("No dead member is replaced for %u s.\n", cli->options->members.pause_s);
     }
 

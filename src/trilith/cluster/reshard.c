@@ -26,23 +26,14 @@ static unsigned long parse_count(const char *text)
  * *out_code is then the exit code. */
 static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                                    {NULL, NULL}};
     char body[64];
     (void)snprintf(body, sizeof body, "{\"shards\":%lu}", count);
     struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", cli->options->is_dry_run ? PATH "?dry_run=1" : PATH,
-                        body, strlen(body), headers, !cli->options->is_dry_run, &response);
+                        body, strlen(body), cli_json_headers, !cli->options->is_dry_run, &response);
 
-    json_t *report = NULL;
-    *out_code = TRILITH_OK;
-    if (status != TRILITH_OK) {
-        *out_code = cli_report(&response, status, "reshard");
-    } else if ((report = json_loads((const char *)response.body, 0, NULL)) == NULL) {
-        (void)fprintf(stderr, "trilith: reshard: the response is not JSON\n");
-        *out_code = TRILITH_ERROR;
-    }
+    json_t *report = cli_parse_or_report(&response, status, "reshard", out_code);
     trilith_response_clear(&response);
     return report;
 }

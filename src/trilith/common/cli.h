@@ -261,11 +261,18 @@ void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column,
 void cli_table_begin(struct cli_table *table, const char *const *heads, uint32_t heads_count);
 void cli_table_print(const struct cli_table *table);
 
-/* ---- JSON responses ---- */
+/* ---- JSON requests and responses ---- */
+
+extern const struct trilith_header cli_json_headers[]; /* the headers of a request with JSON */
 
 struct json_t;
-/* Parses the body of a response. Returns NULL if the body is not JSON. */
+/* Parses a response with keys and values, which stay exact. Returns NULL if it is not JSON. */
+struct json_t *cli_parse_items(const struct trilith_response *response);
+/* Parses any other response, and masks its control characters. Returns NULL if it is not JSON. */
 struct json_t *cli_parse_json(const struct trilith_response *response);
+/* Returns a response's masked body, or prints the error and returns NULL. Sets the exit code. */
+struct json_t *cli_parse_or_report(const struct trilith_response *response,
+                                   enum trilith_status status, const char *subject, int *out_code);
 /* Sends a GET request, and returns the parsed body with control characters masked, or NULL after an
  * error that *out_status and response->message describe. The caller always clears the response. */
 struct json_t *cli_get_json(struct trilith_client *client, const char *path,
@@ -308,7 +315,7 @@ void cli_key_literal(const struct json_t *item, struct strbuf *out);
 
 void cli_print_json(const struct json_t *root);
 void cli_print_json_line(const struct json_t *root);
-/* Writes JSON text to standard output, and escapes the control characters DEL and C1. */
+/* Writes JSON text to standard output, and escapes control characters other than white space. */
 void cli_write_json(const char *text);
 
 /* Adds a field to the object, and takes ownership of `value`. Omits the field if memory runs

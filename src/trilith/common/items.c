@@ -51,7 +51,7 @@ json_t *cli_take_page(struct trilith_response *response, enum trilith_status sta
                       const char *verb, int *out_code)
 {
     json_t *page = NULL;
-    if (status == TRILITH_OK && response->body != NULL) page = cli_parse_json(response);
+    if (status == TRILITH_OK && response->body != NULL) page = cli_parse_items(response);
     *out_code = page != NULL ? TRILITH_OK : TRILITH_ERROR;
     if (status != TRILITH_OK) {
         *out_code = cli_report(response, status, verb);

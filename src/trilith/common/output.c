@@ -88,12 +88,23 @@ void cli_table_print(const struct cli_table *table)
     }
 }
 
-json_t *cli_parse_json(const struct trilith_response *response)
+const struct trilith_header cli_json_headers[] = {{"Content-Type", "application/json"}, {0}};
+
+json_t *cli_parse_items(const struct trilith_response *response)
 {
     return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
-/* Masks the strings of a document, except the operation of a log entry, which has user data. */
+/* Returns whether a field has the user's keys or values, which are escaped when they are shown. */
+static bool is_user_data(const char *field)
+{
+    static const char *const fields[] = {"operation", "read", "read_keys", "write", "write_keys"};
+    for (size_t i = 0; i < TL_COUNT_OF(fields); i++) {
+        if (strcmp(field, fields[i]) == 0) return true;
+    }
+    return false;
+}
+
 static void mask_strings(json_t *json)
 {
     char *text = json_is_string(json) ? strdup(json_string_value(json)) : NULL;
@@ -104,9 +115,28 @@ static void mask_strings(json_t *json)
     }
     for (size_t i = 0; i < json_array_size(json); i++) mask_strings(json_array_get(json, i));
     for (void *at = json_object_iter(json); at != NULL; at = json_object_iter_next(json, at)) {
-        if (strcmp(json_object_iter_key(at), "operation") != 0)
-            mask_strings(json_object_iter_value(at));
+        if (!is_user_data(json_object_iter_key(at))) mask_strings(json_object_iter_value(at));
     }
+}
+
+json_t *cli_parse_json(const struct trilith_response *response)
+{
+    json_t *root = cli_parse_items(response);
+    mask_strings(root);
+    return root;
+}
+
+json_t *cli_parse_or_report(const struct trilith_response *response, enum trilith_status status,
+                            const char *subject, int *out_code)
+{
+    if (status != TRILITH_OK) {
+        *out_code = cli_report(response, status, subject);
+        return NULL;
+    }
+    json_t *root = cli_parse_json(response);
+    if (root == NULL) (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", subject);
+    *out_code = root != NULL ? TRILITH_OK : TRILITH_ERROR;
+    return root;
 }
 
 json_t *cli_get_json(struct trilith_client *client, const char *path,
@@ -120,7 +150,6 @@ json_t *cli_get_json(struct trilith_client *client, const char *path,
         *out_status = TRILITH_ERROR;
         (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
     }
-    mask_strings(root);
     return root;
 }
 
@@ -144,7 +173,8 @@ void cli_write_json(const char *text)
     const char *begin = text; /* the start of the text that is not written yet */
     for (const char *at = text; *at != '\0'; at++) {
         bool is_c1 = (uint8_t)at[0] == 0xc2 && (uint8_t)at[1] >= 0x80 && (uint8_t)at[1] < 0xa0;
-        if (!is_c1 && *at != 0x7f) continue;
+        bool is_c0 = (uint8_t)*at < 0x20 && strchr("\t\n\r", *at) == NULL; /* in invalid JSON */
+        if (!is_c0 && !is_c1 && *at != 0x7f) continue;
         (void)fwrite(begin, 1, (size_t)(at - begin), stdout);
         at += is_c1;
         (void)printf("\\u%04x", (uint8_t)*at);

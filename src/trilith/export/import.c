@@ -221,7 +221,7 @@ static void apply_result(struct import *import, struct import_row *row, const js
 static void apply_results(struct import *import, struct import_row *rows, size_t rows_count,
                           const struct trilith_response *response)
 {
-    json_t *root = cli_parse_json(response);
+    json_t *root = cli_parse_items(response);
     const json_t *results = json_object_get(root, "results");
     size_t at = 0;
     for (size_t i = 0; i < rows_count && json_is_array(results); i++) {

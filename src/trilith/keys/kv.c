@@ -159,11 +159,9 @@ static int print_write(const struct cli *cli, const char *key,
         return TRILITH_OK;
     }
 
-    json_t *root = json_loads(body, 0, NULL);
-    if (root == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", key);
-        return TRILITH_ERROR;
-    }
+    int code;
+    json_t *root = cli_parse_or_report(response, TRILITH_OK, key, &code);
+    if (root == NULL) return code;
 
     if (cli->format == CLI_FORMAT_RAW) {
         const char *name = number_name != NULL ? number_name : "revision";

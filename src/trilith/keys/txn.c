@@ -11,7 +11,6 @@ static const char *outcome_of(const json_t *result, char *out_text, size_t text_
 {
     const json_t *value = json_object_get(result, "value");
     const json_t *length = json_object_get(result, "length");
-    const char *op = json_string_value(json_object_get(result, "op"));
 
     if (json_is_false(json_object_get(result, "exists")) ||
         json_is_false(json_object_get(result, "deleted"))) {
@@ -25,7 +24,7 @@ static const char *outcome_of(const json_t *result, char *out_text, size_t text_
         (void)snprintf(out_text, text_bytes, "value %lld", (long long)json_integer_value(value));
     } else if (json_is_integer(length)) {
         (void)snprintf(out_text, text_bytes, "length %lld", (long long)json_integer_value(length));
-    } else if (op != NULL && strcmp(op, "get") == 0) {
+    } else if (strcmp(cli_json_text(result, "op"), "get") == 0) {
         return "found";
     } else {
         return json_is_true(json_object_get(result, "replaced")) ? "replaced" : "created";
@@ -45,7 +44,8 @@ static void print_table(const json_t *root)
     {
         char text[CLI_TABLE_CELL_BYTES_MAX];
         uint32_t row = (uint32_t)i + 1;
-        cli_table_set(&table, row, 0, "%s", json_string_value(json_object_get(result, "op")));
+        const char *op = cli_json_text(result, "op");
+        cli_table_set_bytes(&table, row, 0, op, strlen(op));
         const json_t *revision = json_object_get(result, "revision");
         cli_table_set(&table, row, 1, "%lld", (long long)json_integer_value(revision));
         if (json_is_null(revision)) cli_table_set(&table, row, 1, "unknown");
@@ -74,7 +74,7 @@ static int print_response(const struct cli *cli, const struct trilith_response *
         (void)putchar('\n');
         return TRILITH_OK;
     }
-    json_t *root = json_loadb(body, response->body_bytes, JSON_ALLOW_NUL, NULL);
+    json_t *root = cli_parse_items(response);
     if (root == NULL) {
         (void)fprintf(stderr, "trilith: txn: the response is not JSON\n");
         return TRILITH_ERROR;

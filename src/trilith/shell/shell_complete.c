@@ -125,7 +125,7 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
 
         struct trilith_response response;
         if (trilith_scan(client, &options, &response) == TRILITH_OK && response.body != NULL) {
-            json_t *page = cli_parse_json(&response);
+            json_t *page = cli_parse_items(&response);
             add_keys(page, candidates);
             json_decref(page);
         }

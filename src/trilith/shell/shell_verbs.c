@@ -144,8 +144,7 @@ static enum trilith_status increment(struct request *request, long long by, stru
         trilith_incr(request->cli->client, request->key.data, request->key.count, by,
                      &request->cli->options->write, &request->response);
     if (status != TRILITH_OK) return status;
-    json_t *root =
-        json_loadb((const char *)request->response.body, request->response.body_bytes, 0, NULL);
+    json_t *root = cli_parse_items(&request->response);
     strbuf_printf(out, "%lld", cli_json_integer(root, "value"));
     json_decref(root);
     return status;

@@ -225,7 +225,9 @@ def test_status_in_json_prefers_what_leaders_know():
     assert [group["can_lose"] for group in status["groups"]] == [1, 0]
 
 
-@pytest.mark.parametrize("verb", ["status", "members", "events"])
+@pytest.mark.parametrize(
+    "verb", ["status", "members", "events", "leader transfer --group 1 a:1", "token list"]
+)
 @pytest.mark.parametrize("http_status", [200, 400])
 def test_a_response_cannot_control_the_terminal(verb, http_status):
     text = "a\x1b[2J\x07\n\u009b\x7fé"
@@ -234,12 +236,21 @@ def test_a_response_cannot_control_the_terminal(verb, http_status):
         "groups": [],
         "last_backup": {"destination": text},
         "events": [{"text": text}],
+        "leader": text,
+        "tokens": [{"name": text}],
         "error": {"code": text, "message": text},
     }
     node = Fake(lambda *_: (http_status, document))
-    _, out, err = ask_fakes([node], "-o", "table", verb)
+    _, out, err = ask_fakes([node], "-o", "table", *verb.split())
     assert "a?[2J?????é" in out + err
     assert (out + err).replace("\n", "").isprintable()
+
+
+def test_the_keys_in_the_rights_of_a_token_are_not_masked():
+    rights = dict.fromkeys(("read", "read_keys", "write", "write_keys"), ["a\0\x1b"])
+    document = {"tokens": [{"name": "reader", **rights}]}
+    _, out, err = ask_fakes([Fake(lambda *_: document)], "-o", "json", "token", "list")
+    assert json.loads(out) == document, err
 
 
 def test_status_distinguishes_a_dead_node_from_an_unreachable_one():
