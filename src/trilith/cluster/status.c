@@ -247,7 +247,7 @@ static unsigned long long lag_of(const struct cli_survey *survey, const json_t *
 }
 
 /* Adds a row for all groups of a node. Without shards, its role is that in the data group. */
-static void add_summary(struct cli_table *table, const char *address, const json_t *root,
+static void add_summary(struct cli_table *table, const json_t *member, const json_t *root,
                         const struct cli_survey *survey)
 {
     bool is_sharded = cli_is_sharded(survey->cluster);
@@ -265,8 +265,10 @@ static void add_summary(struct cli_table *table, const char *address, const json
 
     uint32_t row = table->rows_count;
     const json_t *data = cli_find_group(root, 1);
-    cli_table_set(table, row, 0, "%s", address);
-    if (!is_sharded) cli_table_set(table, row, 1, "%s", cli_json_text(data, "role"));
+    bool is_non_voter = strcmp(cli_json_text(member, "role"), "non_voter") == 0;
+    const char *role = is_non_voter ? "non-voter" : cli_json_text(data, "role");
+    cli_table_set(table, row, 0, "%s", cli_json_text(member, "address"));
+    if (!is_sharded) cli_table_set(table, row, 1, "%s", role);
     cli_table_set(table, row, 2, "%s", state_of(root));
     cli_table_set(table, row, 3, "%llu",
                   is_sharded ? tablets_count : cli_json_number(data, "term"));
@@ -288,7 +290,7 @@ static void add_node(struct cli_table *table, struct notes *notes, const json_t 
         return;
     }
     if (only_group < 0) {
-        add_summary(table, address, root, survey);
+        add_summary(table, member, root, survey);
     } else {
         add_replica(table, address, root, cli_find_group(root, only_group));
     }
@@ -463,7 +465,12 @@ static enum refusal find_refusal(const struct cli_survey *survey)
     if (cli_is_too_damaged(cluster) || (!cli_is_sharded(cluster) && cli_lacks_quorum(cluster)))
         return WRITES_REFUSED;
     for (; tablets != 0; tablets &= tablets - 1) {
-        if (is_cut_off(survey, __builtin_ctzll(tablets))) return WRITES_REFUSED_BY_ENDPOINTS;
+        /* A leader that has lost its majority steps down only after an election timeout. */
+        int id = __builtin_ctzll(tablets);
+        const struct cli_member *leader = cli_survey_leader(survey, id);
+        if (leader != NULL && cli_lacks_quorum(cli_find_group(leader->cluster, id)))
+            return WRITES_REFUSED;
+        if (is_cut_off(survey, id)) return WRITES_REFUSED_BY_ENDPOINTS;
     }
     return WRITES_ACCEPTED;
 }
