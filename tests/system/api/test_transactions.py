@@ -313,10 +313,16 @@ def cut_off(cluster, victim):
 
 def reshard(cluster, victim):
     count = 5 - len(victim.request("GET", "/v1/cluster").json()["shards"])
-    response = Worker(cluster, 0, 0).insist(
-        "PUT", "/key-value-store-shard/reshard", json.dumps({"shard-count": count})
-    )
-    assert response.status == 200
+    worker, body = Worker(cluster, 0, 0), json.dumps({"shard-count": count})
+
+    def is_accepted():
+        response = worker.insist("PUT", "/key-value-store-shard/reshard", body)
+        assert response.status == 200 or b"Not enough nodes" in response.body, response
+        return response.status == 200
+
+    # Three shards need all six nodes, and a node that was cut off is ready before all others have
+    # heard from it.
+    wait_for(is_accepted, 30, "all nodes to count as up")
     yield
 
 
