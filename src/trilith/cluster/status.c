@@ -459,18 +459,15 @@ static enum refusal find_refusal(const struct cli_survey *survey)
     json_array_foreach(json_object_get(cluster, "shards"), i, shard)
     {
         if (json_array_size(json_object_get(shard, "without_leader")) > 0) return WRITES_REFUSED;
+        /* A leader that has lost its majority steps down only after an election timeout. */
+        if (cli_json_integer(shard, "can_lose") < 0) return WRITES_REFUSED;
         tablets |= cli_group_set(json_object_get(shard, "tablets"));
     }
     /* In these cases cli_print_can_lose() says that writes are refused. */
     if (cli_is_too_damaged(cluster) || (!cli_is_sharded(cluster) && cli_lacks_quorum(cluster)))
         return WRITES_REFUSED;
     for (; tablets != 0; tablets &= tablets - 1) {
-        /* A leader that has lost its majority steps down only after an election timeout. */
-        int id = __builtin_ctzll(tablets);
-        const struct cli_member *leader = cli_survey_leader(survey, id);
-        if (leader != NULL && cli_lacks_quorum(cli_find_group(leader->cluster, id)))
-            return WRITES_REFUSED;
-        if (is_cut_off(survey, id)) return WRITES_REFUSED_BY_ENDPOINTS;
+        if (is_cut_off(survey, __builtin_ctzll(tablets))) return WRITES_REFUSED_BY_ENDPOINTS;
     }
     return WRITES_ACCEPTED;
 }

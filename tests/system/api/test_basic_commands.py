@@ -253,21 +253,6 @@ def test_the_keys_in_the_rights_of_a_token_are_not_masked():
     assert json.loads(out) == document, err
 
 
-@pytest.mark.parametrize(
-    "tolerance, code", [({"can_lose": 0}, 0), ({"can_lose": -1, "must_return": ["a:1"]}, 5)]
-)
-def test_status_fails_before_a_leader_without_a_majority_steps_down(tolerance, code):
-    def respond(node, *_):
-        leader = {"role": "leader", "has_quorum": True, "peers": [], **tolerance}
-        return {
-            "members": [{"address": node.address}],
-            "groups": [{"group": group, **leader} for group in (0, 1)],
-            "shards": [{"id": 1, "tablets": [1]}],
-        }
-
-    assert ask_fakes([Fake(respond)], "status")[0] == code
-
-
 def test_status_distinguishes_a_dead_node_from_an_unreachable_one():
     members = [{"address": "127.0.0.1:1", "live": True}, {"address": "127.0.0.1:2", "live": False}]
     node = Fake(lambda *_: {"members": members, "groups": [], "can_lose": 0})

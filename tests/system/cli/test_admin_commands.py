@@ -237,6 +237,19 @@ def test_can_stop_counts_broken_links_and_full_disks(unsharded):
         fault(node, "fullDisk", "off")
 
 
+def test_status_fails_before_a_leader_without_a_majority_steps_down(new_cluster):
+    cluster = new_cluster(5, options=["--election-timeout", "2s"])
+    leader = cluster.leader()
+    wait_output([leader], ["leader", "transfer", leader.address], 0)  # also for group 0
+    follower, *lost = (node for node in cluster.nodes if node is not leader)
+    for node in lost:
+        node.kill()
+    for node in leader, follower:
+        wait_for(lambda: node.request("GET", "/v1/cluster").json()["can_lose"] < 0, 20, "the loss")
+    done = run_trilith([follower], "-o", "table", "status", text=True)
+    assert done.returncode == 5 and "no quorum" in done.stdout.lower(), done.stdout
+
+
 def test_status_and_can_stop_fail_without_a_quorum(new_cluster):
     a, b, c = new_cluster(3).nodes
     b.kill()
