@@ -4,6 +4,7 @@
 
 #include <inttypes.h>
 #include <jansson.h>
+#include <unistd.h>
 
 #include "../backup/backup.h"
 #include "trilith/wire/lease.h"
@@ -11,7 +12,8 @@
 static bool write_line(struct export_file *file, const json_t *object)
 {
     FILE *out = file->output.out;
-    if (json_dumpf(object, out, JSON_COMPACT) == 0 && putc('\n', out) != EOF) return true;
+    size_t escapes = out == stdout && isatty(STDOUT_FILENO) ? JSON_ENSURE_ASCII : 0; /* for C1 */
+    if (json_dumpf(object, out, JSON_COMPACT | escapes) == 0 && putc('\n', out) != EOF) return true;
     output_file_report(&file->output);
     file->has_failed = true;
     return false;
