@@ -423,11 +423,14 @@ static void print_unfinished_upgrade(const struct cli_survey *survey)
 /* Returns whether endpoints respond, but none of them can pass a write to the group's leader. */
 static bool is_cut_off(const struct cli_survey *survey, long long group)
 {
+    bool has_all_links = json_array_size(json_object_get(survey->cluster, "broken_links")) == 0;
     bool has_endpoint = false;
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
         if (!member->is_endpoint || member->status == NULL) continue;
         if (cli_reaches_leader(member, group) && !has_diverged(member->status)) return false;
+        /* A ready and connected node is about to learn of a new leader; its writes only wait. */
+        if (has_all_links && json_is_true(json_object_get(member->status, "ready"))) return false;
         has_endpoint = true;
     }
     return has_endpoint;

@@ -156,7 +156,9 @@ static int ask_cluster(struct cli *cli, const char *verb, json_t *nodes, json_t 
             ? cli_report(&response, status, verb)
             : cli_check_cluster(cli, verb, trilith_client_endpoint(cli->client), *out_cluster);
     trilith_response_clear(&response);
-    return code;
+    /* The client may have waited for an endpoint to start, which outdates `nodes`. */
+    bool has_members = json_array_size(json_object_get(*out_cluster, "members")) > 0;
+    return code == TRILITH_OK && has_members ? ask_endpoints(cli, verb, nodes) : code;
 }
 
 /* Returns the endpoint that has the member's store; otherwise one that has its address with another

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from lib.cluster import Cluster, Fake, program, run_trilith, wait_for
+from lib.cluster import Cluster, Fake, program, run_on_terminal, run_trilith, wait_for
 
 pytestmark = pytest.mark.tier(1)
 
@@ -160,6 +160,14 @@ def test_status_before_there_is_a_cluster(new_cluster):
     assert lines[-1] == "There is no cluster yet." and runs[-1].returncode == 5
 
 
+def test_an_export_cannot_control_the_terminal(cluster):
+    assert run_trilith(cluster.nodes, "put", "escape\u009b", "v").returncode == 0
+    command = [program("trilith"), "-e", cluster.view, "export", "--prefix", "escape", "-"]
+    _, shown = run_on_terminal(["sh", "-c", f"{shlex.join(command)} >&2"])
+    assert run_trilith(cluster.nodes, "delete", "escape\u009b").returncode == 0
+    assert '"escape\\u009B"' in shown
+
+
 # ---- with fake nodes ----
 
 
@@ -251,6 +259,30 @@ def test_the_keys_in_the_rights_of_a_token_are_not_masked():
     document = {"tokens": [{"name": "reader", **rights}]}
     _, out, err = ask_fakes([Fake(lambda *_: document)], "-o", "json", "token", "list")
     assert json.loads(out) == document, err
+
+
+@pytest.mark.parametrize("is_connected, code", [(True, 0), (False, 5)])
+def test_status_distinguishes_a_new_leader_from_a_partition(is_connected, code):
+    def respond(node, *_):
+        return {
+            "ready": True,
+            "without_leader": [1] if node is nodes[0] else [],
+            "members": [{"address": n.address, "live": is_connected or n is node} for n in nodes],
+            "groups": [{"group": 1}],
+            "shards": [{"id": 1, "tablets": [1]}],
+        }
+
+    nodes = [Fake(respond), Fake(respond)]
+    assert ask_fakes(nodes, "status")[0] == code
+
+
+def test_status_shows_an_endpoint_that_has_just_started():
+    def respond(node, *_):
+        document = {"stage": "bootstrap", "members": [{"address": node.address, "live": True}]}
+        return document if len(node.asked) > 1 else None
+
+    _, out, err = ask_fakes([Fake(respond)], "status")
+    assert out.splitlines()[1].split()[1:] == ["bootstrap"], out + err
 
 
 def test_status_distinguishes_a_dead_node_from_an_unreachable_one():
