@@ -20,7 +20,7 @@ services:
     environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}
     ports: ["127.0.0.1:8080:8080"]
     volumes: ["node1:/var/lib/trilith"]
-    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.11"}}
+    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.16.84}.11"}}
   node2:
     <<: *node
     container_name: node2
@@ -28,7 +28,7 @@ services:
     environment: {<<: *environment, TRILITH_ADDRESS: "node2:8080"}
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["node2:/var/lib/trilith"]
-    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.12"}}
+    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.16.84}.12"}}
   node3:
     <<: *node
     container_name: node3
@@ -36,7 +36,7 @@ services:
     environment: {<<: *environment, TRILITH_ADDRESS: "node3:8080"}
     ports: ["127.0.0.1:8082:8080"]
     volumes: ["node3:/var/lib/trilith"]
-    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.13"}}
+    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.16.84}.13"}}
   node4:
     <<: *node
     container_name: node4
@@ -44,7 +44,7 @@ services:
     environment: {<<: *environment, TRILITH_ADDRESS: "node4:8080"}
     ports: ["127.0.0.1:8083:8080"]
     volumes: ["node4:/var/lib/trilith"]
-    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.14"}}
+    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.16.84}.14"}}
   node5:
     <<: *node
     container_name: node5
@@ -52,11 +52,11 @@ services:
     environment: {<<: *environment, TRILITH_ADDRESS: "node5:8080"}
     ports: ["127.0.0.1:8084:8080"]
     volumes: ["node5:/var/lib/trilith"]
-    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.15"}}
+    networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.16.84}.15"}}
 
 # Addresses that stay: the partition's rules name them.
 networks:
-  lab: {ipam: {config: [{subnet: "${LAB_NETWORK:-172.30.84}.0/24"}]}}
+  lab: {ipam: {config: [{subnet: "${LAB_NETWORK:-172.16.84}.0/24"}]}}
 
 volumes:
   node1:

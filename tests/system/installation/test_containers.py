@@ -27,7 +27,8 @@ pytestmark = [pytest.mark.tier(4), pytest.mark.timing("default"), pytest.mark.ne
 LAB = os.path.join(ROOT, "docker", "partition")
 # A separate Compose project keeps the test away from the volumes of a user's cluster.
 PROJECT = "trilith-test"
-SUBNET = "172.30.85"
+# Docker assigns 172.17.0.0 to 172.31.255.255 to other networks, such as those of concurrent tests.
+SUBNET = "172.16.85"
 
 
 class Settings:
