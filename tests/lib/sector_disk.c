@@ -118,21 +118,43 @@ static void mark_dirty(off_t offset, ssize_t bytes)
         model.is_dirty[i] = true;
 }
 
+/* Returns whether a write fails before it has changed the page cache, and then sets errno. */
+static bool refuses_write(void)
+{
+    if (!one_in(4 * model.calls_mean)) return false;
+    errno = EIO;
+    return true;
+}
+
+/* Flushes the page of a write with O_DSYNC, and returns whether that has succeeded. After a failure
+ * the page is clean, and the disk may or may not have it. */
+static bool flush_written_page(size_t number)
+{
+    bool fails = one_in(model.calls_mean / 2);
+    if (fails && one_in(2)) model.is_dirty[number] = false;
+    flush_page(number);
+    if (fails) errno = EIO;
+    return !fails;
+}
+
 ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
-    if (is_modelled(fd)) mark_dirty(offset, (ssize_t)bytes);
+    if (is_modelled(fd)) {
+        if (refuses_write()) return -1;
+        mark_dirty(offset, (ssize_t)bytes);
+    }
     ssize_t count = syscall(SYS_pwrite64, fd, data, bytes, offset);
     if ((fcntl(fd, F_GETFL) & O_DSYNC) == 0) return count;
 
     /* LMDB writes only a meta page in this way. */
     model.flushes_count++;
-    if (is_modelled(fd)) flush_page((size_t)offset / PAGE_BYTES);
-    return count;
+    return !is_modelled(fd) || flush_written_page((size_t)offset / PAGE_BYTES) ? count : -1;
 }
 
 ssize_t writev(int fd, const struct iovec *parts, int parts_count)
 {
     bool is_tracked = is_modelled(fd);
+    if (is_tracked && refuses_write()) return -1;
     ssize_t count = syscall(SYS_writev, fd, parts, parts_count);
     if (is_tracked) mark_dirty(lseek(fd, 0, SEEK_CUR) - count, count);
     return count;

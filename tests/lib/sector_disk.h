@@ -3,8 +3,9 @@
  * Role:       A program linked with it replaces pwrite(), writev() and fdatasync(), also for
  *             liblmdb. The real file stands for the page cache. Dirty sectors reach the disk at any
  *             time and in any order. Each of these calls may end the simulated process: by a power
- *             cut, by a kill, or by a failed flush, which leaves unwritten pages clean. The caller
- *             continues to run, but sector_disk_restart() undoes its writes after a cut or kill.
+ *             cut, by a kill, by a failed write, or by a failed flush, which leaves unwritten pages
+ *             clean. The caller continues to run, including its handling of the error, but
+ *             sector_disk_restart() undoes its writes after a cut or kill.
  * Thread:     one.
  */
 

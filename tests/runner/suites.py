@@ -198,6 +198,7 @@ LONG = [
     large("clocks", seeds=10),
     large("crash", rounds=50),
     large("disk_damage", "-k random_damage", rounds=30),
+    large("failed_writes", "-k single_node", frames=20),
     large("failover", tries=20),
     large("handover", tries=20, rounds=2),
     large("hostile", "-m 'not alone'", seconds=10),

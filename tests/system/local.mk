@@ -28,6 +28,12 @@ tests_system_kill_shim_so_CFLAGS = $(tests_system_clock_shim_so_CFLAGS)
 tests_system_kill_shim_so_LDFLAGS = -shared
 tests_system_kill_shim_so_LDADD = -ldl
 
+noinst_PROGRAMS += tests/system/fail_shim.so
+tests_system_fail_shim_so_SOURCES = tests/system/fail_shim.c
+tests_system_fail_shim_so_CFLAGS = $(tests_system_clock_shim_so_CFLAGS)
+tests_system_fail_shim_so_LDFLAGS = -shared
+tests_system_fail_shim_so_LDADD = -ldl
+
 noinst_PROGRAMS += tests/system/client_load
 tests_system_client_load_SOURCES = tests/system/client_load.c
 tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
@@ -55,7 +61,7 @@ tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
 
 system_test_needs = trilithd trilith trilith-backup trilith-bench tests/system/client_load \
     tests/system/clock_shim.so tests/system/sync_shim.so tests/system/volume_server
-system_test_needs += tests/system/kill_shim.so $(poisoned_programs)
+system_test_needs += tests/system/fail_shim.so tests/system/kill_shim.so $(poisoned_programs)
 system-test-needs: $(system_test_needs)
 .PHONY: system-test-needs
 

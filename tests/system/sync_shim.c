@@ -7,10 +7,11 @@
  * of a table. A commit with a redo record is complete after its fdatasync(). `skip_meta_flush` and
  * `fail_meta_flush` affect the flush that follows when the log is idle.
  *
- * `lose` ends the process in the flush of the log's next meta page, which fails: the device, a loop
- * device on the file TL_SHIM_IMAGE, refuses writes meanwhile, since that file is immutable. The
- * kernel then has the new page in its cache, calls it clean, and the disk has the old one.
- * `lose_record` does the same in the flush of the next redo record.
+ * `lose` makes the flush of the log's next meta page fail: the device, a loop device on the file
+ * TL_SHIM_IMAGE, refuses writes meanwhile, since that file is immutable. The kernel then has the
+ * new page in its cache, calls it clean, and the disk has the old one. `lose_record` does the same
+ * in the flush of the next redo record. With the value LOSE_AND_KILL, the process ends before it
+ * can handle the error.
  *
  * `put_errors` and `put_crashes` are sets of groups. In their tables, LMDB's puts return
  * MDB_CORRUPTED or crash, as they would because of a bug in LMDB.
@@ -51,6 +52,7 @@
 #include <unistd.h>
 
 #define FDS_MAX 4096
+#define LOSE_AND_KILL 2
 
 struct shared {
     _Atomic uint64_t commits_count;   /* the number of durable commits of the log */
@@ -216,13 +218,16 @@ static void set_image_immutable(bool is_immutable)
     (void)close(fd);
 }
 
-/* Ends the process after a call that was made while the image was immutable. Aborts if the call has
- * succeeded, because the test would then prove nothing. */
-static void end_after_failure(ssize_t rc)
+/* Lets the device work again after a call that was made while the image was immutable, and returns
+ * the call's error. Aborts if the call has succeeded, because the test would then prove nothing. */
+static int end_failure(ssize_t rc, _Atomic uint64_t *lose)
 {
+    int error = errno;
     set_image_immutable(false);
     if (rc >= 0) abort();
-    (void)raise(SIGKILL);
+    if (atomic_exchange(lose, 0) == LOSE_AND_KILL) (void)raise(SIGKILL);
+    errno = error;
+    return -1;
 }
 
 int fdatasync(int fd)
@@ -256,7 +261,7 @@ int fdatasync(int fd)
     bool ends_commit = has_record && is_committing;
     if (ends_commit && s->lose_record != 0) {
         set_image_immutable(true);
-        end_after_failure(real_fdatasync(fd));
+        return end_failure(real_fdatasync(fd), &s->lose_record);
     }
     int rc = real_fdatasync(fd);
     has_record = false;
@@ -276,7 +281,7 @@ ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
     struct shared *s = fd >= 0 && fd < FDS_MAX && is_meta[fd] ? shared_get() : NULL;
     if (s != NULL && s->lose != 0) {
         set_image_immutable(true);
-        end_after_failure(real_pwrite(fd, data, bytes, offset));
+        return end_failure(real_pwrite(fd, data, bytes, offset), &s->lose);
     }
     ssize_t rc = real_pwrite(fd, data, bytes, offset);
     count_write(fd, rc);

@@ -215,7 +215,8 @@ static uint64_t read_txn_id(const uint8_t *meta)
 #endif
 
 /* Copies the newer meta page while commits may run, and returns its number. A commit overwrites
- * that page only after another commit has changed the transaction id of the older page. */
+ * that page only after another commit has changed the transaction id of the older page, or resets
+ * the page's own id after a failed write. */
 static uint32_t copy_newer_meta(const struct file_check *check, uint8_t out_meta[META_BYTES])
 {
     const uint8_t *metas[] = {check->compared.map, check->compared.map + check->page_bytes};
@@ -229,7 +230,7 @@ static uint32_t copy_newer_meta(const struct file_check *check, uint8_t out_meta
         atomic_thread_fence(memory_order_acquire);
         if (memcmp(out_meta, metas[newer], META_BYTES) != 0) continue;
         atomic_thread_fence(memory_order_acquire);
-        if (read_txn_id(metas[1 - newer]) == ids[1 - newer]) return newer;
+        if (read_txn_id(metas[0]) == ids[0] && read_txn_id(metas[1]) == ids[1]) return newer;
     }
 }
 
@@ -240,6 +241,7 @@ static enum tl_err begin_walk(struct file_check *check, struct tl_fault *out_fau
     uint8_t meta[META_BYTES];
     uint32_t number = copy_newer_meta(check, meta);
     const char *defect = lmdb_meta_defect(meta);
+    if (defect == NULL) defect = lmdb_roots_defect(meta);
     if (defect != NULL) return corrupt(check, number, defect, out_fault);
 
     struct lmdb_file *file = &check->walked;

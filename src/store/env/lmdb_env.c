@@ -162,6 +162,12 @@ const char *lmdb_meta_defect(const uint8_t *page)
         (native_u16(page + META_MAIN_AT + TREE_FLAGS_AT) & TREE_FLAGS_MASK) != 0) {
         return "a meta page names another order of keys";
     }
+    return NULL;
+}
+
+const char *lmdb_roots_defect(const uint8_t *page)
+{
+    uint64_t last_page = native_u64(page + META_LAST_PAGE_AT);
     for (size_t i = 0; i < TL_COUNT_OF(tree_offsets); i++) {
         uint64_t root = native_u64(page + tree_offsets[i] + TREE_ROOT_AT);
         if (root != TREE_ROOT_NONE && (root < META_PAGES_COUNT || root > last_page)) {
@@ -192,7 +198,8 @@ const char *lmdb_metas_defect(const uint8_t *first, const uint8_t *second, uint6
         return "the last page of the newer meta page is below that of the older";
     }
 
-    /* Only the root pages of the newer meta page have to exist. */
+    const char *defect = lmdb_roots_defect(newer);
+    if (defect != NULL) return defect;
     for (size_t i = 0; i < TL_COUNT_OF(tree_offsets); i++) {
         uint64_t root = native_u64(newer + tree_offsets[i] + TREE_ROOT_AT);
         if (root != TREE_ROOT_NONE && (root + 1) * page_bytes > file_bytes) {

@@ -46,7 +46,7 @@ TL_MUST_CHECK int lmdb_env_create_file(const char *path, mode_t mode);
 TL_MUST_CHECK int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset);
 
 /* Checks the meta pages of dir/data.mdb: magic, version, page size, key order, consecutive
- * transaction ids, roots inside the allocated pages and inside the file.
+ * transaction ids, and the newer page's roots inside the allocated pages and inside the file.
  *
  * out_exists  false if there is no file. An empty file is damage: LMDB would create a new env in
  *             it, but the data files of the store are renamed into place when complete.

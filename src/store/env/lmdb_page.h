@@ -15,6 +15,10 @@
  * meta page whose number is the low bit of its transaction id, so the two ids differ by one; both
  * are 0 in a file without a commit. The last page number never decreases.
  *
+ * If the write of a meta page fails, LMDB writes the page again with its previous transaction id
+ * and last page number, but with the trees of the failed commit (mdb.c, mdb_env_write_meta). So the
+ * roots in the older meta page of an intact file may be anywhere. LMDB never reads them.
+ *
  * Pages may be damaged, so every offset and page number is checked before it is used.
  */
 
@@ -55,11 +59,16 @@
 #define META_TXN_ID_AT (META_LAST_PAGE_AT + 8u)
 #define META_BYTES (META_TXN_ID_AT + 8u) /* the used part of a meta page, with its header */
 
-/* Returns a description of the first defect in the first META_BYTES of a meta page, or NULL. */
+/* Returns a description of the first defect in the first META_BYTES of a meta page, or NULL. Does
+ * not check the roots. */
 const char *lmdb_meta_defect(const uint8_t *page);
 
+/* Returns a description of the first defect in the roots of a meta page, or NULL. The page has
+ * passed lmdb_meta_defect(), and the caller is about to read its trees. */
+const char *lmdb_roots_defect(const uint8_t *page);
+
 /* Returns a description of the first contradiction between two meta pages that have no defect, or
- * between them and a file of file_bytes, or NULL. */
+ * between the roots of the newer page and a file of file_bytes, or NULL. */
 const char *lmdb_metas_defect(const uint8_t *first, const uint8_t *second, uint64_t file_bytes);
 
 struct page_node {

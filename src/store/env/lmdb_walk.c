@@ -91,6 +91,11 @@ static const uint8_t *meta_at(const struct lmdb_file *file, size_t offset)
     return offset == 0 || offset == native_u32(page + META_FREE_AT) ? page : NULL;
 }
 
+static bool has_usable_roots(const uint8_t *meta)
+{
+    return meta != NULL && lmdb_roots_defect(meta) == NULL;
+}
+
 /* Sets the version and the defect of a file. Returns false if neither meta page is usable. */
 static bool choose_version(struct lmdb_file *file)
 {
@@ -99,14 +104,18 @@ static bool choose_version(struct lmdb_file *file)
     for (size_t at = PAGE_BYTES_MIN; second == NULL && at <= PAGE_BYTES_MAX; at *= 2) {
         second = meta_at(file, at);
     }
-    const uint8_t *newer = first != NULL ? first : second;
-    if (newer == NULL) return false;
-    file->defect = "a meta page is malformed";
-    if (first != NULL && second != NULL) {
-        file->defect = lmdb_metas_defect(first, second, file->bytes);
-        if (native_u64(second + META_TXN_ID_AT) > native_u64(first + META_TXN_ID_AT))
-            newer = second;
+    bool has_both = first != NULL && second != NULL;
+    file->defect =
+        has_both ? lmdb_metas_defect(first, second, file->bytes) : "a meta page is malformed";
+
+    if (!has_usable_roots(first)) first = NULL;
+    if (!has_usable_roots(second)) second = NULL;
+    const uint8_t *newer = first;
+    if (first == NULL || (second != NULL && native_u64(second + META_TXN_ID_AT) >
+                                                native_u64(first + META_TXN_ID_AT))) {
+        newer = second;
     }
+    if (newer == NULL) return false;
     file->version = lmdb_version_of(file->map, file->bytes, newer);
     return true;
 }

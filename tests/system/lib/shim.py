@@ -27,6 +27,7 @@ FIELDS = (
     "skip_meta_flush",
     "fail_meta_flush",
 )
+LOSE_AND_KILL = 2  # a value of `lose` and `lose_record`
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
 

@@ -29,7 +29,7 @@ from lib.load import Client, read_key
 from lib.power_cut import OPTIONS, Loss, PowerCluster
 from lib.server_process import EXIT_DIR, EXIT_STORAGE, KILLED
 from lib.shards import replicas
-from lib.shim import Shim
+from lib.shim import LOSE_AND_KILL, Shim
 
 pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("loop")]
 
@@ -501,7 +501,8 @@ def test_a_missing_flush_is_detected(seed, number):
 
 @pytest.mark.needs("disk")
 @pytest.mark.parametrize("fault, size", [("lose", 4000), ("lose_record", 1)])
-def test_a_page_in_the_cache_does_not_count_as_durable(fault, size):
+@pytest.mark.parametrize("end", [KILLED, EXIT_STORAGE], ids=["killed", "returns"])
+def test_a_page_in_the_cache_does_not_count_as_durable(fault, size, end):
     """Checks that a restarted follower does not trust a log page that a failed flush left only in
     the page cache. After the follower acknowledges the entry, it loses power and the leader loses
     its disk."""
@@ -516,12 +517,11 @@ def test_a_page_in_the_cache_does_not_count_as_durable(fault, size):
         cluster.wait_started()
         third.kill()
         assert leader.put("before", "1").status == 201
-        shim.set(fault, 1)
+        shim.set(fault, LOSE_AND_KILL if end == KILLED else 1)
         responses = []
         writer = threading.Thread(target=lambda: responses.append(leader.put("key", "1" * size)))
         writer.start()
-        follower.wait_exit(KILLED, timeout=10)
-        shim.set(fault, 0)
+        follower.wait_exit(end, timeout=10)
         before = shim.get("commits")
         follower.start(env=shim.env)
         # The pending write commits once the restarted follower acknowledges the log entry that it
