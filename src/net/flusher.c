@@ -4,7 +4,17 @@
 
 #include "net_internal.h"
 
+#include "trilith/base/log.h"
 #include "trilith/store/table.h"
+
+void warn_of_foreign_reader(uint32_t pid, const char *dir)
+{
+    if (pid == 0) return;
+    log_event(LOG_LEVEL_WARN, "foreign_reader",
+              "pid=%u path=\"%s\" reason=\"the file grows until this process ends its read "
+              "transaction\"",
+              pid, dir);
+}
 
 void flusher_execute(struct worker *worker, struct job_list *jobs)
 {
@@ -14,6 +24,8 @@ void flusher_execute(struct worker *worker, struct job_list *jobs)
         } else {
             TL_ASSERT(job->kind == JOB_FLUSH);
             job->err = table_flush(job->flush->table, job->flush->memtable, &job->fault);
+            warn_of_foreign_reader(table_report_foreign_reader(job->flush->table),
+                                   table_dir(job->flush->table));
         }
         completions_post_one(worker->completions, job);
     }

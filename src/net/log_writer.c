@@ -137,6 +137,8 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         uint64_t duration_ns = clock_boottime_ns() - began_ns;
 
         if (jobs->first == NULL) slow_since_ns = 0;
+        warn_of_foreign_reader(log_store_report_foreign_reader(writer->store),
+                               log_store_dir(writer->store));
         read_depth_record_commit(began_ns, ended_ns);
         if (commit_delay_record_commit(&writer->commit_delay, began_ns, ended_ns))
             expect_entries(writer, &part, jobs);

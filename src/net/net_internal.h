@@ -166,6 +166,9 @@ struct log_writer {
 void log_writer_execute(struct worker *worker, struct job_list *jobs);
 void flusher_execute(struct worker *worker, struct job_list *jobs);
 
+/* Logs that a reader in the process `pid` makes the LMDB file in `dir` grow, unless `pid` is 0. */
+void warn_of_foreign_reader(uint32_t pid, const char *dir);
+
 #define SNAPSHOTS_NICENESS 5
 void snapshots_execute(struct worker *worker, struct job_list *jobs);
 

@@ -62,6 +62,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/unit/store/test_log_store_rebuild.c tests/unit/store/test_log_store_tail.c \
     tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
     tests/unit/store/test_commit_delay.c tests/unit/store/test_read_depth.c \
+    tests/unit/store/test_log_store_readers.c tests/lib/foreign_reader.c tests/lib/foreign_reader.h \
     tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
     tests/unit/store/log_store_fixture.h
 tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) $(LMDB_CFLAGS) \
@@ -83,7 +84,7 @@ tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests
     tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
     tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \
     tests/lib/large_pages.c tests/lib/large_pages.h tests/unit/store/test_page_size.c \
-    tests/lib/sys_fault.h tests/lib/tmpdir.h
+    tests/lib/foreign_reader.c tests/lib/foreign_reader.h tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_memtable_LDADD = $(STORE_LIBS) $(UNIT_LIBS)

@@ -226,6 +226,13 @@ uint64_t log_store_group_bytes(struct log_store *store, raft_group group);
 /* Returns the size of the data file, which never shrinks. May be called from any thread. */
 uint64_t log_store_file_bytes(const struct log_store *store);
 
+/* Returns the directory of the data file. May be called from any thread. */
+const char *log_store_dir(const struct log_store *store);
+
+/* Returns the id of another process whose read transaction makes the data file grow, or 0. Each
+ * such reader is returned once. Called on the thread that commits. */
+uint32_t log_store_report_foreign_reader(struct log_store *store);
+
 /* Creates a reader, which is a pooled read transaction. May be called from any thread. */
 TL_MUST_CHECK enum tl_err log_reader_create(struct log_store *store,
                                             struct log_reader **out_reader);

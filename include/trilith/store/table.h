@@ -101,6 +101,10 @@ uint64_t table_data_bytes(const struct table *table);
  * any thread. */
 uint64_t table_file_bytes(const struct table *table);
 
+/* Returns the id of another process whose read transaction makes the file grow, or 0. Each such
+ * reader is returned once. Called on the thread of the last flush, before the next one. */
+uint32_t table_report_foreign_reader(struct table *table);
+
 /* Writes a frozen memtable and its final state in one synced transaction, in key order.
  * memtable_first() must equal the table's index. After TL_OK the data is durable; after an error
  * the outcome is unknown. Also returns TL_ERR_IO if the data file was deleted meanwhile.

@@ -102,6 +102,8 @@ enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault)
         return log_store_fail(store, rc, "mdb_env_info", UINT32_MAX, 0, fault);
     }
     store->txn_id = info.me_last_txnid;
+    lmdb_readers_check(&store->readers, store->env, &info, store->page_bytes);
+
     uint64_t mapped_bytes = ((uint64_t)info.me_last_pgno + 1) * store->page_bytes;
     atomic_store_explicit(&store->file_bytes, TL_MAX(mapped_bytes, store->file_bytes_at_open),
                           memory_order_relaxed);
@@ -584,7 +586,7 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
     }
 
     MDB_txn *txn = NULL;
-    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &txn);
+    int rc = lmdb_readers_begin(store->env, &txn);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_txn_begin", UINT32_MAX, 0, fault);
     }
@@ -605,7 +607,7 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
 static enum tl_err locate_map(struct log_store *store, struct tl_fault *fault)
 {
     MDB_txn *txn = NULL;
-    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &txn);
+    int rc = lmdb_readers_begin(store->env, &txn);
     if (rc == MDB_SUCCESS) {
         rc = lmdb_map_locate(&store->map, txn, store->page_bytes);
         mdb_txn_abort(txn);
@@ -691,7 +693,7 @@ void log_store_close(struct log_store *store)
 
 static enum tl_err recover_group(struct log_access *load, struct log_group_info *out_info)
 {
-    int rc = mdb_txn_begin(load->store->env, NULL, MDB_RDONLY, &load->txn);
+    int rc = lmdb_readers_begin(load->store->env, &load->txn);
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "mdb_txn_begin", 0);
     }
@@ -748,7 +750,7 @@ enum tl_err log_store_base_conf(struct log_store *store, raft_group group, raft_
     struct log_access load = {
         .store = store, .group = log_store_find(store, group), .fault = out_fault};
     TL_ASSERT(load.group != NULL);
-    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &load.txn);
+    int rc = lmdb_readers_begin(store->env, &load.txn);
     if (rc != MDB_SUCCESS) {
         return load_fail(&load, rc, "mdb_txn_begin", 0);
     }
@@ -806,4 +808,14 @@ uint64_t log_store_group_bytes(struct log_store *store, raft_group group)
 uint64_t log_store_file_bytes(const struct log_store *store)
 {
     return atomic_load_explicit(&store->file_bytes, memory_order_relaxed);
+}
+
+const char *log_store_dir(const struct log_store *store)
+{
+    return store->dir;
+}
+
+uint32_t log_store_report_foreign_reader(struct log_store *store)
+{
+    return lmdb_readers_report(&store->readers);
 }

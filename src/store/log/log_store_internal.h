@@ -34,6 +34,7 @@
 
 #include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
+#include "../env/lmdb_readers.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/formats.h"
@@ -158,6 +159,7 @@ struct log_store {
     bool has_outbox;
     MDB_dbi dbi_outbox;
     struct log_tail tail;
+    struct lmdb_readers readers;
     struct log_group groups[LOG_STORE_GROUPS_MAX];
 
     /* Shared. Written by the log writer thread. */

@@ -235,7 +235,7 @@ enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,
     TL_ASSERT(out_outbox->count == 0);
     if (!store->has_outbox) return TL_OK;
     MDB_txn *txn = NULL;
-    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &txn);
+    int rc = lmdb_readers_begin(store->env, &txn);
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_txn_begin", UINT32_MAX, 0, out_fault);
     }

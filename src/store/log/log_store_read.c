@@ -29,7 +29,7 @@ enum tl_err log_reader_create(struct log_store *store, struct log_reader **out_r
     struct log_reader *reader = calloc(1, sizeof *reader);
     TL_ASSERT(reader != NULL);
     reader->store = store;
-    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &reader->txn);
+    int rc = lmdb_readers_begin(store->env, &reader->txn);
     if (rc != MDB_SUCCESS) {
         free(reader);
         return lmdb_env_error(rc);

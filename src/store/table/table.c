@@ -319,12 +319,15 @@ static uint64_t bytes_of_pages(const MDB_stat *stat)
     return (stat->ms_branch_pages + stat->ms_leaf_pages + stat->ms_overflow_pages) * stat->ms_psize;
 }
 
-/* Records the sizes and the root of the table after a commit, or at open. */
+/* Records the sizes and the root of the table after a commit, or at open, and checks the readers of
+ * a file that has grown. */
 static int record_sizes(struct table *table, const MDB_stat *stat)
 {
     MDB_envinfo info;
     int rc = mdb_env_info(table->env, &info);
     if (rc != MDB_SUCCESS) return rc;
+    lmdb_readers_check(&table->readers, table->env, &info, table->page_bytes);
+
     table->leaf_pages = stat->ms_leaf_pages;
     table->data_bytes = bytes_of_pages(stat);
     table->file_bytes = ((uint64_t)info.me_last_pgno + 1) * stat->ms_psize;
@@ -350,7 +353,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     TL_ASSERT(table->env != NULL);
     TL_ASSERT(atomic_load(&table->readers_count) == 0);
     MDB_txn *txn = NULL;
-    int rc = mdb_txn_begin(table->env, NULL, MDB_RDONLY, &txn);
+    int rc = lmdb_readers_begin(table->env, &txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
@@ -822,6 +825,11 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
     return TL_OK;
 }
 
+uint32_t table_report_foreign_reader(struct table *table)
+{
+    return lmdb_readers_report(&table->readers);
+}
+
 void table_cancel_flush(struct table *table)
 {
     atomic_store(&table->is_canceled, true);
@@ -831,7 +839,7 @@ void table_cancel_flush(struct table *table)
 
 static int open_transaction(struct table_reader *reader)
 {
-    int rc = mdb_txn_begin(reader->table->env, NULL, MDB_RDONLY, &reader->txn);
+    int rc = lmdb_readers_begin(reader->table->env, &reader->txn);
     if (rc != MDB_SUCCESS) {
         return rc;
     }

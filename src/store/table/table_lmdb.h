@@ -10,6 +10,7 @@
 
 #include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
+#include "../env/lmdb_readers.h"
 #include "table_internal.h"
 
 struct table {
@@ -30,6 +31,7 @@ struct table {
     _Atomic uint64_t data_bytes;
     _Atomic uint64_t file_bytes;
     _Atomic uint64_t root; /* the root page of the last commit */
+    struct lmdb_readers readers;
     enum tl_err latched;
 
     /* Shared. */

@@ -7,6 +7,7 @@
 #include <lmdb.h>
 #include <stdio.h>
 
+#include "foreign_reader.h"
 #include "lmdb_fault.h"
 #include "log_store_fixture.h"
 #include "sys_fault.h"
@@ -187,10 +188,10 @@ Test(log_store_fault, a_failed_read_gives_nothing_and_the_next_one_works)
 Test(log_store_fault, a_reader_that_cannot_be_made_is_reported)
 {
     struct log_reader *reader = NULL;
-    lmdb_fault_arm(1, MDB_READERS_FULL, LMDB_FAULT_WITHOUT_EFFECT);
+    pid_t other = foreign_reader_start(fixture_dir, UINT32_MAX);
     cr_assert_eq(log_reader_create(fixture_store, &reader), TL_ERR_FULL);
-    cr_assert(lmdb_fault_disarm());
     cr_assert_null(reader);
+    foreign_reader_kill(other);
 }
 
 /* ---- failures during opening and recovery ---- */

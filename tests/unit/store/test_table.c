@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "foreign_reader.h"
 #include "lmdb_fault.h"
 #include "rows.h"
 #include "src/store/table/table_internal.h"
@@ -499,8 +500,8 @@ Test(table, an_empty_or_cut_file_is_damage_and_not_a_new_table)
     (void)close(fd);
 }
 
-/* Flips every bit of both meta pages. Accepted changes (of counters, and of the map's size and
- * address, which LMDB does not use) must not affect reads of the table. */
+/* Flips every bit of both meta pages. Accepted changes (of counters, of the older page's roots, and
+ * of the map's size and address, which LMDB does not use) must not affect reads of the table. */
 Test(table, a_flipped_bit_in_a_meta_page_is_refused_or_harmless)
 {
     flush_one(1, "ra", "a1");
@@ -526,7 +527,60 @@ Test(table, a_flipped_bit_in_a_meta_page_is_refused_or_harmless)
         (void)close(fd);
         open_table();
     }
-    cr_assert_gt(refused_count, 200);
+    cr_assert_geq(refused_count, 200);
+}
+
+/* After a failed write of a meta page, LMDB writes the roots of the failed commit into the older
+ * page. They are beyond that page's last page if the commit has made the file grow. */
+Test(table, the_roots_of_the_older_meta_page_are_ignored)
+{
+    flush_one(1, "ra", "a1");
+    flush_one(2, "rb", "b2"); /* This is transaction 3, so the second meta page is the newer. */
+    close_table();
+
+    const uint64_t root = 1000;
+    const off_t root_at = 128;
+    int fd = open_file(O_RDWR);
+    cr_assert_eq(pwrite(fd, &root, sizeof root, root_at), (ssize_t)sizeof root);
+    open_table();
+    assert_row("rb", "b2");
+    close_table();
+
+    cr_assert_eq(pwrite(fd, &root, sizeof root, PAGE_BYTES + root_at), (ssize_t)sizeof root);
+    cr_assert_eq(try_open(MAP_BYTES), TL_ERR_CORRUPT);
+    (void)close(fd);
+}
+
+/* ---- readers of other processes ---- */
+
+/* Overwrites one row with flushes that change several MB of pages in all. */
+static void overwrite_often(void)
+{
+    static char text[50000];
+    memset(text, 'x', sizeof text - 1);
+    for (uint32_t i = 0; i < 100; i++) flush_one(table_state(table)->index + 1, "ra", text);
+}
+
+Test(table, only_a_living_reader_makes_the_file_grow_and_is_reported)
+{
+    const uint64_t grown_bytes = 3u * 1024u * 1024u;
+    foreign_reader_kill(foreign_reader_start(dir, 1));
+    overwrite_often();
+    cr_assert_lt(table_file_bytes(table), grown_bytes);
+    cr_assert_eq(table_report_foreign_reader(table), 0);
+
+    pid_t reader = foreign_reader_start(dir, 1);
+    overwrite_often();
+    cr_assert_gt(table_file_bytes(table), grown_bytes);
+    cr_assert_eq(table_report_foreign_reader(table), (uint32_t)reader);
+    foreign_reader_kill(reader);
+}
+
+Test(table, dead_readers_do_not_use_up_the_slots)
+{
+    flush_one(1, "ra", "a1");
+    foreign_reader_kill(foreign_reader_start(dir, UINT32_MAX));
+    assert_row("ra", "a1");
 }
 
 /* ---- failing LMDB and system calls ---- */
