@@ -2547,8 +2547,8 @@ paths:
               properties:
                 rows: {type: integer, format: int64, minimum: 0}
                 digest: {type: string, pattern: '^[0-9a-fA-F]{32}$', description: The expected rows_digest of the group}
-                revision: {type: integer, format: int64, minimum: 0, description: The highest revision of the backup; below 2^53}
-                time_us: {type: integer, format: int64, minimum: 0, description: The log time of the oldest state of a data group in the backup; 0 if a group is missing}
+                revision: {type: integer, format: int64, minimum: 0, description: At least the highest revision of the backup; below 2^53}
+                time_us: {type: integer, format: int64, minimum: 0, description: A log time at which no data group of the old cluster was above `revision`; 0 if none is known}
       responses:
         '200':
           description: The group is sealed

@@ -75,7 +75,7 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
 /* Returns a revision above every revision that the old cluster has assigned, even after the backup,
  * unless clocks were set back. An entry raises the revision by at most one, and log time by at
  * least a microsecond. So no group has advanced by more revisions than microseconds have passed
- * since its state in the backup, and no revision is above the log time. */
+ * since the seal's time. A seal without a time assumes that no revision is above the log time. */
 static uint64_t sealed_revision(const struct kv_apply *apply, const struct seal *seal)
 {
     uint64_t revision = TL_MAX(seal->revision, apply->group.revision) + 1;

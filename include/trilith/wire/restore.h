@@ -32,8 +32,8 @@ const char *load_check_items(struct bytes items, struct load_traits *out_traits)
 struct seal {
     uint64_t rows_count;
     struct hash128 rows_digest;
-    uint64_t revision; /* the highest revision of the backup; below SEAL_REVISION_LIMIT */
-    /* the log time of the backup's oldest group state, or 0 if unknown */
+    uint64_t revision; /* at least the backup's highest revision; below SEAL_REVISION_LIMIT */
+    /* a log time at which no group of the old cluster was above `revision`, or 0 if unknown */
     uint64_t time_us;
 };
 /* Encodes the value of a seal command into `space`, and returns it. */

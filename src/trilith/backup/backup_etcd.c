@@ -23,9 +23,6 @@
 #define PAGE_KEYS_MAX 4096
 #define PAGE_BYTES (4u * 1024u * 1024u)
 #define REFUSALS_SHOWN_MAX 20u
-/* A restore adds the microseconds since the backup to the revision, which is nothing if the clock
- * of this machine is ahead. This margin then covers the later writes of etcd. */
-#define REVISION_MARGIN UINT64_C(1000000000)
 
 struct conversion {
     struct etcd_client client;
@@ -346,7 +343,7 @@ static bool write_groups(struct conversion *conversion, struct backup_output *ou
     struct backup_spool *empty = backup_spool_create(0);
     bool is_written = backup_spool_write(empty, &state, output);
     backup_spool_destroy(empty);
-    state.revision = (uint64_t)conversion->revision + REVISION_MARGIN;
+    state.revision = (uint64_t)conversion->revision;
     return is_written && backup_spool_write(conversion->spool, &state, output);
 }
 

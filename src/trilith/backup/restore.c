@@ -22,6 +22,10 @@
 #define REQUESTS_MAX 8u
 #define READY_REQUEST_MS 1000u
 #define PATH_BYTES 64u
+/* A seal adds the microseconds since the backup to the revision, which are too few if a clock is
+ * wrong. So every restore adds those of a day too. The margin is added to the revision instead of
+ * being subtracted from the time, because a clock may be behind by more than a day. */
+#define REVISION_MARGIN (UINT64_C(86400) * 1000000)
 _Static_assert(CLI_ARGS_MAX <= BACKUP_INPUTS_MAX, "each argument can be an input");
 
 /* The body of one request that sends rows. */
@@ -54,6 +58,7 @@ struct restore {
      * They are collected only for groups with skipped ranges. */
     struct strbuf needed_leases, sent_leases;
     uint64_t revision; /* the highest revision in any data group of any input */
+    uint64_t time_us;  /* the latest log time in any data group of any input */
     uint32_t targets_count;
     bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
@@ -128,6 +133,7 @@ static void record_revisions(struct restore *restore, const struct backup_input 
 {
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
         restore->revision = TL_MAX(restore->revision, state_of(input, group)->revision);
+        restore->time_us = TL_MAX(restore->time_us, state_of(input, group)->time_us);
     }
 }
 
@@ -288,10 +294,11 @@ static void record_failure(struct restore *restore, const struct trilith_respons
     }
 }
 
-/* Sends a POST request with retries, and returns the response's JSON, or NULL after a failure. Any
- * thread may call this function. */
+/* Sends a POST request with retries, and returns the response's JSON, or NULL after a failure. Sets
+ * *out_time_us to the log time of the response, unless it is NULL. Any thread may call this
+ * function. */
 static json_t *post(struct restore *restore, struct trilith_client *client, const char *path,
-                    const char *content_type, struct bytes body)
+                    const char *content_type, struct bytes body, uint64_t *out_time_us)
 {
     const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
     uint64_t deadline_ms = clock_monotonic_ms() + restore->cli->timeout_ms;
@@ -317,15 +324,16 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
         (void)snprintf(response.message, sizeof response.message, "the response is not JSON");
     }
     if (root == NULL) record_failure(restore, &response);
+    if (out_time_us != NULL) *out_time_us = strtoull(response.causal_token, NULL, 10);
     trilith_response_clear(&response);
     return root;
 }
 
 /* Sends JSON and reports a failure. The caller owns the result. */
 static json_t *post_json(struct restore *restore, struct trilith_client *client, const char *path,
-                         const char *json)
+                         const char *json, uint64_t *out_time_us)
 {
-    json_t *root = post(restore, client, path, "application/json", bytes_of(json));
+    json_t *root = post(restore, client, path, "application/json", bytes_of(json), out_time_us);
     if (root == NULL) (void)fprintf(stderr, "trilith: restore: %s\n", restore->error);
     return root;
 }
@@ -335,7 +343,7 @@ bool restore_check_cluster(struct cli *cli)
     if (cli_check_endpoints(cli, "restore") != TRILITH_OK) return false;
     struct restore restore = {.cli = cli};
     struct trilith_client *client = create_client(cli);
-    json_t *root = post_json(&restore, client, "/v1/restore/begin", "{\"dry_run\":true}");
+    json_t *root = post_json(&restore, client, "/v1/restore/begin", "{\"dry_run\":true}", NULL);
     trilith_client_destroy(client);
     bool is_ok = root != NULL;
     json_decref(root);
@@ -348,7 +356,7 @@ static bool begin(struct restore *restore, struct trilith_client *client)
     backup_hash_heads(restore->heads, restore->inputs_count, hash);
     char body[128];
     (void)snprintf(body, sizeof body, "{\"backup\":\"%s\"}", hash);
-    json_t *root = post_json(restore, client, "/v1/restore/begin", body);
+    json_t *root = post_json(restore, client, "/v1/restore/begin", body, NULL);
     if (root == NULL) return false;
     unsigned long long count = cli_json_number(root, "groups");
     /* A record does not name its key, so its tablet in another kind of cluster is unknown. */
@@ -373,7 +381,7 @@ static bool send_token(struct restore *restore, struct trilith_client *client,
     strbuf_printf(&path, "/v1/restore/token?%s=", params[row->kind]);
     strbuf_add_escaped(&path, bytes_of(row->name));
     json_t *root = post(restore, client, (const char *)path.data, "application/octet-stream",
-                        strbuf_bytes(&row->value));
+                        strbuf_bytes(&row->value), NULL);
     strbuf_clear(&path);
     if (root == NULL) {
         (void)fprintf(stderr, "trilith: restore: %s%s: %s\n", access_key_prefix(row->kind),
@@ -400,21 +408,42 @@ static bool send_tokens(struct restore *restore, struct trilith_client *client)
     return true;
 }
 
-/* Returns the log time of the oldest state of a data group that is restored. Returns 0 if a group
- * is missing, because then the backup does not bound the revisions of the old cluster. */
-static uint64_t oldest_state_time_us(const struct restore *restore)
+/* Returns a log time at which no data group of the old cluster was above restore->revision. That
+ * is the time of the oldest state that is restored.
+ *
+ * Of a missing group it is only known that a restore of the old cluster has given it the same
+ * revision as the others, so the result is then the time of that restore. If there was none, the
+ * result is 0, which makes the seal assume that no revision is above the log time. Only a restore
+ * can raise a revision that far. */
+static uint64_t revision_time_us(const struct restore *restore)
 {
-    uint64_t time_us = UINT64_MAX;
+    uint64_t oldest_us = UINT64_MAX, restored_us = 0;
+    bool is_complete = true;
     for (raft_group group = 1; group <= restore->heads[0].data_groups_count; group++) {
         const struct backup_sources *sources = &restore->merge.groups[group];
-        if (sources->count == 0) return 0;
-        time_us = TL_MIN(time_us, state_of(sources->inputs[0], group)->time_us);
+        is_complete &= sources->count > 0;
+        if (sources->count == 0) continue;
+        const struct group_state *state = state_of(sources->inputs[0], group);
+        oldest_us = TL_MIN(oldest_us, state->time_us);
+        if (restored_us == 0) restored_us = state->records_restored_us;
     }
-    return time_us;
+    return is_complete ? oldest_us : restored_us;
+}
+
+/* Warns if the new cluster's log time is at least a second behind that of the backup. */
+static void check_clock(const struct restore *restore, uint64_t time_us)
+{
+    uint64_t behind_s = (restore->time_us - TL_MIN(time_us, restore->time_us)) / 1000000;
+    if (behind_s == 0) return;
+    (void)fprintf(stderr,
+                  "trilith: restore: warning: the new cluster's clock is %" PRIu64 " s behind the "
+                  "last entry of the backup; check the clocks of its machines\n",
+                  behind_s);
 }
 
 static bool seal_and_end(struct restore *restore, struct trilith_client *client)
 {
+    uint64_t sealed_us = 0;
     for (raft_group group = 1; group <= restore->targets_count; group++) {
         const struct target *target = &restore->targets[group - 1];
         char path[PATH_BYTES], digest[HASH_TEXT_BYTES], body[200];
@@ -423,17 +452,18 @@ static bool seal_and_end(struct restore *restore, struct trilith_client *client)
         (void)snprintf(body, sizeof body,
                        "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64
                        ",\"time_us\":%" PRIu64 "}",
-                       target->rows_count, digest, restore->revision,
-                       oldest_state_time_us(restore));
+                       target->rows_count, digest, restore->revision + REVISION_MARGIN,
+                       revision_time_us(restore));
 
-        json_t *sealed = post_json(restore, client, path, body);
+        json_t *sealed = post_json(restore, client, path, body, &sealed_us);
         if (sealed == NULL) return false;
         json_decref(sealed);
     }
+    check_clock(restore, sealed_us);
 
     if (!send_tokens(restore, client)) return false;
 
-    json_t *ended = post_json(restore, client, "/v1/restore/end", "{}");
+    json_t *ended = post_json(restore, client, "/v1/restore/end", "{}", NULL);
     bool is_ended = ended != NULL;
     json_decref(ended);
     return is_ended;
@@ -450,7 +480,7 @@ static void send_batch(void *context, struct trilith_client *client, void *job)
     (void)snprintf(path, sizeof path, "/v1/restore/rows?group=%" PRIu32, batch->group);
     if (!atomic_load(&restore->is_failed)) {
         json_decref(post(restore, client, path, "application/octet-stream",
-                         bytes_make(batch->data, batch->count)));
+                         bytes_make(batch->data, batch->count), NULL));
     }
     free(batch);
 }
