@@ -218,6 +218,7 @@ static const struct verb *parse_words(struct arguments *arguments, char *const *
     }
     arguments->read.target.has_all_entries = (arguments->given & OPTION_ALL_ENTRIES) != 0;
     arguments->recover.is_confirmed = (arguments->given & OPTION_YES) != 0;
+    arguments->recover.omits_archive = (arguments->given & OPTION_NO_ARCHIVE) != 0;
     arguments->read.shows_points = (arguments->given & OPTION_POINTS) != 0;
     for (size_t i = 0; i < TL_COUNT_OF(verbs) && (count == 1 || count == 2); i++) {
         if (strcmp(words[0], verbs[i].name) == 0)
@@ -231,7 +232,7 @@ static int run_recover(const struct arguments *arguments, struct settings *setti
 {
     /* An operator who gives an option of the archive expects that the archive is used. */
     bool has_option = (arguments->given & ~OF_RECOVER) != 0;
-    if ((arguments->given & OPTION_NO_ARCHIVE) != 0 || (!has_option && !settings_exist()))
+    if (arguments->recover.omits_archive || (!has_option && !settings_exist()))
         return verb_recover(&arguments->recover, NULL, &arguments->read);
     if (!settings_read(settings, arguments->config_file, false)) return TRILITH_USAGE;
     return verb_recover(&arguments->recover, settings, &arguments->read);

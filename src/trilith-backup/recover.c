@@ -54,6 +54,7 @@ struct recover {
     /* These fields are used only by the child process. */
     struct member self;
     json_t *others;             /* the set of the other members' addresses */
+    json_t *unused;             /* the set of the recorded destinations that are not read */
     char *inputs[CLI_ARGS_MAX]; /* the names of the files in `temp` that are restored */
     int inputs_count;
     struct key_files keys;
@@ -230,17 +231,38 @@ static bool save_files(struct recover *recover)
 
 /* ---- the confirmation ---- */
 
-/* Adds the members of a file, which may be newer than those that the survivor knows. */
-static bool find_members(void *context, const struct backup_item *item)
+/* Adds the destination of a schedule to the unused ones, unless the settings name it. A named
+ * schedule counts even without a backup, because the files may lack the record of the first. The
+ * unnamed schedule has only the path of its last backup. */
+static void add_schedule(struct recover *recover, const struct schedule *schedule)
+{
+    const struct settings *settings = recover->settings;
+    bool is_named = schedule->id.name[0] != '\0';
+    const char *name = is_named ? schedule->id.name : schedule->last.destination;
+    bool is_used = settings != NULL &&
+                   (is_named ? strcmp(name, settings->name) == 0
+                             : bytes_have_prefix(bytes_of(name), bytes_of(settings->destination)));
+    if (name[0] != '\0' && !is_used) cli_json_put(recover->unused, name, json_true());
+}
+
+/* Adds the members and the schedules of a file, which may be newer than those that the survivor
+ * knows. */
+static bool examine_item(void *context, const struct backup_item *item)
 {
     static struct placement placement;
+    struct schedule schedule;
     struct row_header header;
-    if (item->group == 0 && item->env_key.data[0] == ENV_KEY_ROW &&
-        bytes_equal(bytes_skip(item->env_key, 1), bytes_of(PLACEMENT_KEY)) &&
-        row_decode(item->value, true, &header) == TL_OK &&
-        placement_decode(row_value(item->value, &header), &placement) == TL_OK) {
-        add_others(context, &placement);
+    if (item->group != 0 || item->env_key.data[0] != ENV_KEY_ROW ||
+        row_decode(item->value, true, &header) != TL_OK) {
+        return true;
     }
+
+    struct bytes key = bytes_skip(item->env_key, 1), value = row_value(item->value, &header);
+    if (bytes_equal(key, bytes_of(PLACEMENT_KEY)) && placement_decode(value, &placement) == TL_OK)
+        add_others(context, &placement);
+    if (bytes_have_prefix(key, bytes_of(SCHEDULE_KEY)) &&
+        schedule_decode(value, &schedule) == TL_OK)
+        add_schedule(context, &schedule);
     return true;
 }
 
@@ -248,7 +270,7 @@ static bool describe_file(struct recover *recover, const char *name)
 {
     struct backup_input input;
     bool is_read = backup_input_open(&input, "recover", name);
-    if (is_read) is_read = backup_input_read(&input, "verify", find_members, recover);
+    if (is_read) is_read = backup_input_read(&input, "verify", examine_item, recover);
     if (is_read) {
         const struct backup_summary *summary = backup_reader_summary(input.reader);
         char time[BACKUP_TIME_TEXT_BYTES];
@@ -260,17 +282,39 @@ static bool describe_file(struct recover *recover, const char *name)
     return is_read;
 }
 
+/* Lists the destinations whose backups may be newer than all files. Returns false if the operator
+ * has neither configured a destination nor chosen to do without one. */
+static bool check_unused(const struct recover *recover)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(recover->unused, name, value)
+    {
+        if (recover->settings == NULL && !recover->options->omits_archive) {
+            return report_error("the cluster has recorded backups in %s, but this machine has no "
+                                "settings for them; supply /etc/trilith/backup.conf, or add "
+                                "--no-archive, which loses any writes that only those backups have",
+                                name);
+        }
+        report_line("The cluster has recorded backups in %s, which are not read.", name);
+    }
+    return true;
+}
+
 static bool confirm(struct recover *recover)
 {
     for (int i = 0; i < recover->inputs_count; i++) {
         if (!describe_file(recover, recover->inputs[i])) return false;
     }
+    if (!check_unused(recover)) return false;
     if (recover->settings == NULL) report_line("No archive is used.");
     report_line("Later writes and changes of tokens will be lost, even if they were acknowledged.\n"
                 "If these members return or are recovered too, they form a second cluster:");
     const char *address;
     json_t *value;
     json_object_foreach(recover->others, address, value) report_line("  %s", address);
+    report_line("Each of them that still has data must be among the files above; "
+                "`trilith backup --dir` saves it.");
 
     if (recover->options->is_confirmed) return true;
     (void)fputs("Will they stay off until their data is deleted? [y/N] ", stderr);
@@ -372,6 +416,7 @@ static int child_main(void *context)
 {
     struct recover *recover = context;
     recover->others = json_object();
+    recover->unused = json_object();
     if (!read_members(recover)) return TRILITH_ERROR;
     bool is_alone = json_object_size(recover->others) == 0;
     if (!is_alone && !prepare_store(recover)) return TRILITH_ERROR;

@@ -15,6 +15,7 @@ struct recover_options {
     const char *dir;      /* the data directory, or NULL for that of this machine's node */
     const char *temp_dir; /* the place of the temporary files, or NULL for the data directory */
     bool is_confirmed;
+    bool omits_archive;   /* true with --no-archive */
     char *const *files;   /* further backups of the cluster; "-" is standard input */
     uint32_t files_count; /* at most RECOVER_FILES_MAX */
 };

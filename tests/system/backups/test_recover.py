@@ -1,5 +1,5 @@
-"""Tests the refusals and interruptions of `trilith-backup recover`. test_disaster_recovery.py follows
-its procedure."""
+"""Tests the refusals, the further files and the interruptions of `trilith-backup recover`.
+test_disaster_recovery.py follows its procedure."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from random import Random
 import pytest
 
 from lib.backup_site import finish
-from lib.backups import back_up_directory, kill_all
+from lib.backups import back_up_directory, expect, kill_all, rows_of_file
 from lib.cluster import program, wait_for
 from lib.damage import put_all
 from lib.log_archive import new_site
@@ -110,6 +110,48 @@ def test_a_refusal_changes_nothing(site, new_cluster):
     recover(site, "--yes", f"--dir={sharded.dir}", code=1, message="has shards")
     recover(site, "--yes", back_up_directory(sharded), code=1, message="different clusters")
     assert contents(first.dir) == before
+
+
+def recover_without_settings(node, *words):
+    """Recovers a node on a machine that has no backup.conf."""
+    command = [program("trilith-backup"), "recover", "--yes", f"--dir={node.dir}", *words]
+    return subprocess.Popen(command, env={}, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+
+def test_recorded_backups_are_not_ignored(site):
+    first, second, _ = site.cluster.nodes
+    refusal = f"recorded backups in {site.store}, but"
+    # The first node was down during the backup, so only the further file has its record.
+    before, file = contents(first.dir), back_up_directory(second)
+    finish(recover_without_settings(first, file), 1, refusal)
+    assert contents(first.dir) == before
+    finish(recover_without_settings(second), 1, refusal)
+
+    notice = f"recorded backups in {site.store}, which are not read"
+    assert notice in finish(recover_without_settings(first, file, "--no-archive")).decode()
+    reset(site)
+    assert notice in recover(site, file, code=1, BACKUP_NAME="another destination")
+    assert "not read" not in recover(site, file, code=1)
+
+
+def test_the_steps_for_containers_keep_what_the_survivor_lacks(cluster):
+    """Follows the procedures of containers.md and kubernetes.md with plain processes."""
+    survivor, *others = cluster.nodes
+    survivor.kill()
+    for key, value in ROWS.items():
+        assert others[0].put(key, value).status == 201
+    kill_all(cluster)
+
+    finish(recover_without_settings(survivor, *map(back_up_directory, cluster.nodes)))
+    cluster.wait_ready([survivor.start()])
+    first_backup = os.path.join(cluster.dir, "first.backup")
+    expect(0, "Saved", cluster.nodes, "backup", first_backup)
+    assert {row[0].decode() for row in rows_of_file(first_backup)} == ROWS.keys()
+
+    for node in others:
+        node.empty()
+    cluster.wait_ready([node.start() for node in others])
+    assert {row["key"]: row["value"] for row in others[0].rows("")} == ROWS
 
 
 def test_a_member_that_returns_during_the_command_is_noticed(site):
