@@ -226,6 +226,36 @@ def check_secured(private):
     assert "node3:8080" in docker("exec", "node1", "trilith", "status")
 
 
+def check_recovery(place):
+    """Follows the recovery while the first node lags, and again when only the second has data."""
+    choice, save, restart = blocks_of("containers.md")["After a lost majority"]
+
+    def paste(commands):
+        """Runs commands as a user's shell does, which continues after an error."""
+        variables = {**os.environ, "COMPOSE_PROJECT_NAME": PROJECT}
+        return subprocess.run(["bash", "-c", commands], cwd=place, env=variables, timeout=600)
+
+    def check_keys(survivor):
+        assert "old-" in docker("exec", survivor, "ls", "/var/lib/trilith/recovery")
+        for node in ("node1", "node2", "node3"):
+            for key, value in (("shop/stone", "granite"), ("shop/late", "slate")):
+                found = docker("exec", node, "trilith", "-e", f"{node}:8080", "get", key)
+                assert found.strip() == value
+
+    docker("stop", "node1")
+    docker("exec", "node2", "trilith", "--timeout", "60s", "put", "shop/late", "slate")
+    # Without a recovery, the last block must delete nothing.
+    assert paste(choice + restart).returncode != 0
+    assert paste(choice + save + restart).returncode == 0
+    check_keys("node1")
+
+    lose = f"docker compose rm -fs node1 node3 && docker volume rm {PROJECT}_node{{1,3}}"
+    assert paste(lose).returncode == 0
+    assert paste(choice.replace("survivor=node1", "survivor=node2") + save).returncode != 0
+    assert paste("remaining=(node2) survivor=node2\n" + save + restart).returncode == 0
+    check_keys("node2")
+
+
 def test_the_documented_secured_cluster_works(image):
     """Runs the commands of containers.md beside a copy of the compose file, so that a user's secret
     is not touched."""
@@ -259,16 +289,7 @@ def test_the_documented_secured_cluster_works(image):
             )
             check_secured(os.path.join(place, "private"))
 
-            [recovery] = blocks_of("containers.md")["After a lost majority"]
-            variables = {**os.environ, "COMPOSE_PROJECT_NAME": PROJECT}
-            subprocess.run(
-                ["bash", "-ec", recovery], cwd=place, env=variables, check=True, timeout=600
-            )
-            assert "old-" in docker("exec", "node1", "ls", "/var/lib/trilith/recovery")
-            assert (
-                docker("exec", "node3", "trilith", "-e", "node3:8080", "get", "shop/stone").strip()
-                == "granite"
-            )
+            check_recovery(place)
         finally:
             docker(*compose, "down", "-v")
 

@@ -295,7 +295,7 @@ def test_the_archiver_pod_matches_the_backup_pod():
 def test_the_recovery_pod_sees_the_data_as_a_node_does():
     *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
     model = nodes["spec"]["template"]["spec"]
-    pod = yaml.safe_load(read("deploy/kubernetes-recover.yml"))["spec"]["template"]["spec"]
+    pod = yaml.safe_load(read("deploy/kubernetes-recover.yml"))["spec"]
     [container], [node] = pod["containers"], model["containers"]
     assert pod["securityContext"] == model["securityContext"]
     assert container["securityContext"] == node["securityContext"]

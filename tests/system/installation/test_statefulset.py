@@ -10,12 +10,11 @@ import json
 import os
 import subprocess
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from lib.cluster import BUILD, ROOT, Cluster
-from lib.engine import Network, commands_of, docker
+from lib.engine import Network, blocks_of, docker
 from lib.kubernetes import ZONE, ControlPlane, environment_of, paced
 from lib.needs import succeeds
 from lib.secured import expect
@@ -30,13 +29,18 @@ NAMESPACE = "trilith"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 BATCH = f"/apis/batch/v1/namespaces/{NAMESPACE}"
 NODE_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith"
+ALL_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name+in+(trilith,trilith-recover)"
 STATEFULSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/trilith"
-# This shell code emulates `kubectl -n NAMESPACE exec POD -- COMMAND...`, which would otherwise need
-# a real kubelet.
+# This shell code emulates `kubectl -n NAMESPACE exec [-i] POD -- COMMAND...`, which would otherwise
+# need a real kubelet.
 SHELL = """
 image=registry.example.com/trilith:1
 kubectl() {
-    if [ "$3" = exec ]; then docker exec "$NETWORK-$4" "${@:6}"; else command kubectl --cache-dir=cache "$@"; fi
+    case "$3 $4" in
+    "exec -i") docker exec -i "$NETWORK-$5" "${@:7}" ;;
+    exec*) docker exec "$NETWORK-$4" "${@:6}" ;;
+    *) command kubectl --cache-dir=cache "$@" ;;
+    esac
 }
 """
 
@@ -56,6 +60,7 @@ class Kubelet(threading.Thread):
         self.containers = {}  # by the uids of their pods
         self.volumes = set()
         self.stop_hooks = {}  # the lifecycle hooks of each pod, by its uid
+        self.crashed = set()  # the uids of the pods whose containers are not started again
         self.is_over, self.paused, self.error = threading.Event(), threading.Lock(), None
 
     def __enter__(self):
@@ -86,20 +91,27 @@ class Kubelet(threading.Thread):
             self.plane.processes["kube-apiserver"].kill()
 
     def synchronize(self):
-        pods = {pod["metadata"]["uid"]: pod for pod in self.plane.get(NODE_PODS)["items"]}
+        pods = {pod["metadata"]["uid"]: pod for pod in self.plane.get(ALL_PODS)["items"]}
         for uid in self.containers.keys() - pods.keys():
             if hook := self.stop_hooks.get(uid):
                 docker("exec", self.containers[uid], *hook["preStop"]["exec"]["command"])
             docker("stop", self.containers[uid])
             assert (
-                docker("wait", self.containers[uid]) == "0"
+                docker("wait", self.containers[uid]) == "0" or "-recover-" in self.containers[uid]
             ), "a node did not stop within its grace period"
             docker("rm", "--volumes", self.containers.pop(uid))
         for uid, pod in pods.items():
             if uid in self.containers:
                 self.probe(pod)
-            else:
+            elif uid not in self.crashed:
                 self.start_pod(pod)
+
+    def crash(self, name):
+        """Kills a pod's container, and leaves it down until the pod is replaced."""
+        uid = self.plane.get(f"{CORE}/pods/{name}")["metadata"]["uid"]
+        with self.paused:
+            self.crashed.add(uid)
+            docker("rm", "--force", "--volumes", self.containers.pop(uid))
 
     def prepare_volume(self, volume, group):
         """Returns the name of a Docker volume that emulates a PersistentVolumeClaim, with the owner
@@ -135,6 +147,8 @@ class Kubelet(threading.Thread):
         """Returns a pod's DNS names. A starting pod has its own name only if its service sets
         publishNotReadyAddresses."""
         spec = pod["spec"]
+        if "subdomain" not in spec:
+            return []
         service = self.plane.get(f"{CORE}/services/{spec['subdomain']}")["spec"]
         assert service["selector"].items() <= pod["metadata"]["labels"].items()
         own = (
@@ -144,23 +158,38 @@ class Kubelet(threading.Thread):
         )
         return [*own, f"trilith.{NAMESPACE}.svc"]
 
+    def mounts_of(self, spec):
+        """Returns the options of `docker run` for a pod's volumes, or None if a claim is not usable.
+        The directory at /remote stands in for the rclone remote."""
+        remote = os.path.join(self.plane.dir, "remote")
+        os.makedirs(remote, exist_ok=True)
+        os.chmod(remote, 0o777)
+        options = [f"--volume={remote}:/remote"]
+        volumes = {volume["name"]: volume for volume in spec["volumes"]}
+        for mount in spec["containers"][0]["volumeMounts"]:
+            volume, path = volumes[mount["name"]], mount["mountPath"]
+            if "emptyDir" in volume:
+                options.append(f"--tmpfs={path}")
+            elif name := self.prepare_volume(volume, spec["securityContext"]["fsGroup"]):
+                options.append(f"--volume={name}:{path}:nocopy" + ",ro" * mount.get("readOnly", 0))
+            else:
+                return None
+        return options
+
     def start_pod(self, pod):
         spec, name = pod["spec"], f"{self.network.name}-{pod['metadata']['name']}"
         [container], user = spec["containers"], spec["securityContext"]
-        assert not {"command", "args"} & container.keys()
+        command = container.get("command", [])
+        assert "args" not in container
         assert container["securityContext"]["readOnlyRootFilesystem"]
-        volumes = {
-            volume["name"]: self.prepare_volume(volume, user["fsGroup"])
-            for volume in spec["volumes"]
-        }
-        if None in volumes.values():
+        if not (mounts := self.mounts_of(spec)):
             return
         variables = environment_of(
             container, pod["metadata"]["name"], NAMESPACE, pod["metadata"]["labels"]
         )
         self.network.run(
             f"--name={name}",
-            f"--hostname={spec['hostname']}",
+            f"--hostname={pod['metadata']['name']}",
             f"--user={user['runAsUser']}:{user['runAsGroup']}",
             "--read-only",
             f"--group-add={user['fsGroup']}",
@@ -172,18 +201,17 @@ class Kubelet(threading.Thread):
             ),
             *(f"--network-alias={alias}" for alias in self.names_of(pod)),
             *(f"--env={key}={value}" for key, value in variables.items()),
-            *(
-                f"--volume={volumes[mount['name']]}:{mount['mountPath']}:nocopy,{'ro' if mount.get('readOnly') else 'rw'}"
-                for mount in container["volumeMounts"]
-            ),
+            *mounts,
+            *["--entrypoint="] * bool(command),
             self.image,
+            *command,
         )
         self.containers[pod["metadata"]["uid"]] = name
         self.stop_hooks[pod["metadata"]["uid"]] = container.get("lifecycle")
 
     def probe(self, pod):
         name, [container] = self.containers[pod["metadata"]["uid"]], pod["spec"]["containers"]
-        ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+        ports = {port["name"]: port["containerPort"] for port in container.get("ports", [])}
         address = docker(
             "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name
         )
@@ -195,8 +223,9 @@ class Kubelet(threading.Thread):
                 container[kind]["httpGet"]["path"],
             )
             for kind in ("startupProbe", "livenessProbe", "readinessProbe")
+            if kind in container
         ]
-        is_ready = succeeds(
+        is_ready = not urls or succeeds(
             *["docker", "exec", name, "curl", "--fail", "--fail-early", "--noproxy", "*"],
             *["--max-time", "2"],
             *urls,
@@ -213,7 +242,7 @@ class Kubelet(threading.Thread):
 
 class Page:
     def __init__(self, plane, kubelet):
-        self.plane, self.kubelet, self.blocks = plane, kubelet, commands_of("kubernetes.md")
+        self.plane, self.kubelet, self.blocks = plane, kubelet, blocks_of("kubernetes.md")
         del self.blocks["Before you start"]
         os.symlink(os.path.join(ROOT, "deploy"), os.path.join(plane.dir, "deploy"))
 
@@ -233,7 +262,7 @@ class Page:
         return done.stdout.strip()
 
     def follow(self, heading):
-        self.run(self.blocks.pop(heading))
+        self.run("".join(self.blocks.pop(heading)))
 
     def client(self, *words):
         """Runs `trilith` in a separate container that has only a client's Kubernetes Secret and the
@@ -314,24 +343,12 @@ def check_budget(page):
 
 
 def run_job(kubelet, job):
-    """Runs the pod of a Job, with a directory at /remote for the rclone remote."""
+    """Runs the pod of a Job."""
     pod = job["spec"]["template"]["spec"]
     [container], user = pod["containers"], pod["securityContext"]
-    paths = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    mounts = [
-        f"--tmpfs={paths[volume['name']]}"
-        if "emptyDir" in volume
-        else f"--volume={kubelet.prepare_volume(volume, user['fsGroup'])}:{paths[volume['name']]}:nocopy"
-        + ",ro" * ("secret" in volume)
-        for volume in pod["volumes"]
-    ]
-    remote = os.path.join(kubelet.plane.dir, "remote")
-    os.makedirs(remote, exist_ok=True)
-    os.chmod(remote, 0o777)
-    mounts.append(f"--volume={remote}:/remote")
     docker(
         *["run", "--rm", "--network", kubelet.network.name, "--read-only", "--cap-drop=ALL"],
-        *mounts,
+        *kubelet.mounts_of(pod),
         *(
             f"--env={key}={value}"
             for key, value in environment_of(container, "backup", NAMESPACE, {}).items()
@@ -343,23 +360,29 @@ def run_job(kubelet, job):
 
 
 def check_recovery(page):
-    def run_pod():
-        path = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith-recover"
-        page.plane.wait_for(paced(lambda: page.plane.get(path)["items"]), 120, "the Job's pod")
-        page.wait_pods(0)
-        run_job(page.kubelet, page.plane.get(f"{BATCH}/jobs/trilith-recover"))
-        name = page.plane.get(path)["items"][0]["metadata"]["name"]
-        status = {"status": {"phase": "Succeeded"}}
-        expect(page.plane.request("PATCH", f"{CORE}/pods/{name}/status", status), 200)
+    """Follows the recovery while the first node lags, and again when only the second has data."""
+    choice, save, restart = page.blocks.pop("After a lost majority")
 
-    volumes = len(page.kubelet.volumes)
-    with ThreadPoolExecutor() as pool:
-        commands = pool.submit(page.follow, "After a lost majority")
-        run_pod()
-        commands.result()
-    page.wait_pods(3)
-    assert len(page.kubelet.volumes) == volumes + 2
-    page.check_cluster(3)
+    def recover(commands):
+        volumes = len(page.kubelet.volumes)
+        page.run(commands + restart)
+        page.wait_pods(3)
+        assert len(page.kubelet.volumes) == volumes + 2
+        page.check_cluster(3)
+        assert page.client("get", "shop/late") == "slate"
+
+    page.kubelet.crash("trilith-0")
+    page.client("--timeout", "60s", "put", "shop/late", "slate")
+    # Without a recovery, the last block must delete nothing, even in a shell that ignores errors.
+    page.run(f"set +e\n{choice}{restart.replace('--timeout=10m', '--timeout=5s')}[ $? != 0 ]")
+    recover(choice + save)
+
+    page.run(
+        """kubectl -n trilith scale statefulset trilith --replicas=0
+        kubectl -n trilith delete pvc data-trilith-0 data-trilith-2"""
+    )
+    # The destination has no backup of the recovered cluster.
+    recover("remaining=(1) survivor=1\n" + save.replace("--yes", "--yes --no-archive"))
 
 
 def check_backup(page):

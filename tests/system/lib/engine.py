@@ -35,12 +35,6 @@ def blocks_of(page):
     return blocks
 
 
-def commands_of(page):
-    """Returns the block of shell commands under each heading of a document that has at most one
-    block per heading."""
-    return {heading: block for heading, [block] in blocks_of(page).items()}
-
-
 class Network:
     """A context manager for an isolated Docker network. Its containers and their volumes are
     removed on exit."""
