@@ -156,6 +156,9 @@ static void send_put(struct contender *contender, struct bytes partners)
     if (err != TL_OK) fail_contender(queue, failure_of_err(err));
 }
 
+/* Responds to the contender that is first in the queue at `revision`. Lock reports that revision,
+ * which is above every revision that an earlier holder has got. Campaign reports the revision at
+ * which it has put its value, as in etcd. */
 static void respond_acquired(struct etcd_call *call, uint64_t revision, const Etcd__KeyValue *own)
 {
     if (call->request_type == &etcd__lock_request__descriptor) {
@@ -171,7 +174,7 @@ static void respond_acquired(struct etcd_call *call, uint64_t revision, const Et
     leader.rev = own->create_revision;
     leader.lease = own->lease;
     Etcd__CampaignResponse response = ETCD__CAMPAIGN_RESPONSE__INIT;
-    response.header = call_header(call, revision);
+    response.header = call_header(call, (uint64_t)own->mod_revision);
     response.leader = &leader;
     call_respond(call, &response);
 }

@@ -6,7 +6,7 @@
 
 #define TTL_S_MIN 2
 #define BATCHES_MAX 64u   /* the most concurrent batches of renewals of one stream */
-#define SLICE_ITEMS 2048u /* the most items that a listing examines in one turn */
+#define SLICE_ITEMS 2048u /* the most items that a call examines in one turn */
 #define ROWS_BYTES 512u   /* the initial capacity of call->rows */
 
 /* ---- LeaseGrant and LeaseRevoke ---- */
@@ -54,6 +54,53 @@ static void respond_revoked(struct etcd_call *call, uint64_t revision)
     call_respond(call, &response);
 }
 
+/* The search for the revision at which a revoked lease has lost its last key. The result of the
+ * command does not say whether keys were left for further entries, but the history shows it. */
+struct revocation {
+    uint64_t revision; /* the last revision so far that has changed a key of the lease */
+    uint64_t searched; /* the revision up to which the events have been examined */
+    uint64_t end;      /* a revision at which the lease is gone */
+};
+
+/* Returns whether the event has changed a key of the revoked lease. A newer row belongs to another
+ * lease with the same id. */
+static bool changes_revoked_key(const struct etcd_call *call, const struct event *event)
+{
+    const Etcd__LeaseId *request = call->request;
+    const struct revocation *revocation = call->state;
+    struct row_header header;
+    return event->previous.count > 0 && row_decode(event->previous, true, &header) == TL_OK &&
+           header.expiry.lease == (uint64_t)request->id && header.revision <= revocation->revision;
+}
+
+/* Examines a slice of the events, and responds after the last slice. If the history lacks them, the
+ * response has a later revision, at which the keys are certainly gone. */
+static void search_last_key(struct exchange *exchange)
+{
+    struct etcd_call *call = call_of(exchange);
+    struct revocation *revocation = call->state;
+    struct history *history = node_history(exchange->server->node, NODE_DATA_GROUP);
+    if (history == NULL || history_first(history) > revocation->searched + 1 ||
+        call_revision(call) < revocation->end) {
+        respond_revoked(call, revocation->end);
+        return;
+    }
+
+    struct history_cursor cursor = history_seek(history, revocation->searched);
+    struct event event;
+    for (uint32_t count = 0; history_next(&cursor, &event) && event.revision <= revocation->end;
+         count++) {
+        if (count >= SLICE_ITEMS && event.revision > revocation->searched) {
+            exchange_pause(exchange, search_last_key);
+            return;
+        }
+        exchange_use_turn(exchange, STEP_COST_BYTES);
+        revocation->searched = event.revision;
+        if (changes_revoked_key(call, &event)) revocation->revision = event.revision;
+    }
+    respond_revoked(call, revocation->revision);
+}
+
 static void await_last_key(struct exchange *exchange);
 
 static void on_view_of_revoked(struct exchange *exchange, enum tl_err err,
@@ -73,7 +120,8 @@ static void on_view_of_revoked(struct exchange *exchange, enum tl_err err,
     } else if (err == TL_OK && lease.deadline_us == 0) {
         exchange_sleep(exchange, await_last_key);
     } else {
-        respond_revoked(call, exchange->revision);
+        ((struct revocation *)call->state)->end = exchange->revision;
+        search_last_key(exchange);
     }
 }
 
@@ -90,9 +138,13 @@ static void on_revoked(struct etcd_call *call, const struct kv_result *result)
 {
     if (result->number == 0) {
         respond_revoked(call, result->group_revision);
-    } else {
-        await_last_key(call->exchange);
+        return;
     }
+    struct revocation *revocation = call->state =
+        exchange_alloc(call->exchange, sizeof *revocation);
+    *revocation =
+        (struct revocation){.revision = result->group_revision, .searched = result->group_revision};
+    await_last_key(call->exchange);
 }
 
 void serve_revoke(struct etcd_call *call)

@@ -116,6 +116,18 @@ def test_waiters_get_a_lock_in_order_unless_they_cancel(client):
 
 
 @with_control
+def test_campaign_reports_the_revision_of_its_put(client):
+    first, second = grant(client), grant(client)
+    leader = client.must("campaign", name=b"c", lease=first)["leader"]
+    rival = client.open("campaign", {"name": b"c", "lease": second})
+    rival.half_close()
+    wait_for_queue(client, b"c", [first, second])
+    client.must("resign", leader=leader)
+    elected = rival.read()
+    assert elected["header"]["revision"] == elected["leader"]["rev"]
+
+
+@with_control
 def test_a_leader_is_elected_proclaims_and_resigns(client):
     first, second = grant(client), grant(client)
     assert client.call("leader", name=b"e") == error_of(UNKNOWN, "election: no leader")
