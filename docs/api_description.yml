@@ -4087,6 +4087,7 @@ components:
         leader_transfers: {type: integer}
         disk_stalls: {type: integer}
         revision: {type: integer}
+        caught_up: {type: boolean, description: 'False while the revision may be lower than before a crash or a repair; absent in group 0'}
         rows: {type: integer}
         deadlines: {type: integer}
         leases: {type: integer}

@@ -82,6 +82,9 @@ struct node_group_status {
     uint64_t memtable_bytes;
     uint32_t memtable_keys_count;
     uint64_t replay_left; /* entries that were committed before the start and are not applied yet */
+    /* False while the state of a data group may be older than one that this node has served before,
+     * as after a crash or a repair. */
+    bool has_caught_up;
     /* The error with which this node, as the leader, refuses new data, or TL_OK. */
     enum tl_err space_lack;
     /* True if the replica has received all of the group's data, though it may have fallen behind

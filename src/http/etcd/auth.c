@@ -35,15 +35,10 @@ static bool is_user(const struct stored_token *stored)
     return stored != NULL && (stored->token.is_user || !is_root_user(stored->name));
 }
 
-static Etcd__Header *header_of(struct etcd_call *call)
-{
-    return call_header(call, call_revision(call));
-}
-
 static void respond_done(struct exchange *exchange)
 {
     Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
-    response.header = header_of(call_of(exchange));
+    response.header = call_local_header(call_of(exchange));
     call_respond(call_of(exchange), &response);
 }
 
@@ -65,7 +60,7 @@ static void respond_token(struct etcd_call *call, char *token)
     if (remote->on_logged_in != NULL) remote->on_logged_in(remote);
 
     Etcd__AuthenticateResponse response = ETCD__AUTHENTICATE_RESPONSE__INIT;
-    response.header = header_of(call);
+    response.header = call_local_header(call);
     response.token = token;
     call_respond(call, &response);
 }
@@ -250,7 +245,7 @@ void serve_auth_status(struct etcd_call *call)
 {
     const struct exchange *exchange = call->exchange;
     Etcd__AuthStatusResponse response = ETCD__AUTH_STATUS_RESPONSE__INIT;
-    response.header = call_header(call, exchange->is_admitted ? call_revision(call) : 0);
+    response.header = exchange->is_admitted ? call_local_header(call) : call_header(call, 0);
     response.enabled = !http_is_open(exchange->server);
     if (exchange->is_admitted)
         response.authrevision = node_applied_revision(exchange->server->node, 0);
@@ -356,7 +351,7 @@ static void get_user(struct exchange *exchange)
 
     char *names[TOKEN_ROLES_MAX + 1];
     Etcd__RolesResponse response = ETCD__ROLES_RESPONSE__INIT;
-    response.header = header_of(call_of(exchange));
+    response.header = call_local_header(call_of(exchange));
     response.roles = names;
     for (uint32_t i = 0; i < user->token.roles_count; i++) {
         names[response.n_roles++] =
@@ -385,7 +380,7 @@ static void list_users(struct exchange *exchange)
 {
     const struct token_cache *cache = &exchange->server->tokens;
     Etcd__UsersResponse response = ETCD__USERS_RESPONSE__INIT;
-    response.header = header_of(call_of(exchange));
+    response.header = call_local_header(call_of(exchange));
     response.users = exchange_alloc(exchange, (cache->count + 1) * sizeof(char *));
     for (uint32_t i = 0; i < cache->count; i++) {
         struct stored_token *stored = cache->slots[i].stored;
@@ -522,7 +517,7 @@ static void get_role(struct exchange *exchange)
     }
 
     Etcd__RoleResponse response = ETCD__ROLE_RESPONSE__INIT;
-    response.header = header_of(call_of(exchange));
+    response.header = call_local_header(call_of(exchange));
     response.n_perm = role->grants_count;
     response.perm = list;
     respond_list(exchange, &response.base);
@@ -540,7 +535,7 @@ static void list_roles(struct exchange *exchange)
 {
     const struct token_cache *cache = &exchange->server->tokens;
     Etcd__RolesResponse response = ETCD__ROLES_RESPONSE__INIT;
-    response.header = header_of(call_of(exchange));
+    response.header = call_local_header(call_of(exchange));
     response.n_roles = cache->roles_count;
     response.roles = exchange_alloc(exchange, (cache->roles_count + 1) * sizeof(char *));
     for (uint32_t i = 0; i < cache->roles_count; i++) response.roles[i] = cache->roles[i]->name;

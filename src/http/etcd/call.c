@@ -330,6 +330,11 @@ Etcd__Header *call_header(struct etcd_call *call, uint64_t revision)
     return &call->header;
 }
 
+Etcd__Header *call_local_header(struct etcd_call *call)
+{
+    return call_header(call, etcd_can_read_locally(call->exchange) ? call_revision(call) : 0);
+}
+
 uint64_t call_revision(const struct etcd_call *call)
 {
     return node_applied_revision(call->exchange->server->node, NODE_DATA_GROUP);

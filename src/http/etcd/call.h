@@ -159,6 +159,11 @@ bool etcd_requires_leader(const struct exchange *exchange);
 bool etcd_lacks_leader(const struct http_server *server);
 int grpc_http_status(enum grpc_code code); /* returns the JSON gateway's status for the code */
 
+/* ---- health.c ---- */
+
+/* Returns whether this node would serve a serializable read at once. */
+bool etcd_can_read_locally(const struct exchange *exchange);
+
 /* ---- call.c ---- */
 
 struct etcd_call {
@@ -188,6 +193,9 @@ static inline struct etcd_call *call_of(const struct exchange *exchange)
 void *call_new(const struct etcd_call *call, const ProtobufCMessageDescriptor *type);
 /* Returns the header of the call's response. A revision of 0 is left out. */
 Etcd__Header *call_header(struct etcd_call *call, uint64_t revision);
+/* Returns the header for a call that neither reads nor writes keys. It has the replica's revision,
+ * unless the replica has not caught up, so that its revision may be lower than before a restart. */
+Etcd__Header *call_local_header(struct etcd_call *call);
 /* Returns the revision of this node's replica. */
 uint64_t call_revision(const struct etcd_call *call);
 /* Decodes a request. Returns NULL and sets *out_status if it is invalid. */

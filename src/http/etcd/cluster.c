@@ -44,8 +44,15 @@ void serve_members(struct etcd_call *call)
     call_respond(call, &response);
 }
 
+/* Serves Status. After a crash the replica's revision may be far below that of its log. Operators
+ * compare the revisions of survivors, so the call fails until the replica has caught up. */
 void serve_status(struct etcd_call *call)
 {
+    if (!etcd_can_read_locally(call->exchange)) {
+        call_fail(call, ETCD_NOT_EXECUTED);
+        return;
+    }
+
     struct node_group_status status;
     node_get_group_status(call->exchange->server->node, NODE_DATA_GROUP, &status);
     struct node_status node;
@@ -80,7 +87,7 @@ void serve_alarm(struct etcd_call *call)
         return;
     }
     Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
-    response.header = call_header(call, call_revision(call));
+    response.header = call_local_header(call);
     call_respond(call, &response);
 }
 
@@ -98,7 +105,7 @@ static void await_defrag(struct exchange *exchange)
         call_fail(call, ETCD_DEFRAG_FAILED);
     } else {
         Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
-        response.header = call_header(call, call_revision(call));
+        response.header = call_local_header(call);
         call_respond(call, &response);
     }
 }

@@ -18,11 +18,10 @@ static bool has_api(const struct exchange *exchange)
 static void on_read_ready(struct node_read *read, enum tl_err err)
 {
     (void)read;
-    (void)err; /* can_read_locally() cancels a read that has to wait */
+    (void)err; /* etcd_can_read_locally() cancels a read that has to wait */
 }
 
-/* Returns whether this node would serve a serializable read at once. */
-static bool can_read_locally(const struct exchange *exchange)
+bool etcd_can_read_locally(const struct exchange *exchange)
 {
     struct node *node = exchange->server->node;
     if (exchange->server->state != SERVER_OPEN || !has_api(exchange)) return false;
@@ -73,7 +72,7 @@ void etcd_health_serve(struct exchange *exchange)
                 bytes_of("{\"health\":\"false\",\"reason\":\"a cluster with shards does not have "
                          "etcd's API; use /readyz\"}"));
     } else if (is_serializable(exchange->query)) {
-        respond_health(exchange, can_read_locally(exchange));
+        respond_health(exchange, etcd_can_read_locally(exchange));
     } else if (!has_api(exchange)) {
         respond_health(exchange, false);
     } else {
@@ -95,7 +94,7 @@ static Etcd__HealthResponse make_response(const struct etcd_call *call)
     Etcd__HealthResponse response = ETCD__HEALTH_RESPONSE__INIT;
     if (!is_known_service(call)) {
         response.status = ETCD__HEALTH_RESPONSE__STATUS__SERVICE_UNKNOWN;
-    } else if (can_read_locally(call->exchange)) {
+    } else if (etcd_can_read_locally(call->exchange)) {
         response.status = ETCD__HEALTH_RESPONSE__STATUS__SERVING;
     } else {
         response.status = ETCD__HEALTH_RESPONSE__STATUS__NOT_SERVING;

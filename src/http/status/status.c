@@ -140,6 +140,7 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "disk_stalls", status->raft.disk_stalls_count);
 
     json_put_u64(group, "revision", status->state.revision);
+    if (status->group != 0) json_put_bool(group, "caught_up", status->has_caught_up);
     json_put_u64(group, "rows", status->state.rows_count);
     if (has_hashes) put_hashes(group, status);
     json_put_u64(group, "deadlines", status->state.deadlines_count);

@@ -196,9 +196,23 @@ static void note_other_store(struct notes *notes, const struct cli_survey *surve
     if (!has_own_row) note_readiness(notes, member->address, member->other);
 }
 
+/* Sets the cell of a replica's revision. If the replica has not caught up, the revision gets a
+ * question mark and a note. */
+static void set_revision(struct cli_table *table, uint32_t row, uint32_t column,
+                         struct notes *notes, const char *address, const json_t *group)
+{
+    bool is_outdated = json_is_false(json_object_get(group, "caught_up"));
+    unsigned long long revision = cli_json_number(group, "revision");
+    cli_table_set(table, row, column, "%llu%s", revision, is_outdated ? "?" : "");
+    if (is_outdated) {
+        note(notes, "%s has not caught up, so its log may have writes after revision %llu.\n",
+             address, revision);
+    }
+}
+
 /* Adds the row of a node's replica, unless `group` is NULL. `root` is the node's /v1/status. */
-static void add_replica(struct cli_table *table, const char *address, const json_t *root,
-                        const json_t *group)
+static void add_replica(struct cli_table *table, struct notes *notes, const char *address,
+                        const json_t *root, const json_t *group)
 {
     if (group == NULL) return;
     uint32_t row = table->rows_count;
@@ -209,7 +223,7 @@ static void add_replica(struct cli_table *table, const char *address, const json
     cli_table_set(table, row, 3, "%llu", cli_json_number(group, "term"));
     cli_table_set(table, row, 4, "%llu", cli_json_number(group, "commit"));
     cli_table_set(table, row, 5, "%llu", cli_json_number(group, "applied"));
-    cli_table_set(table, row, 6, "%llu", cli_json_number(group, "revision"));
+    set_revision(table, row, 6, notes, address, group);
     cli_table_set(table, row, 7, "%s", cli_json_text(root, "version"));
 }
 
@@ -247,8 +261,8 @@ static unsigned long long lag_of(const struct cli_survey *survey, const json_t *
 }
 
 /* Adds a row for all groups of a node. Without shards, its role is that in the data group. */
-static void add_summary(struct cli_table *table, const json_t *member, const json_t *root,
-                        const struct cli_survey *survey)
+static void add_summary(struct cli_table *table, struct notes *notes, const json_t *member,
+                        const json_t *root, const struct cli_survey *survey)
 {
     bool is_sharded = cli_is_sharded(survey->cluster);
     unsigned tablets_count = 0, led_count = 0;
@@ -272,8 +286,11 @@ static void add_summary(struct cli_table *table, const json_t *member, const jso
     cli_table_set(table, row, 2, "%s", state_of(root));
     cli_table_set(table, row, 3, "%llu",
                   is_sharded ? tablets_count : cli_json_number(data, "term"));
-    cli_table_set(table, row, 4, "%llu",
-                  is_sharded ? led_count : cli_json_number(data, "revision"));
+    if (is_sharded) {
+        cli_table_set(table, row, 4, "%u", led_count);
+    } else {
+        set_revision(table, row, 4, notes, cli_json_text(member, "address"), data);
+    }
     cli_table_set(table, row, 5, "%llu", lag);
     cli_table_set(table, row, 6, "%s", cli_json_text(root, "version"));
 }
@@ -290,9 +307,9 @@ static void add_node(struct cli_table *table, struct notes *notes, const json_t 
         return;
     }
     if (only_group < 0) {
-        add_summary(table, member, root, survey);
+        add_summary(table, notes, member, root, survey);
     } else {
-        add_replica(table, address, root, cli_find_group(root, only_group));
+        add_replica(table, notes, address, root, cli_find_group(root, only_group));
     }
 
     for (size_t i = 0; i < json_array_size(groups); i++) {

@@ -126,6 +126,43 @@ def test_the_last_node_serves_local_reads_unless_it_crashed(cluster):
     assert {json.loads(line).get("key") for line in lines} >= {f"k{i}" for i in range(20)}
 
 
+def test_no_status_has_an_outdated_revision_without_a_mark(new_cluster):
+    cluster = new_cluster(2)
+    fill(cluster, 100)
+    cluster.wait_equal()
+    node, other = cluster.nodes
+    revision = cluster.data_group(node)["revision"]
+    node.kill()
+    other.kill()
+
+    def shown(*options):
+        output = run_trilith([node], "status", *options, text=True).stdout
+        row = next(line for line in output.splitlines() if line.startswith(node.address))
+        return "?" in row, f"{node.address} has not caught up, so its log may have" in output
+
+    wait_recovered(node.start())
+    with Grpc(node) as client:
+        assert client.call_once("status", {}).get("error") in NOT_EXECUTED
+    alarms = node.request("POST", "/v3/maintenance/alarm", "{}").json()
+    assert "revision" not in alarms["header"]
+    assert cluster.data_group(node)["caught_up"] is False
+    assert shown() == shown("--group", "1") == (True, True)
+
+    other.start()
+    with Grpc(node) as client:
+        assert client.must("status")["header"]["revision"] == revision
+    assert cluster.data_group(node)["caught_up"]
+    assert shown() == (False, False)
+
+    # The table of a node that was stopped has all that the node had applied.
+    other.kill()
+    node.kill(signal.SIGTERM)
+    wait_recovered(node.start())
+    with Grpc(node) as client:
+        assert client.call_once("status", {})["header"]["revision"] == revision
+    assert shown() == (False, False)
+
+
 def test_a_lagging_node_refuses_writes_that_return_rows(holding_cluster):
     put = {"key": b"k0", "value": b"executed"}
     calls = [
