@@ -66,6 +66,10 @@ static void start_range(struct etcd_call *call, bool is_stream)
     struct range_call *state = exchange_alloc(call->exchange, sizeof *state);
     *state = (struct range_call){.response = ETCD__RANGE_RESPONSE__INIT, .is_stream = is_stream};
     call->state = state;
+
+    /* Go's client repeats a refused Range on another node, but never a RangeStream. A serializable
+     * read needs no leader. */
+    call->exchange->awaits_leader = is_stream && !request->serializable;
     reads_begin(call, 1);
     reads_add(call, (struct read){.request = request,
                                   .range = range,

@@ -139,7 +139,7 @@ def test_commands_for_members_and_endpoints(ctl, nodes):
     assert len({status["Status"]["header"]["cluster_id"] for status in statuses}) == 1
     for status in statuses:
         assert status["Endpoint"] == "http://" + names[status["Status"]["header"]["member_id"]]
-        assert status["Status"]["version"] == "3.6.14"
+        assert status["Status"]["version"] == "3.7.1"
 
     assert [endpoint["health"] for endpoint in ctl.json("endpoint", "health")] == [True] * 3
     assert ctl("alarm", "list") == []
@@ -149,14 +149,14 @@ def test_commands_for_members_and_endpoints(ctl, nodes):
         return nodes[0].request("GET", path, timeout=TIMEOUT).json()
 
     wait_for(lambda: get("/health") == {"health": "true"}, 30, "a healthy node")
-    assert get("/version") == {"etcdserver": "3.6.14", "etcdcluster": "3.6.0", "storage": "3.6.0"}
+    assert get("/version") == {"etcdserver": "3.7.1", "etcdcluster": "3.7.0", "storage": "3.7.0"}
 
 
 @pytest.mark.parametrize("transport", [Grpc, Gateway])
 def test_status_has_the_fields_of_etcd_3_6(nodes, transport):
     with transport(nodes[0]) as client:
         status = client.must("status")
-    assert (status["storageVersion"], status["downgradeInfo"]) == ("3.6.0", {})
+    assert (status["storageVersion"], status["downgradeInfo"]) == ("3.7.0", {})
     assert status["dbSizeQuota"] == nodes[0].metrics()["etcd_server_quota_backend_bytes"]
     assert status["dbSize"] > 0  # etcdctl 3.6 divides by the size.
 

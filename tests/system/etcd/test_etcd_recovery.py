@@ -236,6 +236,23 @@ def test_a_follower_serves_serializable_reads_without_a_quorum(holding_cluster, 
         assert status["errors"] == ["etcdserver: no leader"] and not status.get("leader"), status
 
 
+def test_a_range_stream_waits_for_a_leader(new_cluster):
+    cluster = new_cluster(2, ["--request-timeout", "300s"])
+    fill(cluster, 3)
+    cluster.wait_equal()
+    [node], leader = cluster.followers(), cluster.leader()
+    leader.kill()
+    with Grpc(node) as client:
+        stream = client.start("range_stream", message_of("range_stream", prefix(b"k")))
+        # The refusal of a later Range shows that the stream has outlasted the usual wait.
+        assert client.call_once("range", prefix(b"k"))["error"] in NOT_EXECUTED
+        local = client.call_once("range_stream", prefix(b"k") | {"serializable": True})
+        assert local["range_response"]["count"] == 3
+        assert not stream.response.has_ended, stream.result()
+        leader.start()
+        assert stream.result()["range_response"]["count"] == 3
+
+
 def test_renewals_and_streams_end_when_the_leader_is_lost(new_cluster):
     """Checks that renewals and streams with `hasleader` end when the leader is lost, although the
     timeout of requests is longer than the client waits."""
