@@ -72,6 +72,9 @@ struct etcd_error {
     X(ETCD_TTL_LARGE, GRPC_OUT_OF_RANGE, "etcdserver: too large lease TTL")                        \
     X(ETCD_NOT_EXECUTED, GRPC_UNAVAILABLE, "etcdserver: no leader")                                \
     X(ETCD_UNKNOWN, GRPC_UNAVAILABLE, "etcdserver: request timed out")                             \
+    X(ETCD_UNCONFIRMED, GRPC_UNAVAILABLE,                                                          \
+      "the credentials or their rights are not accepted, but this node has not confirmed its "     \
+      "users with a leader since it started")                                                      \
     X(ETCD_INVALID_TOKEN, GRPC_UNAUTHENTICATED, "etcdserver: invalid auth token")                  \
     X(ETCD_USER_EXISTS, GRPC_FAILED_PRECONDITION, "etcdserver: user name already exists")          \
     X(ETCD_USER_EMPTY, GRPC_INVALID_ARGUMENT, "etcdserver: user name is empty")                    \

@@ -467,6 +467,9 @@ static struct etcd_watch *create_watch(struct watches *watches, const Etcd__Watc
     return watch;
 }
 
+static const char denied_reason[] =
+    "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+
 /* Returns why the watch is refused, or NULL. */
 static const char *check_create(const struct watches *watches, const Etcd__WatchCreate *request,
                                 struct bytes key, struct key_range range)
@@ -474,7 +477,7 @@ static const char *check_create(const struct watches *watches, const Etcd__Watch
     struct exchange *exchange = watches->call->exchange;
     if (exchange_check_again(exchange, &(struct scan_range){.start = range.start,
                                                             .end = range.end}) != REFUSAL_NONE) {
-        return "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+        return denied_reason;
     }
     struct bytes end = bytes_of_field(request->range_end);
     bool has_end = end.count > 1 || (end.count == 1 && end.data[0] != 0);
@@ -489,6 +492,11 @@ static void begin_create(struct watches *watches, const Etcd__WatchCreate *reque
     struct bytes key = request->key.len > 0 ? bytes_of_field(request->key) : bytes_make("", 1);
     struct key_range range = key_range_make(pool, field_of_bytes(key), request->range_end);
     const char *reason = check_create(watches, request, key, range);
+    if (reason == denied_reason && exchange_precedes_confirmation(watches->call->exchange)) {
+        /* A client resumes the watches of a stream that has ended, but never a refused watch. */
+        call_stream_end(watches->call, ETCD_UNCONFIRMED);
+        return;
+    }
     if (reason != NULL) {
         refuse_create(watches, reason);
         return;

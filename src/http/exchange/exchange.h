@@ -204,6 +204,7 @@ struct token_cache {
     uint32_t blocked_count;
     struct blocked_name *blocked; /* sorted by name */
     uint64_t wait_deadline_ns;    /* the end of TOKENS_WAITING; 0 until the node has a cluster */
+    uint64_t confirmed_ns;        /* the time of the change to TOKENS_CONFIRMED, or 0 */
     bool is_reading;
     struct node_read read;
 };
@@ -604,6 +605,9 @@ void token_cache_deinit(struct token_cache *cache);
 bool token_cache_refresh(struct http_server *server);
 /* Refreshes the cache, and returns whether callers can be authenticated with it. */
 bool token_cache_is_ready(struct http_server *server);
+/* Returns whether the request began before the tokens were confirmed. It may then have been judged
+ * without the newest users and rights, even if its response comes later, as that of a login. */
+bool exchange_precedes_confirmation(const struct exchange *exchange);
 /* These functions find a token by a secret text or by its name, and return NULL if there is none.
  * The result is borrowed until the next token_cache_refresh(), and may have expired. *out_earlier
  * is the earlier text that has matched, or NULL for the token's current text. */

@@ -5,7 +5,8 @@
  *
  * A node may have missed a removal while it was down. It therefore uses no stored token until it
  * has made a linearizable read of group 0. If that is not possible for CONFIRM_TIMEOUT_NS, the node
- * uses the tokens that it has, like a partitioned node, and keeps trying.
+ * uses the tokens that it has, like a partitioned node, and keeps trying. After a crash these are
+ * the tokens of the last flush, so one may be missing although this node has accepted it before.
  */
 
 #include "exchange.h"
@@ -295,6 +296,13 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     if (err != TL_OK) return;
     if (cache->state == TOKENS_UNCONFIRMED) log_event(LOG_LEVEL_INFO, "tokens_confirmed", NULL);
     cache->state = TOKENS_CONFIRMED;
+    cache->confirmed_ns = clock_boottime_ns();
+}
+
+bool exchange_precedes_confirmation(const struct exchange *exchange)
+{
+    const struct token_cache *cache = &exchange->server->tokens;
+    return cache->state != TOKENS_CONFIRMED || exchange->begun_ns < cache->confirmed_ns;
 }
 
 static void start_read(struct http_server *server)

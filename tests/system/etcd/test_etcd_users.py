@@ -7,6 +7,7 @@ import json
 import os
 import resource
 import shlex
+import signal
 import threading
 import time
 
@@ -44,6 +45,7 @@ from lib.secured import (
     status_with,
     stop,
     wait_live,
+    wait_logged,
 )
 from lib.watches import Watch
 
@@ -265,6 +267,60 @@ def test_a_login_needs_no_quorum_and_no_file_has_the_password(new_cluster):
     for path in (first.log, os.path.join(first.dir, "log", "data.mdb")):
         with open(path, "rb") as file:
             assert b"a-rare-password" not in file.read(64 << 20)
+
+
+@pytest.mark.needs("etcdctl")
+@pytest.mark.timing("default")
+def test_a_node_with_outdated_users_refuses_no_client_for_good(new_cluster):
+    """A crash has the same effect as these missed changes, but only until the next flush."""
+    cluster = new_cluster(3, secured=True)
+    node, *others = cluster.nodes
+    with root_of(node) as admin:
+        add_user(admin, "old", "p")
+        add_user(admin, "new", "p", b"a/")
+        revision = admin.must("put", key=b"a/1", value=b"1")["header"]["revision"]
+
+    with Etcdctl([node], "--user", "new:p").start("watch", "a/1", f"--rev={revision}") as watch:
+        assert watch.read_lines(3) == ["PUT", "a/1", "1"]
+        watch.process.send_signal(signal.SIGSTOP)
+        with root_of(node) as admin:
+            admin.must("user_changepw", name="new", password="outdated")
+        stop(node)
+        with root_of(others[0]) as admin:
+            admin.must("user_changepw", name="new", password="p")
+            admin.must("user_grant", user="old", role="new")
+        for other in others:
+            other.kill()
+        since = len(node.log_text())
+        node.start()
+        watch.process.send_signal(signal.SIGCONT)
+        wait_logged(node, "event=tokens_unconfirmed", since)
+        wait_for(
+            lambda: "the name or the password is wrong" in node.log_text()[since:],
+            120,
+            "the audit of the client's failed login",
+            node,
+        )
+
+        with Grpc(node) as client:
+            errors = [
+                client.call_once("authenticate", {"name": name, "password": password})
+                for name, password in (("new", "p"), ("old", "wrong"), ("unknown", "p"))
+            ]
+        expect_error(errors[0], UNAVAILABLE, "has not confirmed its users")
+        assert errors == errors[:1] * 3
+        with Grpc(node, log_in(node, "old", "p")) as client:
+            assert client.call_once("range", {"key": b"a/1"}) == errors[0]
+            assert client.open("watch", {"create_request": {"key": b"a/1"}}).read() == errors[0]
+
+        others[0].start()
+        with root_of(node) as admin:
+            admin.must("put", key=b"a/1", value=b"2")
+        assert watch.read_lines(3) == ["PUT", "a/1", "2"]
+
+    wait_logged(node, "event=tokens_confirmed", since)
+    with Grpc(node) as client:
+        expect_error(client.call("authenticate", name="unknown", password="p"), INVALID)
 
 
 def test_a_change_of_a_role_reaches_open_streams(node, admin):

@@ -430,6 +430,66 @@ Test(http_access_start, only_root_is_accepted_until_group_0_was_read)
     cr_assert_null(strstr(body_of(response), "removed tokens"));
 }
 
+#define LOGIN "/v3/auth/authenticate"
+#define WRONG_LOGIN "{\"name\":\"a\",\"password\":\"wrong\"}"
+#define UNKNOWN_LOGIN "{\"name\":\"unknown\",\"password\":\"wrong\"}"
+
+static void leave_tokens_unconfirmed(void)
+{
+    fake.read_err = TL_ERR_NO_QUORUM;
+    server->tokens.wait_deadline_ns = 1;
+    while (server->tokens.state == TOKENS_WAITING) server_turn();
+}
+
+/* Checks the error of a call of etcd's API. It must be `final_status` if the tokens are confirmed,
+ * and otherwise an error after which clients try again. */
+static void expect_etcd_refusal(const char *token, const char *path, const char *body,
+                                int final_status)
+{
+    bool is_final = server->tokens.state == TOKENS_CONFIRMED;
+    const struct response *response = request_as(token, "POST", path, "", body);
+    cr_assert_eq(response->status, is_final ? final_status : 503, "%s", body_of(response));
+    cr_assert_eq(strstr(body_of(response), "etcdserver: ") != NULL, is_final);
+}
+
+Test(http_access_start, etcd_refuses_for_good_only_with_confirmed_tokens)
+{
+    leave_tokens_unconfirmed();
+    for (uint32_t round = 1; round <= 2; round++) {
+        expect_etcd_refusal("", LOGIN, WRONG_LOGIN, 400);
+        expect_etcd_refusal("", LOGIN, UNKNOWN_LOGIN, 400);
+        cr_assert_eq(server->counters.denials[REFUSAL_PASSWORD], 2 * round);
+        expect_etcd_refusal("trl_" DIGITS "99", "/v3/kv/put", "{\"key\":\"aw==\"}", 401);
+        expect_etcd_refusal(texts[READER], "/v3/kv/put", "{\"key\":\"aw==\"}", 403);
+        fake.read_err = TL_OK;
+        await_tokens();
+    }
+}
+
+Test(http_access_start, a_password_that_was_hashed_across_the_confirmation_is_not_refused_for_good)
+{
+    leave_tokens_unconfirmed();
+    fake.is_held = true;
+    fake.read_err = TL_OK;
+    while (!server->tokens.is_reading) server_turn();
+
+    char text[256];
+    int count = snprintf(text, sizeof text,
+                         "POST " LOGIN " HTTP/1.1\r\nHost: a\r\nContent-Length: %zu\r\n\r\n%s",
+                         strlen(UNKNOWN_LOGIN), UNKNOWN_LOGIN);
+    int fd = client_connect();
+    client_send(fd, text, (size_t)count);
+    while (!logins_is_hashing(server) && server->counters.denials[REFUSAL_PASSWORD] == 0)
+        server_turn();
+
+    fake.is_held = false;
+    fake_turn();
+    cr_assert_eq(server->tokens.state, TOKENS_CONFIRMED);
+    while (logins_count(server) > 0) server_turn();
+    cr_assert_eq(client_receive(fd, true)->status, 503);
+    (void)close(fd);
+}
+
 /* ---- requests from browsers ---- */
 
 Test(http_browser, a_page_of_another_origin_cannot_write)
