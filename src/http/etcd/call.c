@@ -146,6 +146,12 @@ bool etcd_reports_refusal(const struct exchange *exchange, enum refusal refusal)
     return method != NULL && method->serve == serve_watch;
 }
 
+bool etcd_is_never_repeated(const struct exchange *exchange)
+{
+    const struct method *method = etcd_is_grpc(exchange) ? find_method(exchange) : NULL;
+    return method != NULL && method->serve == serve_range_stream;
+}
+
 bool etcd_is_public(const struct exchange *exchange)
 {
     const struct method *method = find_method(exchange);

@@ -35,6 +35,9 @@ bool etcd_is_auth(const struct exchange *exchange);
 /* Returns whether the call of a refused caller is served all the same, because its handler reports
  * this refusal in the stream. */
 bool etcd_reports_refusal(const struct exchange *exchange, enum refusal refusal);
+/* Returns whether the request is a RangeStream. Go's client does not repeat that call on another
+ * node, so it waits for a leader where other calls are refused. */
+bool etcd_is_never_repeated(const struct exchange *exchange);
 /* Returns whether the call needs no token. An unknown gRPC call needs none to get its error. */
 bool etcd_is_public(const struct exchange *exchange);
 /* Returns whether an HTTP/2 request is a gRPC call that is served before its body has ended. */

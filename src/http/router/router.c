@@ -327,17 +327,40 @@ static bool uses_keys(const struct exchange *exchange)
                                            : http_family_uses_keys(exchange->family);
 }
 
-void router_serve(struct exchange *exchange)
-{
-    if (exchange->request.remote->is_on_metrics_port) {
-        serve_metrics_port(exchange);
-        return;
-    }
+static void serve_route(struct exchange *exchange, const struct route *route);
 
+static bool may_await_tokens(struct exchange *exchange)
+{
     const struct http_server *server = exchange->server;
-    const struct route *route = resolve_route(exchange);
+    return server->state == SERVER_OPEN && server->tokens.state == TOKENS_WAITING &&
+           clock_boottime_ns() < exchange_deadline(exchange);
+}
+
+static void serve_grpc_again(struct exchange *exchange)
+{
+    serve_route(exchange, grpc_route_of(exchange->path));
+}
+
+/* Holds a gRPC call back while the node waits for a leader to confirm its tokens. */
+static void await_tokens(struct exchange *exchange)
+{
+    if (may_await_tokens(exchange)) {
+        exchange_sleep(exchange, await_tokens);
+    } else {
+        exchange_pause(exchange, serve_grpc_again);
+    }
+}
+
+static void serve_route(struct exchange *exchange, const struct route *route)
+{
+    const struct http_server *server = exchange->server;
     enum need need = need_of(exchange, route);
     enum refusal denial = check_access(exchange, need);
+    if (denial == REFUSAL_TOKENS_STARTING && etcd_is_never_repeated(exchange) &&
+        may_await_tokens(exchange)) {
+        await_tokens(exchange);
+        return;
+    }
     if (denial == REFUSAL_NONE && is_misdirected(exchange)) {
         respond_refusal(exchange, REFUSAL_WRONG_NODE);
         return;
@@ -361,5 +384,14 @@ void router_serve(struct exchange *exchange)
         exchange_await_cluster(exchange, route->serve);
     } else {
         route->serve(exchange);
+    }
+}
+
+void router_serve(struct exchange *exchange)
+{
+    if (exchange->request.remote->is_on_metrics_port) {
+        serve_metrics_port(exchange);
+    } else {
+        serve_route(exchange, resolve_route(exchange));
     }
 }

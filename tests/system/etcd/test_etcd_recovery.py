@@ -12,6 +12,7 @@ from lib.cluster import Cluster, run_trilith, wait_for
 from lib.etcd_api import (
     NOT_EXECUTED,
     STREAMS,
+    UNAUTHENTICATED,
     UNAVAILABLE,
     Gateway,
     Grpc,
@@ -20,6 +21,7 @@ from lib.etcd_api import (
     prefix,
 )
 from lib.etcd_server import running_etcd
+from lib.secured import add_token, stop, wait_live
 from lib.shim import Shim
 
 pytestmark = [pytest.mark.timing("default"), pytest.mark.needs("py:hpack")]
@@ -251,6 +253,22 @@ def test_a_range_stream_waits_for_a_leader(new_cluster):
         assert not stream.response.has_ended, stream.result()
         leader.start()
         assert stream.result()["range_response"]["count"] == 3
+
+
+def test_a_range_stream_waits_for_the_tokens_of_a_starting_node(new_cluster):
+    cluster = new_cluster(2, ["--request-timeout", "300s"], secured=True)
+    node, other = cluster.nodes
+    token = add_token(node, "reader", read=["k"])
+    stop(node, other)
+    wait_live(node.start())
+    with Grpc(node, token) as client, Grpc(node, token[:-8] + "0" * 8) as outsider:
+        message = message_of("range_stream", prefix(b"k"))
+        stream, refused = (each.start("range_stream", message) for each in (client, outsider))
+        assert client.call_once("range", prefix(b"k"))["error"] in NOT_EXECUTED
+        outsider.sync()
+        other.start()
+        assert "range_response" in stream.result()
+        assert refused.result()["code"] in (UNAUTHENTICATED, UNAVAILABLE)
 
 
 def test_renewals_and_streams_end_when_the_leader_is_lost(new_cluster):
