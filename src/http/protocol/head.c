@@ -107,6 +107,9 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
 
     /* With two lengths, a proxy might use the other one (RFC 9112 6.3). */
     if (fields.lengths_count > 1) return failure_of_refusal(REFUSAL_HEAD_LENGTH);
+    /* A proxy that speaks HTTP/1.0 knows no chunks, and sees a request in them (RFC 9112 6.1). */
+    if (fields.is_chunked && is_http_1_0(request_line))
+        return failure_of_refusal(REFUSAL_HEAD_CODING);
     bool has_host =
         fields.hosts_count == 1 || (fields.hosts_count == 0 && is_http_1_0(request_line));
     return has_host ? NULL : failure_of_refusal(REFUSAL_HOST);

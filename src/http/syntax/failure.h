@@ -101,6 +101,8 @@ struct failure {
       "each header line must end with CR LF, and must not continue the previous line")             \
     X(REFUSAL_HEAD_LENGTH, 400, "bad_request",                                                     \
       "a request must have at most one Content-Length or Transfer-Encoding header")                \
+    X(REFUSAL_HEAD_CODING, 400, "bad_request",                                                     \
+      "an HTTP/1.0 request must not have a Transfer-Encoding header; use Content-Length")          \
     X(REFUSAL_HEAD_LARGE, 400, "bad_request", "the request line and the headers exceed 64 KiB")    \
     X(REFUSAL_FIELDS_LARGE, 400, "bad_request",                                                    \
       "the header fields exceed 16 KiB, or 64 KiB with the path of an authenticated request")      \

@@ -16,6 +16,7 @@
 #include "trilith/base/prng.h"
 
 #define PUT "PUT /v1/kv/k HTTP/1.1\r\n"
+#define PUT_1_0 "PUT /v1/kv/k HTTP/1.0\r\nConnection: keep-alive\r\n"
 #define HOST "Host: t\r\n"
 #define ONE "Content-Length: 1\r\n"
 
@@ -53,6 +54,9 @@ static const struct {
     {PUT HOST ONE "Transfer-Encoding: chunked\r\n\r\n1\r\n1\r\n0\r\n\r\n", REFUSAL_HEAD_LENGTH},
     {PUT HOST "transfer-encoding: chunked\r\ncontent-length: 1\r\n\r\n1\r\n1\r\n0\r\n\r\n",
      REFUSAL_HEAD_LENGTH},
+    {PUT_1_0 "Transfer-Encoding: chunked\r\n\r\n1\r\n1\r\n0\r\n\r\n" PUT HOST ONE "\r\n2",
+     REFUSAL_HEAD_CODING},
+    {"\r\n" PUT_1_0 "Transfer-Encoding: chunked\r\n\r\n", REFUSAL_HEAD_CODING},
     {PUT HOST "X: a\r\n b\r\n" ONE "\r\n1", REFUSAL_HEAD_LINE},
     {PUT HOST "X: a\r\n\tContent-Length: 7\r\n" ONE "\r\n1", REFUSAL_HEAD_LINE},
     {PUT HOST "X: a\n" ONE "\r\n1", REFUSAL_HEAD_LINE},
@@ -168,6 +172,55 @@ Test(http_head_served, an_ambiguous_request_is_refused_and_the_connection_closed
         (void)close(fd);
     }
     cr_assert_eq(fake.writes_count, 0, "a refused request was executed");
+}
+
+/* Covers the rules of RFC 9112 6.1 and 6.3, whether h2o or head_check() enforces them. */
+Test(http_head_served, faulty_framing_closes_the_connection_before_the_next_request)
+{
+    static const char *const heads[] = {
+        PUT_1_0 "Transfer-Encoding: chunked",
+        PUT_1_0 "Transfer-Encoding: identity",
+        PUT_1_0 ONE "Transfer-Encoding: chunked",
+        PUT HOST ONE "Transfer-Encoding: chunked",
+        PUT HOST "Transfer-Encoding:",
+        PUT HOST "Transfer-Encoding: identity",
+        PUT HOST "Transfer-Encoding: chunked, gzip",
+        PUT HOST "Transfer-Encoding: gzip, chunked",
+        PUT HOST "Transfer-Encoding: chunked, chunked",
+        PUT HOST "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked",
+        PUT HOST "Content-Length:",
+        PUT HOST "Content-Length: +5",
+        PUT HOST "Content-Length: 0x5",
+        PUT HOST "Content-Length: 5, 6",
+        PUT HOST "Content-Length: 18446744073709551621",
+        PUT HOST "Content-Length: 36893488147419103237",
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(heads); i++) {
+        char text[256];
+        int count = snprintf(text, sizeof text, "%s\r\n\r\n0\r\n\r\n" PUT HOST "\r\n", heads[i]);
+        int fd = client_connect();
+        client_send(fd, text, (size_t)count);
+        cr_assert_eq(client_receive(fd, true)->status, 400, "%s", heads[i]);
+        cr_assert(client_sees_end(fd), "%s", heads[i]);
+        (void)close(fd);
+    }
+    expect_untouched();
+}
+
+Test(http_head_served, a_request_whose_body_ends_early_is_not_executed)
+{
+    static const char *const texts[] = {
+        PUT HOST "Content-Length: 2\r\n\r\n1",
+        PUT HOST "Transfer-Encoding: chunked\r\n\r\n1\r\n1\r\n",
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
+        int fd = client_connect();
+        client_send(fd, texts[i], strlen(texts[i]));
+        cr_assert_eq(shutdown(fd, SHUT_WR), 0);
+        cr_assert(client_sees_end(fd), "%s", texts[i]);
+        (void)close(fd);
+    }
+    expect_untouched();
 }
 
 /* Malformed chunks are refused both in a connection's first request and after a valid request. */
