@@ -3,9 +3,9 @@
  * Every wait has a deadline, because an unreachable peer must not block anything (in CockroachDB
  * issue #80713, requests stayed blocked on such a peer although there was a new leader). While a
  * connection is being set up, a timer limits the DNS lookup, the attempt to connect to each IP
- * address, and the handshake. Afterwards the kernel detects a dead connection: by keepalive when it
- * is idle, and by TCP_USER_TIMEOUT when sent bytes stay unacknowledged. That covers only the next
- * hop, so peer.c also expects bytes from the peer itself. Raft has its own timeouts.
+ * address, and the handshake. Afterwards the kernel detects a dead connection by TCP_USER_TIMEOUT,
+ * when sent bytes stay unacknowledged. That covers only the next hop, so peer.c sends keepalives
+ * on idle connections, and also expects bytes from the peer itself. Raft has its own timeouts.
  *
  * The IP addresses of a host are tried in turn, beginning with the one that worked last.
  */
@@ -16,7 +16,7 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
-#define KEEPALIVE_S 1
+#define TCP_KEEPALIVE_S 1
 
 static void lane_check(const struct lane *lane)
 {
@@ -512,24 +512,32 @@ static void tcp_set_options(struct peer_connection *connection)
 {
     int rc = uv_tcp_nodelay(&connection->tcp, 1);
     TL_ASSERT(rc == 0);
-    /* A failure to enable keepalive is ignored, because Raft's timeouts also detect a dead peer. */
-    unsigned scale = transport_scale(connection->transport);
-    (void)uv_tcp_keepalive(&connection->tcp, 1, KEEPALIVE_S * (2 * scale - 1));
 
     uv_os_fd_t fd;
     rc = uv_fileno((uv_handle_t *)&connection->tcp, &fd);
     TL_ASSERT(rc == 0);
-    int interval_s = KEEPALIVE_S;
     unsigned user_timeout_ms = PUMP_USER_TIMEOUT_MS;
     unsigned unsent_bytes = CONNECTION_UNSENT_BYTES;
-    /* The keepalive interval and TCP_USER_TIMEOUT only speed up the detection of a dead
-     * connection, so errors in setting them are ignored. */
-    (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
+    /* TCP_USER_TIMEOUT only speeds up the detection of a dead connection, so an error in setting it
+     * is ignored. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &user_timeout_ms, sizeof user_timeout_ms);
 
     /* Limit the unsent bytes in the kernel's buffer. Otherwise it grows to megabytes, which take
      * seconds to send on a slow link, and which urgent frames cannot overtake. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
+}
+
+void connection_enable_tcp_keepalive(struct peer_connection *connection)
+{
+    uv_os_fd_t fd;
+    int rc = uv_fileno((uv_handle_t *)&connection->tcp, &fd);
+    TL_ASSERT(rc == 0);
+
+    /* Errors are ignored, because Raft's timeouts also detect a dead peer. */
+    unsigned scale = transport_scale(connection->transport);
+    int interval_s = TCP_KEEPALIVE_S;
+    (void)uv_tcp_keepalive(&connection->tcp, 1, TCP_KEEPALIVE_S * (2 * scale - 1));
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
 }
 
 /* Returns the timeout for the connection's handshake. A connection that replaces a working one gets

@@ -510,6 +510,11 @@ Test(http_server, client_that_does_not_take_its_response_is_not_kept)
     socklen_t count = sizeof timeout_ms;
     cr_assert_eq(getsockopt(accepted, IPPROTO_TCP, TCP_USER_TIMEOUT, &timeout_ms, &count), 0);
     cr_assert_eq(timeout_ms, 75000);
+
+    /* That timeout also ends TCP's keepalive, which must have time to repeat a lost probe. */
+    unsigned interval_s = 0;
+    cr_assert_eq(getsockopt(accepted, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, &count), 0);
+    cr_assert_leq(HTTP_TCP_KEEPALIVE_S + 10 * interval_s, timeout_ms / 1000);
     (void)close(fd);
 }
 

@@ -390,6 +390,40 @@ static struct hello receive_hello(int fd)
     return hello;
 }
 
+static unsigned option_of(struct pump *pump, enum peer_class class, int level, int name)
+{
+    int fd;
+    unsigned value;
+    socklen_t value_bytes = sizeof value;
+    struct peer_connection *connection = pump->transport.peers[0]->links[class].connection;
+    cr_assert_eq(uv_fileno((uv_handle_t *)&connection->tcp, &fd), 0);
+    cr_assert_eq(getsockopt(fd, level, name, &value, &value_bytes), 0);
+    return value;
+}
+
+Test(net_transport, only_a_peer_without_keepalives_gets_those_of_tcp)
+{
+    join();
+    for (enum peer_class class = 0; class < PEER_CLASSES_COUNT; class ++) {
+        struct pump *const ends[] = {low, high};
+        for (size_t i = 0; i < TL_COUNT_OF(ends); i++) {
+            cr_assert_eq(option_of(ends[i], class, SOL_SOCKET, SO_KEEPALIVE), 0);
+            cr_assert_eq(option_of(ends[i], class, IPPROTO_TCP, TCP_USER_TIMEOUT),
+                         PUMP_USER_TIMEOUT_MS);
+        }
+    }
+
+    world_close(TL_TAKE(&low));
+    while (high->transport.peers[0]->links[PEER_CLASS_BULK].connection != NULL) world_run_for(1);
+    int fd = world_connect(ports[1]);
+    say_hello(fd, 9, 1, 2, PEER_CLASS_BULK);
+    while (high->transport.peers[0]->links[PEER_CLASS_BULK].connection == NULL) world_run_for(1);
+    _Static_assert(FORMATS_PREVIOUS < FORMATS_KEEPALIVES, "no peer needs TCP's keepalive any more");
+    cr_assert_eq(option_of(high, PEER_CLASS_BULK, SOL_SOCKET, SO_KEEPALIVE), 1);
+    cr_assert_eq(option_of(high, PEER_CLASS_BULK, IPPROTO_TCP, TCP_KEEPINTVL), 1);
+    (void)close(fd);
+}
+
 Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
 {
     static const struct {
