@@ -69,6 +69,18 @@ enum tl_err address_parse(struct bytes text, struct address *out_address)
     return TL_OK;
 }
 
+struct bytes address_bare_host(struct bytes host)
+{
+    if (host.count < 2) return host;
+    const uint8_t *zone = memchr(host.data, '%', host.count);
+    if (zone != NULL && memchr(host.data, ':', host.count) != NULL) {
+        host.count = (size_t)(zone - host.data);
+    } else if (host.data[host.count - 1] == '.') {
+        host.count--;
+    }
+    return host;
+}
+
 bool address_is_wildcard(const struct address *address)
 {
     static const struct in6_addr any = IN6ADDR_ANY_INIT;

@@ -14,7 +14,10 @@
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+
+#include "trilith/base/address.h"
 
 #define CURVE "P-256"
 #define POINT_BYTES 65u /* size of an uncompressed point of the curve */
@@ -120,15 +123,25 @@ static X509 *make_authority(const struct secret *secret, EVP_PKEY *key)
     return NULL;
 }
 
+/* Returns the host as an IP address or a DNS name of a certificate, or NULL after an error. */
+static GENERAL_NAME *make_name(const char *host)
+{
+    char *bare = strndup(host, address_bare_host(bytes_of(host)).count);
+    if (bare == NULL) return NULL;
+    ASN1_OCTET_STRING *ip = a2i_IPADDRESS(bare);
+    int type = ip != NULL ? GEN_IPADD : GEN_DNS;
+    ASN1_OCTET_STRING_free(ip);
+    GENERAL_NAME *name = a2i_GENERAL_NAME(NULL, NULL, NULL, type, bare, 0);
+    free(bare);
+    return name;
+}
+
 static bool add_hosts(X509 *certificate, const char *const *hosts, size_t hosts_count)
 {
     GENERAL_NAMES *names = GENERAL_NAMES_new();
     bool is_added = names != NULL;
     for (size_t i = 0; i < hosts_count && is_added; i++) {
-        ASN1_OCTET_STRING *ip = a2i_IPADDRESS(hosts[i]);
-        int type = ip != NULL ? GEN_IPADD : GEN_DNS;
-        ASN1_OCTET_STRING_free(ip);
-        GENERAL_NAME *name = a2i_GENERAL_NAME(NULL, NULL, NULL, type, hosts[i], 0);
+        GENERAL_NAME *name = make_name(hosts[i]);
         is_added = name != NULL && sk_GENERAL_NAME_push(names, name) > 0;
         if (!is_added) GENERAL_NAME_free(name);
     }

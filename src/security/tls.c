@@ -12,6 +12,8 @@
 #include <openssl/x509v3.h>
 #include <stdlib.h>
 
+#include "trilith/base/address.h"
+
 #define CIPHERS_1_2 "ECDHE+AESGCM:ECDHE+CHACHA20"
 #define CIPHERS_1_3 "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 #define CERTIFICATES_BYTES_MAX (32 * 1024) /* size limit of a server's certificate chain */
@@ -436,12 +438,11 @@ struct tls *tls_connect(struct tls_trust *trust, const char *host)
     if (host == NULL) return tls;
 
     /* As in libcurl, a final dot is ignored, and a wildcard must be a whole label. */
-    size_t count = strlen(host);
-    char *name = strndup(host, count > 1 && host[count - 1] == '.' ? count - 1 : count);
+    char *name = strndup(host, address_bare_host(bytes_of(host)).count);
     TL_ASSERT(name != NULL);
     SSL_set_hostflags(tls->ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
     bool is_set =
-        X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls->ssl), host) == 1 ||
+        X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls->ssl), name) == 1 ||
         (SSL_set1_host(tls->ssl, name) == 1 &&
          SSL_ctrl(tls->ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name) == 1);
     free(name);

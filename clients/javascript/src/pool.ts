@@ -73,7 +73,7 @@ function checkServerIdentity(host: string, { raw }: tls.PeerCertificate): Error 
   const certificate = new X509Certificate(raw);
   const match = net.isIP(host)
     ? certificate.checkIP(host.replace(/%.*/, ""))
-    : certificate.checkHost(host.replace(/\.$/, ""), { partialWildcards: false });
+    : certificate.checkHost(host, { partialWildcards: false });
   if (match) return undefined;
   return Object.assign(new Error(`the certificate is not for ${host}`), { code: "ERR_TLS_CERT_ALTNAME_INVALID" });
 }
@@ -179,7 +179,8 @@ export class Pool {
     const { closed, onLoss, credentials: { secureContext } } = this.shared;
     const target = { host: this.ip ?? host, port };
     // The certificate is checked against `servername`, or against the IP address if that is empty.
-    const servername = net.isIP(host) ? "" : host;
+    // Neither a server name nor a name in a certificate has a final dot.
+    const servername = net.isIP(host) ? "" : host.replace(/\.$/, "");
     const socket = usesTls
       ? tls.connect({ ...target, secureContext, servername, checkServerIdentity, rejectUnauthorized: true })
       : net.connect(target);

@@ -28,6 +28,10 @@ TL_MUST_CHECK enum tl_err address_parse(struct bytes text, struct address *out_a
  * reached at it. */
 bool address_is_wildcard(const struct address *address);
 
+/* Returns a host in the form in which it is compared and written into certificates: a name without
+ * its final dot, and an IPv6 address without its zone. The result is a prefix of `host`. */
+struct bytes address_bare_host(struct bytes host);
+
 /* A node listens for peers at its port plus this offset, unless its name has a PEERPORT. */
 #define ADDRESS_PEER_PORT_OFFSET 10000u
 

@@ -7,6 +7,7 @@
  */
 
 #include "router.h"
+#include "trilith/base/address.h"
 
 static bool equal_nocase(struct bytes a, struct bytes b)
 {
@@ -14,7 +15,7 @@ static bool equal_nocase(struct bytes a, struct bytes b)
            (a.count == 0 || strncasecmp((const char *)a.data, (const char *)b.data, a.count) == 0);
 }
 
-/* Returns the host of HOST[:PORT], without the brackets of an IPv6 address. */
+/* Returns the host of HOST[:PORT], without a final dot and the brackets of an IPv6 address. */
 static struct bytes host_of(struct bytes authority)
 {
     bool has_brackets = authority.count > 0 && authority.data[0] == '[';
@@ -22,13 +23,14 @@ static struct bytes host_of(struct bytes authority)
     const uint8_t *end =
         host.count > 0 ? memchr(host.data, has_brackets ? ']' : ':', host.count) : NULL;
     if (end != NULL) host.count = (size_t)(end - host.data);
-    return host;
+    return address_bare_host(host);
 }
 
 static bool is_alias(const struct http_server *server, struct bytes host)
 {
     for (uint32_t i = 0; i < server->options.aliases_count; i++) {
-        if (text_is_nocase(host, server->options.aliases[i])) return true;
+        if (equal_nocase(host, address_bare_host(bytes_of(server->options.aliases[i]))))
+            return true;
     }
     return false;
 }
@@ -125,8 +127,6 @@ bool browser_knows_host(const struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
     struct bytes host = host_of(exchange->request.host);
-    /* Drop the trailing dot. */
-    if (host.count > 0 && host.data[host.count - 1] == '.') host.count--;
     return server->options.accepts_any_host || is_private(host) || is_alias(server, host) ||
            equal_nocase(host, host_of(bytes_of(server->options.address))) ||
            is_member(server, host);

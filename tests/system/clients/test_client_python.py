@@ -7,7 +7,7 @@ import re
 import pytest
 
 from lib import client_programs
-from lib.certificate_cases import check_certificates
+from lib.certificate_cases import check_certificates, check_node_certificates
 from lib.client_libraries import PythonLibrary, python
 from lib.cluster import BUILD, ROOT, Cluster
 from lib.named_cluster import check_addresses, check_rotation
@@ -102,3 +102,8 @@ def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
 @pytest.mark.needs("namespaces", "openssl")
 def test_certificates_are_judged_as_by_other_clients(library, tmp_path):
     check_certificates(tmp_path, library.command("certificates"))
+
+
+@pytest.mark.needs("namespaces")
+def test_the_certificate_of_a_node_is_accepted_for_its_names(library, tmp_path):
+    check_node_certificates(tmp_path, library.command("certificates"))

@@ -20,7 +20,7 @@ import time
 
 import pytest
 
-from lib.certificate_cases import check_certificates
+from lib.certificate_cases import check_certificates, check_node_certificates
 from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
 from lib.named_cluster import NamedCluster, check_addresses, check_rotation
 from lib.secured import Certificate, ask, curve, read, wait_logged
@@ -616,15 +616,24 @@ def test_commands_authenticate_with_a_client_certificate(new_cluster, tmp_path):
         expect(2, "must be given together", *at(node), *root, *half, "get", "app/a")
 
 
-@pytest.mark.parametrize("name", ["trilith", "trilith-bench"])
-def test_certificates_are_judged_as_by_other_clients(tmp_path, capfd, name):
+def certificate_client(name):
+    """Returns the command with which certificate_cases.py runs this program."""
     words = (
         "--timeout 60 -e $url get k"
         if name == "trilith"
         else "--connections 1 --seconds 60 -t $url"
     )
     script = f'while read url ca; do "$0" --ca $ca {words} || [ $? -lt 10 ] || exit; done'
-    count = check_certificates(tmp_path, ["sh", "-c", script, os.path.abspath(program(name))])
+    return ["sh", "-c", script, os.path.abspath(program(name))]
+
+
+def test_the_certificate_of_a_node_is_accepted_for_its_names(tmp_path):
+    check_node_certificates(tmp_path, certificate_client("trilith"))
+
+
+@pytest.mark.parametrize("name", ["trilith", "trilith-bench"])
+def test_certificates_are_judged_as_by_other_clients(tmp_path, capfd, name):
+    count = check_certificates(tmp_path, certificate_client(name))
     if name == "trilith-bench":
         # Its first request uses libcurl. Only this message shows that its own TLS client agrees.
         assert capfd.readouterr().err.count("HTTP 403") == count

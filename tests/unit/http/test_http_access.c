@@ -576,6 +576,23 @@ Test(http_browser, an_open_node_refuses_a_public_name_that_it_does_not_know)
     cr_assert_eq(status_for_host("/v1/status", unknown[1]), 200);
 }
 
+Test(http_browser, a_final_dot_does_not_distinguish_names)
+{
+    static const char *const aliases[] = {"alias.example."};
+    static const char *const hosts[] = {"own.example",    "own.example.:80", "alias.example",
+                                        "alias.example.", "member.example",  "member.example."};
+    server->options.address = "own.example.:8081";
+    server->options.aliases = aliases;
+    server->options.aliases_count = 1;
+    static const char member[] = "member.example.:8082";
+    memcpy(fake.status.members[1].address, member, sizeof member);
+    for (size_t i = 0; i < TL_COUNT_OF(hosts); i++) {
+        cr_assert_eq(status_for_host("/v1/status", hosts[i]), 200, "%s", hosts[i]);
+    }
+    cr_assert_eq(status_for_host("/v1/status", "own.example.."), 421);
+    cr_assert_eq(status_for_host("/v1/status", "own.example%.evil.example"), 421);
+}
+
 Test(http_browser, only_browsers_need_a_known_name)
 {
     static const struct {

@@ -143,6 +143,24 @@ Test(tls, a_client_verifies_the_authority_and_the_name)
     cr_assert_null(tls_trust_create("no certificate"));
 }
 
+Test(tls, a_certificate_has_neither_the_final_dot_of_a_name_nor_the_zone_of_an_address)
+{
+    key_files_open(&near_files, SECRET_A);
+    key_files_open(&far_files, SECRET_A);
+    const struct credentials_options options = {.secret_file = far_files.path,
+                                                .hosts = {"db.shop.test.", "fe80::1%eth0"},
+                                                .hosts_count = 2};
+    credentials_close(TL_TAKE(&far_files.credentials));
+    cr_assert_eq(credentials_open(&options, &far_files.credentials, NULL), TL_OK);
+
+    struct tls_trust *trust = credentials_trust_self(near_files.credentials);
+    static const char *const hosts[] = {"db.shop.test.", "db.shop.test", "fe80::1%eth1", "fe80::1"};
+    for (size_t i = 0; i < TL_COUNT_OF(hosts); i++)
+        cr_assert(connect_client(trust, hosts[i]), "%s", hosts[i]);
+    cr_assert_not(connect_client(trust, "db.shop.test.."));
+    tls_trust_destroy(trust);
+}
+
 Test(tls, parts_of_any_size_arrive_in_pieces_of_any_size)
 {
     static uint8_t sent[5 * TLS_RECORD_BYTES];
