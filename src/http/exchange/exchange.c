@@ -199,8 +199,9 @@ bool exchange_reserve(const struct exchange *exchange, size_t bytes)
 
 bool exchange_reserve_sparing(const struct exchange *exchange, size_t bytes)
 {
-    size_t spared_bytes = exchange->server->options.held_bytes_max / SPARED_MEMORY_SHARE;
-    return exchange_reserve(exchange, bytes + spared_bytes);
+    size_t limit_bytes = exchange->server->options.held_bytes_max;
+    size_t spared_bytes = limit_bytes / SPARED_MEMORY_SHARE;
+    return exchange->protocol->reserve(exchange, 0, bytes, limit_bytes - spared_bytes);
 }
 
 bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes)

@@ -173,10 +173,19 @@ static bool awaits_turn(const struct http_connection *connection)
     return connection->exchange != NULL && connection->exchange->waiting == EXCHANGE_PAUSED;
 }
 
+/* Returns whether the connection has a watch or a similar stream, and has transferred at least what
+ * is due in one second for its memory. */
+static bool is_reading_watcher(const struct http_connection *connection, uint64_t transferred_bytes)
+{
+    if (transferred_bytes < connection->held_bytes / HTTP_TRANSFER_S) return false;
+    if (connection->http2 != NULL) return http2_has_stream(connection->http2);
+    return connection->exchange != NULL && connection->exchange->stream != NULL;
+}
+
 /* Returns whether the client is slow, and otherwise records its progress. Completed writes would be
  * too coarse a measure when many clients share a link, so the kernel's counters are used. They are
  * read only here, so the first check of a wait also credits earlier bytes. */
-static bool check_slow(struct http_connection *connection)
+static bool check_slow(struct http_connection *connection, bool spares_watchers)
 {
     uint64_t now_ms = uv_now(connection->server->loop);
     uint64_t since_ms = TL_MAX(waiting_since_ms(connection), connection->progress_ms);
@@ -189,12 +198,14 @@ static bool check_slow(struct http_connection *connection)
 
     struct tcp_transfer transfer = tcp_transfer_of(fd);
     uint64_t due_bytes = connection->held_bytes / HTTP_TRANSFER_S * (now_ms - since_ms) / 1000u;
-    if (transfer.idle_ms < HTTP_PATIENCE_MS &&
+    bool is_spared = spares_watchers && is_reading_watcher(connection, transfer.bytes);
+    uint64_t long_patience_ms = HTTP_LONG_PATIENCE_S * 1000u;
+    if (transfer.idle_ms < (is_spared ? long_patience_ms : HTTP_PATIENCE_MS) &&
         transfer.bytes > connection->progress_bytes + due_bytes) {
         connection->progress_ms = now_ms - transfer.idle_ms;
         connection->progress_bytes = transfer.bytes;
-    } else if ((transfer.is_congested || awaits_turn(connection)) &&
-               now_ms - since_ms < HTTP_CONGESTED_PATIENCE_S * 1000u) {
+    } else if ((is_spared || transfer.is_congested || awaits_turn(connection)) &&
+               now_ms - since_ms < long_patience_ms) {
         connection->checked_ms = now_ms;
     } else {
         return true;
@@ -203,14 +214,40 @@ static bool check_slow(struct http_connection *connection)
     return false;
 }
 
+/* Returns whether watchers keep their memory for the long patience. Watchers that are short of CPU
+ * pause for seconds, and after an eviction they reconnect and ask for the same events. But watchers
+ * that have stopped look the same, and would delay the waiting streams each time that they fill the
+ * memory. So the long patience is suspended when slow clients have lost half of the memory. */
+static bool may_spare_watchers(const struct http_server *server)
+{
+    return uv_now(server->loop) >= server->http1->evictions_end_ms ||
+           server->http1->evicted_bytes < server->options.held_bytes_max / 2;
+}
+
+/* Adds to the memory that slow clients have lost. The sum begins anew after the longest time for
+ * which a stream waits. */
+static void count_eviction(struct http_server *server, size_t bytes)
+{
+    uint64_t now_ms = uv_now(server->loop);
+    if (now_ms >= server->http1->evictions_end_ms) {
+        server->http1->evictions_end_ms = now_ms + HTTP_MEMORY_WAIT_S * 1000u;
+        server->http1->evicted_bytes = 0;
+    }
+    server->http1->evicted_bytes += bytes;
+}
+
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max)
 {
+    bool can_wait = bytes_max < server->options.held_bytes_max;
     h2o_linklist_t *link = server->http1->holding.next;
     for (uint32_t i = 0; i < SLOW_CLIENT_CHECKS_MAX && link != &server->http1->holding; i++) {
         if (server->held_bytes - server->http1->aborted_bytes + bytes <= bytes_max) break;
         struct http_connection *connection = TL_CONTAINER_OF(link, struct http_connection, holding);
         link = link->next;
-        if (check_slow(connection)) http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
+        bool spares_watchers = can_wait && may_spare_watchers(server);
+        if (!check_slow(connection, spares_watchers)) continue;
+        if (spares_watchers) count_eviction(server, connection->held_bytes);
+        http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     }
     size_t credit_bytes = TL_MIN(server->http1->aborted_bytes, (size_t)ABORTED_CREDIT_BYTES);
     return server->held_bytes - credit_bytes + bytes <= bytes_max;
@@ -718,7 +755,7 @@ static bool close_idlest(struct http_server *server)
         link = link->next;
         if (connection->remote.is_on_metrics_port) continue;
         bool has_owner = connection->socket != NULL || connection->http2 != NULL;
-        if (!has_owner || connection->is_aborted || !check_slow(connection)) continue;
+        if (!has_owner || connection->is_aborted || !check_slow(connection, false)) continue;
         http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
         return true;
     }

@@ -66,6 +66,15 @@ bool http2_can_send(const struct http2_session *session)
     return session->connection->records == NULL && nghttp2_session_want_write(session->frames);
 }
 
+bool http2_has_stream(const struct http2_session *session)
+{
+    for (h2o_linklist_t *link = session->calls.next; link != &session->calls; link = link->next) {
+        const struct http2_call *call = TL_CONTAINER_OF(link, struct http2_call, link);
+        if (call->state == CALL_SERVED && call->exchange.stream != NULL) return true;
+    }
+    return false;
+}
+
 /* ---- the end of a session ---- */
 
 void http2_session_wake(struct http2_session *session)

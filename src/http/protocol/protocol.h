@@ -23,8 +23,9 @@
  * disconnected when memory or connections are short. */
 #define HTTP_PATIENCE_MS 2000u
 #define HTTP_TRANSFER_S 30u
-/* The patience while output waits for a congested link, or for its turn in this server. */
-#define HTTP_CONGESTED_PATIENCE_S 15u
+/* The patience while output waits for a congested link, or for its turn in this server, and with a
+ * watcher whose memory is wanted only for output that can wait. */
+#define HTTP_LONG_PATIENCE_S 15u
 /* The kernel's limit of unsent bytes per socket. */
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES)
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
@@ -69,7 +70,9 @@ struct http1 {
     uint64_t unpark_retry_ms;  /* when to look again for a victim for a parked connection */
     h2o_linklist_t unread;     /* admitted connections whose input waits for a later turn */
     uint32_t unread_count;
-    uint64_t input_ns; /* the part of HTTP_INPUT_TURN_NS that this turn has used */
+    uint64_t input_ns;         /* the part of HTTP_INPUT_TURN_NS that this turn has used */
+    size_t evicted_bytes;      /* the memory that slow clients have lost to output that can wait */
+    uint64_t evictions_end_ms; /* when evicted_bytes expires */
     h2o_timeout_t handshake_timeout;
     h2o_timeout_t session_timeout; /* h2o's timeout queue for HTTP2_CHECK_MS */
     void (*on_connection_closed)(struct http_server *server);
@@ -89,7 +92,7 @@ struct http_connection {
     size_t aborted_bytes;       /* the connection's part of http1->aborted_bytes */
     h2o_linklist_t failing;     /* the link in http1->failing */
     uint64_t waiting_since_ms;  /* when the server began to wait for the client */
-    uint64_t checked_ms;        /* when the client was last excused because of congestion */
+    uint64_t checked_ms;        /* when the client was last granted the long patience */
     uint64_t progress_ms;    /* the time up to which the client is known to have been fast enough */
     uint64_t progress_bytes; /* the bytes that the socket had transferred by then */
     struct exchange *exchange; /* the current request, or NULL */
@@ -205,7 +208,8 @@ void http_connection_place(struct http_connection *connection, bool is_working);
 /* Closes the socket of a session that has ended, and then destroys the session. */
 void http_connection_close(struct http_connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
- * slow clients if that is necessary. */
+ * slow clients if that is necessary. A bytes_max below held_bytes_max means that the memory is for
+ * output that can wait. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
 /* Returns whether a connection may allocate `bytes`: within the limit of one preauth connection, or
  * else as by http_reserve_memory(). */
@@ -285,6 +289,8 @@ size_t http2_held_bytes(const struct http2_session *session);
 uint64_t http2_waiting_since_ms(const struct http2_session *session);
 /* Returns whether the session has frames that the socket and the client's windows would accept. */
 bool http2_can_send(const struct http2_session *session);
+/* Returns whether a call of the session has a response of unknown length, such as a watch. */
+bool http2_has_stream(const struct http2_session *session);
 /* Ends the session in the next turn. May be called while a handler of the session is running. */
 void http2_abort(struct http2_session *session);
 /* Closes the connection in the next turn, without sending another frame. */

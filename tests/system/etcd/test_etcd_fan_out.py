@@ -15,6 +15,7 @@ pytestmark = pytest.mark.needs("py:hpack")
 KEY, VALUE, COUNT = b"e/1", b"v" * 500_000, 100
 ABORTED = "trilith_http_connections_aborted_total"
 READ_BYTES_PER_S = 20 * MIB
+PAUSE_S = 3  # longer than the node waits for clients other than watchers
 
 
 def observe(client):
@@ -53,6 +54,17 @@ def test_a_steady_reader_gets_the_event_on_all_streams(node, kind):
 
         client.read_until(has_all)
         assert node.metrics()[ABORTED] == 0
+    finish(node)
+
+
+def test_a_reader_that_pauses_keeps_its_watches(node):
+    with Grpc(node) as client:
+        responses = [client.responses[client.watch(key=KEY).number] for _ in range(COUNT)]
+        client.begin(fields_of("PUT", "/v1/kv/e/1"), VALUE)
+        client.read_until(lambda: sum(len(response.body) for response in responses) > 2 * MIB)
+        time.sleep(PAUSE_S)
+        assert node.metrics()[ABORTED] == 0
+        client.read_until(lambda: all(len(response.body) > len(VALUE) for response in responses))
     finish(node)
 
 

@@ -4,8 +4,9 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/exchange/exchange.h"
 #include "src/http/kv/watch_lines.h"
+#include "src/http/protocol/protocol.h"
+#include "src/http/protocol/transfer.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/tablet.h"
 
@@ -180,6 +181,88 @@ Test(http_watch, large_events_wait_for_memory_in_order_and_for_a_limited_time)
     server->held_bytes -= used;
     (void)close(first_fd);
     (void)close(second_fd);
+}
+
+#define LARGE_BYTES 1000000u
+
+/* Opens a watch whose client reads nothing of a large event, and returns its connection when the
+ * kernel accepts no more. */
+static struct http_connection *stall_watch(int *out_fd)
+{
+    static uint8_t value[LARGE_BYTES];
+    fake_set_row("a", "", bytes_make(memset(value, 'v', sizeof value), sizeof value), 42);
+    const struct event event = {.revision = 42, .key = bytes_of("a"), .row = buf_bytes(fake.row)};
+    struct buf *events = buf_create(event_bytes(&event));
+    event_write(events, &event);
+    *out_fd = open_watch();
+    fake.watch->on_events(fake.watch, 0, buf_bytes(events));
+    buf_release(events);
+
+    struct http_connection *connection =
+        TL_CONTAINER_OF(server->http1->streaming.prev, struct http_connection, link);
+    int fd;
+    cr_assert_eq(uv_fileno((uv_handle_t *)&connection->tcp, &fd), 0);
+    while (connection->tcp.write_queue_size == 0 || tcp_transfer_of(fd).is_congested) server_turn();
+    return connection;
+}
+
+/* Makes the server believe that the connection's client has read nothing for this time. */
+static void make_silent(struct http_connection *connection, uint64_t silence_ms)
+{
+    connection->waiting_since_ms = uv_now(server->loop) - silence_ms;
+    connection->checked_ms = 0;
+    connection->progress_ms = 0;
+    connection->progress_bytes = UINT32_MAX;
+}
+
+/* Asks for memory until the client is evicted after this silence. A single attempt could fail,
+ * because the kernel may still move a few bytes. */
+static void await_eviction(struct http_connection *connection, uint64_t silence_ms, bool can_wait)
+{
+    const uint64_t aborted_count = server->counters.aborted_count;
+    const size_t bytes_max = server->options.held_bytes_max - (can_wait ? 1 : 0);
+    for (int i = 0; i < 10000; i++) {
+        make_silent(connection, silence_ms);
+        (void)http_reserve_memory(server, bytes_max, bytes_max);
+        if (server->counters.aborted_count == aborted_count) server_turn();
+        if (server->counters.aborted_count > aborted_count) return;
+        (void)usleep(1000);
+    }
+    cr_assert_fail("no eviction after %llu ms", (unsigned long long)silence_ms);
+}
+
+Test(http_watch, a_silent_watcher_keeps_its_memory_longer_only_from_those_that_can_wait)
+{
+    int fds[2];
+    struct http_connection *silent = stall_watch(&fds[0]);
+    fds[1] = open_watch();
+    server->options.held_bytes_max = server->held_bytes;
+
+    make_silent(silent, HTTP_PATIENCE_MS);
+    cr_assert(fake.watch->is_blocked(fake.watch, LARGE_BYTES));
+    cr_assert_not(silent->is_aborted);
+
+    await_eviction(silent, HTTP_PATIENCE_MS, false);
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) (void)close(fds[i]);
+}
+
+Test(http_watch, watchers_that_have_stopped_get_the_long_patience_only_once_a_minute)
+{
+    server->options.held_bytes_max = 3 * LARGE_BYTES;
+    for (int i = 0; i < 5; i++) {
+        /* The first two watchers lose half of the memory, and a minute ends after the third. */
+        if (i == 3) server->http1->evictions_end_ms -= HTTP_MEMORY_WAIT_S * 1000u;
+        int fd;
+        struct http_connection *stopped = stall_watch(&fd);
+        if (i != 2) {
+            make_silent(stopped, HTTP_PATIENCE_MS);
+            cr_assert_not(exchange_reserve_sparing(stopped->exchange, 2 * LARGE_BYTES), "%d", i);
+            cr_assert_not(stopped->is_aborted, "%d", i);
+        }
+        await_eviction(stopped, i != 2 ? HTTP_LONG_PATIENCE_S * 1000u : HTTP_PATIENCE_MS, true);
+        (void)close(fd);
+        while (server->connections_count > 0) server_turn();
+    }
 }
 
 Test(http_watch, an_error_follows_the_events_that_are_being_sent)
