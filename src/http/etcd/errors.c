@@ -65,20 +65,6 @@ static struct etcd_error error_without_token(const struct exchange *exchange,
     return etcd_error_of(exchange, is_nameless ? ETCD_USER_EMPTY : ETCD_DENIED);
 }
 
-/* Returns whether newer users could make the refused credentials valid. Tickets do not count,
- * because their clients log in again, which may succeed without a leader. */
-static bool may_be_outdated(const struct failure *failure)
-{
-    static const enum refusal refusals[] = {
-        REFUSAL_PASSWORD,           REFUSAL_PASSWORD_CERTIFICATE, REFUSAL_UNKNOWN_TOKEN,
-        REFUSAL_TOKEN_EXPIRED,      REFUSAL_UNKNOWN_CERTIFICATE,  REFUSAL_NAMELESS_CERTIFICATE,
-        REFUSAL_BLOCKED_CERTIFICATE};
-    for (size_t i = 0; i < TL_COUNT_OF(refusals); i++) {
-        if (failure == failure_of_refusal(refusals[i])) return true;
-    }
-    return false;
-}
-
 /* Returns the error for credentials that are refused. A Go client gives up its watches after any
  * code but GRPC_UNAVAILABLE, so that code is used where a new attempt can succeed. The text must
  * differ from etcd's too, because the client takes the code of a known text from its own table. */
@@ -90,7 +76,7 @@ static struct etcd_error error_of_refused_caller(const struct exchange *exchange
             GRPC_UNAVAILABLE,
             "the credentials are not accepted, but the cluster still waits for a restore"};
     }
-    if (may_be_outdated(failure) && exchange_precedes_confirmation(exchange))
+    if (exchange_denial_is_provisional(exchange, failure))
         return etcd_error_of(exchange, ETCD_UNCONFIRMED);
     if (failure == failure_of_refusal(REFUSAL_PASSWORD))
         return etcd_error_of(exchange, ETCD_AUTH_FAILED);

@@ -220,11 +220,31 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
 
 /* ---- refusals ---- */
 
+/* Tickets are not listed, because their clients log in again, which may succeed without a leader. */
+bool exchange_denial_is_provisional(const struct exchange *exchange, const struct failure *failure)
+{
+    static const enum refusal refusals[] = {
+        REFUSAL_PASSWORD,           REFUSAL_PASSWORD_CERTIFICATE, REFUSAL_UNKNOWN_TOKEN,
+        REFUSAL_TOKEN_EXPIRED,      REFUSAL_UNKNOWN_CERTIFICATE,  REFUSAL_NAMELESS_CERTIFICATE,
+        REFUSAL_BLOCKED_CERTIFICATE};
+    if (http_is_open(exchange->server) || !exchange_precedes_confirmation(exchange)) return false;
+
+    for (size_t i = 0; i < TL_COUNT_OF(refusals); i++) {
+        if (failure == failure_of_refusal(refusals[i])) return true;
+    }
+    return strcmp(failure->code, "forbidden") == 0;
+}
+
 void respond_denial(struct exchange *exchange, enum refusal refusal)
 {
     const struct failure *failure = failure_of_refusal(refusal);
     exchange->server->counters.denials[refusal]++;
     exchange->is_position_hidden = true;
+
+    /* Clients give up after 401 and 403, but try another node after 503. etcd's API applies the
+     * same rule when it translates the failure. */
+    if (exchange->family != FAMILY_ETCD && exchange_denial_is_provisional(exchange, failure))
+        failure = failure_of_refusal(REFUSAL_TOKENS_UNCONFIRMED);
     if (failure->status == 401) respond_header(exchange, "WWW-Authenticate", bytes_of("Bearer"));
     respond_failure(exchange, failure);
 }

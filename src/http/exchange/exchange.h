@@ -652,7 +652,11 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
 /* Returns whether a connection may carry passwords and tickets. With --tls-client-ca, a session
  * needs a verified certificate that is not revoked. The token cache must be ready. */
 bool access_allows_login(const struct http_server *server, struct tls *tls);
-/* Counts a denial of access, and sends a /v1 error response that reveals nothing about the node. */
+/* Returns whether a denial may be due to outdated tokens or rights, because the node had not
+ * confirmed them with a leader when the request began. */
+bool exchange_denial_is_provisional(const struct exchange *exchange, const struct failure *failure);
+/* Counts a denial of access, and sends a /v1 error response that reveals nothing about the node. A
+ * provisional denial gets 503. */
 void respond_denial(struct exchange *exchange, enum refusal refusal);
 /* Returns whether the authenticated caller has the admin right. An anonymous caller that was
  * admitted has all rights. */

@@ -50,6 +50,9 @@ struct failure {
       "too many logins are waiting, or too many from this address have failed")                    \
     X(REFUSAL_TOKENS_STARTING, 503, "starting",                                                    \
       "this node is starting, and does not know the current tokens yet")                           \
+    X(REFUSAL_TOKENS_UNCONFIRMED, 503, "starting",                                                 \
+      "the credentials or their rights are not accepted, but this node has not confirmed its "     \
+      "tokens with a leader since it started")                                                     \
     X(REFUSAL_ADMIN_RIGHT, 403, "forbidden", "this request needs a token with the admin right")    \
     X(REFUSAL_BACKUP_RIGHT, 403, "forbidden",                                                      \
       "this request needs a token with the backup or admin right")                                 \

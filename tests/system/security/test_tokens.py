@@ -573,10 +573,12 @@ def test_a_removed_token_is_refused_also_by_a_node_that_was_down(new_cluster):
     if "tokens" not in first.request("GET", "/readyz?verbose").json():
         expect_denial(early, 503, "starting")
     wait_logged(first, "event=tokens_unconfirmed", since)
-    assert (status_with(first, kept), status_with(first, removed)) == (200, 401)
+    assert status_with(first, kept) == 200
+    expect_denial(ask(first, bearer(removed), "GET", "/v1/status"), 503, "starting")
     assert "tokens" in ask(first, bearer(kept), "GET", "/readyz?verbose").json()
     second.start()
     wait_logged(first, "event=tokens_confirmed", since)
+    assert status_with(first, removed) == 401
     assert "tokens" not in ask(first, bearer(kept), "GET", "/readyz?verbose").json()
     stop(first, second)
 

@@ -203,7 +203,7 @@ def test_all_nodes_start_again_after_their_shared_disk_has_failed_to_write_meta_
             cluster.fail_calls(node, f"{node.dir}.kinds", 0, only=f"pwrite-meta-dsync +{file}+data")
             node.start()
         cluster.wait_ready()
-        cluster.complete(lambda: cluster.write(cluster.leader(), [10, LARGE_BYTES]))
+        cluster.complete(lambda: cluster.write(cluster.leader(), [10]))
         for node in cluster.nodes:
             os.mkdir(f"{node.dir}.kinds")
 

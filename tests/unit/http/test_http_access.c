@@ -466,6 +466,20 @@ Test(http_access_start, etcd_refuses_for_good_only_with_confirmed_tokens)
     }
 }
 
+Test(http_access_start, v1_refuses_for_good_only_with_confirmed_tokens)
+{
+    const char *unknown = "trl_" DIGITS "99";
+    leave_tokens_unconfirmed();
+    cr_assert_eq(request_as(unknown, "PUT", "/v1/kv/k", "", "v")->status, 503);
+    cr_assert_eq(request_as(texts[READER], "PUT", "/v1/kv/k", "", "v")->status, 503);
+    cr_assert_eq(server->counters.denials[REFUSAL_UNKNOWN_TOKEN], 1);
+
+    fake.read_err = TL_OK;
+    await_tokens();
+    cr_assert_eq(request_as(unknown, "PUT", "/v1/kv/k", "", "v")->status, 401);
+    cr_assert_eq(request_as(texts[READER], "PUT", "/v1/kv/k", "", "v")->status, 403);
+}
+
 Test(http_access_start, a_password_that_was_hashed_across_the_confirmation_is_not_refused_for_good)
 {
     leave_tokens_unconfirmed();
