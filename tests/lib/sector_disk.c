@@ -28,6 +28,7 @@ static struct {
     uint8_t crashed_cache[SECTOR_DISK_BYTES];
     uint32_t flushes_count;
     bool fails_flush;
+    bool fails_synced_write;
 } model;
 
 static bool one_in(uint64_t count)
@@ -94,6 +95,11 @@ void sector_disk_fail_flush(void)
     model.fails_flush = true;
 }
 
+void sector_disk_fail_synced_write(void)
+{
+    model.fails_synced_write = true;
+}
+
 /* ---- intercepted library calls ---- */
 
 /* Returns whether a call concerns the modelled file, and the process lives to make the call. */
@@ -133,7 +139,6 @@ static bool flush_written_page(size_t number)
     bool fails = one_in(model.calls_mean / 2);
     if (fails && one_in(2)) model.is_dirty[number] = false;
     flush_page(number);
-    if (fails) errno = EIO;
     return !fails;
 }
 
@@ -148,7 +153,11 @@ ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 
     /* LMDB writes only a meta page in this way. */
     model.flushes_count++;
-    return !is_modelled(fd) || flush_written_page((size_t)offset / PAGE_BYTES) ? count : -1;
+    bool fails = model.fails_synced_write ||
+                 (is_modelled(fd) && !flush_written_page((size_t)offset / PAGE_BYTES));
+    model.fails_synced_write = false;
+    if (fails) errno = EIO;
+    return fails ? -1 : count;
 }
 
 ssize_t writev(int fd, const struct iovec *parts, int parts_count)

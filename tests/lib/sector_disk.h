@@ -33,4 +33,7 @@ uint32_t sector_disk_count_flushes(void);
 /* Makes the next fdatasync() of any file fail. */
 void sector_disk_fail_flush(void);
 
+/* Makes the next write with O_DSYNC to any file fail, after it has changed the page cache. */
+void sector_disk_fail_synced_write(void);
+
 #endif

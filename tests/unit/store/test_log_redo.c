@@ -337,6 +337,19 @@ Test(log_redo, a_failed_flush_of_the_meta_page_latches_the_store)
     cr_assert_eq(try_commit(), TL_ERR_IO);
 }
 
+Test(log_redo, a_failed_write_of_the_meta_page_is_no_damage)
+{
+    /* In a new file, the roots of this commit are beyond the last page of the older version. */
+    add_entry(add_op(0), ENTRY_CONF, 50);
+    sector_disk_fail_synced_write();
+    cr_assert_eq(try_commit(), TL_ERR_IO);
+    log_store_close(TL_TAKE(&fixture_store));
+
+    cr_assert(inspect(fixture_dir, false) == &acknowledged && inspect_rebuilt() == &acknowledged);
+    fixture_open();
+    cr_assert(has_logs(fixture_store, &acknowledged));
+}
+
 /* ---- chosen states of the meta pages ---- */
 
 static uint8_t metas[2][PAGE_BYTES];
@@ -378,6 +391,26 @@ Test(log_redo, a_meta_page_that_the_kernel_has_discarded_fails_the_next_commit)
     cr_assert_eq(try_commit(), TL_ERR_IO);
     fixture_reopen();
     cr_assert(has_logs(fixture_store, &acknowledged));
+}
+
+Test(log_redo, a_record_that_a_recovery_has_not_used_stays_unused)
+{
+    uint8_t before[2][PAGE_BYTES];
+    read_metas(before);
+    add_append(0, 100);
+    cr_assert_eq(commit(), 1);
+    const struct logs recovered = acknowledged;
+    add_append(0, 100);
+    cr_assert_eq(commit(), 1);
+
+    /* The power has failed during the second flush, which has written only the record. */
+    read_metas(metas);
+    for (int i = 0; i < 2; i++) memcpy(metas[i], before[i], SECTOR_BYTES);
+    write_metas();
+    for (int i = 0; i < 2; i++) {
+        fixture_reopen();
+        cr_assert(has_logs(fixture_store, &recovered));
+    }
 }
 
 Test(log_redo, a_later_record_cannot_complete_a_torn_record)
