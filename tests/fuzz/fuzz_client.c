@@ -41,7 +41,7 @@ static void try_import(struct bytes file)
     FILE *in = fmemopen((void *)file.data, file.count, "r");
     TL_ASSERT(in != NULL);
     struct import_input input;
-    import_input_init(&input, in);
+    import_input_init(&input, in, NULL);
     enum import_step step;
     do {
         struct import_row row;

@@ -1,5 +1,9 @@
 /* import.c - import: writes the keys of an export of Trilith, etcd or Consul.
  *
+ * The input is read twice. The first pass only checks that all of it is in one format, because rows
+ * that are read in the wrong format would replace values, and the evidence may be in the last line.
+ * It also copies a pipe to a temporary file, for the second pass.
+ *
  * The rows of one tablet are collected, and written by one transaction:
  *
  *   1. If none of the keys exists, it creates all of them. Otherwise it reads them.
@@ -25,6 +29,7 @@
 #include <sys/stat.h>
 
 #include "import_input.h"
+#include "../common/output_file.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
 #include "trilith/base/progress.h"
@@ -339,6 +344,62 @@ static int add_row(struct import *import, struct import_row *row)
 
 /* ---- the file ---- */
 
+static void print_formats(void)
+{
+    (void)fputs(
+        "Nothing was written. These formats are accepted:\n"
+        "  trilith export       lines {\"key\":TEXT,\"value\":TEXT}, and a last line {\"keys\":N}\n"
+        "  etcdctl get -w json  {\"kvs\":[{\"key\":BASE64,\"value\":BASE64},...]}\n"
+        "  consul kv export     [{\"key\":TEXT,\"flags\":N,\"value\":BASE64},...]\n"
+        "To convert an array of etcd's entries (add -s for lines of such entries):\n"
+        "  jq '{kvs: .}'\n"
+        "To convert an object whose members are keys with text values:\n"
+        "  jq -c 'to_entries | .[], {keys: length}'\n"
+        "To keep the intact lines of an export of Trilith that is filtered or cut off:\n"
+        "  jq -cnR '[inputs | fromjson? | select(.key?)] | .[], {keys: length}'\n",
+        stderr);
+}
+
+static bool fail_copy(void)
+{
+    (void)fprintf(stderr,
+                  "trilith: import: temporary file: %s; name a regular file as the input, or set "
+                  "TMPDIR to a directory with free space for a copy of the input\n",
+                  strerror(errno));
+    return false;
+}
+
+static void draw_progress(struct import *import)
+{
+    if (import->file_bytes == 0 || !import->progress.is_terminal) return;
+    (void)progress_draw(&import->progress, (uint64_t)ftello(import->input.in), import->file_bytes);
+}
+
+/* Reads the whole input without importing it, and copies it to `copy` unless that is NULL. Returns
+ * false after reporting that the input is incomplete or not in one of the formats. */
+static bool check_input(struct import *import, FILE *in, FILE *copy)
+{
+    import->progress = progress_begin(0, "check");
+    import_input_init(&import->input, in, copy);
+    enum import_step step;
+    char reason[IMPORT_REASON_BYTES];
+    do {
+        struct import_row row;
+        step = import_input_next(&import->input, &row, reason);
+        if (step == IMPORT_STEP_ROW) import_row_clear(&row);
+        draw_progress(import);
+    } while ((step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED) &&
+             (copy == NULL || ferror(copy) == 0));
+    import_input_deinit(&import->input);
+    progress_clear(&import->progress);
+
+    if (copy != NULL && (fflush(copy) != 0 || ferror(copy) != 0)) return fail_copy();
+    if (step == IMPORT_STEP_END) return true;
+    (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
+    if (ferror(in) == 0) print_formats();
+    return false;
+}
+
 /* Imports all rows, and returns the exit code of the requests. Sets *out_is_complete if the input
  * was intact. */
 static int import_rows(struct import *import, bool *out_is_complete)
@@ -351,15 +412,12 @@ static int import_rows(struct import *import, bool *out_is_complete)
         step = import_input_next(&import->input, &row, reason);
         if (step == IMPORT_STEP_ROW) code = add_row(import, &row);
         if (step == IMPORT_STEP_REFUSED) refuse(import, import->input.position, reason);
-        if (code == TRILITH_OK && import->file_bytes > 0) {
-            (void)progress_draw(&import->progress, (uint64_t)ftello(import->input.in),
-                                import->file_bytes);
-        }
+        if (code == TRILITH_OK) draw_progress(import);
     } while (code == TRILITH_OK && (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
 
-    /* The rows that were read are written even if the rest of the input is damaged. */
     if (code == TRILITH_OK) code = write_all(import);
     progress_clear(&import->progress);
+    /* The file may have changed, or become unreadable, since it was checked. */
     if (step == IMPORT_STEP_FAILED) {
         (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
     }
@@ -404,15 +462,11 @@ static void print_summary(const struct import *import)
     (void)printf(".\n");
 }
 
-static int run(struct import *import, FILE *in)
+/* Imports an input that has been checked, prints the summary, and returns the exit code. */
+static int write_input(struct import *import, FILE *in)
 {
-    struct stat status;
-    if (fstat(fileno(in), &status) == 0 && S_ISREG(status.st_mode)) {
-        import->file_bytes = (uint64_t)status.st_size;
-    }
-
     import->progress = progress_begin(0, "import");
-    import_input_init(&import->input, in);
+    import_input_init(&import->input, in, NULL);
     bool is_complete;
     int code = import_rows(import, &is_complete);
 
@@ -428,6 +482,29 @@ static int run(struct import *import, FILE *in)
 
     import_input_deinit(&import->input);
     strbuf_clear(&import->body);
+    return code;
+}
+
+/* Checks the input, and then imports it. Returns the exit code. */
+static int run(struct import *import, FILE *in)
+{
+    struct stat status;
+    bool is_file = fstat(fileno(in), &status) == 0 && S_ISREG(status.st_mode);
+    import->file_bytes = is_file ? (uint64_t)status.st_size : 0;
+    FILE *file = is_file ? in : output_file_create_unnamed();
+    if (file == NULL) {
+        (void)fail_copy();
+        return TRILITH_ERROR;
+    }
+
+    int code = TRILITH_ERROR;
+    off_t begin = ftello(file); /* Standard input need not be at the start of its file. */
+    if (check_input(import, in, is_file ? NULL : file)) {
+        import->file_bytes = (uint64_t)ftello(file);
+        (void)fseeko(file, begin, SEEK_SET); /* After a failure, the input would be empty. */
+        code = write_input(import, file);
+    }
+    if (!is_file) (void)fclose(file); /* The content is no longer needed. */
     return code;
 }
 

@@ -3,6 +3,7 @@
  * etcd     {"header":{...},"kvs":[{"key":BASE64,"value":BASE64,"lease":N,...},...],"count":N}
  *          Members with a default value are omitted: an empty value, and the array if it is empty.
  * Consul   [{"key":TEXT,"flags":N,"value":BASE64},...]
+ *          Only `flags` distinguishes these entries from etcd's, so it is required.
  *
  * Jansson parses only whole documents, so this file finds the end of each entry by counting
  * brackets, and passes one entry at a time to Jansson.
@@ -36,6 +37,7 @@ static void advance(struct import_input *input)
 {
     bool is_in_head = input->head_at < input->head_count;
     input->next = is_in_head ? input->head[input->head_at++] : getc_unlocked(input->in);
+    if (input->copy != NULL && input->next != EOF) (void)putc_unlocked(input->next, input->copy);
 }
 
 static void begin_item(struct import_input *input)
@@ -60,6 +62,19 @@ static enum import_step refuse_too_long(char *reason)
     return explain(IMPORT_STEP_REFUSED, reason, "it is longer than any key with its value");
 }
 
+/* Fails the input because the current line or entry does not have the shape of the format. `what`
+ * may be `reason` itself. */
+static enum import_step fail_shape(const struct import_input *input, const char *what, char *reason)
+{
+    static const char *const sources[] = {[IMPORT_LINES] = "trilith export",
+                                          [IMPORT_ETCD] = "etcdctl get -w json",
+                                          [IMPORT_CONSUL] = "consul kv export"};
+    char copy[IMPORT_REASON_BYTES];
+    (void)snprintf(copy, sizeof copy, "%s", what);
+    return explain(IMPORT_STEP_FAILED, reason, "%s %" PRIu64 " is not in the format of %s: %s",
+                   import_input_unit(input), input->position, sources[input->format], copy);
+}
+
 /* ---- the lines of an export ---- */
 
 static enum import_step check_end(struct import_input *input, const struct import_end *end,
@@ -75,8 +90,8 @@ static enum import_step check_end(struct import_input *input, const struct impor
     }
     while (ascii_is_json_space(input->next)) advance(input);
     if (input->next == EOF) return IMPORT_STEP_END;
-    return explain(IMPORT_STEP_FAILED, reason,
-                   "line %" PRIu64 " ends the export, but more follows and is not imported", line);
+    return explain(IMPORT_STEP_FAILED, reason, "line %" PRIu64 " ends the export, but more follows",
+                   line);
 }
 
 static enum import_step next_line(struct import_input *input, struct import_row *out_row,
@@ -100,7 +115,8 @@ static enum import_step next_line(struct import_input *input, struct import_row 
         import_row_parse((const char *)input->item.data, input->item.count, out_row, &end, reason);
     if (kind == IMPORT_ROW) return IMPORT_STEP_ROW;
     if (kind == IMPORT_END) return check_end(input, &end, reason);
-    if (has_newline) return IMPORT_STEP_REFUSED;
+    if (kind == IMPORT_TOO_LARGE) return IMPORT_STEP_REFUSED;
+    if (has_newline) return fail_shape(input, reason, reason);
     return explain(IMPORT_STEP_FAILED, reason, "the file is cut off in line %" PRIu64,
                    input->position);
 }
@@ -189,20 +205,52 @@ static bool is_in_first_scope(struct import_input *input, const json_t *entry)
     return is_same;
 }
 
+/* Returns whether all members of the object are among the names, which end with NULL. */
+static bool has_only(const json_t *object, const char *const *names)
+{
+    size_t count = 0;
+    for (; *names != NULL; names++) count += json_object_get(object, *names) != NULL;
+    return count == json_object_size(object);
+}
+
+static bool is_etcd_entry(const json_t *entry)
+{
+    static const char *const names[] = {
+        "key", "value", "create_revision", "mod_revision", "version", "lease", NULL};
+    const json_t *value = json_object_get(entry, "value");
+    return has_only(entry, names) && json_is_string(json_object_get(entry, "key")) &&
+           (value == NULL || json_is_string(value));
+}
+
+static bool is_consul_entry(const json_t *entry)
+{
+    static const char *const names[] = {"key", "flags", "value", "namespace", "partition", NULL};
+    return has_only(entry, names) && json_is_string(json_object_get(entry, "key")) &&
+           json_is_number(json_object_get(entry, "flags")) &&
+           json_is_string(json_object_get(entry, "value"));
+}
+
 static enum import_step convert_entry(struct import_input *input, const json_t *entry,
                                       struct import_row *out_row, char *reason)
 {
     bool is_etcd = input->format == IMPORT_ETCD;
     json_t *key = json_object_get(entry, "key");
     json_t *value = json_object_get(entry, "value");
-    if (!json_is_string(key) || !(json_is_string(value) || (is_etcd && value == NULL))) {
-        return explain(IMPORT_STEP_REFUSED, reason,
-                       "expected a JSON object with the strings key and value");
+    if (is_etcd && !is_etcd_entry(entry)) {
+        return fail_shape(input,
+                          "expected key, and optionally value, create_revision, "
+                          "mod_revision, version and lease",
+                          reason);
+    }
+    if (!is_etcd && !is_consul_entry(entry)) {
+        return fail_shape(
+            input, "expected key, flags and value, and optionally namespace and partition", reason);
     }
     if (!is_etcd && !is_in_first_scope(input, entry)) {
-        return explain(IMPORT_STEP_REFUSED, reason,
-                       "its namespace or partition differs from that of the first entry; export "
-                       "one namespace at a time");
+        return explain(IMPORT_STEP_FAILED, reason,
+                       "entry %" PRIu64 " has another namespace or partition than the first; "
+                       "export one namespace at a time",
+                       input->position);
     }
 
     /* The entry is converted into a line of an export, so that it gets the same checks. */
@@ -211,7 +259,8 @@ static enum import_step convert_entry(struct import_input *input, const json_t *
         value != NULL ? json_incref(value) : json_string(""), "encoding", "base64");
     enum import_kind kind = import_row_of_object(line, out_row, reason);
     json_decref(line);
-    if (kind != IMPORT_ROW) return IMPORT_STEP_REFUSED;
+    if (kind == IMPORT_TOO_LARGE) return IMPORT_STEP_REFUSED;
+    if (kind != IMPORT_ROW) return fail_shape(input, reason, reason);
 
     out_row->is_key_only = value == NULL;
     input->leases_count += json_number_value(json_object_get(entry, "lease")) != 0;
@@ -256,6 +305,9 @@ static const char *read_members(struct import_input *input)
             return "the name of a member and a colon";
         if (item_is(input, "\"kvs\"")) return enter_array(input) ? NULL : "the array kvs";
         bool is_more = item_is(input, "\"more\"");
+        if (!is_more && !item_is(input, "\"header\"") && !item_is(input, "\"count\"")) {
+            return "only the members header, kvs, more and count";
+        }
         if (!read_value(input)) return "the value of a member";
         if (is_more) input->has_more = item_is(input, "true");
     }
@@ -303,9 +355,9 @@ static enum import_format detect_format(const char *tokens)
     return tokens[0] == '{' ? IMPORT_LINES : IMPORT_UNKNOWN;
 }
 
-void import_input_init(struct import_input *input, FILE *in)
+void import_input_init(struct import_input *input, FILE *in, FILE *copy)
 {
-    *input = (struct import_input){.in = in};
+    *input = (struct import_input){.in = in, .copy = copy};
     char tokens[sizeof input->head + 1];
     read_head(input, tokens);
     input->format = detect_format(tokens);
@@ -324,9 +376,7 @@ enum import_step import_input_next(struct import_input *input, struct import_row
 {
     enum import_step step;
     if (input->format == IMPORT_UNKNOWN) {
-        step = explain(IMPORT_STEP_FAILED, out_reason,
-                       "%s; expected the output of trilith export, etcdctl get -w json, or consul "
-                       "kv export",
+        step = explain(IMPORT_STEP_FAILED, out_reason, "%s",
                        input->head_count == 0 ? "it is empty" : "the format is unknown");
     } else if (input->format == IMPORT_LINES) {
         step = next_line(input, out_row, out_reason);

@@ -1,8 +1,9 @@
 /* import_input.h - reads the rows of the input of an import.
  *
  * Role:       Detects the format: the lines of `trilith export`, the object of `etcdctl get -w
- *             json`, or the array of `consul kv export`. It holds one line or entry in memory at a
- *             time, and never rewinds the input.
+ *             json`, or the array of `consul kv export`. The first bytes only suggest the format,
+ *             and every entry must have its shape. It holds one line or entry in memory at a time,
+ *             and never rewinds the input.
  * Thread:     one.
  */
 
@@ -19,7 +20,8 @@
 enum import_format { IMPORT_LINES, IMPORT_ETCD, IMPORT_CONSUL, IMPORT_UNKNOWN };
 
 struct import_input {
-    FILE *in; /* borrowed */
+    FILE *in;   /* borrowed */
+    FILE *copy; /* borrowed; the file that gets every byte that is read, or NULL */
     enum import_format format;
     uint64_t position;      /* the number of the last line or entry read, from 1 */
     uint32_t missing_count; /* the number of tablets that the export lacks */
@@ -41,12 +43,13 @@ struct import_input {
 
 enum import_step {
     IMPORT_STEP_ROW,     /* The caller owns *out_row. */
-    IMPORT_STEP_REFUSED, /* The line or entry at `position` is invalid; the input continues. */
+    IMPORT_STEP_REFUSED, /* The line or entry at `position` is too large; the input continues. */
     IMPORT_STEP_END,     /* The input was complete. */
-    IMPORT_STEP_FAILED   /* The input is incomplete, or cannot be read any further. */
+    IMPORT_STEP_FAILED   /* The input is incomplete, unreadable, or not in its format. */
 };
 
-void import_input_init(struct import_input *input, FILE *in);
+/* `copy` may be NULL. The caller checks it for write errors. */
+void import_input_init(struct import_input *input, FILE *in, FILE *copy);
 void import_input_deinit(struct import_input *input);
 
 /* Reads the next row. After a refusal or a failure, out_reason says what is wrong. */

@@ -32,6 +32,12 @@ static enum import_kind damaged(char reason[IMPORT_REASON_BYTES], const char *te
     return IMPORT_DAMAGED;
 }
 
+static enum import_kind too_large(char reason[IMPORT_REASON_BYTES], const char *text)
+{
+    (void)snprintf(reason, IMPORT_REASON_BYTES, "%s", text);
+    return IMPORT_TOO_LARGE;
+}
+
 static bool is_encoding(const json_t *object, const char *name)
 {
     const char *encoding = json_string_value(json_object_get(object, name));
@@ -124,9 +130,11 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
         return damaged(reason, "its key is missing, empty or malformed");
     }
     if (row->value.data == NULL) return damaged(reason, "its value is missing or malformed");
-    if (row->key.count > KEY_BYTES_MAX) return damaged(reason, "the key is longer than 4096 bytes");
+    if (row->key.count > KEY_BYTES_MAX) {
+        return too_large(reason, "the key is longer than 4096 bytes");
+    }
     if (row->value.count > VALUE_BYTES_MAX) {
-        return damaged(reason, "the value is larger than 2 MiB");
+        return too_large(reason, "the value is larger than 2 MiB");
     }
     if (row->key_json == NULL || row->value_json == NULL) return damaged(reason, "out of memory");
 

@@ -33,12 +33,17 @@ struct import_end {
     uint32_t missing_count; /* the number of tablets that could not be exported completely */
 };
 
-enum import_kind { IMPORT_ROW, IMPORT_END, IMPORT_DAMAGED };
+enum import_kind {
+    IMPORT_ROW,
+    IMPORT_END,
+    IMPORT_TOO_LARGE, /* a well-formed row whose key or value exceeds a limit */
+    IMPORT_DAMAGED
+};
 /* Parses one line of an export. With IMPORT_ROW the caller owns *out_row, with IMPORT_END *out_end
- * is set, and with IMPORT_DAMAGED out_reason says what is wrong. */
+ * is set, and otherwise out_reason says what is wrong. */
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
                                   struct import_end *out_end, char out_reason[IMPORT_REASON_BYTES]);
-/* Parses an object with the members of a line. Returns IMPORT_ROW or IMPORT_DAMAGED. */
+/* Parses an object with the members of a line. Never returns IMPORT_END. */
 enum import_kind import_row_of_object(const struct json_t *object, struct import_row *out_row,
                                       char out_reason[IMPORT_REASON_BYTES]);
 void import_row_clear(struct import_row *row);

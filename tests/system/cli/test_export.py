@@ -6,7 +6,8 @@ shards.
   shell, and values of the maximum size.
 - An import is killed and repeated; a repeat writes nothing that is equal. Each refused line is
   reported.
-- The output of etcdctl and of Consul is imported.
+- The output of etcdctl and of Consul is imported. Nothing is written from an input that is
+  incomplete or in another format.
 - Both commands continue after an outage. Nodes with prepared responses show that, and the choice of
   a replica.
 - An export during writes contains each key that exists throughout exactly once, with a value from
@@ -175,15 +176,19 @@ def sharded(cluster):
     """A sharded cluster with exactly the test data. Its first import was killed after some keys,
     and `imported` has the counts of the second."""
     path, lines = cluster.original
+    # The first import cannot finish, because nobody reads its messages about the long keys.
+    stuck = os.path.join(cluster.dir, "stuck")
+    refused = [b'{"key":"%s","value":""}\n' % (b"k" * 4097)] * 1500
+    stuck_lines = lines[:ROWS_BEFORE_KILL] + refused
+    with open(stuck, "wb") as file:
+        file.writelines([*stuck_lines, b'{"keys":%d}' % len(stuck_lines)])
     with Cluster(4, ["--shards", "2"]) as sharded:
 
         def has_keys():
             return sharded.nodes[1].request("GET", "/v1/kv?count_only=1").json()["count"] >= 128
 
-        command = [program("trilith"), "-e", sharded.nodes[0].address, "import", "-"]
-        with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
-            process.stdin.write(b"".join(lines[:ROWS_BEFORE_KILL]))
-            process.stdin.flush()
+        command = [program("trilith"), "-e", sharded.nodes[0].address, "import", stuck]
+        with subprocess.Popen(command, stderr=subprocess.PIPE) as process:
             wait_for(has_keys, 30, "the first keys")
             process.kill()
         sharded.imported = import_counts(sharded, path)
@@ -240,9 +245,9 @@ def test_import_replaces_values_unless_told_otherwise(cluster):
 
 
 def test_import_reports_each_invalid_line(cluster):
-    """Checks that an import reports each invalid line, and still imports the valid lines."""
+    """Checks that an import reports each line that the cluster cannot store, and imports the
+    others."""
     cases = (
-        ("}", "it is not a JSON object"),
         ('{"key":"bad","value":"v","content_type":"none"}', "content_type must be"),
         (
             '{"key":"bad","value":"{","content_type":"application/json"}',
@@ -275,7 +280,7 @@ def test_import_reports_each_invalid_line(cluster):
 
 
 def test_import_of_an_incomplete_file_fails(cluster):
-    """Checks that importing an incomplete file fails, but imports the complete lines."""
+    """Checks that importing an incomplete file fails, and writes nothing."""
     row, end = '{"key":"damaged/%d","value":"v"}\n', '{"keys":2}\n'
     cases = (
         (row % 1 + end, "line 2 counts 2 keys, but 1 lines are before it"),
@@ -287,7 +292,67 @@ def test_import_of_an_incomplete_file_fails(cluster):
     for text, message in cases:
         done = trilith(cluster.nodes, "import", "-", code=1, text=text.encode())
         assert message in done.stderr.decode(), (message, done.stderr)
-        assert node.request("DELETE", "/v1/kv/damaged/1").status == 200, message
+        assert node.get("damaged/1").status == 404, message
+
+
+def foreign_inputs():
+    """Returns inputs that resemble an accepted format. Each begins with an entry that would be
+    valid there, or would be stored under a wrong name."""
+    etcd = [
+        {"key": encode(b"app/%d" % i), "mod_revision": 2, "value": encode(b"v")} for i in range(300)
+    ]
+    bare = [{"key": entry["key"], "value": entry["value"]} for entry in etcd]
+    consul = [{"key": f"app/{i}", "flags": 0, "value": ""} for i in range(300)]
+    lines = "".join(json.dumps(entry) + "\n" for entry in bare)
+    return {
+        "array of etcd": json.dumps(etcd),
+        "array without revisions": json.dumps(bare),
+        "lines of etcd": lines,
+        "last line": lines + '}\n{"keys":301}\n',
+        "last entry of Consul": json.dumps(consul + etcd[:1]),
+        "last entry of etcd": json.dumps({"kvs": etcd + consul[:1]}),
+        "other object": json.dumps({"count": 300, "items": bare}),
+    }
+
+
+def test_import_of_another_format_writes_nothing(new_cluster):
+    cluster = new_cluster(1)
+    path = os.path.join(cluster.dir, "foreign")
+    for name, text in foreign_inputs().items():
+        with open(path, "w") as file:
+            file.write(text)
+        for source in (path, "-"):
+            done = run_trilith(cluster.nodes, "import", source, input=text.encode())
+            assert trilith(cluster.nodes, "scan", "--count").stdout == b"0\n", name
+            assert done.returncode == 1 and b"consul kv export  " in done.stderr, (name, done)
+
+
+@pytest.mark.needs("jq")
+def test_suggested_conversions_work(new_cluster):
+    cluster = new_cluster(1)
+    inputs = (
+        json.dumps([{"key": encode(b"a"), "mod_revision": 2, "value": encode(b"1")}]),
+        json.dumps({"b": "2"}),
+        '{"key":"c","value":"3"}\n{"key":"d","val',
+    )
+    for i, text in enumerate(inputs):
+        advice = trilith(cluster.nodes, "import", "-", code=1, text=text.encode()).stderr.decode()
+        command = re.findall(r"^  (jq .*)", advice, re.MULTILINE)[i]
+        converted = subprocess.check_output(command, shell=True, input=text.encode())
+        trilith(cluster.nodes, "import", "-", text=converted)
+    assert trilith(cluster.nodes, "scan").stdout == b"a\t1\nb\t2\nc\t3\n"
+
+
+def test_only_a_pipe_needs_a_temporary_file(cluster):
+    text, path = b'{"key":"piped","value":"v"}\n{"keys":1}\n', os.path.join(cluster.dir, "piped")
+    env = {**os.environ, "TMPDIR": "/nowhere"}
+    done = run_trilith(cluster.nodes, "import", "-", input=text, env=env)
+    assert done.returncode == 1 and b"TMPDIR" in done.stderr, done
+    with open(path, "w+b", buffering=0) as file:
+        file.write(b"skipped\n" + text)
+        file.seek(len("skipped\n"))
+        done = run_trilith(cluster.nodes, "import", "-", stdin=file, env=env)
+    assert done.returncode == 0 and b"1 created" in done.stdout, done
 
 
 def test_file_errors_are_reported(cluster):
@@ -361,7 +426,7 @@ def test_progress_is_shown_only_on_a_terminal(cluster, sharded):
     for words in (("export", os.path.join(sharded.dir, "shown")), ("import", path)):
         done, shown = run_on_terminal([program("trilith"), "-e", sharded.nodes[0].address, *words])
         assert done.returncode == 0 and (done.stdout == b"") == (words[0] == "export"), done
-        assert re.match(rf"\r{words[0]} +\[#* *\] +\d+ %", shown), shown
+        assert re.search(rf"\r{words[0]} +\[#* *\] +\d+ %", shown), shown
         assert re.search(r"\r\033\[K(Exported \d+ keys.\r\n)?$", shown), shown
         assert (
             b"\r" not in trilith(sharded.nodes, *words).stderr

@@ -30,7 +30,7 @@ static const char *read_all(const char *text, size_t count)
     FILE *in = fmemopen((void *)text, count, "r");
     FILE *out = fmemopen(trace, sizeof trace, "w");
     cr_assert(in != NULL && out != NULL);
-    import_input_init(&input, in);
+    import_input_init(&input, in, NULL);
     enum import_step step;
     struct import_row row;
     while ((step = import_input_next(&input, &row, reason)) <= IMPORT_STEP_REFUSED) {
@@ -73,17 +73,28 @@ Test(import_input, the_output_of_consul_is_read)
     expect(consul, "dir/= dir/]}\"<\\=v end", NULL);
     cr_assert_eq(input.flags_count, 1);
     expect("[]\n", "end", NULL);
-    expect("[{\"key\":\"a\",\"value\":\"\",\"namespace\":\"x\"},"
-           "{\"key\":\"a\",\"value\":\"\",\"namespace\":\"y\"}]",
-           "a= !2 end", "one namespace at a time");
+    expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\",\"namespace\":\"x\"},"
+           "{\"key\":\"a\",\"flags\":0,\"value\":\"\",\"namespace\":\"y\"}]",
+           "a= failed", "one namespace at a time");
 }
 
-Test(import_input, it_continues_after_a_refusal)
+Test(import_input, an_entry_of_another_shape_ends_the_input)
 {
-    expect("{\"key\":1}\n\n{\"key\":\"a\",\"value\":\"b\"}\n{\"keys\":3}", "!1 !2 a=b end", NULL);
-    expect("[1,{\"key\":\"a\"},{\"key\":\"a\",\"value\":\"?\"},{x},{\"key\":\"b\",\"value\":\"\"}]",
-           "!1 !2 !3 !4 b= end", NULL);
-    expect("{\"kvs\":[{\"key\":\"a\"},{\"key\":\"YQ==\"}]}", "!1 a= end", "its key is");
+    expect("[{\"key\":\"YQ==\",\"create_revision\":2,\"mod_revision\":2,\"version\":1,\"value\":"
+           "\"Yg==\"}]",
+           "failed", "entry 1 is not in the format of consul");
+    expect("[{\"key\":\"YQ==\",\"value\":\"Yg==\"}]", "failed", "expected key, flags and value");
+    expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\",\"ttl\":5}]", "failed",
+           "expected key, flags and value");
+    expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"?\"}]", "failed", "its value is");
+    expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\"},1]", "a= failed", "entry 2 is not");
+    expect("{\"kvs\":[{\"key\":\"abcd\",\"flags\":0,\"value\":\"\"}]}", "failed",
+           "entry 1 is not in the format of etcdctl");
+    expect("{\"kvs\":[{\"key\":\"YQ==\"},{\"key\":\"a\"}]}", "a= failed", "its key is");
+    expect("{\"count\":1,\"items\":[{\"key\":\"a\"}]}", "failed", "only the members");
+    expect("{\"key\":\"YQ==\",\"value\":\"Yg==\",\"version\":1}\n{\"keys\":1}", "failed",
+           "line 1 is not in the format of trilith");
+    expect("{\"key\":\"a\",\"value\":\"b\"}\n\n{\"keys\":2}", "a=b failed", "line 2 is not");
 }
 
 Test(import_input, every_truncation_is_detected)
@@ -102,8 +113,10 @@ Test(import_input, a_broken_structure_ends_the_input)
 {
     expect("a\nb\n", "failed", "the format is unknown");
     expect("[][]", "failed", "expected the end of the file");
-    expect("[{\"key\":\"a\",\"value\":\"\"}{}]", "a= failed", "malformed after 1 entries");
-    expect("[{\"key\":\"a\",\"value\":\"\"},]", "a= failed", "expected a complete entry");
+    expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\"}{}]", "a= failed",
+           "malformed after 1 entries");
+    expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\"},]", "a= failed",
+           "expected a complete entry");
     expect("{\"kvs\":1}", "failed", "expected the array kvs");
     expect("{\"header\":{} \"kvs\":[]}", "failed", "expected a comma or }");
     expect("{\"keys\":1}\n", "failed", "line 1 counts 1 keys, but 0 lines");
@@ -113,7 +126,7 @@ Test(import_input, a_broken_structure_ends_the_input)
 Test(import_input, an_oversized_entry_is_skipped_in_bounded_memory)
 {
     char *text;
-    cr_assert_gt(asprintf(&text, "[{\"key\":\"%*s\"},{\"key\":\"a\",\"value\":\"\"}]",
+    cr_assert_gt(asprintf(&text, "[{\"key\":\"%*s\"},{\"key\":\"a\",\"flags\":0,\"value\":\"\"}]",
                           (int)IMPORT_ITEM_BYTES_MAX, ""),
                  0);
     expect(text, "!1 a= end", "longer than any key");

@@ -11,7 +11,8 @@ static enum import_kind parse(const char *line, size_t line_bytes, struct import
     struct import_end end;
     char reason[IMPORT_REASON_BYTES] = "";
     enum import_kind kind = import_row_parse(line, line_bytes, out_row, &end, reason);
-    cr_assert_eq(kind == IMPORT_DAMAGED, reason[0] != '\0', "%.200s: %s", line, reason);
+    cr_assert_eq(kind == IMPORT_DAMAGED || kind == IMPORT_TOO_LARGE, reason[0] != '\0',
+                 "%.200s: %s", line, reason);
     return kind;
 }
 
