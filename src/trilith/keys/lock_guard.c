@@ -7,8 +7,12 @@
  *   the lock expires.
  * - If the guard dies, the kernel kills the command, and the holder kills the rest of its group.
  *
- * Both are subreapers, so they can wait for all processes of the group, and its id is not reused
- * while they send signals to it.
+ * Both are subreapers, so they can wait for all processes of the group, and notice when its id
+ * becomes free.
+ *
+ * When the command's first process ends by itself, the guard kills the rest of the group. After a
+ * signal that asks the job to end, the guard waits for the whole group instead, because a shell
+ * dies at once while its children are still cleaning up.
  */
 
 #include "lock_guard.h"
@@ -28,11 +32,13 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "trilith/base/assert.h"
 #include "trilith/client.h"
 
 #define CODE_NOT_EXECUTABLE 126 /* These three exit codes are those of sh(1). */
 #define CODE_NOT_FOUND 127
 #define CODE_SIGNAL 128
+#define GROUP_POLL_MS 100 /* No signal reports that a process has left the group. */
 
 /* A message from the holder to the guard. */
 struct order {
@@ -44,7 +50,7 @@ struct order {
 /* The state of the guard's process. */
 struct supervisor {
     int socket;
-    int signals; /* a signalfd for SIGCHLD */
+    int signals; /* a signalfd for SIGCHLD and the ending signals */
     int timer;
     int terminal;         /* the controlling terminal; -1 if there is none */
     pid_t holder_group;   /* the process group that gets the terminal back at the end */
@@ -53,8 +59,21 @@ struct supervisor {
     uint64_t ttl_ms;
     uint64_t renewed_ms;
     bool has_sent_term;
+    bool is_ending; /* true once the job has been asked to end */
+    bool is_leader_reaped;
+    int leader_status; /* the wait status of the command's first process, once it is reaped */
     struct guard_report *report;
 };
+
+static const int ending_signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+
+static bool is_ending_signal(int number)
+{
+    for (size_t i = 0; i < TL_COUNT_OF(ending_signals); i++) {
+        if (number == ending_signals[i]) return true;
+    }
+    return false;
+}
 
 /* Arms the timerfd for an absolute time. A poll() timeout would not count the time in which the
  * machine is suspended. */
@@ -65,17 +84,25 @@ static void set_timer(int timer, uint64_t time_ms)
     (void)timerfd_settime(timer, TFD_TIMER_ABSTIME, &time, NULL); /* The arguments are valid. */
 }
 
-/* Kills the group and waits for all of its processes. Returns the wait status of its leader. */
-static int end_group(pid_t group)
+/* Returns whether this process has a child in the group, even if that is a zombie. */
+static bool has_child_in(pid_t group)
 {
-    int leader_status = SIGKILL;
+    siginfo_t child;
+    return waitid(P_PGID, (id_t)group, &child, WEXITED | WNOHANG | WNOWAIT) == 0;
+}
+
+/* Kills the group and waits for all of its processes. Stores the wait status of its leader, unless
+ * `out_leader_status` is NULL because the leader has been reaped. */
+static void end_group(pid_t group, int *out_leader_status)
+{
     (void)kill(-group, SIGKILL);
-    (void)kill(group, SIGKILL); /* The leader may have moved to another group. */
-    while (waitpid(group, &leader_status, 0) < 0 && errno == EINTR) {
+    if (out_leader_status != NULL) {
+        (void)kill(group, SIGKILL); /* The leader may have moved to another group. */
+        while (waitpid(group, out_leader_status, 0) < 0 && errno == EINTR) {
+        }
     }
     while (waitpid(-group, NULL, 0) > 0 || errno == EINTR) {
     }
-    return leader_status;
 }
 
 /* ---- the command's process ---- */
@@ -142,6 +169,7 @@ static bool handle_orders(struct supervisor *supervisor, pid_t group)
             supervisor->renewed_ms = order.renewed_ms;
             continue;
         }
+        supervisor->is_ending |= is_ending_signal((int)order.signal);
         (void)kill(-group, (int)order.signal);
         (void)kill(-group, SIGCONT); /* A stopped command would not act on the signal. */
         if (order.signal == SIGKILL) return false;
@@ -159,6 +187,7 @@ static bool check_time(struct supervisor *supervisor, pid_t group)
     if (now_ms >= kill_ms_of(supervisor)) return false;
     if (is_overdue && !supervisor->has_sent_term) (void)kill(-group, SIGTERM);
     supervisor->has_sent_term = is_overdue;
+    supervisor->is_ending |= is_overdue;
     set_timer(supervisor->timer, is_overdue ? kill_ms_of(supervisor) : term_ms_of(supervisor));
     return true;
 }
@@ -177,33 +206,49 @@ static void continue_command(const struct supervisor *supervisor, pid_t group, i
     }
 }
 
-/* Reaps orphans, and returns false if the command has ended. The command stays a zombie. */
-static bool check_children(const struct supervisor *supervisor, pid_t group)
+/* Reaps the children that have exited, and returns false if the job has ended. A leader that ends
+ * the job stays a zombie. */
+static bool check_children(struct supervisor *supervisor, pid_t group)
 {
-    struct signalfd_siginfo ignored;
-    while (read(supervisor->signals, &ignored, sizeof ignored) > 0) {
+    /* A service manager signals all processes at once, so the holder's order may come too late. */
+    struct signalfd_siginfo received;
+    while (read(supervisor->signals, &received, sizeof received) > 0) {
+        supervisor->is_ending |= is_ending_signal((int)received.ssi_signo);
     }
+
     siginfo_t child = {.si_pid = 0};
-    if (waitid(P_PID, (id_t)group, &child, WSTOPPED | WNOHANG) == 0 && child.si_pid != 0) {
+    idtype_t watched = supervisor->is_leader_reaped ? P_PGID : P_PID;
+    if (waitid(watched, (id_t)group, &child, WSTOPPED | WNOHANG) == 0 && child.si_pid != 0) {
         continue_command(supervisor, group, child.si_status);
     }
+
     for (;;) {
         child.si_pid = 0;
         if (waitid(P_ALL, 0, &child, WEXITED | WNOHANG | WNOWAIT) != 0) return false;
-        if (child.si_pid == 0 || child.si_pid == group) return child.si_pid == 0;
-        (void)waitpid(child.si_pid, NULL, 0);
+        if (child.si_pid == 0) return !supervisor->is_leader_reaped || has_child_in(group);
+        if (child.si_pid == group) {
+            /* Ctrl-C goes directly to a command that has the terminal. */
+            supervisor->is_ending |=
+                child.si_code != CLD_EXITED && is_ending_signal(child.si_status);
+            if (!supervisor->is_ending) return false;
+            supervisor->is_leader_reaped = true;
+        }
+        (void)waitpid(child.si_pid, child.si_pid == group ? &supervisor->leader_status : NULL, 0);
     }
 }
 
 static _Noreturn void run_guard(struct supervisor *supervisor)
 {
-    sigset_t child;
-    (void)sigemptyset(&child);
-    (void)sigaddset(&child, SIGCHLD);
+    sigset_t watched;
+    (void)sigemptyset(&watched);
+    (void)sigaddset(&watched, SIGCHLD);
+    for (size_t i = 0; i < TL_COUNT_OF(ending_signals); i++) {
+        (void)sigaddset(&watched, ending_signals[i]);
+    }
     (void)setpgid(0, 0);
     (void)prctl(PR_SET_NAME, "lock-guard"); /* Another name survives `killall trilith`. */
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
-    supervisor->signals = signalfd(-1, &child, SFD_CLOEXEC | SFD_NONBLOCK);
+    supervisor->signals = signalfd(-1, &watched, SFD_CLOEXEC | SFD_NONBLOCK);
     supervisor->terminal = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NONBLOCK);
     if (supervisor->signals < 0) {
         supervisor->report->exec_errno = errno;
@@ -216,10 +261,11 @@ static _Noreturn void run_guard(struct supervisor *supervisor)
         struct pollfd fds[] = {{.fd = supervisor->socket, .events = POLLIN},
                                {.fd = supervisor->signals, .events = POLLIN},
                                {.fd = supervisor->timer, .events = POLLIN}};
-        (void)poll(fds, 3, -1);
+        (void)poll(fds, 3, supervisor->is_leader_reaped ? GROUP_POLL_MS : -1);
     }
 
-    int status = end_group(group);
+    int status = supervisor->leader_status;
+    end_group(group, supervisor->is_leader_reaped ? NULL : &status);
     if (tcgetpgrp(supervisor->terminal) == group) {
         (void)tcsetpgrp(supervisor->terminal, supervisor->holder_group);
     }
@@ -326,11 +372,10 @@ int guard_end(struct guard *guard, struct guard_report *out_report)
     }
     *out_report = *guard->report;
     out_report->has_died = !WIFEXITED(status);
-    siginfo_t child;
     /* This process inherits the group's processes, unless the guard had already killed them. */
-    if (out_report->has_died && out_report->group != 0 &&
-        waitid(P_PGID, (id_t)out_report->group, &child, WEXITED | WNOHANG | WNOWAIT) == 0) {
-        (void)end_group(out_report->group);
+    if (out_report->has_died && out_report->group != 0 && has_child_in(out_report->group)) {
+        int ignored;
+        end_group(out_report->group, &ignored);
     }
     release_guard(guard);
     return out_report->has_died ? CODE_SIGNAL + SIGKILL : WEXITSTATUS(status);

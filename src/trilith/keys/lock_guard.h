@@ -36,7 +36,8 @@ bool guard_begin(struct guard *out_guard, char *const *command, uint32_t ttl_s);
  * trilith_lock. The first call starts the command. */
 void guard_extend(const struct guard *guard, uint64_t fence, uint64_t renewed_ms);
 /* Sends a signal to the command's process group. Before the command has started, it ends the guard
- * as if the signal had ended the command. */
+ * as if the signal had ended the command. After SIGHUP, SIGINT, SIGQUIT or SIGTERM, the guard runs
+ * until the whole group has exited. */
 void guard_signal(const struct guard *guard, int number);
 /* Waits until the guard has ended, or until this time of trilith_lock_clock_ms(). A signal may end
  * the wait earlier. */

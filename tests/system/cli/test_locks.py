@@ -5,6 +5,7 @@ import os
 import pty
 import signal
 import subprocess
+import sys
 
 import pytest
 
@@ -123,6 +124,72 @@ def test_command_ends_in_time_while_a_renewal_hangs(cluster):
     holder.until(lambda: is_gone(pid), "the command to be killed")
     cluster.nodes[0].resume()
     holder.end(128 + signal.SIGKILL, "not renewed in time")
+
+
+# A worker that reports each signal, and exits only at the end of its input.
+WORKER = """
+import os, signal, sys
+for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+    signal.signal(number, lambda *_: os.write(1, b"signal\\n"))
+os.write(1, b"%d %d\\n" % (os.getppid(), os.getpid()))
+sys.stdin.read()
+print("finished")
+"""
+
+
+def start_job(cluster, key, ttl="600", trap=":"):
+    """Starts a shell with a worker under a lock. Returns the holder and the shell's pid."""
+    script = f'ulimit -c 0; exec 3<&0; {trap}; "$0" -c "$1" <&3 & wait'
+    command = ("sh", "-c", script, sys.executable, WORKER)
+    # A test that runs in the background inherits ignored signals.
+    words = ("env", "--default-signal", program("trilith"), "lock", key, "--ttl", ttl, "--")
+    holder = cluster.spawn(*words, *command, stdin=subprocess.PIPE)
+    return holder, holder.pids()[0]
+
+
+def finish_job(cluster, key, holder, shell, code):
+    """Checks that the lock outlasts the shell, and is released when the worker has finished."""
+    holder.until(lambda: not os.path.exists(f"/proc/{shell}"), "the end of the shell")
+    cluster.run("get", key)
+    holder.process.stdin.close()
+    holder.end(code)
+    assert "finished" in holder.lines
+    cluster.run("get", key, code=3)
+
+
+@pytest.mark.parametrize("name", ["SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM"])
+def test_worker_finishes_after_a_signal_has_ended_its_shell(cluster, name):
+    holder, shell = start_job(cluster, name, trap="trap 'exit 9' HUP INT QUIT TERM")
+    holder.process.send_signal(signal.Signals[name])
+    assert holder.line(1) == "signal"
+    finish_job(cluster, name, holder, shell, 9)
+
+
+def test_worker_finishes_after_a_signal_that_bypasses_the_holder(cluster):
+    holder, shell = start_job(cluster, "direct")
+    os.killpg(shell, signal.SIGINT)
+    finish_job(cluster, "direct", holder, shell, 128 + signal.SIGINT)
+
+
+def test_lock_is_renewed_for_a_worker_until_it_is_lost(cluster):
+    holder, shell = start_job(cluster, "ending", ttl="4")
+    holder.process.terminate()
+    holder.until(lambda: is_gone(shell), "the end of the shell")
+    # An expiring key serves as a timer, which runs longer than the lock's TTL.
+    cluster.run("put", "ending-clock", "", "--ttl", "5")
+    wait_for(lambda: cluster.nodes[0].get("ending-clock").status == 404, 30, "the timer")
+    assert not is_gone(holder.pids()[1])
+    cluster.run("del", "ending")
+    holder.end(128 + signal.SIGTERM, "lost")
+    assert "finished" not in holder.lines
+
+
+def test_worker_of_a_stopped_holder_ends_in_time(cluster):
+    holder, _ = start_job(cluster, "overdue", ttl="3")
+    holder.process.send_signal(signal.SIGSTOP)
+    cluster.run("lock", "overdue", "--", "sh", "-c", f"! kill -0 {holder.pids()[1]}")
+    holder.process.send_signal(signal.SIGCONT)
+    holder.end(128 + signal.SIGTERM, "not renewed in time")
 
 
 def test_command_reads_the_terminal(cluster):
