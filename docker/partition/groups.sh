@@ -74,7 +74,7 @@ add_link_requests() { # fail-link|fix-link
 cut_and_put() {
     local requests=()
     add_link_requests fail-link
-    curl --fail-early "${requests[@]:1}" --next -sS -m 60 --noproxy '*' -w '\n' -X PUT --data-raw "${put#*=}" \
+    curl --fail-early "${requests[@]:1}" --next -sS -m 60 --noproxy '*' -X PUT --data-raw "${put#*=}" \
         "http://127.0.0.1:$(port_of "${first_group[0]}")/v1/kv/${put%%=*}" || {
         fix_cut_links
         fail 1 "--put needs all nodes of the first group to be running"

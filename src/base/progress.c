@@ -7,12 +7,13 @@
 #include <unistd.h>
 
 #include "trilith/base/clock.h"
+#include "trilith/base/size.h"
 
 #define WHAT_COLUMNS 20
 #define BAR_CELLS 40
 /* A bar with bytes is shorter, so that its line fits into 80 columns. */
 #define BYTES_WHAT_COLUMNS 8
-#define BYTES_BAR_CELLS 20
+#define BYTES_BAR_CELLS 18
 #define TIME_LEFT_BYTES 48u
 #define INTERVAL_MS 100u
 #define ESTIMATE_MS 1000u /* the elapsed time before the remaining time is estimated */
@@ -82,8 +83,8 @@ void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end)
 {
     if (!is_redraw_due(progress, false)) return;
     uint64_t spent_ms = progress->drawn_ms - progress->begun_ms;
-    (void)snprintf(progress->note, sizeof progress->note, "%.1f MB, %.1f MB/s", (double)done / 1e6,
-                   spent_ms > 0 ? (double)done / 1e3 / (double)spent_ms : 0);
+    (void)snprintf(progress->note, sizeof progress->note, "%s, %s/s", size_text_of(done).text,
+                   size_text_of(spent_ms > 0 ? done * 1000 / spent_ms : 0).text);
     draw(progress, end > 0 ? done : 0, end > 0 ? end : 1, BYTES_WHAT_COLUMNS, BYTES_BAR_CELLS);
 }
 

@@ -27,6 +27,7 @@
 #include "../trilith/common/node_config.h"
 #include "report.h"
 #include "trilith/backup/replay.h"
+#include "trilith/base/size.h"
 #include "trilith/store/library.h"
 
 #define PROBE_TIMEOUT_MS 3000u
@@ -158,9 +159,9 @@ static bool check_free(const char *dir, const char *name, uint64_t needed_bytes)
     if (statvfs(dir, &status) != 0) return fail_errno(dir);
     uint64_t free_bytes = (uint64_t)status.f_bavail * status.f_frsize;
     if (free_bytes >= needed_bytes) return true;
-    return report_error("%s has %" PRIu64 " MiB of free space, and needs %" PRIu64 " MiB; enlarge "
-                        "it, or choose a larger disk for the temporary files with --temp-dir",
-                        name, free_bytes >> 20, needed_bytes >> 20);
+    return report_error("%s has %s of free space, and needs %s; enlarge it, or choose "
+                        "a larger disk for the temporary files with --temp-dir",
+                        name, size_text_of(free_bytes).text, size_text_of(needed_bytes).text);
 }
 
 /* Checks the space for each file, and for one table: first a temporary table, then the new one. */

@@ -63,8 +63,9 @@ const struct verb verbs[] = {
                  "delete --prefix session/"},
     {"del", NULL, "[KEY]", "the same as delete", cli_delete, 0, 1, .options = OPTIONS_DELETE,
      .examples = "del visits"},
-    {"scan", NULL, "[PREFIX]", "list keys in order", cli_scan, 0, 1, .options = OPTIONS_SCAN,
-     .summary = "list keys in order",
+    {"scan", NULL, "[PREFIX]",
+     "list keys in order; raw output has one line for each key, with escapes in the value",
+     cli_scan, 0, 1, .options = OPTIONS_SCAN, .summary = "list keys in order",
      .examples = "scan shop/ --limit 10\n"
                  "scan shop/ --count"},
     {"ls", NULL, "[PREFIX]", "the same as scan", cli_scan, 0, 1, .options = OPTIONS_SCAN,
@@ -128,8 +129,8 @@ const struct verb verbs[] = {
      .timeout_ms = LONG_TIMEOUT_MS, .summary = "write keys as lines of JSON",
      .examples = "export --prefix shop/ shop.jsonl"},
     {"import", NULL, "FILE|-",
-     "write the keys of an export into the cluster; also reads etcdctl get -w json and consul kv "
-     "export",
+     "check a whole export, and then write its keys into the cluster; also reads etcdctl get -w "
+     "json and consul kv export",
      cli_import, 1, 1, .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_NO_ROUTING),
      .timeout_ms = LONG_TIMEOUT_MS,
      .summary = "read keys from an export of Trilith, etcd or Consul",

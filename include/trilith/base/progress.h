@@ -25,7 +25,7 @@ __attribute__((format(printf, 2, 3))) struct progress progress_begin(uint64_t fi
 /* Redraws the bar. `context` is the struct progress. Always returns true, which tells a caller that
  * uses this function as a callback to continue. */
 bool progress_draw(void *context, uint64_t done, uint64_t end);
-/* Draws a bar with the megabytes done and their rate. `end` is 0 if the total is unknown. */
+/* Draws a bar with the bytes done and their rate. `end` is 0 if the total is unknown. */
 void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end);
 void progress_clear(const struct progress *progress); /* erases the bar */
 

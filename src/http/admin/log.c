@@ -104,7 +104,7 @@ static void on_entries(struct exchange *exchange, enum tl_err err,
     } else {
         text_add_string(&text, "null");
     }
-    text_add_string(&text, "}\n");
+    text_add_string(&text, "}");
     respond_json(exchange, 200, &text);
 }
 
@@ -262,7 +262,7 @@ static void on_verified(struct exchange *exchange, enum tl_err err,
         text_add_string(&text, ",\"reason\":");
         (void)item_add_bytes(&text, bytes_of(query->fault.reason)); /* always UTF-8 */
     }
-    text_add_string(&text, "}\n");
+    text_add_string(&text, "}");
     respond_json(exchange, 200, &text);
 }
 

@@ -507,6 +507,7 @@ struct exchange {
 
     /* The response. */
     bool has_responded;
+    bool is_v1;              /* true if the path begins with /v1/ */
     bool is_position_hidden; /* true to omit the Trilith- headers and Server-Timing */
     bool is_head_minimal;    /* true to send only the headers that gRPC needs */
     bool is_body_static;     /* true for a built-in file: cacheable, and not held memory */
@@ -881,8 +882,9 @@ void respond_piece(struct exchange *exchange, struct bytes piece, bool is_last);
 /* Responds with the text, or with 429 if its memory was refused. */
 void respond_built(struct exchange *exchange, int status, const char *content_type,
                    const struct text *text);
-/* Calls respond_built() with the type application/json. */
-void respond_json(struct exchange *exchange, int status, const struct text *text);
+/* Calls respond_built() with the type application/json. For /v1 it first ends the text with a
+ * newline, so that the prompt of a shell begins on its own line. */
+void respond_json(struct exchange *exchange, int status, struct text *text);
 void respond_text(struct exchange *exchange, int status, const char *body);
 void respond_empty(struct exchange *exchange, int status);
 /* The protocol calls this function when it can accept the next piece of the body. */

@@ -294,8 +294,9 @@ void respond_built(struct exchange *exchange, int status, const char *content_ty
     respond(exchange, status, bytes_of(content_type), text_bytes(text));
 }
 
-void respond_json(struct exchange *exchange, int status, const struct text *text)
+void respond_json(struct exchange *exchange, int status, struct text *text)
 {
+    if (exchange->is_v1) text_end_line(text);
     respond_built(exchange, status, "application/json", text);
 }
 

@@ -405,6 +405,7 @@ static void send_refusal(struct http_connection *connection, const struct failur
 
     struct text body = text_make(&pool, REFUSAL_BYTES_MAX);
     failure_add(&body, failure, bytes_make(NULL, 0));
+    text_end_line(&body);
     struct text text = text_make(&pool, REFUSAL_BYTES_MAX);
     text_printf(&text,
                 "HTTP/1.1 %d %s\r\nDate: %s\r\nConnection: close\r\nContent-Length: %zu\r\n"

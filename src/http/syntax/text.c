@@ -82,6 +82,13 @@ void text_add(struct text *text, struct bytes bytes)
     text->count += bytes.count;
 }
 
+void text_end_line(struct text *text)
+{
+    if (text->is_refused) return;
+    if (text->count == text->capacity) text_resize(text, text->capacity + 1);
+    text->data[text->count++] = '\n';
+}
+
 void text_add_u64(struct text *text, uint64_t value)
 {
     static const char pairs[] = "00010203040506070809101112131415161718192021222324"

@@ -43,6 +43,9 @@ static inline void text_add_string(struct text *text, const char *string)
 {
     text_add(text, bytes_of(string));
 }
+/* Adds a newline without asking reserve(), so that a complete response cannot fail for its last
+ * byte. A text that has been refused stays empty. */
+void text_end_line(struct text *text);
 void text_add_u64(struct text *text, uint64_t value);
 void text_add_i64(struct text *text, int64_t value);
 /* Adds a number of thousandths as a decimal: 1234 becomes "1.234". */

@@ -325,8 +325,9 @@ static void refuse_by_plan(struct node_change *change, struct plan_result result
     } refusals[] = {
         [PLAN_CHANGED] = {NULL, NULL},
         [PLAN_SAME] = {NULL, NULL},
-        [PLAN_NOT_SHARDED] = {"not_sharded", "the cluster was formed without shards: export it and "
-                                             "import it into a new one"},
+        [PLAN_NOT_SHARDED] = {"not_sharded",
+                              "the cluster was formed without shards: back it up, and "
+                              "restore the backup into a new cluster with shards"},
         [PLAN_BY_REPLICAS] = {"by_replicas", "the cluster was formed with --replicas: its shards "
                                              "follow from its members"},
         [PLAN_FEW_MEMBERS] = {"too_few_members",

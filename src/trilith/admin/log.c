@@ -126,7 +126,7 @@ static int verify_one(struct cli *cli)
         record_result(&node, result);
         print_checked(&node, 1);
     } else {
-        cli_write_json((const char *)response.body);
+        cli_print_json_body(&response);
     }
     if (result != NULL && !json_is_true(json_object_get(result, "ok"))) code = TRILITH_ERROR;
 

@@ -12,10 +12,10 @@
 #include "../cluster/cluster.h"
 #include "../common/retry.h"
 #include "trilith/base/clock.h"
+#include "trilith/base/size.h"
 
 #define POLL_MS 50u
 #define ERROR_BYTES 640u
-#define MIB (1024.0 * 1024.0)
 
 static unsigned long long clock_s(void)
 {
@@ -349,9 +349,9 @@ static void report_defrag(struct defrag *defrag, const struct job *job, long lon
     if (has_failed(job)) {
         (void)printf(": failed: %s.\n", job->error);
     } else {
-        (void)printf(": %.1f MiB before, %.1f MiB after.\n",
-                     (double)cli_json_number(report, "bytes_before") / MIB,
-                     (double)cli_json_number(report, "bytes_after") / MIB);
+        (void)printf(": %s before, %s after.\n",
+                     size_text_of(cli_json_number(report, "bytes_before")).text,
+                     size_text_of(cli_json_number(report, "bytes_after")).text);
     }
     (void)fflush(stdout); /* main checks stdout at the end. */
 }

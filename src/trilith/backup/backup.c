@@ -10,6 +10,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "trilith/base/size.h"
+
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
 static atomic_int caught_signal;
@@ -103,9 +105,9 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
                       output->options->allows_missing && !is_whole ? ",\"complete\":false" : "",
                       details);
     } else {
-        (void)fprintf(stderr, "%sSaved %" PRIu64 " key%s%s%s (%.1f MB).\n%s", clear, keys_count,
+        (void)fprintf(stderr, "%sSaved %" PRIu64 " key%s%s%s (%s).\n%s", clear, keys_count,
                       keys_count == 1 ? "" : "s", is_whole ? "" : " of ", groups,
-                      (double)summary->bytes / 1e6, details);
+                      size_text_of(summary->bytes).text, details);
         if (output->options->allows_missing) backup_print_missing(stderr, &summary->head);
     }
 }

@@ -10,6 +10,7 @@
 
 #include "cluster.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/size.h"
 #include "trilith/wire/tablet.h"
 
 #define NOTES_BYTES 65536u
@@ -104,8 +105,8 @@ static void note_space(struct notes *notes, const char *address, const json_t *r
         note(notes, "%s has no free space for new data: its --map-size of %llu bytes is reached.\n",
              address, cli_json_number(disk, "map_limit_bytes"));
     } else {
-        note(notes, "%s has no free space for new data: its file system has %llu MiB left.\n",
-             address, cli_json_number(disk, "free_bytes") / (1024 * 1024));
+        note(notes, "%s has no free space for new data: its file system has %s left.\n", address,
+             size_text_of(cli_json_number(disk, "free_bytes")).text);
     }
 }
 
@@ -533,9 +534,9 @@ static void print_backup(const char *name, const json_t *last)
     unsigned long long age_s = cli_json_number(last, "age_s");
     (void)printf("Last backup%s%s: ", before_name, name);
     cli_print_duration(age_s);
-    (void)printf(" ago%s, %.1f MB, in %s\n",
-                 age_s > 2 * cli_json_number(last, "interval_s") ? " (overdue)" : "",
-                 (double)cli_json_number(last, "bytes") / 1e6, cli_json_text(last, "destination"));
+    (void)printf(
+        " ago%s, %s, in %s\n", age_s > 2 * cli_json_number(last, "interval_s") ? " (overdue)" : "",
+        size_text_of(cli_json_number(last, "bytes")).text, cli_json_text(last, "destination"));
 }
 
 static void print_archive(const json_t *archive)

@@ -9,6 +9,7 @@
 #include "../common/retry.h"
 
 #include "trilith/base/assert.h"
+#include "trilith/base/size.h"
 
 #define NODE_TIMEOUT_MS 3000u
 #define SLOW_MS 3000u
@@ -140,8 +141,8 @@ static void draw(struct wait *wait)
     /* The total is unknown until the tablets have begun to move. */
     uint64_t work = bytes + count * REPLICA_BYTES;
     wait->work_max = TL_MAX(wait->work_max, work);
-    (void)snprintf(wait->progress.note, sizeof wait->progress.note,
-                   "%llu replica%s, %llu MiB to fill", count, count == 1 ? "" : "s", bytes >> 20);
+    (void)snprintf(wait->progress.note, sizeof wait->progress.note, "%llu replica%s, %s to fill",
+                   count, count == 1 ? "" : "s", size_text_of(bytes).text);
     (void)progress_draw(&wait->progress, wait->work_max - work, TL_MAX(wait->work_max, 1u));
 }
 

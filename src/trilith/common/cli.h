@@ -304,6 +304,10 @@ struct cli_bytes cli_decode(const struct json_t *object, const char *name,
 /* Sets a cell to the decoded text, or to its size if it is binary. */
 void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t column,
                            const struct cli_bytes *decoded);
+/* Prints the key of an item unchanged, for a line of raw output. If the key has a tab, a line end
+ * or a NUL, it prints an error instead and returns false, because a script would read another key,
+ * with or without escapes. */
+bool cli_print_raw_key(const struct json_t *item, const char *verb);
 /* Parses the JSON body of a response, and clears the response. The caller owns the result. Returns
  * NULL after reporting an error; *out_code is then the exit code. */
 struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
@@ -317,6 +321,8 @@ void cli_print_json(const struct json_t *root);
 void cli_print_json_line(const struct json_t *root);
 /* Writes JSON text to standard output, and escapes control characters other than white space. */
 void cli_write_json(const char *text);
+/* Prints the JSON body of a response with one final newline, whether or not the node sent one. */
+void cli_print_json_body(const struct trilith_response *response);
 
 /* Adds a field to the object, and takes ownership of `value`. Omits the field if memory runs
  * out. */

@@ -39,6 +39,29 @@ void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t colum
     }
 }
 
+bool cli_print_raw_key(const json_t *item, const char *verb)
+{
+    struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+    bool is_safe = true;
+    for (size_t i = 0; i < key.count && is_safe; i++) {
+        is_safe = strchr("\t\n\r", key.data[i]) == NULL; /* strchr() also matches a NUL. */
+    }
+
+    if (is_safe) {
+        (void)fwrite(key.data, 1, key.count, stdout); /* main checks stdout at the end */
+    } else {
+        char *shown = json_dumps(json_object_get(item, "key"), JSON_ENCODE_ANY | JSON_ENSURE_ASCII);
+        (void)fflush(stdout);
+        (void)fprintf(stderr,
+                      "trilith: %s: the key %s%s contains a tab, a line end or a NUL, so the list "
+                      "ends before it; use -o json\n",
+                      verb, shown != NULL ? shown : "", key.is_text ? "" : " (in base64)");
+        free(shown);
+    }
+    free(key.data);
+    return is_safe;
+}
+
 bool cli_parse_positive(const char *text, uint64_t most, uint64_t *out_value)
 {
     errno = 0;

@@ -183,6 +183,13 @@ void cli_write_json(const char *text)
     (void)fputs(begin, stdout); /* main checks stdout at the end */
 }
 
+void cli_print_json_body(const struct trilith_response *response)
+{
+    size_t count = response->body_bytes;
+    if (count > 0) cli_write_json((const char *)response->body);
+    if (count == 0 || response->body[count - 1] != '\n') (void)putchar('\n');
+}
+
 static void print_json(const json_t *root, size_t flags)
 {
     char *dump = json_dumps(root, flags);

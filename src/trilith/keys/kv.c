@@ -152,10 +152,8 @@ int cli_checkpoint(struct cli *cli)
 static int print_write(const struct cli *cli, const char *key,
                        const struct trilith_response *response, const char *number_name)
 {
-    const char *body = response->body != NULL ? (const char *)response->body : "";
     if (cli->format == CLI_FORMAT_JSON) {
-        cli_write_json(body);
-        (void)putchar('\n');
+        cli_print_json_body(response);
         return TRILITH_OK;
     }
 

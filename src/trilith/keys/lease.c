@@ -104,28 +104,38 @@ static int keep(struct cli *cli, uint64_t lease)
 
 /* ---- show ---- */
 
-static void print_keys(const struct cli *cli, const json_t *keys)
+static void print_plain_key(const json_t *item)
 {
-    for (size_t i = 0; i < json_array_size(keys); i++) {
-        struct cli_bytes key = cli_decode(json_array_get(keys, i), "key", "key_encoding");
-        bool is_raw = cli->format == CLI_FORMAT_RAW;
-        if (!is_raw && !key.is_text) (void)printf("(%zu bytes)", key.count);
-        for (size_t at = 0; at < key.count && (is_raw || key.is_text); at++) {
-            (void)putchar(is_raw ? key.data[at] : cli_plain_byte(key.data, key.count, at));
-        }
-        (void)putchar('\n');
-        free(key.data);
+    struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+    if (!key.is_text) (void)printf("(%zu bytes)", key.count);
+    for (size_t at = 0; at < key.count && key.is_text; at++) {
+        (void)putchar(cli_plain_byte(key.data, key.count, at));
     }
+    free(key.data);
 }
 
-static void print_lease(const struct cli *cli, json_t *root)
+/* Prints one line for each key, and returns the exit code. */
+static int print_keys(const struct cli *cli, const json_t *keys)
+{
+    for (size_t i = 0; i < json_array_size(keys); i++) {
+        if (cli->format != CLI_FORMAT_RAW) {
+            print_plain_key(json_array_get(keys, i));
+        } else if (!cli_print_raw_key(json_array_get(keys, i), "lease")) {
+            return TRILITH_ERROR;
+        }
+        (void)putchar('\n');
+    }
+    return TRILITH_OK;
+}
+
+static int print_lease(const struct cli *cli, json_t *root)
 {
     const json_t *keys = json_object_get(root, "keys");
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_object_del(root, "next");
         (void)json_object_del(root, "next_encoding");
         cli_print_json_line(root);
-        return;
+        return TRILITH_OK;
     }
 
     if (cli->format == CLI_FORMAT_TABLE) {
@@ -137,7 +147,7 @@ static void print_lease(const struct cli *cli, json_t *root)
         cli_table_set(&table, 1, 3, "%zu", json_array_size(keys));
         cli_table_print(&table);
     }
-    print_keys(cli, keys);
+    return print_keys(cli, keys);
 }
 
 /* Prints a lease and its keys, after merging the keys of all pages into the first page. */
@@ -162,7 +172,7 @@ static int show(struct cli *cli, uint64_t lease)
         json_decref(page);
     } while (after.data != NULL);
 
-    if (code == TRILITH_OK) print_lease(cli, root);
+    if (code == TRILITH_OK) code = print_lease(cli, root);
     json_decref(root);
     return code;
 }

@@ -45,24 +45,57 @@ static void add_rows(struct cli_table *table, const json_t *items, bool keys_onl
     }
 }
 
-/* Prints one line for each key: its bytes, a tab and those of the value. */
-static void print_raw(const json_t *items)
+/* Returns the escape of a byte of a value as `printf %b` reads it, or NULL if it needs none. */
+static const char *escape_of(uint8_t byte)
+{
+    switch (byte) {
+    case '\\':
+        return "\\\\";
+    case '\t':
+        return "\\t";
+    case '\n':
+        return "\\n";
+    case '\r':
+        return "\\r";
+    case '\0':
+        return "\\0000";
+    default:
+        return NULL;
+    }
+}
+
+static void print_escaped(const struct cli_bytes *value)
+{
+    size_t begin = 0; /* the first byte that is not written yet */
+    for (size_t i = 0; i < value->count; i++) {
+        const char *escape = escape_of(value->data[i]);
+        if (escape == NULL) continue;
+        (void)fwrite(value->data + begin, 1, i - begin, stdout);
+        (void)fputs(escape, stdout);
+        begin = i + 1;
+    }
+    /* main checks stdout at the end */
+    (void)fwrite(value->data + begin, 1, value->count - begin, stdout);
+}
+
+/* Prints one line for each key: its bytes, a tab and the escaped value. Returns false after
+ * reporting a key that does not fit into such a line. */
+static bool print_raw(const json_t *items)
 {
     size_t i;
     json_t *item;
     json_array_foreach(items, i, item)
     {
-        struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+        if (!cli_print_raw_key(item, "scan")) return false;
         struct cli_bytes value = cli_decode(item, "value", "encoding");
-        (void)fwrite(key.data, 1, key.count, stdout); /* main checks stdout at the end */
         if (value.data != NULL) {
             (void)putchar('\t');
-            (void)fwrite(value.data, 1, value.count, stdout);
+            print_escaped(&value);
         }
         (void)putchar('\n');
-        free(key.data);
         free(value.data);
     }
+    return true;
 }
 
 /* Prints each item as one line of JSON. */
@@ -94,7 +127,8 @@ static void print_literals(const json_t *items)
     }
 }
 
-static void print_items(const struct cli *cli, struct cli_table *table, const json_t *items)
+/* Prints the items of a page, and returns the exit code. */
+static int print_items(const struct cli *cli, struct cli_table *table, const json_t *items)
 {
     switch (cli->format) {
     case CLI_FORMAT_TABLE:
@@ -104,12 +138,12 @@ static void print_items(const struct cli *cli, struct cli_table *table, const js
         print_json(items);
         break;
     case CLI_FORMAT_RAW:
-        print_raw(items);
-        break;
+        return print_raw(items) ? TRILITH_OK : TRILITH_ERROR;
     case CLI_FORMAT_LITERAL:
         print_literals(items);
         break;
     }
+    return TRILITH_OK;
 }
 
 static uint32_t page_limit(const struct cli *cli, uint64_t rows_count)
@@ -149,11 +183,14 @@ int cli_scan(struct cli *cli)
             break;
         }
 
-        if (!cli->options->ls.count) print_items(cli, &table, json_object_get(page, "items"));
+        if (!cli->options->ls.count) {
+            code = print_items(cli, &table, json_object_get(page, "items"));
+        }
         rows_count += (uint64_t)json_integer_value(json_object_get(page, "count"));
         next = cli_decode(page, "next", "next_encoding");
         json_decref(page);
-    } while (next.data != NULL && (cli->options->limit == 0 || rows_count < cli->options->limit));
+    } while (code == TRILITH_OK && next.data != NULL &&
+             (cli->options->limit == 0 || rows_count < cli->options->limit));
     free(next.data);
 
     bool has_table = !cli->options->ls.count && cli->format == CLI_FORMAT_TABLE;

@@ -68,10 +68,8 @@ static void print_table(const json_t *root)
 
 static int print_response(const struct cli *cli, const struct trilith_response *response)
 {
-    const char *body = response->body != NULL ? (const char *)response->body : "";
     if (cli->format == CLI_FORMAT_JSON) {
-        cli_write_json(body);
-        (void)putchar('\n');
+        cli_print_json_body(response);
         return TRILITH_OK;
     }
     json_t *root = cli_parse_items(response);

@@ -249,7 +249,7 @@ def test_a_failed_output_keeps_the_previous_file(old, path):
     # Snapshots that were not released would block this backup until they expire after a minute.
     done, shown = run_on_terminal(command(old.nodes, "--timeout", "30", "backup", "/dev/null"))
     assert done.returncode == 0, shown
-    assert re.search(r"\rbackup +\[.*\] +\d+ % +[\d.]+ MB, [\d.]+ MB/s", shown), shown
+    assert re.search(r"\rbackup +\[.*\] +\d+ % +[\d.]+ \w+, [\d.]+ \w+/s", shown), shown
 
 
 def check_bad_files(good, path, new):

@@ -25,6 +25,7 @@ VARYING = (
     # A node without a majority reports no_quorum or no_leader depending on timing, so both are
     # treated as equal.
     (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
+    (r"\([\d.]+ (bytes|KiB|MiB)\)", "(SIZE)"),
     (r"\d+(\.\d+)?", "N"),
     (r"[ \t]+", " "),
 )

@@ -83,7 +83,7 @@ def test_an_unsharded_cluster_appears_as_one_shard(new_cluster):
     repeated(check_output)
     assert trilith(node, "reshard", "1") == "The cluster has 1 shard.\nCannot lose another node.\n"
     error = trilith(node, "reshard", "2", code=1)
-    assert "export it and import it into a new one (not_sharded, HTTP 409)" in error
+    assert "restore the backup into a new cluster with shards (not_sharded, HTTP 409)" in error
 
 
 def test_status_shows_a_failure_its_replacement_and_a_slow_disk(new_cluster):
@@ -300,7 +300,7 @@ def test_reshard_reports_on_a_terminal_and_in_a_pipe(nodes):
     done, shown = run_on_terminal([program("trilith"), "-e", a.address, "reshard", "1"])
     assert done.returncode == 0, done
     check_end(a, done.stdout.decode(), "The cluster has 1 shard.")
-    assert re.search(r"\rreshard +\[#* *\] +\d+ %  \d+ replicas?, \d+ MiB to fill", shown), shown
+    assert re.search(r"\rreshard +\[#* *\] +\d+ %  \d+ replicas?, [\d.]+ \w+ to fill", shown), shown
     wait_settled(a)
     (shard,) = shards(a)
     assert len(shard["members"]) == 4 and not shard["guests"], shard

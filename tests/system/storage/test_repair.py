@@ -468,7 +468,7 @@ def test_a_defrag_under_load_shrinks_the_tables(seed, chance):
                 r["bytes_before"] > 24 << 20 and r["bytes_after"] < compact_bytes for r in results
             ), results
             for _ in range(3):
-                assert trilith(0, cluster.nodes, "defrag").count("MiB after") == 3
+                assert trilith(0, cluster.nodes, "defrag").count(" after.") == 3
             print(
                 f"repair: defrag under load shrinks a table from {results[0]['bytes_before']} to "
                 f"{results[0]['bytes_after']} bytes"
@@ -482,7 +482,7 @@ def test_a_defrag_under_load_shrinks_the_tables(seed, chance):
         trilith(3, cluster.nodes, "defrag", "--group", "2")
         cluster.nodes[0].kill()
         lines = trilith(1, cluster.nodes, "defrag")
-        assert lines.count("MiB after") == 2 and "failed: the node does not respond" in lines, lines
+        assert lines.count(" after.") == 2 and "failed: the node does not respond" in lines, lines
 
 
 def test_nodes_rewrite_tables_that_are_mostly_free_pages(new_cluster, seed):

@@ -451,7 +451,7 @@ Test(http_connection, a_transaction_that_has_written_loses_its_results_and_is_no
     (void)expect_json("POST", "/v1/txn",
                       "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"},"
                       "{\"op\":\"get\",\"key\":\"k\"}]}",
-                      200, "{\"succeeded\":true,\"revision\":12,\"results\":null}");
+                      200, "{\"succeeded\":true,\"revision\":12,\"results\":null}\n");
     buf_release(results);
 }
 

@@ -30,7 +30,7 @@ Test(http_kv, put_creates_with_201_and_returns_its_position)
     struct response *response = request("PUT", "/v1/kv/stone", "", "granite");
     cr_assert_eq(response->status, 201);
     cr_assert_str_eq(body_of(response),
-                     "{\"key\":\"stone\",\"revision\":12,\"version\":1,\"replaced\":false}");
+                     "{\"key\":\"stone\",\"revision\":12,\"version\":1,\"replaced\":false}\n");
     cr_assert_str_eq(header(response, "ETag"), "\"12\"");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
     cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "2000");
@@ -47,7 +47,7 @@ Test(http_kv, put_replaces_with_200)
     struct response *response = request("PUT", "/v1/kv/stone", "", "slate");
     cr_assert_eq(response->status, 200);
     cr_assert_str_eq(body_of(response),
-                     "{\"key\":\"stone\",\"revision\":12,\"version\":3,\"replaced\":true}");
+                     "{\"key\":\"stone\",\"revision\":12,\"version\":3,\"replaced\":true}\n");
 }
 
 Test(http_kv, put_hands_everything_to_the_node)
@@ -121,7 +121,7 @@ Test(http_kv, delete_returns_deleted)
     fake.result.status = KV_DELETED;
     struct response *response = request("DELETE", "/v1/kv/stone", "", NULL);
     cr_assert_eq(response->status, 200);
-    cr_assert_str_eq(body_of(response), "{\"key\":\"stone\",\"revision\":12,\"deleted\":true}");
+    cr_assert_str_eq(body_of(response), "{\"key\":\"stone\",\"revision\":12,\"deleted\":true}\n");
     cr_assert_eq(fake.command.type, COMMAND_DELETE);
 }
 

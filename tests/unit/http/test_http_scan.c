@@ -39,19 +39,19 @@ Test(http_scan, a_page_lists_its_rows_and_where_the_next_one_goes_on)
                      "{\"key\":\"a\",\"value\":\"a\",\"encoding\":\"utf-8\",\"revision\":100,"
                      "\"version\":1},"
                      "{\"key\":\"b\",\"value\":\"b\",\"encoding\":\"utf-8\",\"revision\":101,"
-                     "\"version\":2}],\"next\":\"b\",\"count\":2}");
+                     "\"version\":2}],\"next\":\"b\",\"count\":2}\n");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "9");
     cr_assert_str_eq(header(response, "Content-Type"), "application/json");
     response = get("/v1/kv?limit=2&after=b");
     cr_assert_str_eq(body_of(response),
                      "{\"items\":["
                      "{\"key\":\"c\",\"value\":\"c\",\"encoding\":\"utf-8\",\"revision\":102,"
-                     "\"version\":3}],\"next\":null,\"count\":1}");
+                     "\"version\":3}],\"next\":null,\"count\":1}\n");
 }
 
 Test(http_scan, without_rows_it_is_an_empty_page)
 {
-    cr_assert_str_eq(body_of(get("/v1/kv")), "{\"items\":[],\"next\":null,\"count\":0}");
+    cr_assert_str_eq(body_of(get("/v1/kv")), "{\"items\":[],\"next\":null,\"count\":0}\n");
 }
 
 Test(http_scan, what_is_no_text_is_returned_in_base64)
@@ -62,7 +62,7 @@ Test(http_scan, what_is_no_text_is_returned_in_base64)
     cr_assert_str_eq(body_of(get("/v1/kv?limit=1")),
                      "{\"items\":[{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"value\":\"/w==\","
                      "\"encoding\":\"base64\",\"revision\":100,\"version\":1}],"
-                     "\"next\":\"/w==\",\"next_encoding\":\"base64\",\"count\":1}");
+                     "\"next\":\"/w==\",\"next_encoding\":\"base64\",\"count\":1}\n");
 }
 
 Test(http_scan, keys_only_leaves_values_out)
@@ -70,7 +70,7 @@ Test(http_scan, keys_only_leaves_values_out)
     set_keys(1);
     cr_assert_str_eq(body_of(get("/v1/kv?keys_only=1")),
                      "{\"items\":[{\"key\":\"a\",\"revision\":100,\"version\":1}],"
-                     "\"next\":null,\"count\":1}");
+                     "\"next\":null,\"count\":1}\n");
     cr_assert(fake.seen_page.has_no_values);
 }
 
@@ -80,7 +80,7 @@ Test(http_scan, content_types_are_returned_on_request)
     cr_assert_str_eq(body_of(get("/v1/kv?content_types=1&group=1")),
                      "{\"items\":[{\"key\":\"a\",\"value\":\"a\",\"encoding\":\"utf-8\","
                      "\"content_type\":\"text/plain\",\"revision\":100,\"version\":1}],"
-                     "\"next\":null,\"count\":1}");
+                     "\"next\":null,\"count\":1}\n");
     cr_assert_eq(get("/v1/kv?group=2")->status, 404, "there is one group without shards");
     cr_assert_eq(get("/v1/kv?group=0")->status, 404, "it holds no keys");
     cr_assert_eq(get("/v1/kv?group=x")->status, 400);
@@ -114,7 +114,7 @@ Test(http_scan, a_count_goes_on_over_as_many_turns_as_it_needs)
     set_keys(5);
     fake.scan_rows_per_view = 2;
     struct response *response = get("/v1/kv?count_only=1&start=a");
-    cr_assert_str_eq(body_of(response), "{\"items\":[],\"next\":null,\"count\":5}");
+    cr_assert_str_eq(body_of(response), "{\"items\":[],\"next\":null,\"count\":5}\n");
     cr_assert_eq(fake.scans_count, 3);
     cr_assert_null(fake.seen_page.on_row);
 }
@@ -124,7 +124,7 @@ Test(http_scan, a_count_of_everything_is_known)
     set_keys(5);
     fake.group.state.rows_count = 123456;
     cr_assert_str_eq(body_of(get("/v1/kv?count_only=1")),
-                     "{\"items\":[],\"next\":null,\"count\":123456}");
+                     "{\"items\":[],\"next\":null,\"count\":123456}\n");
     cr_assert_eq(fake.scans_count, 0);
 }
 

@@ -306,13 +306,13 @@ Test(http_shards, a_page_is_merged_of_all_tablets)
                      "{\"key\":\"a\",\"value\":\"1\",\"encoding\":\"utf-8\",\"revision\":11,"
                      "\"version\":1},"
                      "{\"key\":\"b\",\"value\":\"2\",\"encoding\":\"utf-8\",\"revision\":12,"
-                     "\"version\":1}],\"next\":\"b\",\"count\":2}");
+                     "\"version\":1}],\"next\":\"b\",\"count\":2}\n");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "0", "it is of no single tablet");
     cr_assert_eq(fake.fetches_count, TABLETS_COUNT);
     cr_assert_str_eq(body_of(get("/v1/kv?start=c&keys_only=1")),
                      "{\"items\":[{\"key\":\"c\",\"revision\":13,\"version\":1}],"
-                     "\"next\":null,\"count\":1}");
-    cr_assert_str_eq(body_of(get("/v1/kv?prefix=d")), "{\"items\":[],\"next\":null,\"count\":0}");
+                     "\"next\":null,\"count\":1}\n");
+    cr_assert_str_eq(body_of(get("/v1/kv?prefix=d")), "{\"items\":[],\"next\":null,\"count\":0}\n");
     cr_assert_eq(fake.reads_count, 0);
 }
 
@@ -434,7 +434,7 @@ Test(http_shards, a_page_whose_rows_are_deleted_between_its_passes_is_empty_but_
     fake.deletes_first_row_at = TABLETS_COUNT + 1;
     client_send(fd, head, strlen(head));
     cr_assert_str_eq(body_of(client_receive(fd, true)),
-                     "{\"items\":[],\"next\":\"a\",\"count\":0}");
+                     "{\"items\":[],\"next\":\"a\",\"count\":0}\n");
     close(fd);
 }
 
@@ -442,9 +442,9 @@ Test(http_shards, a_count_is_the_sum_of_all_tablets)
 {
     add_rows(200, "k");
     cr_assert_str_eq(body_of(get("/v1/kv?count_only=1")),
-                     "{\"items\":[],\"next\":null,\"count\":200}");
+                     "{\"items\":[],\"next\":null,\"count\":200}\n");
     cr_assert_str_eq(body_of(get("/v1/kv?count_only=1&start=k0150")),
-                     "{\"items\":[],\"next\":null,\"count\":50}");
+                     "{\"items\":[],\"next\":null,\"count\":50}\n");
 }
 
 Test(http_shards, a_page_may_be_of_one_tablet)

@@ -123,7 +123,7 @@ Test(http_txn, results_are_listed_by_operation)
         "{\"op\":\"incr\",\"key\":\"c\",\"value\":-3,\"revision\":12,\"version\":2,"
         "\"replaced\":true},"
         "{\"op\":\"delete\",\"key\":\"d\",\"deleted\":true,\"revision\":12},"
-        "{\"op\":\"delete\",\"key\":\"e\",\"deleted\":false}]}");
+        "{\"op\":\"delete\",\"key\":\"e\",\"deleted\":false}]}\n");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
     cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "2000");
     cr_assert_null(header(response, "Trilith-Replayed"));
@@ -155,7 +155,7 @@ Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
         "\"encoding\":\"utf-8\",\"content_type\":\"text/plain\",\"revision\":3,\"version\":1},"
         "{\"op\":\"get\",\"key\":\"b\",\"exists\":true,\"value\":\"/w==\",\"encoding\":\"base64\","
         "\"revision\":4,\"version\":2},"
-        "{\"op\":\"get\",\"key\":\"c\",\"exists\":false}]}");
+        "{\"op\":\"get\",\"key\":\"c\",\"exists\":false}]}\n");
 }
 
 Test(http_txn, an_operation_that_does_not_go_names_itself)
@@ -181,7 +181,7 @@ Test(http_txn, a_repeat_is_marked_and_may_have_lost_its_results)
                 "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"}]}");
     cr_assert(fake.write_was_keyed);
     cr_assert_str_eq(header(response, "Trilith-Replayed"), "true");
-    cr_assert_str_eq(body_of(response), "{\"succeeded\":true,\"revision\":12,\"results\":null}");
+    cr_assert_str_eq(body_of(response), "{\"succeeded\":true,\"revision\":12,\"results\":null}\n");
     fake.result.status = KV_KEY_REUSED;
     cr_assert_eq(post("{}")->status, 409);
     fake.result.status = KV_TOO_MANY_RECORDS;
@@ -192,7 +192,7 @@ Test(http_txn, an_empty_transaction_gets_a_response)
 {
     struct response *response = post("{}");
     cr_assert_eq(response->status, 200);
-    cr_assert_str_eq(body_of(response), "{\"succeeded\":true,\"revision\":12,\"results\":[]}");
+    cr_assert_str_eq(body_of(response), "{\"succeeded\":true,\"revision\":12,\"results\":[]}\n");
 }
 
 Test(http_txn, failures_of_the_node_are_returned_as_for_other_writes)
@@ -451,7 +451,7 @@ static void assert_large_response(int fd)
         file);
     print_base64(file, large_binary());
     (void)fputs("\",\"encoding\":\"base64\",\"revision\":4,\"version\":2},"
-                "{\"op\":\"get\",\"key\":\"c\",\"exists\":false}]}",
+                "{\"op\":\"get\",\"key\":\"c\",\"exists\":false}]}\n",
                 file);
     (void)fclose(file);
     struct response *response = client_receive(fd, false);

@@ -1,0 +1,79 @@
+"""Tests the output that scripts read line by line, and the ends of lines of JSON."""
+
+import json
+import subprocess
+from urllib.parse import quote
+
+import pytest
+
+from lib.cluster import Cluster, run_trilith
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Cluster(1) as cluster:
+        yield cluster.nodes[0]
+
+
+def output(node, *words):
+    done = run_trilith([node], *words)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def test_scan_prints_any_value_on_one_line(node):
+    value = bytes(range(256)) + b"\\n\\c\x007\n"
+    assert node.put("value", value).status == 201
+    (line,) = output(node, "scan", "value").splitlines()
+    key, escaped = line.split(b"\t")
+    assert key == b"value"
+    assert subprocess.check_output(["sh", "-c", 'printf %b "$0"', escaped]) == value
+    assert output(node, "get", "value") == value
+
+
+@pytest.mark.parametrize("separator", "\t\n\r\0")
+def test_list_ends_before_a_key_with_a_separator(node, separator):
+    prefix = f"old{ord(separator)}/"
+    keys = [prefix + "a\\n", f"{prefix}b{separator}users/1", prefix + "c"]
+    lease = output(node, "lease", "grant", "--ttl", "600").strip().decode()
+    for key in keys:
+        assert node.request("PUT", f"/v1/kv/{quote(key)}?lease={lease}", "v").status == 201
+
+    for words, end in (
+        (["scan", prefix], "\tv\n"),
+        (["scan", prefix, "--keys-only"], "\n"),
+        (["ls", prefix, "--keys-only", "--delimiter", "/"], "\n"),
+        (["lease", "show", lease], "\n"),
+    ):
+        done = run_trilith([node], *words)
+        assert (done.returncode, done.stdout.decode()) == (1, keys[0] + end), done
+        assert b"-o json" in done.stderr and done.stderr.count(b"\n") == 1, done
+
+    lines = output(node, "-o", "json", "scan", prefix).splitlines()
+    assert [json.loads(line)["key"] for line in lines] == keys
+    shell = run_trilith([node], "shell", input=f"scan {prefix}\n".encode())
+    assert shell.stdout.decode().splitlines() == list(map(repr, keys))
+
+
+def test_json_of_v1_ends_with_one_newline(node):
+    for method, path, body in (
+        ("PUT", "/v1/kv/json", "{}"),
+        ("GET", "/v1/kv/absent", None),
+        ("GET", "/v1/kv?prefix=json", None),
+        ("POST", "/v1/txn", '{"then":[{"op":"get","key":"json"}]}'),
+        ("GET", "/v1/status", None),
+        ("GET", "/v1/log/verify", None),
+        ("GET", "/v1/nowhere", None),
+    ):
+        response = node.request(method, path, body, {"Content-Type": "application/json"})
+        assert response.body.endswith(b"}\n"), (path, response)
+    for path in ("/v1/kv/json", "/kvs?key=absent", "/key-value-store/absent", "/version"):
+        assert node.request("GET", path).body.endswith(b"}"), path
+    for words in (["put", "json", "1"], ["txn", '{"then":[]}'], ["log", "verify"]):
+        assert output(node, "-o", "json", *words).endswith(b"}\n"), words
+
+
+def test_small_backup_has_a_size(node, tmp_path):
+    done = run_trilith([node], "backup", str(tmp_path / "small"))
+    size = (tmp_path / "small").stat().st_size
+    assert (f"({size} bytes)" if size < 1024 else f"({size / 1024:.1f} KiB)") in str(done.stderr)
