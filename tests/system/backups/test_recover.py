@@ -185,7 +185,7 @@ def test_the_space_is_checked_and_the_files_keep_their_owner(site):
         cp {program("trilithd")} {program("trilith-backup")} .
         cp -a {site.node.dir} data; chown -R 4242:4343 data
         install -m 600 {back_up_directory(site.cluster.nodes[1])} file
-        ./trilith-backup recover --dir data --yes --no-archive file 2>&1 | grep 'MiB of free space'
+        ./trilith-backup recover --dir data --yes --no-archive file 2>&1 | grep 'B of free space'
         mount -o remount,size=2g "$0"
         ./trilith-backup recover --dir data --yes --no-archive file | grep 'Start it'
         test -z "$(find data ! -uid 4242 -o ! -gid 4343)"

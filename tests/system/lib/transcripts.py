@@ -17,6 +17,7 @@ CHANGES = re.compile(
     r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
     "|leader transfer|members (add|remove)|import|backup |restore|sleep"
 )
+SIZE = r"\([\d.]+ (bytes|KiB|MiB)\)"
 VARYING = (
     (r"node\d", "NODE"),
     (r"@[0-9a-f]{16}", "@CLUSTER"),
@@ -25,7 +26,7 @@ VARYING = (
     # A node without a majority reports no_quorum or no_leader depending on timing, so both are
     # treated as equal.
     (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
-    (r"\([\d.]+ (bytes|KiB|MiB)\)", "(SIZE)"),
+    (SIZE, "(SIZE)"),
     (r"\d+(\.\d+)?", "N"),
     (r"[ \t]+", " "),
 )
