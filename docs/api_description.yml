@@ -102,6 +102,11 @@ paths:
       parameters:
         - $ref: '#/components/parameters/Ttl'
         - $ref: '#/components/parameters/Lease'
+        - name: keep_expiry
+          in: query
+          allowEmptyValue: true
+          description: Keeps the deadline or lease of the key, which must exist; not with ttl or lease
+          schema: {type: boolean}
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
@@ -3211,7 +3216,7 @@ components:
     IfMatch:
       name: If-Match
       in: header
-      description: A revision in double quotes, or *. The forms that proxies produce (W/"7", "7-gzip") are also accepted
+      description: A revision in double quotes, or *. "0" means that the key does not exist. The forms that proxies produce (W/"7", "7-gzip") are also accepted
       schema: {type: string, pattern: '^((W/)?"[0-9]+(-[a-z]+)?"|\*)$'}
     IfNoneMatch:
       name: If-None-Match
@@ -3888,6 +3893,9 @@ components:
         by: {type: integer, format: int64, default: 1}
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
+        keep_expiry:
+          type: boolean
+          description: Only for put, and within one tablet. Keeps the deadline or lease of the key, which must exist; not with ttl or lease
     OperationResult:
       type: object
       required: [op, key]

@@ -993,8 +993,8 @@ void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_wr
  * missing, they respond with 403 and do not call the callback. So does a write whose lease
  * exchange_check_leases() denies. */
 
-/* Starts a write. Fills in the command's key, condition, idempotency key, causal token and
- * limits. */
+/* Starts a write. Fills in the command's key, condition, idempotency key, causal token and limits.
+ * A transaction must have the key and the condition in its body, and use no other key. */
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written);
 /* Starts an authorized write in `group`, for a command that does not use exchange->key. */

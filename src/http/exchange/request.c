@@ -146,7 +146,8 @@ static const struct failure *parse_if_match(struct request_options *options, str
     if (!parse_etag(value, &options->condition_revision)) {
         return failure_of_refusal(REFUSAL_CONDITION);
     }
-    options->condition = CONDITION_REVISION;
+    /* A 412 reports the revision 0 for an absent key, and a client may send that back. */
+    options->condition = options->condition_revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
     return NULL;
 }
 

@@ -116,7 +116,7 @@ void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written)
 {
     if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
-    command->key = exchange->key;
+    if (command->type != COMMAND_TXN) command->key = exchange->key;
     raft_group group = node_group_of_key(exchange->server->node, exchange->key);
     exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, command, on_written);
@@ -139,8 +139,10 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     }
 
     exchange_drop_causal_token(exchange);
-    command->condition = options->condition;
-    command->condition_revision = options->condition_revision;
+    if (command->type != COMMAND_TXN) { /* a transaction has its conditions in its body */
+        command->condition = options->condition;
+        command->condition_revision = options->condition_revision;
+    }
     command->has_idempotency_key = options->has_idempotency_key;
     command->idempotency_key = options->idempotency_key;
     command->origin = node_self(server->node);

@@ -2,6 +2,8 @@
 
 #include "kv.h"
 
+#include "trilith/wire/txn.h"
+
 #define PREFIX "/v1/kv/"
 #define RESPONSE_FIXED_BYTES 160u
 
@@ -55,9 +57,89 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     respond_json(exchange, is_created ? 201 : 200, &text);
 }
 
+/* ---- a put that keeps the key's expiry ----
+ *
+ * Only a put in a transaction can keep an expiry. The request is therefore sent as a transaction
+ * with one operation, and its result is translated into that of a single put. */
+
+static void on_conflicting_row(struct exchange *exchange, enum tl_err err,
+                               const struct row_view *row)
+{
+    if (err == TL_ERR_NOT_FOUND || exchange_expect_ok(exchange, err))
+        respond_condition_failed(exchange, err == TL_OK ? row->header.revision : 0);
+}
+
+static void on_kept(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (!exchange_expect_ok(exchange, err)) return;
+    bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
+    if (!has_succeeded && exchange->options.condition == CONDITION_REVISION) {
+        /* A get in the transaction could not provide the key's revision, because an idempotency
+         * record does not keep the result of a get with a large value. */
+        exchange->options.consistency = NODE_LINEARIZABLE;
+        exchange_read(exchange, on_conflicting_row);
+        return;
+    }
+
+    struct kv_result put = {.status = result->status};
+    if (!has_succeeded) {
+        put.status = KV_CONDITION_FAILED;
+    } else if (result->status == KV_CONDITION_FAILED) {
+        put.status = KV_NOT_FOUND;
+    } else if (result->status == KV_TXN) {
+        struct reader results = reader_make(result->results);
+        struct txn_result only;
+        if (txn_result_decode(&results, &only) != TL_OK) {
+            respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
+            return;
+        }
+        put = (struct kv_result){
+            .status = only.status, .revision = only.revision, .version = only.version};
+    }
+    exchange->command_type = COMMAND_PUT;
+    on_written(exchange, TL_OK, &put);
+}
+
+/* Encodes the put and the request's condition as a transaction. Returns NULL if it is too large. */
+static struct buf *encode_keeping(const struct exchange *exchange, const struct command *put)
+{
+    const struct request_options *options = &exchange->options;
+    bool has_revision = options->condition == CONDITION_REVISION;
+    struct txn_condition condition = {.type = has_revision ? TXN_IF_REVISION : TXN_IF_EXISTS,
+                                      .number = has_revision ? options->condition_revision : 1,
+                                      .key = exchange->key};
+    struct txn_op op = {.type = COMMAND_PUT,
+                        .value_is_json = put->value_is_json,
+                        .keeps_expiry = true,
+                        .key = exchange->key,
+                        .content_type = put->content_type,
+                        .value = put->value};
+    return txn_encode(&(struct txn){.conditions_count = options->condition != CONDITION_NONE,
+                                    .conditions = &condition,
+                                    .ops_count[TXN_THEN] = 1,
+                                    .ops[TXN_THEN] = &op});
+}
+
+static void write_keeping(struct exchange *exchange, const struct command *put)
+{
+    if (put->is_timed || exchange->options.condition == CONDITION_ABSENT) {
+        respond_refusal(exchange, put->is_timed ? REFUSAL_KEEP_AND_SET : REFUSAL_KEEP_ABSENT);
+        return;
+    }
+    struct buf *body = encode_keeping(exchange, put);
+    if (body == NULL) {
+        respond_refusal(exchange, REFUSAL_KEEP_LARGE);
+        return;
+    }
+    struct command command = {.type = COMMAND_TXN, .is_extended = true, .value = buf_bytes(body)};
+    exchange_write(exchange, &command, on_kept);
+    buf_release(body);
+}
+
 /* ---- parsing requests ---- */
 
 enum { PARAM_KEY, PARAM_CONSISTENCY, PARAM_TTL, PARAM_LEASE, PARAM_OP, PARAM_BY, PARAMS_COUNT };
+#define PARAM_KEEP_EXPIRY PARAM_OP /* a PUT has this parameter in place of op */
 
 struct params {
     struct query_param all[PARAMS_COUNT];
@@ -83,12 +165,12 @@ static bool parse_request(struct exchange *exchange, struct params *params, stru
                                {.name = "consistency"},
                                {.name = "ttl"},
                                {.name = "lease"},
-                               {.name = "op"},
+                               {.name = exchange->method == METHOD_PUT ? "keep_expiry" : "op"},
                                {.name = "by"}}};
 
     /* Each method accepts only the first few of these parameters; the others are unknown to it. */
     size_t params_count = PARAM_CONSISTENCY + 1;
-    if (exchange->method == METHOD_PUT) params_count = PARAM_LEASE + 1;
+    if (exchange->method == METHOD_PUT) params_count = PARAM_KEEP_EXPIRY + 1;
     if (exchange->method == METHOD_POST) params_count = PARAMS_COUNT;
     if (!exchange_expect_query(exchange, params->all, params_count)) return false;
 
@@ -128,7 +210,17 @@ static void serve_key_put(struct exchange *exchange)
     struct params params;
     struct command command = {.type = COMMAND_PUT};
     if (!parse_request(exchange, &params, &command) || !set_value(exchange, &command)) return;
-    exchange_write(exchange, &command, on_written);
+
+    bool keeps_expiry;
+    const struct failure *failure =
+        kv_parse_flag(exchange, &params.all[PARAM_KEEP_EXPIRY], &keeps_expiry);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+    } else if (keeps_expiry) {
+        write_keeping(exchange, &command);
+    } else {
+        exchange_write(exchange, &command, on_written);
+    }
 }
 
 static void serve_key_delete(struct exchange *exchange)

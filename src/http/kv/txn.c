@@ -224,8 +224,11 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     }
     if (result->status != KV_TXN) {
         bool is_else = (result->flags & KV_RESULT_ELSE) != 0;
-        respond_operation_failed(exchange, failure_of_outcome(result->status),
-                                 is_else ? "else" : "then", (uint64_t)result->number);
+        /* Only a put with keep_expiry fails with KV_CONDITION_FAILED, if its key is absent. */
+        enum kv_status status =
+            result->status == KV_CONDITION_FAILED ? KV_NOT_FOUND : result->status;
+        respond_operation_failed(exchange, failure_of_outcome(status), is_else ? "else" : "then",
+                                 (uint64_t)result->number);
         return;
     }
     begin_response(exchange, result);
@@ -240,13 +243,15 @@ static raft_group group_of(const struct exchange *exchange, const struct txn *tx
     return __builtin_popcount(tablets) == 1 ? (raft_group)__builtin_ctz(tablets) : GROUP_NONE;
 }
 
-/* Returns why the transaction cannot use its leases in the group that group_of() has returned, or
- * NULL. */
-static const struct failure *check_leases(const struct exchange *exchange, const struct txn *txn,
-                                          raft_group group)
+/* Returns why the transaction cannot use its leases, or keep an expiry, in the group that
+ * group_of() has returned, or NULL. */
+static const struct failure *check_expiries(const struct exchange *exchange, const struct txn *txn,
+                                            raft_group group)
 {
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            if (txn->ops[branch][i].keeps_expiry && group == GROUP_NONE)
+                return failure_of_refusal(REFUSAL_KEEP_TXN);
             uint64_t lease = txn->ops[branch][i].lease;
             if (lease == 0) continue;
             if (group == GROUP_NONE) return failure_of_refusal(REFUSAL_LEASE_TXN);
@@ -262,15 +267,18 @@ static void start_write(struct exchange *exchange, const struct txn *txn)
     struct txn_response *response = exchange_create_state(exchange, sizeof *response);
     response->txn = txn;
     raft_group group = group_of(exchange, txn);
-    const struct failure *failure = check_leases(exchange, txn, group);
+    const struct failure *failure = check_expiries(exchange, txn, group);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;
     }
     struct buf *body = txn_encode(txn);
     TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
-    struct command command = {
-        .type = COMMAND_TXN, .value = buf_bytes(body), .is_timed = txn_traits(txn).is_timed};
+    const struct txn_traits traits = txn_traits(txn);
+    struct command command = {.type = COMMAND_TXN,
+                              .value = buf_bytes(body),
+                              .is_timed = traits.is_timed,
+                              .is_extended = traits.is_extended};
     if (group != GROUP_NONE) exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);

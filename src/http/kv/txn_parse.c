@@ -27,6 +27,7 @@ enum field {
     FIELD_EXISTS,
     FIELD_TTL,
     FIELD_LEASE,
+    FIELD_KEEP_EXPIRY,
     FIELDS_COUNT
 };
 
@@ -46,6 +47,7 @@ static const struct {
     [FIELD_EXISTS] = {"exists", JSON_KIND_BOOL},
     [FIELD_TTL] = {"ttl", JSON_KIND_NUMBER},
     [FIELD_LEASE] = {"lease", JSON_KIND_STRING},
+    [FIELD_KEEP_EXPIRY] = {"keep_expiry", JSON_KIND_BOOL},
 };
 
 #define BIT(field) (1u << (field))
@@ -58,7 +60,7 @@ struct object {
     uint32_t present; /* BIT() of each field that was read */
     struct json_string strings[FIELDS_COUNT];
     struct bytes numbers[FIELDS_COUNT];
-    bool exists;
+    bool flags[FIELDS_COUNT];
 };
 
 struct parse {
@@ -120,7 +122,7 @@ static bool parse_field(struct parse *parse, struct object *object)
     } else if (fields[field].kind == JSON_KIND_NUMBER) {
         object->numbers[field] = json_reader_number(&parse->reader);
     } else {
-        object->exists = json_reader_bool(&parse->reader);
+        object->flags[field] = json_reader_bool(&parse->reader);
     }
     return true;
 }
@@ -197,7 +199,7 @@ static bool parse_condition_value(struct parse *parse, const struct object *obje
         return parse_u64(object->numbers[FIELD_VERSION], &out_condition->number) ||
                refuse(parse, "version must be an integer from 0 to 2^64 - 1");
     case TXN_IF_EXISTS:
-        out_condition->number = object->exists;
+        out_condition->number = object->flags[FIELD_EXISTS];
         return true;
     default:
         return decode_field(parse, object, FIELD_VALUE, FIELD_ENCODING, &out_condition->value);
@@ -283,7 +285,10 @@ static bool parse_expiry(struct parse *parse, const struct object *object, struc
 {
     enum refusal refusal = REFUSAL_NONE;
     uint32_t present = object->present & EXPIRY_BITS;
-    if (present == EXPIRY_BITS) {
+    op->keeps_expiry = object->flags[FIELD_KEEP_EXPIRY];
+    if (op->keeps_expiry && present != 0) {
+        refusal = REFUSAL_KEEP_AND_SET;
+    } else if (present == EXPIRY_BITS) {
         refusal = REFUSAL_TTL_AND_LEASE;
     } else if (present == BIT(FIELD_TTL) && !parse_ttl(object->numbers[FIELD_TTL], &op->ttl_s)) {
         refusal = REFUSAL_TTL;
@@ -301,7 +306,8 @@ static bool parse_op(struct parse *parse, void *item)
         enum command_type type;
         uint32_t bits;
     } kinds[] = {
-        {"put", COMMAND_PUT, EXPIRY_BITS | KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
+        {"put", COMMAND_PUT,
+         EXPIRY_BITS | BIT(FIELD_KEEP_EXPIRY) | KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
         {"get", COMMAND_GET, KEY_BITS},
         {"delete", COMMAND_DELETE, KEY_BITS},
         {"append", COMMAND_APPEND, EXPIRY_BITS | KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},

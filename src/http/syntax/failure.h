@@ -134,6 +134,14 @@ struct failure {
     X(REFUSAL_LEASE_ID, 400, "bad_request",                                                        \
       "a lease must be the number that POST /v1/leases has returned")                              \
     X(REFUSAL_TTL_AND_LEASE, 400, "bad_request", "a key can have a ttl or a lease, but not both")  \
+    X(REFUSAL_KEEP_AND_SET, 400, "bad_request", "keep_expiry excludes ttl and lease")              \
+    X(REFUSAL_KEEP_ABSENT, 400, "bad_request",                                                     \
+      "keep_expiry needs an existing key, but the condition requires that the key is absent")      \
+    X(REFUSAL_KEEP_LARGE, 413, "value_too_large",                                                  \
+      "with keep_expiry, the value must fit into a transaction of 2 MiB, together with its key")   \
+    X(REFUSAL_KEEP_TXN, 400, "sharded",                                                            \
+      "a transaction that uses keep_expiry must stay in one tablet; give all of its keys the "     \
+      "same {tag}")                                                                                \
     X(REFUSAL_TOUCH, 400, "bad_request", "op=touch needs the parameter ttl or lease")              \
     X(REFUSAL_LEASE_TAG, 400, "sharded",                                                           \
       "a lease in a cluster with shards needs a tag: grant it with tag=NAME, and use it for keys " \

@@ -291,6 +291,7 @@ def operations(cluster, secured, isolated):
             ask(414, "/v1/kv/" + long_key, ""),
             ask(415, "/v1/kv/stone", "", Content_Type="none"),
             ask(201, f"/v1/kv/%FF4?lease={lease}", ""),
+            ask(200, "/v1/kv/%FF4?keep_expiry=true", ""),
             ask(201, "/v1/kv/brief?ttl=1", ""),
             *timed("/v1/kv/other?", ""),
             *failing("/v1/kv/other", ""),

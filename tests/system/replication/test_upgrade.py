@@ -160,6 +160,16 @@ def is_connected(node):
 # ---- the stages of an upgrade ----
 
 
+def check_kept_expiry(new, old):
+    """Checks that a new node can keep the expiry of keys in many tablets, some of which old nodes
+    lead."""
+    for key in map("kept/{}".format, range(16)):
+        assert old.put(f"{key}?ttl=600", "old").status == 201
+        assert new.put(f"{key}?keep_expiry=1", "new", {"Idempotency-Key": key}).status == 200
+        read = old.get(key)
+        assert read.body == b"new" and "Trilith-TTL" in read.headers
+
+
 def check_mixed(c, upgraded):
     """Checks a cluster in which only some nodes are upgraded, and returns the number of leader
     changes within MIXED_S seconds."""
@@ -192,6 +202,7 @@ def check_mixed(c, upgraded):
         node.address: NEW_FORMAT if node in upgraded else OLD_FORMAT for node in c.nodes
     }
     check_new_requests_refused(new)
+    check_kept_expiry(new, old)
     expect(0, f"already uses formats {OLD_FORMAT}", [old], "upgrade", "finish")
     expect(1, "runs an older one (old_version", [new], "upgrade", "finish")
 
