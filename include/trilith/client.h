@@ -215,16 +215,23 @@ enum trilith_status trilith_get_at(struct trilith_client *client, const void *ke
 struct trilith_write_options {
     const char *content_type;    /* NULL for application/octet-stream */
     const char *idempotency_key; /* NULL to use the client's session */
-    uint64_t if_match;           /* the revision that the key must have; 0 for no condition */
+    /* A write has at most one of if_match, if_absent and if_exists. if_match is the revision that
+     * the key must have, or 0 for no condition. So if a response has the revision 0, because the
+     * key is absent, the next write needs if_absent. */
+    uint64_t if_match;
     bool if_absent;
-    /* At most one of ttl_s and lease may be set, and neither for a delete. Without them, a put
-     * makes the key permanent, and append and incr keep its deadline. */
+    /* At most one of ttl_s, lease and keeps_expiry may be set, and none for a delete. Without them,
+     * a put makes the key permanent, and append and incr keep its deadline. */
     uint32_t ttl_s; /* seconds until the key expires */
     uint64_t lease; /* the lease whose end deletes the key */
     /* For a transaction only: any of its keys, used to route it to the leader; NULL for no
      * routing. */
     const void *routing_key;
     size_t routing_key_bytes;
+    bool if_exists;
+    /* For a put only: true to keep the key's deadline or lease. If the key is absent, a put without
+     * a condition then returns TRILITH_NOT_FOUND. */
+    bool keeps_expiry;
 };
 enum trilith_status trilith_put(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const void *value, size_t value_bytes,
@@ -342,6 +349,9 @@ struct trilith_op {
     int64_t by;               /* for an incr */
     uint32_t ttl_s;           /* as in trilith_write_options */
     uint64_t lease;
+    /* For a put. The transaction must then stay in one tablet, and fails with TRILITH_NOT_FOUND if
+     * the key is absent. */
+    bool keeps_expiry;
 };
 
 /* Each array has at most 128 elements. A branch writes each key at most once. */

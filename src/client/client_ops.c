@@ -120,6 +120,9 @@ static void option_headers(const struct trilith_write_options *options,
     if (options != NULL && options->if_absent) {
         out_headers[count++] = (struct trilith_header){"If-None-Match", "*"};
     }
+    if (options != NULL && options->if_exists) {
+        out_headers[count++] = (struct trilith_header){"If-Match", "*"};
+    }
     out_headers[count] = (struct trilith_header){NULL, NULL};
 }
 
@@ -182,10 +185,15 @@ static enum trilith_status kv_write(struct trilith_client *client, const char *m
     if (ttl_s != 0 && lease != 0) {
         return client_fail(out_response, TRILITH_USAGE, "a key has a TTL or a lease, not both");
     }
+    bool keeps_expiry = options != NULL && options->keeps_expiry;
+    if (keeps_expiry && (strcmp(method, "PUT") != 0 || ttl_s != 0 || lease != 0)) {
+        return client_fail(out_response, TRILITH_USAGE,
+                           "only a put without a TTL or a lease can have keeps_expiry");
+    }
 
     char suffix[128];
     if (ttl_s == 0 && lease == 0) {
-        (void)snprintf(suffix, sizeof suffix, "%s", op);
+        (void)snprintf(suffix, sizeof suffix, "%s", keeps_expiry ? "?keep_expiry=1" : op);
     } else {
         (void)snprintf(suffix, sizeof suffix, "%s%c%s=%llu", op, op[0] != '\0' ? '&' : '?',
                        lease != 0 ? "lease" : "ttl",

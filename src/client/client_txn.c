@@ -108,6 +108,7 @@ static bool add_op(json_t *array, const struct trilith_op *op)
     }
     if (op->ttl_s != 0) is_set &= set_member(element, "ttl", json_integer(op->ttl_s));
     if (op->lease != 0) is_set &= set_member(element, "lease", json_sprintf("%" PRIu64, op->lease));
+    if (op->keeps_expiry) is_set &= set_member(element, "keep_expiry", json_true());
     return is_set;
 }
 

@@ -14,8 +14,8 @@ import { type ConnectOptions, loadSettings } from "./settings.js";
 import { timeoutError, Transaction } from "./transaction.js";
 import { type Call, pause, Transport } from "./transport.js";
 import type {
-  CallOptions, ConditionOptions, Expiry, Integer, Item, Key, LeaseOptions, LockOptions, Range, ReadOptions,
-  ScanOptions, TransactOptions, Txn, TxnResult, Value, ValueOptions, WatchOptions, Written,
+  CallOptions, ConditionOptions, Expiry, Integer, Item, Key, LeaseOptions, LockOptions, PutOptions, Range,
+  ReadOptions, ScanOptions, TransactOptions, Txn, TxnResult, Value, ValueOptions, WatchOptions, Written,
 } from "./types.js";
 import { Watch } from "./watch.js";
 
@@ -27,7 +27,8 @@ const RANGE = ["prefix", "start", "end"];
 const READ_OPTIONS = ["at", "consistency", "signal"];
 const CONDITION_OPTIONS = ["ifRevision", "ifExists", "signal"];
 const INCR_OPTIONS = ["ttl", "lease", ...CONDITION_OPTIONS];
-const PUT_OPTIONS = ["contentType", ...INCR_OPTIONS];
+const APPEND_OPTIONS = ["contentType", ...INCR_OPTIONS];
+const PUT_OPTIONS = ["keepExpiry", ...APPEND_OPTIONS];
 
 /** Returns the call that writes one key. */
 function writeCall(
@@ -117,15 +118,16 @@ export class Client implements Disposable {
     }).catch(ignore("not_found"));
   }
 
-  /** Sets the value of the key. Without `ttl` or `lease`, the key becomes permanent. */
-  async put(key: Key, value: Value, options: ConditionOptions & ValueOptions = {}): Promise<Written> {
+  /** Sets the value of the key. Without `ttl`, `lease` or `keepExpiry`, the key becomes permanent. */
+  async put(key: Key, value: Value, options: ConditionOptions & PutOptions = {}): Promise<Written> {
     checkOptions(options, PUT_OPTIONS);
-    return this.#transport.call(writeCall("PUT", key, {}, options, toBytes(value)), readWritten);
+    const call = writeCall("PUT", key, { keep_expiry: options.keepExpiry }, options, toBytes(value));
+    return this.#transport.call(call, readWritten);
   }
 
   /** Appends bytes to the value, or an element to a JSON array if `contentType` is `application/json`. */
   async append(key: Key, value: Value, options: ConditionOptions & ValueOptions = {}): Promise<Written> {
-    checkOptions(options, PUT_OPTIONS);
+    checkOptions(options, APPEND_OPTIONS);
     return this.#transport.call(writeCall("POST", key, { op: "append" }, options, toBytes(value)), readWritten);
   }
 
@@ -136,10 +138,12 @@ export class Client implements Disposable {
     return this.#transport.call(call, ({ body }) => BigInt(parseJson<{ value: string }>(body).value));
   }
 
-  /** Makes the key expire after `ttl` seconds, and returns whether the key exists. */
-  async touch(key: Key, ttl: number, options: ConditionOptions = {}): Promise<boolean> {
+  /** Makes the key expire after a number of seconds or with a lease, and returns whether the key exists. */
+  async touch(key: Key, expiry: number | Expiry, options: ConditionOptions = {}): Promise<boolean> {
+    if (typeof expiry !== "object") expiry = { ttl: expiry };
+    checkOptions(expiry, ["ttl", "lease"]);
     checkOptions(options, CONDITION_OPTIONS);
-    return this.#writeIfFound(writeCall("POST", key, { op: "touch", ttl }, options));
+    return this.#writeIfFound(writeCall("POST", key, { op: "touch" }, { ...options, ...expiry }));
   }
 
   /** Deletes the key, and returns whether it existed. */

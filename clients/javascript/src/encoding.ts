@@ -118,6 +118,7 @@ function encodeElement(element: object): object {
     if (name === "key") return encodeBytes(name, "key_encoding", toKey(value));
     if (name === "value") return encodeBytes(name, "encoding", toBytes(value));
     if (name === "lease") return { lease: leaseId(value) };
+    if (name === "keepExpiry") return value === false ? {} : { keep_expiry: value };
     if (name === "contentType") return { content_type: value };
     return { [name]: ["revision", "version", "by"].includes(name) ? String(toInteger(value)) : value };
   });

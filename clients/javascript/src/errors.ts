@@ -24,7 +24,10 @@ export class UnavailableError extends TrilithError {}
 export class AccessError extends TrilithError {}
 
 /** The condition of a write does not hold. */
-export class ConditionFailedError extends TrilithError {}
+export class ConditionFailedError extends TrilithError {
+  /** The revision of the key, or 0 if the key does not exist. */
+  revision?: bigint;
+}
 
 /** The cluster does not have the changes after a position. */
 export class CompactedError extends TrilithError {}
@@ -38,7 +41,7 @@ export class LostError extends TrilithError {}
 /** The client, or the object that was used, has been closed. */
 export class ClosedError extends TrilithError {}
 
-const CLASSES = new Map([
+const CLASSES = new Map<string, typeof TrilithError>([
   ["unauthenticated", AccessError],
   ["forbidden", AccessError],
   ["tls_required", AccessError],
@@ -51,8 +54,10 @@ const CLASSES = new Map([
 ]);
 
 /** Returns an error of the class that belongs to the code. */
-export function errorOf(code: string, message: string, outcome?: Outcome): TrilithError {
-  return new (CLASSES.get(code) ?? TrilithError)(code, message, outcome);
+export function errorOf(code: string, message: string, outcome?: Outcome, revision?: bigint): TrilithError {
+  const error = new (CLASSES.get(code) ?? TrilithError)(code, message, outcome);
+  if (error instanceof ConditionFailedError) error.revision = revision;
+  return error;
 }
 
 export function hasCode(error: unknown, ...codes: string[]): boolean {

@@ -1,5 +1,6 @@
 // Decides whether and when a failed call is retried, and with which outcome it ends. This module does no I/O.
 
+import { parseJson } from "./encoding.js";
 import { errorOf, type Outcome, UnavailableError } from "./errors.js";
 import { type Breakdown, type Pool, Response } from "./pool.js";
 
@@ -21,11 +22,13 @@ export interface Failure {
   message: string;
   mayBeExecuted: boolean;
   isRetryable: boolean;
+  /** The key's revision, if a condition has failed. */
+  revision?: bigint;
 }
 
-function parseError(body: Buffer): { code?: unknown; message?: unknown; outcome?: unknown } {
+function parseError(body: Buffer): Record<string, unknown> {
   try {
-    return JSON.parse(body.toString()).error ?? {};
+    return parseJson<{ error?: Record<string, unknown> }>(body).error ?? {};
   } catch {
     return {}; // The response is from a proxy.
   }
@@ -40,7 +43,9 @@ export function classify(result: Response | Breakdown): Failure {
   // A proxy may fail after it has passed the request on, and its response has no outcome.
   const mayBeExecuted = error.outcome === undefined ? status >= 500 : error.outcome !== "not_executed";
   const isTransient = mayBeExecuted ? code !== "stale_sequence" : [429, 503, 507].includes(status);
-  return { code, message, mayBeExecuted, isRetryable: isTransient || PER_NODE.has(code) || code === SESSION_COPIED };
+  const isRetryable = isTransient || PER_NODE.has(code) || code === SESSION_COPIED;
+  const revision = /^\d+$/.test(String(error.revision)) ? BigInt(String(error.revision)) : undefined;
+  return { code, message, mayBeExecuted, isRetryable, revision };
 }
 
 /**
@@ -87,9 +92,9 @@ export class Retries {
   }
 
   /** Returns the pause after a failed attempt at an endpoint, or throws the error with which the call ends. */
-  pauseMs({ code, message, isRetryable }: Failure, endpointsCount: number, began: number, now: number): number {
+  pauseMs({ code, message, isRetryable, revision }: Failure, endpointsCount: number, began: number, now: number): number {
     const rounds = ++this.#failuresCount / endpointsCount;
-    if (!isRetryable || (PER_NODE.has(code) && rounds >= 1)) throw errorOf(code, message, this.outcome);
+    if (!isRetryable || (PER_NODE.has(code) && rounds >= 1)) throw errorOf(code, message, this.outcome, revision);
     if (code === "timeout") this.attemptMs *= 1.5; // The cluster may be slow rather than the node paused.
     const backoffMs = Math.min(PAUSE_MS_MIN * 2 ** (rounds - 1), PAUSE_MS_MAX);
     const pauseMs = Number.isInteger(rounds) ? (backoffMs * (1 + Math.random())) / 2 : 0;

@@ -8,14 +8,14 @@ import type { Client } from "./client.js";
 import { checkOptions, keyId, toBytes, toInteger, toKey } from "./encoding.js";
 import { ClosedError, CompactedError, ConflictError, errorOf, LostError } from "./errors.js";
 import type { Transport } from "./transport.js";
-import type { Condition, Expiry, Integer, Item, Key, TransactOptions, Value, ValueOptions } from "./types.js";
+import type { Condition, Expiry, Integer, Item, Key, PutOptions, TransactOptions, Value } from "./types.js";
 
 const CHECK_MS = 100; // The time until a run's reads are first checked, which doubles with each check.
 const YIELD_MS = 5; // The time after which a loop over cached values lets timers and I/O run.
 
 /** A write whose result depends on the key's value. */
 type Update = { key: Buffer } & Expiry & ({ op: "append"; value: Buffer } | { op: "incr"; by: bigint });
-type Write = Update | { op: "delete"; key: Buffer } | ({ op: "put"; key: Buffer; value: Buffer } & ValueOptions);
+type Write = Update | { op: "delete"; key: Buffer } | ({ op: "put"; key: Buffer; value: Buffer } & PutOptions);
 
 /** @internal */
 export function timeoutError(): ConflictError {
@@ -43,10 +43,21 @@ function apply(update: Update, before?: { value: Buffer; contentType?: string })
   return toBytes(sum);
 }
 
+function hasExpiry({ ttl, lease }: Expiry): boolean {
+  return (ttl ?? lease) !== undefined;
+}
+
 /** Returns one write with the effect of both, because a transaction may write each key only once. */
 function merge(first: Write | undefined, second: Write): Write {
-  if (!first || second.op === "put" || second.op === "delete") return second;
-  const { key, ttl, lease } = first.op === "delete" || (second.ttl ?? second.lease) !== undefined ? second : first;
+  if (!first || second.op === "delete") return second;
+  if (second.op === "put") {
+    if (!second.keepExpiry || hasExpiry(second)) return second;
+    if (first.op === "delete") throw errorOf("not_found", "the transaction has deleted the key");
+    const keepExpiry = first.op === "put" ? first.keepExpiry : !hasExpiry(first);
+    return { ...second, ttl: first.ttl, lease: first.lease, keepExpiry };
+  }
+  if (first.op === "put" && hasExpiry(second)) first = { ...first, keepExpiry: false };
+  const { key, ttl, lease } = first.op === "delete" || hasExpiry(second) ? second : first;
   if (first.op === "delete") {
     const contentType = second.op === "incr" ? "text/plain" : undefined;
     return { op: "put", key, ttl, lease, contentType, value: apply(second) };
@@ -96,8 +107,8 @@ export class Transaction {
     return value;
   }
 
-  put(key: Key, value: Value, options: ValueOptions = {}): void {
-    checkOptions(options, ["ttl", "lease", "contentType"]);
+  put(key: Key, value: Value, options: PutOptions = {}): void {
+    checkOptions(options, ["ttl", "lease", "keepExpiry", "contentType"]);
     this.#write({ ...options, op: "put", key: toKey(key), value: toBytes(value) });
   }
 

@@ -35,6 +35,11 @@ export interface ValueOptions extends Expiry {
   contentType?: string;
 }
 
+export interface PutOptions extends ValueOptions {
+  /** True to keep the key's deadline or lease. The key must exist. */
+  keepExpiry?: boolean;
+}
+
 /** The keys that have the prefix and lie from `start` (inclusive) to `end` (exclusive). */
 export interface Range {
   prefix?: Key;
@@ -107,7 +112,8 @@ export type Condition = { key: Key } & (
 
 export type Operation = { key: Key } & (
   | { op: "get" | "delete" }
-  | ({ op: "put" | "append"; value: Value } & ValueOptions)
+  | ({ op: "put"; value: Value } & PutOptions)
+  | ({ op: "append"; value: Value } & ValueOptions)
   | ({ op: "incr"; by?: Integer } & Expiry)
 );
 

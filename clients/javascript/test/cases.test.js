@@ -49,6 +49,21 @@ test("json", () => {
   }
 });
 
+test("writes", async (t) => {
+  const { address, requests } = await serve(t, () => "ok");
+  const db = await open(t, address);
+  for (const { options: given, query, header, members } of cases.writes) {
+    const options = JSON.parse(JSON.stringify(given).replace(/_(.)/g, (_, letter) => letter.toUpperCase()));
+    await db.put("k", "v", options);
+    const { url, headers } = requests.pop();
+    assert.equal(url.replace("=true", "=1"), `/v1/kv/k${query}`);
+    const conditions = Object.entries(headers).filter(([name]) => name.startsWith("if-"));
+    assert.deepEqual(conditions, header ? [header.toLowerCase().split(": ")] : []);
+    const put = { op: "put", key: "k", value: "v" };
+    if (members) assert.deepEqual(JSON.parse(encodeTxn({ then: [{ ...put, ...options }] })).then, [{ ...put, ...members }]);
+  }
+});
+
 test("etags", () => {
   for (const { etag, revision } of cases.etags) assert.equal(parseEtag(etag), BigInt(revision));
 });

@@ -47,6 +47,36 @@ describe("a cluster", { concurrency: true }, () => {
     }), { code: "not_integer" });
   });
 
+  test("a failed condition reports the revision for the next attempt", async (t) => {
+    const db = await open(t);
+    const revisionAfter = (ifRevision) => db.put("swapped", "v", { ifRevision }).catch((error) => error.revision);
+    assert.equal(await revisionAfter(1n), 0n);
+    const { revision } = await db.put("swapped", "v", { ifRevision: 0n });
+    assert.equal(await revisionAfter(0n), revision);
+  });
+
+  test("a put keeps the expiry", async (t) => {
+    const db = await open(t);
+    const [key, keep] = ["{kept}", { keepExpiry: true }];
+    const after = async (body) => {
+      await db.transact(body);
+      const { value, ttl, lease } = await db.getItem(key);
+      return [`${value}`, lease ?? ttl > 0];
+    };
+    await assert.rejects(db.put(key, "a", keep), { code: "not_found" });
+    assert.deepEqual(await after((txn) => (txn.incr(key, 1, { ttl: 600 }), txn.put(key, 2, keep))), ["2", true]);
+    assert.deepEqual(await after((txn) => (txn.put(key, 1), txn.put(key, 3, keep))), ["3", false]);
+    assert.deepEqual(await after((txn) => (txn.put(key, 3, keep), txn.incr(key, 1, { ttl: 600 }))), ["4", true]);
+    await assert.rejects(after((txn) => (txn.delete(key), txn.put(key, 1, keep))), { code: "not_found" });
+
+    const lease = await db.lease({ ttl: 600, tag: "kept" });
+    assert(await db.touch(key, { lease }));
+    await db.put(key, "b", keep);
+    assert.deepEqual(await after((txn) => (txn.put(key, 4, keep), txn.incr(key))), ["5", lease.id]);
+    await lease.revoke();
+    assert.equal(await db.get(key), undefined);
+  });
+
   test("conditions and metadata", async (t) => {
     const db = await open(t);
     await assert.rejects(db.put("list", "[]", { ifExists: true }), ConditionFailedError);

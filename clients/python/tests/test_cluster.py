@@ -133,6 +133,32 @@ class Keys(Base):
         [change] = watch.next_revision()
         self.assertEqual((change.op, change.expired, change.previous.value), ("delete", True, b"v"))
 
+    def test_a_put_keeps_the_expiry(self):
+        db = self.db
+        with self.assertRaises(trilith.NotFound):
+            db.put("{s}", "a", keep_expiry=True)
+        db.put("{s}", "a")
+        with db.lease(600, tag="s") as lease:
+            self.assertTrue(db.touch("{s}", lease=lease.id))
+            db.put("{s}", "b", keep_expiry=True)
+            db.transact(lambda t: t.put("{s}", 1, keep_expiry=True).incr("{s}"))
+            self.assertEqual((db.get("{s}"), db.get_item("{s}").lease), (b"2", lease.id))
+        self.assertEqual(db.count(local=True), 0)
+        db.put("{s}", "a")
+        with self.assertRaisesRegex(trilith.NotFound, "no_lease"):
+            db.touch("{s}", lease=lease.id)
+
+    def test_a_put_keeps_the_expiry_of_an_earlier_write(self):
+        db = self.db
+        db.transact(lambda t: t.put("a", 1, ttl=600).put("a", 2, keep_expiry=True))
+        db.transact(lambda t: t.incr("b", ttl=600).put("b", 2, keep_expiry=True))
+        db.transact(lambda t: t.put("c", 1).incr("c", ttl=600))
+        self.assertEqual([(item.value, bool(item.ttl)) for item in db.scan()], [(b"2", True)] * 3)
+        db.transact(lambda t: t.put("a", 1).put("a", 2, keep_expiry=True))
+        self.assertIsNone(db.get_item("a").ttl)
+        with self.assertRaises(trilith.NotFound):
+            db.transact(lambda t: t.delete("b").put("b", 3, keep_expiry=True))
+
     def test_bad_arguments(self):
         for key, value in ((1, ""), ("k", None), ("k", 1.5), ("k", True)):
             self.assertRaises(TypeError, self.db.put, key, value)

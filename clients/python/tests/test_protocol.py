@@ -204,6 +204,20 @@ class SharedCases(Base):
                 [_data.decode(name, case["members"]) for name in ("key", "value")], [data, data]
             )
 
+    async def test_writes(self):
+        for case in CASES["writes"]:
+            server = await self.server("ok")
+            await self.client(server).put("k", "v", **case["options"])
+            self.assertEqual(server.targets(), ["/v1/kv/k" + case["query"]])
+            headers = [": ".join(pair) for pair in server.requests[0].headers.items()]
+            conditions = [header for header in headers if header.startswith("If-")]
+            self.assertEqual("".join(conditions), case.get("header", ""))
+            if "members" in case:
+                self.assertEqual(
+                    txn.put("k", "v", **case["options"]).json,
+                    {"op": "put", "key": "k", "value": "v", **case["members"]},
+                )
+
     def test_etags(self):
         for case in CASES["etags"]:
             self.assertEqual(

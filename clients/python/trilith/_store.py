@@ -118,11 +118,13 @@ class Store:
         *,
         ttl: int | None = None,
         lease: str | None = None,
+        keep_expiry: bool = False,
         content_type: str | None = None,
         if_revision: int | None = None,
         if_exists: bool | None = None,
     ) -> int:
-        """Stores the value, and returns the key's new revision."""
+        """Stores the value, and returns the key's new revision. With `keep_expiry` the key keeps
+        its deadline or lease, and an absent key raises NotFound."""
         return await self._write(
             "PUT",
             key,
@@ -133,6 +135,7 @@ class Store:
             content_type,
             ttl=ttl,
             lease=lease,
+            keep_expiry=keep_expiry,
         )
 
     async def append(
@@ -183,11 +186,21 @@ class Store:
             lease=lease,
         )
 
-    async def touch(self, key: Key, ttl: int, *, if_revision: int | None = None) -> bool:
-        """Makes the key expire after `ttl` seconds, and returns whether the key exists."""
+    async def touch(
+        self,
+        key: Key,
+        ttl: int | None = None,
+        *,
+        lease: str | None = None,
+        if_revision: int | None = None,
+    ) -> bool:
+        """Makes the key expire after `ttl` seconds or with the lease, and returns whether the key
+        exists."""
         try:
-            await self._write("POST", key, _REVISION, if_revision, op="touch", ttl=ttl)
-        except NotFound:
+            await self._write("POST", key, _REVISION, if_revision, op="touch", ttl=ttl, lease=lease)
+        except NotFound as error:
+            if error.code == "no_lease":
+                raise
             return False
         return True
 
@@ -256,12 +269,20 @@ class Store:
         start: Key | None = None,
         end: Key | None = None,
         at: str | None = None,
+        local: bool = False,
     ) -> int:
         """Returns the number of keys in a range."""
         total, after = 0, None
         while True:
             url = target(
-                "/v1/kv", prefix=prefix, start=start, end=end, at=at, after=after, count_only=True
+                "/v1/kv",
+                prefix=prefix,
+                start=start,
+                end=end,
+                at=at,
+                consistency=local and "local",
+                after=after,
+                count_only=True,
             )
             _, count, after = await self._transport.call(
                 Request("read", "GET", url, _decode_page, attempt_seconds=_RANGE_SECONDS)

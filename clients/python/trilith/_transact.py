@@ -5,11 +5,11 @@ import asyncio
 import inspect
 import operator
 import re
-from typing import Self
+from typing import Any, Self
 
 from . import txn
 from ._data import Item, Key, Value, decode, key_bytes
-from ._errors import Closed, Compacted, ConditionFailed, Conflict, TrilithError
+from ._errors import Closed, Compacted, ConditionFailed, Conflict, NotFound, TrilithError
 from ._runtime import now, pauses
 from ._store import Store
 from ._transport import Transport
@@ -27,6 +27,13 @@ def _add(value: bytes | None, by: int) -> bytes:
     if not -(2**63) <= total < 2**63:
         raise TrilithError("overflow", "the sum does not fit into 64 bits")
     return b"%d" % total
+
+
+def _expiry_of(write: txn.Operation) -> dict[str, Any]:
+    """Returns the options with which a write sets or keeps the expiry of its key."""
+    return {
+        name: write.json[name] for name in ("ttl", "lease", "keep_expiry") if name in write.json
+    }
 
 
 def check_finished(result: object) -> None:
@@ -196,10 +203,19 @@ class Writer:
         *,
         ttl: int | None = None,
         lease: str | None = None,
+        keep_expiry: bool = False,
         content_type: str | None = None
     ) -> Self:
-        """Stores the value at the commit."""
-        self._draft.write(txn.put(key, value, ttl=ttl, lease=lease, content_type=content_type))
+        """Stores the value at the commit. With `keep_expiry` the key keeps its deadline or lease,
+        which may be that of an earlier write of the transaction."""
+        expiry: dict[str, Any] = {"ttl": ttl, "lease": lease, "keep_expiry": keep_expiry}
+        earlier = self._draft.writes.get(key_bytes(key))
+        if keep_expiry and earlier and ttl is None and lease is None:
+            if earlier.json["op"] == "delete":
+                raise NotFound("not_found", "the transaction has deleted the key")
+            if earlier.json["op"] == "put" or _expiry_of(earlier):
+                expiry = _expiry_of(earlier)
+        self._draft.write(txn.put(key, value, content_type=content_type, **expiry))
         return self
 
     def delete(self, key: Key) -> Self:
@@ -207,20 +223,22 @@ class Writer:
         self._draft.write(txn.delete(key))
         return self
 
-    def incr(self, key: Key, by: int = 1) -> Self:
+    def incr(
+        self, key: Key, by: int = 1, *, ttl: int | None = None, lease: str | None = None
+    ) -> Self:
         """Adds to an integer value at the commit. The key is not read, so other increments cause no
         conflict."""
         by = operator.index(by)
-        earlier = self._draft.writes.get(key_bytes(key), txn.incr(key, 0)).json
+        write = self._draft.writes.get(key_bytes(key), txn.incr(key, 0))
+        earlier = write.json
+        expiry = _expiry_of(txn.incr(key, ttl=ttl, lease=lease)) or _expiry_of(write)
         if earlier["op"] == "incr":
-            self._draft.write(txn.incr(key, earlier["by"] + by))
+            self._draft.write(txn.incr(key, earlier["by"] + by, **expiry))
         elif earlier["op"] == "delete":
-            self.put(key, _add(None, by), content_type="text/plain")
+            self.put(key, _add(None, by), content_type="text/plain", **expiry)
         else:
             value = _add(decode("value", earlier), by)
-            self.put(
-                key, value, **{name: earlier.get(name) for name in ("ttl", "lease", "content_type")}
-            )
+            self.put(key, value, content_type=earlier.get("content_type"), **expiry)
         return self
 
     def require(self, condition: txn.Condition) -> Self:

@@ -119,6 +119,7 @@ def put(
     *,
     ttl: int | None = None,
     lease: str | None = None,
+    keep_expiry: bool = False,
     content_type: str | None = None,
 ) -> Operation:
     return Operation(
@@ -126,6 +127,7 @@ def put(
         op="put",
         ttl=ttl,
         lease=lease,
+        keep_expiry=keep_expiry or None,
         content_type=content_type,
         **encode("value", value_bytes(value)),
     )

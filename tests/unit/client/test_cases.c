@@ -161,6 +161,55 @@ Test(cases, json)
     }
 }
 
+static void expect_put_members(const struct trilith_write_options *options, json_t *members)
+{
+    const struct trilith_op op = {.kind = TRILITH_OP_PUT,
+                                  .key = "k",
+                                  .key_bytes = 1,
+                                  .ttl_s = options->ttl_s,
+                                  .keeps_expiry = options->keeps_expiry};
+    char *text = client_encode_transaction(
+        &(struct trilith_transaction){.then_ops = &op, .then_ops_count = 1});
+    json_t *root = json_loads(text, 0, NULL);
+    json_t *expected = json_pack("{ssssss}", "op", "put", "key", "k", "value", "");
+    json_object_update(expected, members);
+    cr_assert(json_equal(json_array_get(json_object_get(root, "then"), 0), expected), "%s", text);
+    json_decref(expected);
+    json_decref(root);
+    free(text);
+}
+
+Test(cases, writes)
+{
+    static struct scene scene;
+    const char *ok = format_response(json_object_get(json_object_get(cases, "responses"), "ok"));
+    json_t *row;
+    for (size_t i = 0; (row = row_of("writes", i)) != NULL; i++) {
+        const json_t *given = json_object_get(row, "options");
+        const struct trilith_write_options options = {
+            .if_match = (uint64_t)json_integer_value(json_object_get(given, "if_revision")),
+            .if_absent = json_is_false(json_object_get(given, "if_exists")),
+            .if_exists = json_is_true(json_object_get(given, "if_exists")),
+            .ttl_s = (uint32_t)json_integer_value(json_object_get(given, "ttl")),
+            .keeps_expiry = json_is_true(json_object_get(given, "keep_expiry"))};
+        scene = (struct scene){.servers = {{.responses = {ok}, .responses_count = 1}}};
+        scene_begin(&scene, 1, 60000);
+        cr_assert_eq(trilith_put(scene.client, "k", 1, "", 0, &options, &scene.response),
+                     TRILITH_OK);
+        scene_end(&scene);
+
+        char line[64];
+        snprintf(line, sizeof line, "PUT /v1/kv/k%s HTTP", text_of(row, "query"));
+        expect_request(&scene.servers[0], 0, line);
+        if (text_of(row, "header") != NULL) {
+            expect_request(&scene.servers[0], 0, text_of(row, "header"));
+        } else {
+            cr_assert_null(strstr(scene.servers[0].requests[0], "Match: "), "row %zu", i);
+            expect_put_members(&options, json_object_get(row, "members"));
+        }
+    }
+}
+
 Test(cases, retries)
 {
     static struct scene scene;
