@@ -26,6 +26,7 @@ static const struct {
     {"trilith", "--user --password", "use --token-file; `token add NAME` creates a token"},
     {"trilith", "--command-timeout --dial-timeout", "use --timeout"},
     {"trilith", HINT_NEGATIVE_NUMBER, "write -- before a negative number: `put -- KEY -1`"},
+    {"put", "--ignore-lease", "use --keep-expiry"},
     {"get", "--prefix --keys-only --limit", "`scan PREFIX` lists the keys with a prefix"},
     {"get scan ls", "--from-key ...", "`scan --start A --end B` lists a range"},
     {"get scan ls", "--count-only", "use `scan PREFIX --count`"},

@@ -36,7 +36,9 @@ const struct argp_option command_options[] = {
      0},
     {"client-key", OPTION_CLIENT_KEY, "FILE", 0, "the key of --client-cert", 0},
     {"timeout", OPTION_TIMEOUT, "TIME", 0,
-     "time limit for the request and its retries (10s; longer for slow verbs)", 0},
+     "time limit for the request and its retries (10s; longer for slow verbs); with 0, lock does "
+     "not wait",
+     0},
     {"help", OPTION_HELP, NULL, 0, "print the help of the program, or of the verb", 0},
     {"usage", OPTION_USAGE, NULL, 0, "list the options of all verbs", 0},
     {"version", OPTION_VERSION, NULL, 0, "print the version", 0},
@@ -47,10 +49,14 @@ const struct argp_option command_options[] = {
      "read the state at this position of checkpoint, history or watch", 0},
     {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "the content type of the value", 0},
     {"by", OPTION_BY, "N", 0, "the amount to add (1)", 0},
-    {"if-match", OPTION_IF_MATCH, "REVISION", 0, "only if the key has this revision", 0},
+    {"if-match", OPTION_IF_MATCH, "REVISION", 0,
+     "only if the key has this revision; 0 means that it is absent", 0},
     {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
+    {"if-exists", OPTION_IF_EXISTS, NULL, 0, "only if the key exists", 0},
     {"ttl", OPTION_TTL, "TIME", 0, "the time to live, such as 30s, 5m or 7d", 0},
     {"lease", OPTION_LEASE, "ID", 0, "delete the key when this lease ends", 0},
+    {"keep-expiry", OPTION_KEEP_EXPIRY, NULL, 0,
+     "keep the key's deadline or lease; exits with 3 if the key is absent", 0},
     {"tag", OPTION_TAG, "TAG", 0, "for keys that contain {TAG}; required with shards", 0},
     {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with PREFIX", 0},
     {"start", OPTION_START, "KEY", 0, "the first key of the range", 0},
@@ -265,8 +271,7 @@ static uint32_t parse_period(const struct value *value, uint32_t least_s, uint32
 static uint32_t parse_timeout_ms(const struct value *value)
 {
     uint64_t ms;
-    if (duration_parse_s_as_ms(bytes_of(value->text), &ms) && ms > 0 &&
-        ms <= TIMEOUT_S_MAX * 1000u) {
+    if (duration_parse_s_as_ms(bytes_of(value->text), &ms) && ms <= TIMEOUT_S_MAX * 1000u) {
         return (uint32_t)ms;
     }
     (void)command_refuse(value->command,
@@ -309,6 +314,8 @@ static void set_stop(const struct value *value)
 static void set_flag(struct cli_options *options, int key)
 {
     options->write.if_absent |= key == OPTION_IF_ABSENT;
+    options->write.if_exists |= key == OPTION_IF_EXISTS;
+    options->write.keeps_expiry |= key == OPTION_KEEP_EXPIRY;
     options->is_all |= key == OPTION_ALL;
     options->is_delete_confirmed |= key == OPTION_YES;
     options->watch.has_previous |= key == OPTION_PREVIOUS;
@@ -369,6 +376,14 @@ static bool set_key_option(struct command *command, int key, const char *text, s
     }
 }
 
+/* Stores the value of --timeout. With 0, lock does not wait, but its requests still need time. */
+static void set_timeout(struct cli *cli, uint32_t timeout_ms)
+{
+    cli->options->tries_lock_once = timeout_ms == 0;
+    cli->has_timeout = timeout_ms != 0;
+    if (cli->has_timeout) cli->timeout_ms = timeout_ms;
+}
+
 static void set_common_option(struct command *command, int key, const struct value *value)
 {
     static const char *const formats[] = {
@@ -401,8 +416,7 @@ static void set_common_option(struct command *command, int key, const struct val
         break;
     default:
         TL_ASSERT(key == OPTION_TIMEOUT);
-        cli->timeout_ms = parse_timeout_ms(value);
-        cli->has_timeout = true;
+        set_timeout(cli, parse_timeout_ms(value));
     }
 }
 
@@ -482,7 +496,9 @@ static void set_own_option(struct command *command, int key, const struct value 
         cli->options->incr_by = parse_number(value, INT64_MIN, INT64_MAX);
         break;
     case OPTION_IF_MATCH:
-        cli->options->write.if_match = (uint64_t)parse_number(value, 1, INT64_MAX);
+        cli->options->write.if_match = (uint64_t)parse_number(value, 0, INT64_MAX);
+        /* For libtrilith, the revision 0 is no condition at all. */
+        cli->options->write.if_absent = cli->options->write.if_match == 0;
         break;
     case OPTION_IDEMPOTENCY_KEY:
         cli->options->write.idempotency_key = value->text;
@@ -588,10 +604,19 @@ static bool check_options(struct command *command)
     if (cli->options->scan.at != NULL && cli->options->consistency != NULL) {
         return command_refuse(command, "--at and --consistency exclude each other");
     }
-    if (cli->options->write.if_match != 0 && cli->options->write.if_absent) {
-        return command_refuse(command, "--if-match and --if-absent exclude each other");
+    if (cli->options->tries_lock_once && verb->run != cli_lock) {
+        return command_refuse(command, "--timeout takes a time from 1ms; only lock accepts 0");
     }
-    if (cli->options->write.ttl_s != 0 && cli->options->write.lease != 0) {
+    if (__builtin_popcountll(command->given & OPTIONS_CONDITIONAL) > 1) {
+        return command_refuse(command,
+                              "--if-match, --if-absent and --if-exists exclude each other");
+    }
+    const struct trilith_write_options *write = &cli->options->write;
+    if (write->keeps_expiry && (write->ttl_s != 0 || write->lease != 0 || write->if_absent)) {
+        return command_refuse(
+            command, "--keep-expiry excludes --ttl, --lease, --if-absent and --if-match 0");
+    }
+    if (write->ttl_s != 0 && write->lease != 0) {
         return command_refuse(command, "--ttl and --lease exclude each other");
     }
     return true;

@@ -28,6 +28,7 @@ enum {
     OPTION_BY,
     OPTION_IF_MATCH,
     OPTION_IF_ABSENT,
+    OPTION_IF_EXISTS,
     OPTION_TYPE,
     OPTION_IDEMPOTENCY_KEY,
     OPTION_CONSISTENCY,
@@ -73,6 +74,7 @@ enum {
     OPTION_OVERLAP,
     OPTION_TTL,
     OPTION_LEASE,
+    OPTION_KEEP_EXPIRY,
     OPTION_TAG,
     OPTION_PREFIX,
     OPTION_ALL,
@@ -90,6 +92,8 @@ _Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits
 
 /* An option's bit in a set of options. Sets contain only the options after OPTION_TIMEOUT. */
 #define BIT(option) (UINT64_C(1) << ((option) - OPTION_TIMEOUT))
+
+#define OPTIONS_CONDITIONAL (BIT(OPTION_IF_MATCH) | BIT(OPTION_IF_ABSENT) | BIT(OPTION_IF_EXISTS))
 
 /* ---- verb_table.c ---- */
 

@@ -10,7 +10,6 @@
 
 #define LONG_TIMEOUT_MS 30000u /* for verbs that must survive an election */
 
-#define OPTIONS_CONDITIONAL (BIT(OPTION_IF_MATCH) | BIT(OPTION_IF_ABSENT))
 #define OPTIONS_WRITE (OPTIONS_CONDITIONAL | BIT(OPTION_IDEMPOTENCY_KEY))
 #define OPTIONS_EXPIRING (OPTIONS_WRITE | BIT(OPTION_TTL) | BIT(OPTION_LEASE))
 #define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
@@ -45,10 +44,11 @@ const struct verb verbs[] = {
                  "get color -o json"},
     {"put", NULL, "KEY [VALUE|-]",
      "store a value; with - or without VALUE, read it from standard input", cli_put, 1, 2,
-     .options = OPTIONS_EXPIRING | BIT(OPTION_TYPE),
+     .options = OPTIONS_EXPIRING | BIT(OPTION_KEEP_EXPIRY) | BIT(OPTION_TYPE),
      .summary = "store a value, optionally with a condition or a TTL",
      .examples = "put color blue\n"
-                 "put session/7 alice --if-absent --ttl 30m"},
+                 "put session/7 alice --if-absent --ttl 30m\n"
+                 "put session/7 bob --keep-expiry"},
     {"append", NULL, "KEY [VALUE|-]", "append bytes, or an element to a JSON array", cli_append, 1,
      2, .options = OPTIONS_EXPIRING | BIT(OPTION_TYPE),
      .examples = "append journal 'one more line'"},
@@ -101,7 +101,8 @@ const struct verb verbs[] = {
     {"lock", NULL, "KEY -- COMMAND...",
      "wait for a lock, run a command while holding it, and exit with its code", cli_lock, 1, 1,
      .options = BIT(OPTION_TTL), .summary = "run a command while holding a lock",
-     .examples = "lock locks/report -- ./make-report"},
+     .examples = "lock locks/report -- ./make-report\n"
+                 "lock locks/report --timeout 0 -- ./make-report"},
 
     {"backup", NULL, "FILE|-", "save all keys of the cluster, a stopped node or etcd", cli_backup,
      1, 1,

@@ -113,6 +113,7 @@ struct cli_options {
     } token;
     int64_t incr_by;           /* 1 if not given */
     char *const *lock_command; /* NULL-terminated */
+    bool tries_lock_once;      /* --timeout 0 */
     bool is_delete_confirmed, shows_tablets;
 };
 

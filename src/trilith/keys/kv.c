@@ -270,7 +270,8 @@ bool cli_has_range(const struct cli *cli)
 static const char *check_range(const struct cli *cli, const struct trilith_range *range)
 {
     bool has_bound = range->prefix_bytes + range->start_bytes + range->end_bytes > 0;
-    if (cli->options->write.if_match != 0 || cli->options->write.if_absent)
+    const struct trilith_write_options *write = &cli->options->write;
+    if (write->if_match != 0 || write->if_absent || write->if_exists)
         return "a range takes no condition";
     if (has_bound && cli->options->is_all) return "--all excludes a prefix, a start and an end";
     return has_bound || cli->options->is_all ? NULL

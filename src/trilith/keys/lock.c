@@ -87,14 +87,15 @@ static void on_permanent_key(void)
  * wait. */
 static int acquire(struct holder *holder)
 {
+    bool waits = !holder->cli->options->tries_lock_once;
     bool is_waiting = false;
     for (;;) {
         struct trilith_response response;
         enum trilith_status status =
-            trilith_lock_acquire(holder->cli->client, &holder->lock, true, &response);
+            trilith_lock_acquire(holder->cli->client, &holder->lock, waits, &response);
         bool is_outage = (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) &&
                          !cli_is_denied(&response);
-        bool is_over = !is_outage || is_stopped(holder);
+        bool is_over = !is_outage || !waits || is_stopped(holder);
         if (!is_over && !is_waiting) {
             (void)fprintf(stderr, "trilith: lock: %s; still trying\n", response.message);
         } else if (is_over && status != TRILITH_OK && !guard_has_ended(&guard)) {

@@ -167,7 +167,8 @@ static const struct argp_option *find_option(struct bytes word)
 static bool is_for_line(const struct reader *reader, int key)
 {
     if (key == OPTION_OUTPUT) return !has_literals(reader);
-    if (key == OPTION_TIMEOUT) return reader->line->own == NULL;
+    if (key == OPTION_TIMEOUT)
+        return reader->line->own == NULL || reader->command->verb->run == cli_lock;
     return key > OPTION_TIMEOUT || key == OPTION_HELP;
 }
 

@@ -126,7 +126,13 @@ static int shell_delete(struct cli *cli)
  * The server increments and appends atomically. But a key that it creates this way would have no
  * content type that marks a number or a list, so the shell creates an absent key itself. If another
  * client creates the key first, the shell tries again. Each response shows whether the request was
- * executed. With --if-match the key must exist, so it is never created. */
+ * executed. */
+
+/* Returns whether the condition requires an existing key, which must then not be created. */
+static bool must_exist(const struct cli *cli)
+{
+    return cli->options->write.if_match != 0 || cli->options->write.if_exists;
+}
 
 /* Stores `literal` if the key is absent. Returns TRILITH_CONDITION_FAILED if the key exists by
  * now. */
@@ -171,8 +177,7 @@ static int shell_incr(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
     struct strbuf value = {.count = 0};
-    enum trilith_status status =
-        cli->options->write.if_match != 0 ? TRILITH_OK : fetch_value(&request);
+    enum trilith_status status = must_exist(cli) ? TRILITH_OK : fetch_value(&request);
     if (status == TRILITH_NOT_FOUND) {
         status = create(&request, bytes_of(by_text));
         if (status == TRILITH_OK) strbuf_add(&value, bytes_of(by_text));
@@ -224,13 +229,12 @@ static int shell_append(struct cli *cli)
     if (!request_begin(&request, cli, "append")) return TRILITH_USAGE;
     struct bytes literal = bytes_of(cli->args[1]);
     enum trilith_status status = TRILITH_CONDITION_FAILED;
-    uint32_t attempts_max =
-        cli->options->write.if_match != 0 || cli->options->write.if_absent ? 1 : ATTEMPTS_MAX;
+    uint32_t attempts_max = must_exist(cli) || cli->options->write.if_absent ? 1 : ATTEMPTS_MAX;
     for (uint32_t i = 0; i < attempts_max && status == TRILITH_CONDITION_FAILED; i++) {
         status = fetch_value(&request);
         if (status == TRILITH_OK) {
             status = append(&request, literal);
-        } else if (status == TRILITH_NOT_FOUND && cli->options->write.if_match == 0) {
+        } else if (status == TRILITH_NOT_FOUND && !must_exist(cli)) {
             status = create_appended(&request, literal);
         }
     }

@@ -26,6 +26,7 @@ SUGGESTIONS = {
     "trilith --consistency =": "linearizable causal local",
     "trilith --e": "--endpoints",
     "trilith put --if-a": "--if-absent",
+    "trilith put k --kee": "--keep-expiry",
     "trilith put -- --if-a": "",
     "trilith help sta": "status",
     "trilith lease --timeout 5 re": "renew revoke",
@@ -168,7 +169,7 @@ def options():
         for name, has_value in re.findall(r"(--[a-z0-9-]+)(=?)", usage)
         if name not in COMMON_OPTIONS
     }
-    assert len(found) == 60
+    assert len(found) == 62
     return found
 
 

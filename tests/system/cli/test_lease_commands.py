@@ -47,6 +47,31 @@ def test_watch_sees_a_key_expire(cluster):
     assert "value" not in again[0]
 
 
+def test_put_keeps_the_expiry(cluster):
+    cluster.run("put", "s", "a", "--keep-expiry", code=3)
+    cluster.run("put", "s", "a", "--ttl", "600")
+    cluster.run("put", "s", "b", "--keep-expiry")
+    item = cluster.json("get", "s")
+    assert item["value"] == "b" and "ttl" in item
+    for other in "--ttl=5", "--lease=5", "--if-absent", "--if-match=0":
+        cluster.run("put", "s", "c", "--keep-expiry", other, code=2, message="excludes")
+    absent = {"op": "put", "key": "none", "value": "", "keep_expiry": True}
+    cluster.run("txn", json.dumps({"then": [absent]}), code=3, message="not_found")
+
+
+def test_conditions_on_the_existence_of_a_key(cluster):
+    cluster.run("put", "k", "1", "--if-exists", code=4)
+    for line in "incr k --if-exists", "append k 'a' --if-exists":
+        cluster.run("shell", input=line, code=4 if "incr" in line else 3)
+    cluster.run("put", "k", "1", "--if-match", "0")
+    cluster.run("put", "k", "2", "--if-match", "0", code=4)
+    assert cluster.run("incr", "k", "--if-exists") == "2"
+    for other in "--if-absent", "--if-exists":
+        cluster.run("put", "k", "3", "--if-match=0", other, code=2, message="exclude each other")
+    for condition in "--if-match=0", "--if-exists":
+        cluster.run("delete", "--prefix", "k", condition, code=2, message="no condition")
+
+
 def test_lease_is_shown_renewed_and_revoked(cluster):
     lease = cluster.run("lease", "grant", "--ttl", "600")
     for batch in range(9):  # Attach enough keys to the lease that listing them takes several pages.

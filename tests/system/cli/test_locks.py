@@ -72,6 +72,16 @@ def test_waiter_gets_the_lock_when_the_holder_ends(cluster):
     assert "without a TTL" not in str(waiter.errors + quitter.errors)
 
 
+def test_timeout_0_tries_the_lock_once(cluster):
+    once = ("lock", "once", "--timeout", "0", "--", "echo", "mine")
+    assert cluster.run(*once) == "mine"
+    cluster.run("put", "once", "other", "--ttl", "600")
+    assert cluster.run(*once, code=4, message="holds the lock") == ""
+    cluster.run("shell", input=" ".join(once), code=4, message="holds the lock")
+    cluster.run("-e", "127.0.0.1:1", "--timeout", "1", *once, code=5)
+    cluster.run("get", "once", "--timeout", "0", code=2, message="only lock")
+
+
 def test_waiter_says_that_the_key_never_expires(cluster):
     cluster.run("put", "data", "v")
     waiter = cluster.start("lock", "data", "--", "true")
