@@ -2,7 +2,7 @@ lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
     src/client/client_lock.c src/client/client_retry.c src/client/client_routes.c src/client/client_watch.c \
     src/client/client_results.c src/client/client_txn.c src/client/client_headers.c \
-    src/client/client_response.c src/base/base64.c src/base/clock.c src/base/utf8.c \
+    src/client/client_response.c src/base/address.c src/base/base64.c src/base/clock.c src/base/utf8.c \
     src/client/client_queue.c src/client/client_tls.c src/client/client_tls.h \
     src/client/client_endpoint.c include/trilith/client/client_endpoint.h \
     src/client/client_settings.c src/client/client_state.h include/trilith/client/client_waiting.h \
