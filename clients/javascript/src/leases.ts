@@ -103,11 +103,12 @@ abstract class Renewable {
       clearTimeout(this.#timer);
       this.#timer = setTimeout(() => this.#lose("was not renewed within its TTL"), ttlMs - this.#ageMs());
       await pause(ttlMs / 3 - this.#ageMs(), this.signal);
-      const sentAt = performance.now();
+      let sentAt = 0;
+      const onTurn = () => (sentAt = performance.now());
       try {
         // A repeated renewal is harmless, so it needs no idempotency key.
         const expiresAt = this.#renewedAt + ttlMs;
-        await this.#transport.call({ ...this.#renewal, expiresAt }, ({ body }) => parseJson(body));
+        await this.#transport.call({ ...this.#renewal, expiresAt, onTurn }, ({ body }) => parseJson(body));
         this.#renewedAt = sentAt;
       } catch (error) {
         if (hasCode(error, ...ENDED)) this.#lose("has expired or was deleted");

@@ -15,6 +15,7 @@ import type { Address } from "./settings.js";
 const BODY_BYTES_MAX = 64 * 1024 * 1024;
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 const IDLE_MS_MAX = 30_000; // Shorter than the time after which nodes and common balancers close a connection.
+const PART_BYTES = 64 * 1024; // A larger body is sent in parts, each of which counts as progress.
 const EMPTY = Buffer.alloc(0);
 
 export interface Request {
@@ -78,11 +79,19 @@ function checkServerIdentity(host: string, { raw }: tls.PeerCertificate): Error 
   return Object.assign(new Error(`the certificate is not for ${host}`), { code: "ERR_TLS_CERT_ALTNAME_INVALID" });
 }
 
-function readBody(stream: Readable): Promise<Buffer> {
+function* partsOf(body: Buffer, onProgress: () => void): Generator<Buffer> {
+  for (let start = 0; start < body.length; start += PART_BYTES) {
+    onProgress();
+    yield body.subarray(start, start + PART_BYTES);
+  }
+}
+
+function readBody(stream: Readable, onProgress: () => void): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = [];
     let bytes = 0;
     stream.on("error", reject).on("end", () => resolve(Buffer.concat(chunks))).on("data", (chunk: Buffer) => {
+      onProgress();
       chunks.push(chunk);
       bytes += chunk.length;
       if (bytes > BODY_BYTES_MAX) stream.destroy(new Error(`the response has more than ${BODY_BYTES_MAX} bytes`));
@@ -116,19 +125,24 @@ export class Pool {
     private readonly check?: Check,
   ) {}
 
-  /** Sends the request once, and waits at most `limitMs` for the connection and the response. */
-  async send(request: Request, limitMs: number): Promise<Response | Breakdown> {
+  /** Sends the request once, and waits for at most `limitMs`, or until no data has moved for `silenceMs`. */
+  async send(request: Request, silenceMs: number, limitMs = silenceMs): Promise<Response | Breakdown> {
     const idle = this.#takeIdle();
     const connection = idle ?? this.#open();
     const { socket } = connection;
     let wasSent = false;
     let isLate = false;
     const abort = () => socket.destroy(new Error("the request was aborted"));
-    const timer = setTimeout(() => {
+    const began = performance.now();
+    let movedAt = began;
+    const onTimer = () => {
+      const end = Math.min(movedAt + silenceMs, began + limitMs);
+      if (end > performance.now()) return void (timer = setTimeout(onTimer, end - performance.now()));
       isLate = true;
-      socket.destroy(new Error(`no response within ${Math.round(limitMs)} ms`));
+      socket.destroy(new Error(`no complete response within ${Math.round(end - began)} ms`));
       this.closeIdle();
-    }, limitMs);
+    };
+    let timer = setTimeout(onTimer, silenceMs);
     request.signal?.addEventListener("abort", abort);
     try {
       if (!idle) {
@@ -136,7 +150,7 @@ export class Pool {
         await this.check?.((probe) => this.#exchange(connection, probe));
       }
       wasSent = true;
-      const response = await this.#exchange(connection, request);
+      const response = await this.#exchange(connection, request, () => (movedAt = performance.now()));
       if (!response.stream) this.#release(connection, response);
       if (response.status >= 500) this.closeIdle();
       return response;
@@ -208,18 +222,24 @@ export class Pool {
     return { socket, secureContext, http };
   }
 
-  async #exchange({ http, socket }: Connection, request: Request): Promise<Response> {
-    const { method, path, body, silenceMs } = request;
+  async #exchange({ http, socket }: Connection, request: Request, onProgress = () => {}): Promise<Response> {
+    const { method, path, silenceMs } = request;
     const { authorization } = this.shared.credentials;
-    const headers = authorization ? { authorization, ...request.headers } : request.headers;
+    let headers = authorization ? { authorization, ...request.headers } : request.headers;
+    let body: Buffer | Readable | undefined = request.body;
+    if (body && body.length > PART_BYTES) {
+      headers = { ...headers, "content-length": `${body.length}` };
+      body = Readable.from(partsOf(body, onProgress), { highWaterMark: 1 });
+    }
     // undici must never pause a response, because it throws an uncaught exception if the connection ends meanwhile.
     const highWaterMark = BODY_BYTES_MAX;
     const data = await http.request({ method, path, headers, body, highWaterMark });
+    onProgress();
     const response = new Response(this, data.statusCode, data.headers);
     if (silenceMs && response.status === 200) {
       response.stream = streamBody(data.body, socket, silenceMs(response), this.shared.onLoss);
     } else {
-      response.body = await readBody(data.body);
+      response.body = await readBody(data.body, onProgress);
     }
     return response;
   }

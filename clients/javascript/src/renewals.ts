@@ -16,10 +16,13 @@ export class Renewals {
   #runningCount = 0;
 
   /** Runs the function in its turn, or as soon as the signal is aborted. The function has to check the signal. */
-  async run<T>(number: number, deadline: number, signal: AbortSignal | undefined, body: () => Promise<T>): Promise<T> {
-    if (signal?.aborted) return body();
+  async run<T>(
+    number: number, deadline: number, signal: AbortSignal | undefined, body: (hasWaited: boolean) => Promise<T>,
+  ): Promise<T> {
+    if (signal?.aborted) return body(false);
     const tablet = this.#tablets.get(number) ?? { runningCount: 0, waiting: [] };
     this.#tablets.set(number, tablet);
+    const mustWait = !this.#hasCapacity(tablet);
     await new Promise<void>((resolve) => {
       const { waiting } = tablet;
       const admit = () => {
@@ -34,7 +37,7 @@ export class Renewals {
       this.#admit();
     });
     try {
-      return await body();
+      return await body(mustWait);
     } finally {
       tablet.runningCount--;
       this.#runningCount--;
@@ -42,12 +45,16 @@ export class Renewals {
     }
   }
 
+  #hasCapacity({ runningCount }: Tablet): boolean {
+    return runningCount < RESERVED_PER_TABLET || this.#runningCount < RENEWALS_MAX;
+  }
+
   #admit(): void {
     for (;;) {
       let next;
-      for (const { runningCount, waiting: [first] } of this.#tablets.values()) {
-        const hasCapacity = runningCount < RESERVED_PER_TABLET || this.#runningCount < RENEWALS_MAX;
-        if (first && hasCapacity && (!next || first.deadline < next.deadline)) next = first;
+      for (const tablet of this.#tablets.values()) {
+        const [first] = tablet.waiting;
+        if (first && this.#hasCapacity(tablet) && (!next || first.deadline < next.deadline)) next = first;
       }
       if (!next) return;
       next.admit();

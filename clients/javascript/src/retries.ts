@@ -60,10 +60,12 @@ export function hasTlsFailed(endpoints: readonly Pool[], codes: Map<Pool, string
 /** The state of the retries of one call. Times are those of `performance.now()`. */
 export class Retries {
   outcome: Outcome = "not_executed";
+  /** The beginning of the latest attempt. */
+  attemptedAt?: number;
   #deadline: number;
   #failuresCount = 0;
   /** The failure that explains most about the call. */
-  #reason = { code: "timeout", message: "the client has too many calls in progress" };
+  #reason = { code: "timeout", message: "the timeout has passed before the first attempt" };
 
   constructor(
     private readonly isWrite: boolean,
@@ -74,10 +76,15 @@ export class Retries {
     this.#deadline = now + timeoutMs;
   }
 
-  /** Returns the time for an attempt that begins now, or throws if no time is left. */
-  limitMs(now: number): number {
+  leftMs(now: number): number {
+    return this.#deadline - now;
+  }
+
+  /** Begins an attempt, and returns the time for which it may be silent. Throws if no time is left. */
+  beginAttempt(now: number): number {
     if (now >= this.#deadline) throw this.#unavailable();
-    return Math.min(this.attemptMs, this.#deadline - now);
+    this.attemptedAt = now;
+    return Math.min(this.attemptMs, this.leftMs(now));
   }
 
   /** Updates the outcome with a failed attempt. */

@@ -73,7 +73,7 @@ function merge(first: Write | undefined, second: Write): Write {
 export class Transaction {
   readonly #client: Client;
   readonly #transport: Transport;
-  readonly #deadline: number;
+  #deadline: number;
   readonly #options: TransactOptions;
   readonly #reads = new Map<string, Promise<Item | undefined>>();
   readonly #writes = new Map<string, Write>();
@@ -226,7 +226,10 @@ export class Transaction {
   }
 
   #read(key: Buffer): Promise<Item | undefined> {
+    const [began, mustWait] = [performance.now(), this.#transport.isBusy];
     const read = this.#reads.get(keyId(key)) ?? this.#fetch(key).then((item) => {
+      // Otherwise an overloaded client would abort every run after it has served its reads.
+      if (mustWait) this.#deadline += performance.now() - began;
       this.#conditions.push({ key, revision: item?.revision ?? 0 });
       return item;
     });

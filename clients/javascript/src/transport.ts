@@ -3,6 +3,7 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { IHasher } from "hash-wasm";
+import { type Kind, Latencies, neededMs, overloaded } from "./admission.js";
 import type { Credentials } from "./credentials.js";
 import { parseJson } from "./encoding.js";
 import { ClosedError, type Outcome, TrilithError } from "./errors.js";
@@ -17,6 +18,7 @@ import { type Address, parseAddress, type Settings } from "./settings.js";
 const CALLS_MAX = 64; // Further calls wait, which bounds the number of connections and sessions.
 const BODY_BYTES_MAX = 2 * 1024 * 1024; // The largest --max-value-size.
 const ATTEMPT_MS = 2000;
+const ATTEMPT_MS_MIN = 1000; // The time that a healthy node may need, however short the timeout is.
 const SLOW_ATTEMPT_MS = 6000; // Longer than a node's default --request-timeout.
 const LEASE_ATTEMPT_MS_MIN = 500;
 /** The statuses of a leader that the endpoints may not share. For example, the leader may not know a new token yet. */
@@ -35,6 +37,8 @@ export interface Call extends Request {
   tablet?: number;
   /** For a renewal, the time at which that lock or lease would be lost. */
   expiresAt?: number;
+  /** The function to call when the call's turn has come, before anything is sent. */
+  onTurn?: () => void;
 }
 
 /** Waits for the time, or until the signal is aborted. */
@@ -65,6 +69,7 @@ export class Transport {
   readonly #sessions = new Sessions();
   readonly #waiters = new Set<() => void>();
   readonly #renewals = new Renewals();
+  readonly #latencies = new Latencies();
   #hasShards?: boolean;
   #callsCount = 0;
   /** The endpoint at which calls begin. */
@@ -130,6 +135,11 @@ export class Transport {
     return this.#timeoutMs;
   }
 
+  /** True if a further read or write would have to wait for its turn. */
+  get isBusy(): boolean {
+    return this.#callsCount >= CALLS_MAX;
+  }
+
   /** Returns whether the cluster has shards. The result is cached. */
   async hasShards(signal?: AbortSignal): Promise<boolean> {
     return (this.#hasShards ??= await this.call(
@@ -149,24 +159,42 @@ export class Transport {
     if (signal?.aborted) throw new TrilithError("aborted", "the call was aborted", outcome, { cause: signal.reason });
   }
 
-  /** Returns the time for the first attempt, which leaves time for others if the node is paused. */
+  /** Returns the silence that ends the first attempt, which leaves time for others if the node is paused. */
   #attemptMs({ isSlow, urgentTtl = Infinity }: Call): number {
-    if (isSlow) return Math.min(SLOW_ATTEMPT_MS, this.#timeoutMs * 0.6);
-    return Math.min(ATTEMPT_MS, this.#timeoutMs / 3, Math.max((urgentTtl * 1000) / 6, LEASE_ATTEMPT_MS_MIN));
+    if (isSlow) return SLOW_ATTEMPT_MS;
+    const shareMs = Math.max(this.#timeoutMs / 3, ATTEMPT_MS_MIN);
+    return Math.min(ATTEMPT_MS, shareMs, Math.max((urgentTtl * 1000) / 6, LEASE_ATTEMPT_MS_MIN));
   }
 
   async #runInTurn(call: Call, retries: Retries): Promise<Response> {
     const { urgentTtl, tablet = 0, expiresAt, signal } = call;
     if (urgentTtl !== undefined) {
       const deadline = expiresAt ?? performance.now() + Math.min(urgentTtl * 1000, this.#timeoutMs);
-      return this.#renewals.run(tablet, deadline, signal, () => this.#run(call, retries));
+      return this.#renewals.run(tablet, deadline, signal, (hasWaited) => this.#begin(call, retries, tablet, hasWaited));
     }
-    if (this.#callsCount < CALLS_MAX) this.#callsCount++;
-    else await this.#waitForTurn(signal);
+    const mustWait = this.isBusy;
+    if (mustWait) await this.#waitForTurn(signal);
+    else this.#callsCount++;
+    try {
+      return await this.#begin(call, retries, call.isWrite ? "write" : "read", mustWait);
+    } finally {
+      if (--this.#callsCount < CALLS_MAX) this.#waiters.values().next().value?.();
+    }
+  }
+
+  /** Executes a call whose turn has come, and records its latency. Refuses the call if it has waited for too long. */
+  async #begin(call: Call, retries: Retries, kind: Kind, hasWaited: boolean): Promise<Response> {
+    if (hasWaited) {
+      this.checkActive(call.signal);
+      const [now, latencyMs] = [performance.now(), this.#latencies.get(kind)];
+      if (retries.leftMs(now) < neededMs(this.#timeoutMs, latencyMs)) throw overloaded();
+      if ((call.expiresAt ?? Infinity) - now < 2 * latencyMs) throw overloaded();
+    }
+    call.onTurn?.();
     try {
       return await this.#run(call, retries);
     } finally {
-      if (--this.#callsCount < CALLS_MAX) this.#waiters.values().next().value?.();
+      if (retries.attemptedAt !== undefined) this.#latencies.record(kind, performance.now() - retries.attemptedAt);
     }
   }
 
@@ -207,7 +235,8 @@ export class Transport {
     for (let isFirst = true; ; isFirst = false) {
       this.checkActive(call.signal, retries.outcome);
       if (!this.#update(endpoint).ip) {
-        await this.#names.get(endpoint.address)!.resolve(retries.limitMs(performance.now()), [this.closed, call.signal]);
+        const limitMs = retries.beginAttempt(performance.now());
+        await this.#names.get(endpoint.address)!.resolve(limitMs, [this.closed, call.signal]);
       }
       if (call.isWrite && retries.outcome === "not_executed") id = await this.#sessions.begin(id);
       this.checkActive(call.signal, retries.outcome);
@@ -216,7 +245,7 @@ export class Transport {
       this.#credentials.refresh(began);
       const leader = isFirst && call.key ? this.#routes?.find(call.key, began) : undefined;
       const result = leader || endpoint.ip
-        ? await (leader ?? endpoint).send(id ? withId(call, id) : call, retries.limitMs(began))
+        ? await (leader ?? endpoint).send(id ? withId(call, id) : call, retries.beginAttempt(began), retries.leftMs(began))
         : unresolved(endpoint);
       const response = result instanceof Response ? result : undefined;
       if (call.key && !call.signal?.aborted) this.#updateRoutes(call.key, leader, response, began);

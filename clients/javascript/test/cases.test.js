@@ -1,11 +1,13 @@
 // The cases that all client libraries share.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { test } from "node:test";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { createXXHash128 } from "hash-wasm";
 import { connect } from "trilith";
-import { cases, internal, open, serve, serveNamed, writeIds } from "./helpers.js";
+import { cases, internal, open, serve, serveNamed, serveQueue, stopClock, writeIds } from "./helpers.js";
 
 const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
 const { hasReached } = await internal("mirror");
@@ -104,6 +106,41 @@ for (const { call, responses, result } of cases.retries) {
     const promise = call === "put" ? db.put("k", "v") : db.get("k");
     assert.equal(await promise.then(() => "ok", (error) => error.outcome), result);
     assert.deepEqual(writeIds(requests), responses.map(() => (call === "put" ? "a1" : "-")));
+  });
+}
+
+for (const { timeout_ms: timeoutMs, latency_ms: latencyMs, waited_ms: waitedMs, begins } of cases.admissions) {
+  test(`admissions: ${waitedMs} ms with a latency of ${latencyMs} ms`, async (t) => {
+    const clock = stopClock(t);
+    const { address, requests, behindOthers } = await serveQueue(t, clock, () => {
+      clock.now += latencyMs;
+      return "ok";
+    });
+    const db = await open(t, address, { timeoutMs });
+    t.mock.method(globalThis, "setTimeout", (callback) => setInterval(callback, 2 ** 30).unref()); // No attempt times out.
+    for (let i = 0; i < 40; i++) await db.put("k", "v");
+    const put = behindOthers(() => db.get("other"), () => db.put("late", "v"), waitedMs);
+    await (begins ? put : assert.rejects(put, { name: "UnavailableError", code: "overloaded", outcome: "not_executed" }));
+    assert.equal(requests.some(({ url }) => url.endsWith("late")), begins);
+  });
+}
+
+for (const { timeout_ms: timeoutMs, pauses_ms: pausesMs } of cases.slow_responses) {
+  test(`slow responses: ${pausesMs}`, async (t) => {
+    const clock = stopClock(t);
+    const { address, server } = await serve(t, [undefined, "bad_request"]);
+    const db = await open(t, address, { timeoutMs });
+    t.mock.method(globalThis, "setTimeout", ((original) => (callback, ms) => original(callback, ms / 10))(setTimeout));
+    const get = db.get("k").catch(String);
+    const [, response] = await once(server, "request");
+    response.setHeader("etag", '"7"').setHeader("content-length", pausesMs.length);
+    for (const ms of pausesMs) {
+      clock.now += ms;
+      await sleep(ms / 10);
+      await new Promise((resolve) => response.write("v", resolve));
+      for (let i = 0; i < 5; i++) await setImmediate(); // The client reads the part.
+    }
+    assert.equal(`${await get}`, "v".repeat(pausesMs.length));
   });
 }
 

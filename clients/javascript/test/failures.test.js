@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { test } from "node:test";
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
 import { AccessError, CompactedError, connect, LostError, UnavailableError } from "trilith";
-import { cases, collect, internal, open, serve, serveNamed, writeIds } from "./helpers.js";
+import { cases, collect, internal, open, serve, serveNamed, serveQueue, stopClock, writeIds } from "./helpers.js";
 
 const { Renewals, RENEWALS_MAX } = await internal("renewals");
 const { Retries } = await internal("retries");
@@ -55,6 +55,24 @@ test("a silent node is left for the next endpoint, where later calls begin", asy
   await db.put("k", "v");
   await db.put("k", "v");
   assert.deepEqual(writeIds([...silent.requests, ...healthy.requests]), ["a1", "a1", "b1"]);
+});
+
+test("a slow upload is not abandoned", async (t) => {
+  const partBytes = 16 << 20; // More than the buffers of the kernel.
+  const clock = stopClock(t);
+  const { address } = await serve(t, async (request) => {
+    let bytes = 0;
+    for await (const { length } of request) {
+      if ((bytes += length) % partBytes >= length) continue;
+      await sleep(30);
+      clock.now += 30;
+    }
+    return "ok";
+  });
+  const transport = new Transport(await loadSettings(address, {}));
+  t.after(() => transport.close());
+  const request = { method: "PUT", path: "/", body: Buffer.alloc(3 * partBytes + 1) };
+  assert.equal((await transport.endpoints[0].send(request, 70, 1000)).status, 200);
 });
 
 test("a connection is reused, but not after a 5xx response", async (t) => {
@@ -167,6 +185,18 @@ test("each read of a transaction is checked after the loss of its checkpoint", a
   const seen = [];
   await (await open(t, address)).transact(async (txn) => seen.push([await txn.get("a"), await txn.get("b")]));
   assert.deepEqual([seen.length, requests.length], [1, 11]);
+});
+
+test("the wait of a read for its turn does not abort a transaction", async (t) => {
+  const clock = stopClock(t);
+  const replies = { "/v1/tablets": SHARDS, "/v1/txn": { body: { succeeded: true, revision: 9, results: [] } } };
+  const { address, behindOthers } = await serveQueue(t, clock, ({ url }) => replies[url] ?? "ok");
+  const db = await open(t, address);
+  t.mock.method(globalThis, "setTimeout", (callback) => setInterval(callback, 2 ** 30).unref()); // No attempt times out.
+  await db.transact(async (txn) => {
+    clock.now += 30_000;
+    for (const key of "ab") await behindOthers(() => db.get("other"), () => txn.get(key), 18_000);
+  });
 });
 
 // ---- routing ----
@@ -299,6 +329,16 @@ test("a silent node gets a bounded number of renewals", async (t) => {
   t.mock.method(globalThis, "setTimeout", (callback) => setInterval(callback, 2 ** 30).unref()); // No attempt times out.
   await Promise.all(Array.from({ length: 200 }, () => assert.rejects(db.lease({ ttl: 30 }), { code: "closed" })));
   assert.equal(new Set(requests.map(({ socket }) => socket)).size, 64);
+});
+
+test("a renewal that has waited until its expiry is near is refused", async (t) => {
+  const clock = stopClock(t);
+  const { address, behindOthers } = await serveQueue(t, clock, () => "ok");
+  const transport = new Transport(await loadSettings(address, {}));
+  t.after(() => transport.close());
+  const renew = (path, expiresAt) => transport.call({ method: "POST", path, urgentTtl: 100, expiresAt }, () => {});
+  await assert.rejects(behindOthers(() => renew("/other", 100_000), () => renew("/", 910), 900), { code: "overloaded" });
+  await renew("/", 910); // Without a wait, the renewal gets its chance.
 });
 
 test("the renewal with the earliest deadline is next, and other tablets do not wait", async () => {

@@ -4,6 +4,7 @@ import dns from "node:dns/promises";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
+import { setImmediate } from "node:timers/promises";
 import { connect } from "trilith";
 
 export const cases = JSON.parse(readFileSync("cases.json"));
@@ -43,6 +44,42 @@ export async function serve(t, script, host = "127.0.0.1", port = 0) {
   await once(server.listen(port, host), "listening");
   t.after(() => server.close().closeAllConnections());
   return { address: `${host}:${server.address().port}`, requests, server };
+}
+
+/** Stops `performance.now()`, and returns an object whose member `now` is the time. */
+export function stopClock(t) {
+  const clock = { now: 0 };
+  t.mock.method(performance, "now", () => clock.now);
+  return clock;
+}
+
+/**
+ * Starts a server with the script, and a function `behindOthers(other, call, ms)`. That function returns the result of a
+ * call that waits for this time behind 64 calls of `other`, whose path must contain the word "other".
+ */
+export async function serveQueue(t, clock, script) {
+  let count, isFull, isOpen;
+  const node = await serve(t, async (request) => {
+    if (!request.url.includes("other")) return script(request);
+    if (++count === 64) isFull();
+    await isOpen;
+    return "ok";
+  });
+  async function behindOthers(other, call, ms) {
+    let release;
+    count = 0;
+    isOpen = new Promise((resolve) => (release = resolve));
+    const others = Promise.all(Array.from({ length: 64 }, other));
+    await new Promise((resolve) => (isFull = resolve));
+    const result = call();
+    await setImmediate();
+    await setImmediate();
+    clock.now += ms;
+    release();
+    await Promise.allSettled([others, result]);
+    return result;
+  }
+  return { ...node, behindOthers };
 }
 
 /** Starts a server for each script, under a name that resolves to the addresses in `ips`. */

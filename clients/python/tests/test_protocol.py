@@ -25,6 +25,7 @@ from trilith import (
     _renewals,
     _routes,
     _runtime,
+    _transact,
     _transport,
     _watches,
     aio,
@@ -35,6 +36,7 @@ CASES = json.loads((pathlib.Path(__file__).parents[2] / "cases.json").read_bytes
 OK = CASES["responses"]["ok"]
 SILENT = {"raw": b""}
 TOKEN = "trl_secret"
+PART_BYTES = 16 << 20  # more than the buffers of the kernel
 
 
 def bytes_of(case):
@@ -105,6 +107,11 @@ class Server:
             writer.write(f"HTTP/1.1 {response['status']} X\r\n{head}\r\n{body}".encode())
         return response.get("status") != 0 and not response.get("closes")
 
+    async def wait_for_requests(self, count):
+        while len(self.requests) < count:
+            self.has_request.clear()
+            await self.has_request.wait()
+
     def targets(self):
         return [request.target for request in self.requests]
 
@@ -125,6 +132,36 @@ class Base(unittest.IsolatedAsyncioTestCase):
 
     def skip_time(self, module, seconds):
         self.patch(module, "now", lambda: _runtime.now() + seconds)
+
+    def stop_clock(self):
+        """Makes `self.time` the time of requests and transactions. The timers of the event loop
+        expire only in advance()."""
+        self.time = self.loop_time = 0
+        self.patch(asyncio.get_running_loop(), "time", lambda: self.loop_time)
+        for module in (_transport, _transact):
+            self.patch(module, "now", lambda: self.time)
+
+    async def advance(self, seconds):
+        """Lets the client handle what it has received, and then the passing of this time."""
+        for step in (0, seconds):
+            self.time += step
+            self.loop_time += step
+            for _ in range(20):
+                await asyncio.sleep(0)
+
+    async def behind_others(self, server, other, call, seconds):
+        """Returns the result of a call that waits for this time behind 64 calls of `other`."""
+        count = len(server.requests) + 64
+        server.responses[:0] = [SILENT] * 64
+        others = asyncio.gather(*(other() for _ in range(64)))
+        await server.wait_for_requests(count)
+        waiter = asyncio.ensure_future(call)
+        await self.advance(0)
+        self.time += seconds
+        for request in server.requests[-64:]:
+            server.respond(request.connection, "ok")
+        await others
+        return await waiter
 
     async def server(self, *responses, host="127.0.0.1", port=0):
         server = Server(responses)
@@ -274,6 +311,40 @@ class SharedCases(Base):
                 [case["call"] == "put"],
             )
 
+    async def test_admissions(self):
+        def respond_slowly():
+            self.time += case["latency_ms"] / 1000
+            return "ok"
+
+        self.stop_clock()
+        for case in CASES["admissions"]:
+            server = await self.server(*[respond_slowly] * 40, "ok")
+            db = self.client(server, timeout=case["timeout_ms"] / 1000)
+            for _ in range(40):
+                await db.put("k", "v")
+            try:
+                await self.behind_others(
+                    server, lambda: db.get("k"), db.put("late", "v"), case["waited_ms"] / 1000
+                )
+            except trilith.Unavailable as error:
+                self.assertEqual(error.code, "overloaded")
+            self.assertEqual("/v1/kv/late" in server.targets(), case["begins"], case)
+
+    async def test_slow_responses(self):
+        self.stop_clock()
+        for case in CASES["slow_responses"]:
+            server, count = await self.server(SILENT), len(case["pauses_ms"])
+            get = asyncio.create_task(
+                self.client(server, timeout=case["timeout_ms"] / 1000).get("k")
+            )
+            await server.wait_for_requests(1)
+            head = b'HTTP/1.1 200 OK\r\nETag: "7"\r\nContent-Length: %d\r\n\r\n' % count
+            for index, ms in enumerate(case["pauses_ms"]):
+                await self.advance(ms / 1000)
+                self.assertFalse(server.has_disconnected.is_set(), case)
+                server.requests[0].connection.write(b"v" if index else head + b"v")
+            self.assertEqual(await get, b"v" * count)
+
     async def test_sessions(self):
         for case in CASES["sessions"]:
             server = await self.server(*case["responses"])
@@ -322,6 +393,41 @@ class Requests(Base):
             await db.put("k", "v")
         await db.put("later", "v")
         self.assertNotIn("/v1/kv/later", silent.targets())
+
+    async def begin_upload(self):
+        """Returns a put of three large parts, and the server's ends of the connection after the
+        head of that request."""
+        self.patch(_transport, "_REQUEST_BYTES_MAX", 3 * PART_BYTES)
+        accepted = asyncio.Queue()
+        listener = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), "127.0.0.1")
+        self.addCleanup(listener.close)
+        db = self.client(SimpleNamespace(address="%s:%d" % listener.sockets[0].getsockname()))
+        put = asyncio.create_task(db.put("k", bytes(3 * PART_BYTES)))
+        reader, writer = await accepted.get()
+        self.addCleanup(writer.close)
+        await reader.readuntil(b"\r\n\r\n")
+        return put, reader, writer
+
+    async def test_a_connection_ends_with_a_response_during_the_upload(self):
+        # aiohttp 3.8 logs an exception whenever a connection ends with a full send buffer.
+        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
+        put, _, writer = await self.begin_upload()
+        with mock.patch.object(
+            _http.Pool, "discard", autospec=True, side_effect=_http.Pool.discard
+        ) as discard:
+            Server.respond(writer, "bad_request")
+            with self.assertRaisesRegex(trilith.TrilithError, "bad_request"):
+                await put
+        discard.assert_called_once()
+
+    async def test_a_slow_upload_is_not_abandoned(self):
+        self.stop_clock()
+        put, reader, writer = await self.begin_upload()
+        for _ in range(3):
+            await self.advance(60)
+            await reader.readexactly(PART_BYTES)
+        Server.respond(writer, "ok")
+        self.assertEqual(await put, 7)
 
     async def test_an_unavailable_node_gets_a_new_connection(self):
         server = await self.server("ok", "no_leader", "ok")
@@ -565,8 +671,36 @@ class Transactions(Base):
         await self.client(server).transact(function)
         self.assertEqual((len(seen), server.responses), (1, []))
 
+    async def test_the_wait_of_a_read_for_its_turn_does_not_abort_the_run(self):
+        async def function(t):
+            await self.advance(150)
+            for key in "ab":
+                await self.behind_others(server, lambda: db.get("k"), t.get(key), 90)
+
+        self.stop_clock()
+        self.patch(_transact, "CHECK_SECONDS", 1000)
+        server = await self.server(
+            success(tablets=[{}]), "ok", "ok", success(succeeded=True, revision=9, results=[])
+        )
+        db = self.client(server)
+        await db.transact(function)
+        self.assertEqual(server.responses, [])
+
 
 class Renewals(Base):
+    async def test_a_renewal_that_has_waited_until_its_expiry_is_near_is_refused(self):
+        def renew(deadline):
+            request = _transport.Request("renewal", "POST", "/", lambda _: 0)
+            return transport.renew(request, 1000, 0, deadline)
+
+        self.stop_clock()
+        server = await self.server("ok")
+        transport = _transport.Transport(self.client(server).settings)
+        self.addAsyncCleanup(transport.close)
+        with self.assertRaisesRegex(trilith.Unavailable, "overloaded"):
+            await self.behind_others(server, lambda: renew(1000), renew(91), 90)
+        await renew(91)  # Without a wait, the renewal gets its chance.
+
     async def test_a_silent_node_gets_a_bounded_number(self):
         def respond():
             if server.requests[-1].target == "/v1/leases/8":
@@ -577,9 +711,7 @@ class Renewals(Base):
         server = await self.server(*[respond] * 400)
         db = self.client(server)
         leases = asyncio.gather(*(db.lease(1000) for _ in range(200)), return_exceptions=True)
-        while len(server.requests) < 200 + 64:
-            server.has_request.clear()
-            await server.has_request.wait()
+        await server.wait_for_requests(200 + 64)
         await db.close()
         self.assertEqual({error.code for error in await leases}, {"closed"})
         self.assertEqual(server.targets().count("/v1/leases/8"), 64)

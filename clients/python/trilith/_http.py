@@ -2,11 +2,12 @@
 
 import asyncio
 import contextlib
+import math
 import select
 import socket
 import ssl
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -20,6 +21,7 @@ from ._native import original
 
 BODY_BYTES_MAX = 256 << 20  # the limit of a response, and of one line of a stream
 _KEEPALIVE_SECONDS = 60  # less than the time after which a node closes an idle connection
+_PART_BYTES = 64 << 10  # A larger body is sent in parts, each of which counts as progress.
 _FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 
 
@@ -101,6 +103,8 @@ class Connection:
         self._response: aiohttp.ClientResponse | None = None
         self._received = bytearray()
         self._timeout: asyncio.Timeout | None = None  # the timeout of the request in progress
+        self._deadline = self._silence = math.inf  # the limits of that request, on the loop's clock
+        self._is_uploading = False  # true while parts of a request's body are unsent
 
     @property
     def is_reusable(self) -> bool:
@@ -119,8 +123,9 @@ class Connection:
 
     @property
     def is_finished(self) -> bool:
-        """True if the last response has announced the end of the connection."""
-        return (
+        """True if the last response has announced the end of the connection, or has come before the
+        end of its request."""
+        return self._is_uploading or (
             self._response is not None
             and "close" in self._response.headers.get("Connection", "").lower()
         )
@@ -133,20 +138,26 @@ class Connection:
         body: bytes | None,
         seconds: float,
         is_stream: bool = False,
+        silence: float = math.inf,
     ) -> Response:
-        """Sends a request once. Without a response it raises Unavailable if nothing was sent, or
-        OutcomeUnknown."""
+        """Sends a request once, and waits for `seconds`, or until no data has moved for `silence`.
+        Without a response it raises Unavailable if nothing was sent, or OutcomeUnknown."""
         self._connector.has_sent = False
         if token := self._credentials.token:
             headers = {**headers, "Authorization": f"Bearer {token}"}
+        data: bytes | AsyncIterator[bytes] | None = body
+        if body and len(body) > _PART_BYTES:
+            headers, data = {**headers, "Content-Length": str(len(body))}, self._parts_of(body)
+            self._is_uploading = True
+        self._deadline, self._silence = asyncio.get_running_loop().time() + seconds, silence
         try:
-            async with asyncio.timeout(seconds) as self._timeout:
+            async with asyncio.timeout(min(seconds, silence)) as self._timeout:
                 # An encoded URL is not normalized, so keys such as `a/../b` stay as they are.
                 self._response = response = await self._session.request(
                     method,
                     yarl.URL(self.origin + target, encoded=True),
                     headers=headers,
-                    data=body,
+                    data=data,
                     allow_redirects=False,
                 )
                 body = await (
@@ -166,8 +177,22 @@ class Connection:
             return await self._read_line(seconds)
         return None
 
+    def _record_progress(self) -> None:
+        """Restarts the time for which the request in progress may be silent."""
+        if self._timeout is not None and not self._timeout.expired():
+            end = asyncio.get_running_loop().time() + self._silence
+            self._timeout.reschedule(min(end, self._deadline))
+
+    async def _parts_of(self, body: bytes) -> AsyncIterator[bytes]:
+        for start in range(0, len(body), _PART_BYTES):
+            self._record_progress()
+            self._is_uploading = start + _PART_BYTES < len(body)
+            yield body[start : start + _PART_BYTES]
+
     async def _receive(self) -> bool:
         assert self._response is not None
+        if not self._response.content.is_eof():
+            self._record_progress()
         data = await self._response.content.readany()
         self._received += data
         if len(self._received) > BODY_BYTES_MAX:
@@ -206,8 +231,8 @@ class Connection:
         return kind(code, f"{self.origin}: {reason}")
 
     async def close(self) -> None:
-        if self._timeout is not None and not self._timeout.expired():
-            self._timeout.reschedule(0)  # This also interrupts a request that has no socket yet.
+        self._deadline = 0
+        self._record_progress()  # This also interrupts a request that has no socket yet.
         if self._connector.socket is not None:
             # An orderly end of TLS would wait for a silent node. Some versions of asyncio raise
             # AttributeError for a TLS socket that is closed already.

@@ -23,15 +23,17 @@ class Renewals:
         self._arrivals = itertools.count()
 
     @contextlib.asynccontextmanager
-    async def turn(self, tablet: int, deadline: float) -> AsyncIterator[None]:
+    async def turn(self, tablet: int, deadline: float) -> AsyncIterator[bool]:
+        """Waits for the turn of a renewal, and yields whether the renewal has had to wait."""
         admission: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heapq.heappush(
             self._waiting.setdefault(tablet, []), (deadline, next(self._arrivals), admission)
         )
         self._admit()
+        must_wait = not admission.done()
         try:
             await admission
-            yield
+            yield must_wait
         finally:
             if not admission.cancelled():
                 self._running[tablet] -= 1

@@ -88,8 +88,12 @@ class Draft:
         if name in self.reads or (write and write.json["op"] != "incr") or self.failure:
             await asyncio.sleep(0)  # A loop over cached values must not block other tasks.
         else:
+            began, must_wait = now(), self._transport.is_busy
             # A concurrent read may finish first.
             self.reads.setdefault(name, await self._read(name))
+            # Otherwise an overloaded client would abort every run after it has served its reads.
+            if must_wait:
+                self._deadline += now() - began
         await self._check_run()
         if write and write.json["op"] != "incr":
             return decode("value", write.json) if write.json["op"] == "put" else None

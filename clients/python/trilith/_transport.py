@@ -3,10 +3,12 @@ endpoint in turn."""
 
 import asyncio
 import json
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Generic, Literal, TypeVar
 
+from ._admission import Latencies, needed_seconds, overloaded
 from ._endpoints import Endpoint, Endpoints
 from ._errors import MALFORMED, AccessDenied, OutcomeUnknown, TrilithError, Unavailable, error_of
 from ._http import Connection, Pool, Response
@@ -21,9 +23,10 @@ T_co = TypeVar("T_co", covariant=True)
 
 CONCURRENCY_MAX = 64  # the number of concurrent reads and writes; further ones wait
 RECORD_SECONDS = 30.0  # the least real time for which a cluster keeps an idempotency record
-ATTEMPT_SECONDS = 3.0  # the time for a first attempt, which doubles whenever a node is silent
+ATTEMPT_SECONDS = 3.0  # the silence that ends a first attempt, which doubles with each silent node
+_ATTEMPT_SECONDS_MIN = 1.0  # the time that a healthy node may need, however short the timeout is
 _REQUEST_BYTES_MAX = 2 << 20  # the largest --max-value-size
-_LEADER_SECONDS = 2.0  # the time for an attempt at a leader
+_LEADER_SECONDS = 2.0  # the silence that ends an attempt at a leader
 _RENEWAL_SECONDS_MIN = 0.5  # the least time for one attempt to renew
 _RETRY_SECONDS_MIN = 0.5  # the time that must be left for a retry
 # Another node may not have these errors, but waiting does not help.
@@ -70,7 +73,13 @@ class Transport:
         self._cluster_id: str | None = None
         self._slots = asyncio.Semaphore(CONCURRENCY_MAX)
         self._renewals = Renewals()
+        self._latencies = Latencies()  # by the kind of request, and for renewals by tablet
         self._has_shards: bool | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        """True if a further read or write would have to wait for its turn."""
+        return self._slots.locked()
 
     async def has_shards(self) -> bool:
         """Returns whether the cluster has shards. The result is cached."""
@@ -88,9 +97,12 @@ class Transport:
         """Renews something that expires at the deadline, and returns the time at which the request
         was first sent."""
         request.attempt_seconds = min(max(ttl / 6, _RENEWAL_SECONDS_MIN), ATTEMPT_SECONDS)
-        async with self._renewals.turn(tablet, deadline):
+        async with self._renewals.turn(tablet, deadline) as has_waited:
             sent_at = now()
-            await self.call(request)
+            # A renewal that delays no others has its chance until the deadline.
+            if has_waited and 0 < deadline - sent_at < 2 * self._latencies.get(tablet):
+                raise overloaded()
+            await self._run(request, sent_at + self.settings.timeout, tablet)
         return sent_at
 
     async def call(self, request: Request[T]) -> T:
@@ -103,14 +115,22 @@ class Transport:
                 "body_too_large", f"the request has more than {_REQUEST_BYTES_MAX} bytes"
             )
         deadline = now() + self.settings.timeout
-        if request.kind in ("renewal", "stream"):
+        if request.kind == "stream":
             return await _Call(self, request, deadline).run()
+        must_wait = self.is_busy
         async with self._slots:
-            if now() >= deadline:
-                raise Unavailable(
-                    "overloaded", "the timeout has passed while earlier requests of this client ran"
-                )
-            return await _Call(self, request, deadline).run()
+            latency = self._latencies.get(request.kind)
+            if must_wait and deadline - now() < needed_seconds(self.settings.timeout, latency):
+                raise overloaded()
+            return await self._run(request, deadline, request.kind)
+
+    async def _run(self, request: Request[T], deadline: float, kind: Hashable) -> T:
+        """Executes a request that has had its turn, and records its latency."""
+        call = _Call(self, request, deadline)
+        try:
+            return await call.run()
+        finally:
+            self._latencies.record(kind, now() - call.attempted_at)
 
     def take_connection(self, endpoint: Endpoint) -> Connection:
         """Returns a connection to a resolved endpoint, which the caller must pass to attempt()."""
@@ -119,13 +139,19 @@ class Transport:
         return self.pool.take(endpoint)
 
     async def attempt(
-        self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float
+        self,
+        connection: Connection,
+        request: Request[T],
+        write: WriteId | None,
+        deadline: float,
+        silence: float = math.inf,
     ) -> T:
-        """Sends the request once."""
+        """Sends the request once, and waits until the deadline or until no data has moved for
+        `silence` seconds."""
         try:
             if not connection.is_verified and connection.origin not in self.settings.endpoints:
-                await self._verify(connection, deadline)
-            result = await self._exchange(connection, request, write, deadline)
+                await self._verify(connection, min(now() + silence, deadline))
+            result = await self._exchange(connection, request, write, deadline, silence)
         except TrilithError as error:
             # Behind a load balancer, only a new connection may lead to another node.
             if 400 <= error.status < 500:
@@ -145,7 +171,12 @@ class Transport:
         return result
 
     async def _exchange(
-        self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float
+        self,
+        connection: Connection,
+        request: Request[T],
+        write: WriteId | None,
+        deadline: float,
+        silence: float = math.inf,
     ) -> T:
         headers = request.headers | write.headers() if write else request.headers
         response = await connection.request(
@@ -155,6 +186,7 @@ class Transport:
             request.body,
             deadline - now(),
             request.kind == "stream",
+            silence,
         )
         if (
             request.key
@@ -203,6 +235,7 @@ class _Call(Generic[T]):
         self._endpoint = transport.endpoints.preferred  # the destination of the latest attempt
         self._write: WriteId | None = None
         self._may_be_executed = False
+        self.attempted_at = now()  # the beginning of the latest attempt
 
     async def run(self) -> T:
         try:
@@ -221,6 +254,7 @@ class _Call(Generic[T]):
 
     async def _attempt(self, endpoint: Endpoint, seconds: float) -> T:
         transport, began, self._endpoint = self._transport, now(), endpoint
+        self.attempted_at = began
         self._endpoint = await transport.endpoints.resolve(
             endpoint, min(began + seconds, self._deadline)
         )
@@ -229,7 +263,7 @@ class _Call(Generic[T]):
             self._write = transport.sessions.begin_write(self._write)
         try:
             return await transport.attempt(
-                connection, self._request, self._write, min(now() + seconds, self._deadline)
+                connection, self._request, self._write, self._deadline, seconds
             )
         except OutcomeUnknown:
             if self._write:
@@ -270,7 +304,9 @@ class _Call(Generic[T]):
     async def _try_endpoints(self) -> T:
         transport = self._transport
         endpoints, timeout = transport.endpoints, transport.settings.timeout
-        seconds = self._request.attempt_seconds or min(ATTEMPT_SECONDS, timeout / 3)
+        seconds = self._request.attempt_seconds or min(
+            ATTEMPT_SECONDS, max(timeout / 3, _ATTEMPT_SECONDS_MIN)
+        )
         endpoint, tried, backoff = endpoints.preferred, 0, pauses()
         codes: dict[Endpoint, str] = {}  # the latest error of each endpoint
         # the latest error that says more than that a node is down
