@@ -10,6 +10,7 @@ if (command === "register" && address) {
   const lease = await db.lease({ ttl: 30, tag: name });
   await db.put(`services/{${name}}`, address, { lease }); // The key expires if this process dies.
   console.log("registered");
+  // A long outage ends the lease, whose signal then ends this program with an error.
   await finished(process.stdin.resume(), { writable: false, signal: lease.signal });
   await lease.revoke();
 } else if (command === "follow") {

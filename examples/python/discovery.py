@@ -4,17 +4,21 @@
 
 import asyncio
 import json
+import select
 import sys
 
 import trilith
 
 
-async def register(name: str, address: str) -> None:
-    async with trilith.aio.connect(timeout=60) as db, db.lease(30, tag=name) as lease:
+def register(name: str, address: str) -> None:
+    with trilith.connect(timeout=60) as db, db.lease(ttl=30, tag=name) as lease:
         # The key expires if this process dies.
-        await db.put("services/{" + name + "}", address, lease=lease.id)
+        db.put("services/{" + name + "}", address, lease=lease.id)
         print("registered", flush=True)
-        await asyncio.to_thread(sys.stdin.read)
+        # A long outage ends the lease, and the end of this block then raises trilith.Lost.
+        while not lease.is_lost:
+            if select.select([sys.stdin], [], [], 1)[0] and not sys.stdin.readline():
+                break
 
 
 async def follow() -> None:
@@ -28,7 +32,7 @@ async def follow() -> None:
 
 match sys.argv[1:]:
     case ["register", name, address]:
-        asyncio.run(register(name, address))
+        register(name, address)
     case ["follow"]:
         asyncio.run(follow())
     case _:

@@ -1,7 +1,7 @@
 """Runs the example programs of each client library while the cluster fails.
 
 A program finds the cluster in TRILITH_ENDPOINTS, TRILITH_CA and TRILITH_TOKEN_FILE, flushes each
-line of output, and prints no error.
+line of output, and prints no error unless an outage ends it.
 
 - `bank` reads lines until the end of its input. The balance of an account is in bank/NAME. After
   `FROM TO AMOUNT` it prints `moved`, or `refused` if FROM has too little. After `total` it prints
@@ -28,6 +28,7 @@ import socket
 import subprocess
 import threading
 import uuid
+from pathlib import Path
 
 import pytest
 
@@ -257,6 +258,57 @@ def test_examples_work_behind_a_balancer(command, new_cluster, seed):
         work.feed()
         work.drain(cluster.nodes[0])
         print(f"client_examples: behind a balancer, {work.check()}", flush=True)
+
+
+def test_examples_survive_a_long_outage_or_end_with_an_error(command, new_cluster):
+    """Stops the cluster until every timeout and TTL of the examples has passed. To save time, the
+    test runs copies in which these are two seconds."""
+
+    def shorten(match):
+        return match[1] + ("2000" if "Ms" in match[1] else "2")
+
+    def start(name, *words):
+        interpreter, source = command(name)
+        text, count = re.subn(
+            r"((?:timeout|timeoutMs|ttl)(?:=|: ))[\d_]+", shorten, Path(source).read_text()
+        )
+        assert count > 0
+        # Node finds the library only from the directory of its project.
+        copy = Path(Path(source).parent if interpreter == "node" else cluster.dir)
+        copy /= f"short_{len(programs)}_{Path(source).name}"
+        copy.write_text(text)
+        programs.append(Program([interpreter, copy, *words], client_environment(cluster)))
+        stack.callback(programs[-1].kill)
+        return programs[-1]
+
+    def expect(program, condition=lambda: False):
+        """Waits until the program has done its work or has ended with an error. On a busy machine,
+        the short times can end a program even without an outage."""
+        process = program.process
+        wait_for(lambda: condition() or process.poll() is not None, PATIENCE, f"{process.args}")
+        assert process.poll() != 0, process.args
+
+    cluster, programs = new_cluster(1), []
+    node = cluster.nodes[0]
+    with contextlib.ExitStack() as stack:
+        node.put("jobs/1", "before")
+        teller, adder = start("bank"), start("job_queue", "add")
+        worker, follower = start("job_queue", "work"), start("discovery", "follow")
+        service = start("discovery", "register", "web", "10.0.0.1:80")
+        for program in (worker, follower, service):
+            expect(program, lambda: program.lines)
+
+        with kill(node):
+            teller.send("total")
+            adder.send("during")
+            for program in (teller, adder, service):
+                expect(program)
+        cluster.wait_ready()
+
+        node.put("jobs/2", "after")
+        node.put("services/after", "10.0.0.2:80")
+        expect(worker, lambda: "done after" in worker.lines)
+        expect(follower, lambda: "services/after" in "".join(follower.lines))
 
 
 # ---- lost responses ----
