@@ -72,6 +72,8 @@ struct etcd_error {
     X(ETCD_TTL_LARGE, GRPC_OUT_OF_RANGE, "etcdserver: too large lease TTL")                        \
     X(ETCD_NOT_EXECUTED, GRPC_UNAVAILABLE, "etcdserver: no leader")                                \
     X(ETCD_UNKNOWN, GRPC_UNAVAILABLE, "etcdserver: request timed out")                             \
+    X(ETCD_NOT_CAUGHT_UP, GRPC_UNAVAILABLE,                                                        \
+      "this node has not caught up with its cluster; `trilith status` shows its state")            \
     X(ETCD_UNCONFIRMED, GRPC_UNAVAILABLE,                                                          \
       "the credentials or their rights are not accepted, but this node has not confirmed its "     \
       "users with a leader since it started")                                                      \

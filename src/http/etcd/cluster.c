@@ -50,7 +50,7 @@ void serve_members(struct etcd_call *call)
 void serve_status(struct etcd_call *call)
 {
     if (!etcd_can_read_locally(call->exchange)) {
-        call_fail(call, ETCD_NOT_EXECUTED);
+        call_fail(call, ETCD_NOT_CAUGHT_UP);
         return;
     }
 

@@ -69,7 +69,8 @@ static void start_range(struct etcd_call *call, bool is_stream)
 
     /* Go's client repeats a refused Range on another node, but never a RangeStream. A serializable
      * read needs no leader. */
-    call->exchange->awaits_leader = is_stream && !request->serializable;
+    call->exchange->awaits_leader =
+        is_stream && !request->serializable && !etcd_requires_leader(call->exchange);
     reads_begin(call, 1);
     reads_add(call, (struct read){.request = request,
                                   .range = range,

@@ -17,6 +17,7 @@ from lib.etcd_api import (
     Gateway,
     Grpc,
     error_of,
+    expect_error,
     message_of,
     prefix,
 )
@@ -144,7 +145,7 @@ def test_no_status_has_an_outdated_revision_without_a_mark(new_cluster):
 
     wait_recovered(node.start())
     with Grpc(node) as client:
-        assert client.call_once("status", {}).get("error") in NOT_EXECUTED
+        expect_error(client.call_once("status", {}), UNAVAILABLE, "has not caught up")
     alarms = node.request("POST", "/v3/maintenance/alarm", "{}").json()
     assert "revision" not in alarms["header"]
     assert cluster.data_group(node)["caught_up"] is False
@@ -250,6 +251,8 @@ def test_a_range_stream_waits_for_a_leader(new_cluster):
         assert client.call_once("range", prefix(b"k"))["error"] in NOT_EXECUTED
         local = client.call_once("range_stream", prefix(b"k") | {"serializable": True})
         assert local["range_response"]["count"] == 3
+        client.metadata.append(("hasleader", "true"))
+        assert client.call_once("range_stream", prefix(b"k"))["error"] in NOT_EXECUTED
         assert not stream.response.has_ended, stream.result()
         leader.start()
         assert stream.result()["range_response"]["count"] == 3

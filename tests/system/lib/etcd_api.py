@@ -21,6 +21,7 @@ from lib.secured import MIB, PATIENCE, TIMEOUT
 INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION = 3, 5, 7, 8, 9
 OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = 11, 12, 14, 16
 NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
+NOT_CAUGHT_UP = "this node has not caught up with its cluster; `trilith status` shows its state"
 
 # For each etcd call: its gRPC path, its gateway path, and its request and response types.
 CALLS = {
@@ -269,7 +270,8 @@ class Calls:
         end = time.monotonic() + PATIENCE
         while True:
             response = self.call_once(name, request)
-            if response.get("error") not in NOT_EXECUTED or time.monotonic() >= end:
+            is_passing = response.get("error") in (*NOT_EXECUTED, NOT_CAUGHT_UP)
+            if not is_passing or time.monotonic() >= end:
                 return response
             time.sleep(0.05)
 
