@@ -267,11 +267,22 @@ static bool examine_item(void *context, const struct backup_item *item)
     return true;
 }
 
+/* Refuses the file of a damaged node, whose missing part may be newer than all other files. */
+static bool check_complete(const struct backup_head *head, const char *name)
+{
+    bool has_keys = (head->groups & ~UINT32_C(1)) != 0;
+    if (has_keys && !head->is_partial) return true;
+    return report_error("%s lacks data that its node may have had; " DAMAGE_HINT
+                        ", and otherwise leave the file out",
+                        name);
+}
+
 static bool describe_file(struct recover *recover, const char *name)
 {
     struct backup_input input;
-    bool is_read = backup_input_open(&input, "recover", name);
-    if (is_read) is_read = backup_input_read(&input, "verify", examine_item, recover);
+    bool is_read = backup_input_open(&input, "recover", name) &&
+                   backup_input_read(&input, "verify", examine_item, recover) &&
+                   check_complete(&backup_reader_summary(input.reader)->head, name);
     if (is_read) {
         const struct backup_summary *summary = backup_reader_summary(input.reader);
         char time[BACKUP_TIME_TEXT_BYTES];

@@ -13,7 +13,7 @@ from random import Random
 import pytest
 
 from lib.backup_site import finish
-from lib.backups import back_up_directory, expect, kill_all, rows_of_file
+from lib.backups import TABLE, back_up_directory, change, expect, kill_all, rows_of_file
 from lib.cluster import program, wait_for
 from lib.damage import put_all
 from lib.log_archive import new_site
@@ -152,6 +152,14 @@ def test_the_steps_for_containers_keep_what_the_survivor_lacks(cluster):
         node.empty()
     cluster.wait_ready([node.start() for node in others])
     assert {row["key"]: row["value"] for row in others[0].rows("")} == ROWS
+
+
+def test_the_incomplete_file_of_a_damaged_node_is_refused(cluster):
+    survivor, damaged, _ = cluster.nodes
+    kill_all(cluster)
+    change(damaged.dir, TABLE, lambda data: bytes(len(data)))
+    file = back_up_directory(damaged, 1, "group 1")
+    finish(recover_without_settings(survivor, file), 1, "Salvaging a damaged directory")
 
 
 def test_a_member_that_returns_during_the_command_is_noticed(site):

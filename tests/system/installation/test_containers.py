@@ -252,7 +252,8 @@ def check_recovery(place):
     lose = f"docker compose rm -fs node1 node3 && docker volume rm {PROJECT}_node{{1,3}}"
     assert paste(lose).returncode == 0
     assert paste(choice.replace("survivor=node1", "survivor=node2") + save).returncode != 0
-    assert paste("remaining=(node2) survivor=node2\n" + save + restart).returncode == 0
+    choice = "remaining=(node2) lost=(node1 node3) survivor=node2\n"
+    assert paste(choice + save + restart).returncode == 0
     check_keys("node2")
 
 

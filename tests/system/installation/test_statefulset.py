@@ -382,7 +382,7 @@ def check_recovery(page):
         kubectl -n trilith delete pvc data-trilith-0 data-trilith-2"""
     )
     # The destination has no backup of the recovered cluster.
-    recover("remaining=(1) survivor=1\n" + save.replace("--yes", "--yes --no-archive"))
+    recover("remaining=(1) lost=(0 2) survivor=1\n" + save.replace("--yes", "--yes --no-archive"))
 
 
 def check_backup(page):
