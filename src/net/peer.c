@@ -247,6 +247,16 @@ static void peer_change_process(struct peer *peer, const struct link *link, uint
     }
 }
 
+/* Drops the connection for forwarded requests if it is older than a new Raft connection. After a
+ * short partition the peer may have closed it, which an idle connection notices only at its next
+ * keepalive. A write that is forwarded meanwhile would get an unknown outcome. The bulk connection
+ * stays, because a snapshot may be using it, and its requests can be repeated. */
+static void peer_renew_forward(struct peer *peer)
+{
+    struct link *forward = &peer->links[PEER_CLASS_FORWARD];
+    if (forward->connection != NULL) link_on_lost(forward, forward->connection);
+}
+
 void link_on_up(struct link *link, struct peer_connection *connection, bool is_successor)
 {
     struct peer *peer = link->peer;
@@ -276,6 +286,7 @@ void link_on_up(struct link *link, struct peer_connection *connection, bool is_s
     pump_wake(peer->transport->pump);
 
     if (link->class == PEER_CLASS_RAFT) {
+        peer_renew_forward(peer);
         link_try(&peer->links[PEER_CLASS_BULK]);
         link_try(&peer->links[PEER_CLASS_FORWARD]);
     }

@@ -144,6 +144,30 @@ enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader 
     return stores_use(0, out_fault);
 }
 
+uint32_t log_store_report_foreign_reader(struct log_store *store)
+{
+    (void)store;
+    return 0;
+}
+
+const char *log_store_dir(const struct log_store *store)
+{
+    (void)store;
+    return "log";
+}
+
+uint32_t table_report_foreign_reader(struct table *table)
+{
+    (void)table;
+    return 0;
+}
+
+const char *table_dir(const struct table *table)
+{
+    (void)table;
+    return "table";
+}
+
 enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                         struct tl_fault *out_fault)
 {

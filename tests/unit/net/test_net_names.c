@@ -255,7 +255,8 @@ Test(net_names, address_that_worked_is_tried_first)
     world_run_for(1100);
     cut();
     cr_assert(world_run(is_up, NULL, 500));
-    cr_assert_eq(pump_get_metrics(low)->connects_count, connects_count + 1);
+    /* A new Raft connection also renews the connection for forwarded requests. */
+    cr_assert_eq(pump_get_metrics(low)->connects_count, connects_count + 2);
 }
 
 /* If a peer's host name resolves first to a different node, its next address must be tried. */

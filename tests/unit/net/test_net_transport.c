@@ -424,6 +424,21 @@ Test(net_transport, only_a_peer_without_keepalives_gets_those_of_tcp)
     (void)close(fd);
 }
 
+static bool have_new_forward_connections(void *unused)
+{
+    (void)unused;
+    return pump_node(low)->up_counts[PEER_CLASS_FORWARD] > 1 &&
+           pump_node(high)->up_counts[PEER_CLASS_FORWARD] > 1;
+}
+
+Test(net_transport, no_write_is_forwarded_on_a_connection_from_before_a_partition)
+{
+    join();
+    connection_end(high->transport.peers[0]->links[PEER_CLASS_RAFT].connection, END_LOST);
+    cr_assert(world_run(have_new_forward_connections, NULL, 10000));
+    cr_assert_eq(pump_node(low)->down_counts[PEER_CLASS_BULK], 0);
+}
+
 Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
 {
     static const struct {
