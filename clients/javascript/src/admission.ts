@@ -25,16 +25,20 @@ export type Kind = "read" | "write" | number;
 
 /**
  * The moving average of the time that the last attempt of a call takes, for each kind of call. Failed attempts count
- * too, because otherwise a timeout would teach nothing.
+ * too, because otherwise a timeout would teach nothing. Of concurrent attempts only one counts, so that a single stall
+ * does not outweigh all earlier experience.
  */
 export class Latencies {
   readonly #averages = new Map<Kind, number>();
+  readonly #recordedAt = new Map<Kind, number>();
 
   get(kind: Kind): number {
     return this.#averages.get(kind) ?? 0;
   }
 
-  record(kind: Kind, ms: number): void {
-    this.#averages.set(kind, this.get(kind) + (ms - this.get(kind)) / SMOOTHING);
+  record(kind: Kind, began: number, ended: number): void {
+    if (began < (this.#recordedAt.get(kind) ?? began)) return;
+    this.#recordedAt.set(kind, ended);
+    this.#averages.set(kind, this.get(kind) + (ended - began - this.get(kind)) / SMOOTHING);
   }
 }

@@ -194,7 +194,7 @@ export class Transport {
     try {
       return await this.#run(call, retries);
     } finally {
-      if (retries.attemptedAt !== undefined) this.#latencies.record(kind, performance.now() - retries.attemptedAt);
+      if (retries.attemptedAt !== undefined) this.#latencies.record(kind, retries.attemptedAt, performance.now());
     }
   }
 

@@ -420,6 +420,12 @@ class Requests(Base):
                 await put
         discard.assert_called_once()
 
+    async def test_one_stall_does_not_make_the_waiting_calls_fail(self):
+        self.stop_clock()
+        server = await self.server("ok")
+        db = self.client(server, timeout=10)
+        await self.behind_others(server, lambda: db.put("k", "v"), db.put("late", "v"), 6)
+
     async def test_a_slow_upload_is_not_abandoned(self):
         self.stop_clock()
         put, reader, writer = await self.begin_upload()

@@ -26,13 +26,18 @@ def overloaded() -> Unavailable:
 
 class Latencies:
     """The moving average of the seconds that the last attempt of a call takes, for each kind of
-    call. Failed attempts count too, because otherwise a timeout would teach nothing."""
+    call. Failed attempts count too, because otherwise a timeout would teach nothing. Of concurrent
+    attempts only one counts, so that a single stall does not outweigh all earlier experience."""
 
     def __init__(self) -> None:
         self._averages: dict[Hashable, float] = {}
+        self._recorded_at: dict[Hashable, float] = {}
 
     def get(self, kind: Hashable) -> float:
         return self._averages.get(kind, 0)
 
-    def record(self, kind: Hashable, seconds: float) -> None:
-        self._averages[kind] = self.get(kind) + (seconds - self.get(kind)) / _SMOOTHING
+    def record(self, kind: Hashable, began: float, ended: float) -> None:
+        if began < self._recorded_at.get(kind, began):
+            return
+        self._recorded_at[kind] = ended
+        self._averages[kind] = self.get(kind) + (ended - began - self.get(kind)) / _SMOOTHING

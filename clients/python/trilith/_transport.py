@@ -130,7 +130,7 @@ class Transport:
         try:
             return await call.run()
         finally:
-            self._latencies.record(kind, now() - call.attempted_at)
+            self._latencies.record(kind, call.attempted_at, now())
 
     def take_connection(self, endpoint: Endpoint) -> Connection:
         """Returns a connection to a resolved endpoint, which the caller must pass to attempt()."""
