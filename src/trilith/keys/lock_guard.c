@@ -170,6 +170,11 @@ static bool handle_orders(struct supervisor *supervisor, pid_t group)
             continue;
         }
         supervisor->is_ending |= is_ending_signal((int)order.signal);
+
+        /* A shell starts background jobs with the keyboard's signals ignored. If only such jobs are
+         * left, another Ctrl-C must still be able to end them. */
+        bool is_from_keyboard = order.signal == SIGINT || order.signal == SIGQUIT;
+        if (is_from_keyboard && supervisor->is_leader_reaped) order.signal = SIGTERM;
         (void)kill(-group, (int)order.signal);
         (void)kill(-group, SIGCONT); /* A stopped command would not act on the signal. */
         if (order.signal == SIGKILL) return false;

@@ -181,6 +181,19 @@ def test_worker_finishes_after_a_signal_that_bypasses_the_holder(cluster):
     finish_job(cluster, "direct", holder, shell, 128 + signal.SIGINT)
 
 
+def test_a_second_interrupt_ends_the_background_jobs_of_a_shell(cluster):
+    script = """sh -c 'echo $PPID $$; exec sleep 600' & wait"""
+    words = ("env", "--default-signal", program("trilith"), "lock", "twice", "--")
+    holder = cluster.spawn(*words, "sh", "-c", script)
+    shell, job = holder.pids()
+    holder.process.send_signal(signal.SIGINT)
+    holder.until(lambda: not os.path.exists(f"/proc/{shell}"), "the end of the shell")
+    assert not is_gone(job)
+    holder.process.send_signal(signal.SIGINT)
+    holder.end(-signal.SIGINT)
+    assert is_gone(job)
+
+
 def test_lock_is_renewed_for_a_worker_until_it_is_lost(cluster):
     holder, shell = start_job(cluster, "ending", ttl="4")
     holder.process.terminate()
