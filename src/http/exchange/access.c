@@ -220,7 +220,7 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
 
 /* ---- refusals ---- */
 
-/* Tickets are not listed, because their clients log in again, which may succeed without a leader. */
+/* Tickets are not listed, because their clients log in again, which needs no leader. */
 bool exchange_denial_is_provisional(const struct exchange *exchange, const struct failure *failure)
 {
     static const enum refusal refusals[] = {

@@ -507,7 +507,6 @@ struct exchange {
 
     /* The response. */
     bool has_responded;
-    bool is_v1;              /* true if the path begins with /v1/ */
     bool is_position_hidden; /* true to omit the Trilith- headers and Server-Timing */
     bool is_head_minimal;    /* true to send only the headers that gRPC needs */
     bool is_body_static;     /* true for a built-in file: cacheable, and not held memory */

@@ -296,7 +296,9 @@ void respond_built(struct exchange *exchange, int status, const char *content_ty
 
 void respond_json(struct exchange *exchange, int status, struct text *text)
 {
-    if (exchange->is_v1) text_end_line(text);
+    /* A malformed request is refused before the router has set its path. */
+    struct bytes path = exchange->path.count > 0 ? exchange->path : exchange->request.target;
+    if (bytes_have_prefix(path, bytes_of("/v1/"))) text_end_line(text);
     respond_built(exchange, status, "application/json", text);
 }
 

@@ -183,15 +183,9 @@ bool router_streams_body(const struct http_request *request)
     return etcd_streams_body(request, path);
 }
 
-static void set_target(struct exchange *exchange)
-{
-    split_target(exchange->request.target, &exchange->path, &exchange->query);
-    exchange->is_v1 = bytes_have_prefix(exchange->path, bytes_of("/v1/"));
-}
-
 static const struct route *resolve_route(struct exchange *exchange)
 {
-    set_target(exchange);
+    split_target(exchange->request.target, &exchange->path, &exchange->query);
     const struct route *route = etcd_is_grpc(exchange) ? grpc_route_of(exchange->path)
                                                        : route_of(exchange->path, exchange->query);
     if (route == NULL) return NULL;
@@ -309,7 +303,7 @@ static bool is_misdirected(const struct exchange *exchange)
 /* Serves a request on the port of --metrics-listen, where credentials have no effect. */
 static void serve_metrics_port(struct exchange *exchange)
 {
-    set_target(exchange);
+    split_target(exchange->request.target, &exchange->path, &exchange->query);
     const struct route *route = route_of(exchange->path, exchange->query);
     exchange->is_position_hidden = true;
     if (route == NULL || route->serve == etcd_serve ||
