@@ -351,11 +351,12 @@ static void print_formats(void)
         "  trilith export       lines {\"key\":TEXT,\"value\":TEXT}, and a last line {\"keys\":N}\n"
         "  etcdctl get -w json  {\"kvs\":[{\"key\":BASE64,\"value\":BASE64},...]}\n"
         "  consul kv export     [{\"key\":TEXT,\"flags\":N,\"value\":BASE64},...]\n"
-        "To convert an array of etcd's entries (add -s for lines of such entries):\n"
+        "To convert etcd's entries, whose keys are in base64, from an array (with -s, from "
+        "lines):\n"
         "  jq '{kvs: .}'\n"
         "To convert an object whose members are keys with text values:\n"
         "  jq -c 'to_entries | .[], {keys: length}'\n"
-        "To keep the intact lines of an export of Trilith that is filtered or cut off:\n"
+        "To keep the intact lines of a filtered or cut off export of Trilith (never of etcd):\n"
         "  jq -cnR '[inputs | fromjson? | select(.key?)] | .[], {keys: length}'\n",
         stderr);
 }
