@@ -493,8 +493,8 @@ class TestExpiry:
         assert 280 <= rows["b/timed"]["ttl"] <= 300 and 480 <= rows["b/leased"]["ttl"] <= 500, rows
         assert Watch(node, f"prefix=b/&since={position}").error == "compacted"
         assert Watch(node, f"key=absent&since={position}").error == "compacted"
-        # A restore adds only the microseconds since the backup to the revision.
-        assert position < node.put("new", "").revision < 10**10
+        # A restore adds only the microseconds of a day, and those since the backup, to the revision.
+        assert position < node.put("new", "").revision - 86_400 * 10**6 < 10**10
         wait_for(lambda: node.get("b/brief").status == 404, 20, "a restored key to expire")
         assert node.request("DELETE", f"/v1/leases/{lease}").json()["deleted"] == 1
 
