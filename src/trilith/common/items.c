@@ -42,6 +42,11 @@ void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t colum
 bool cli_print_raw_key(const json_t *item, const char *verb)
 {
     struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+    if (key.data == NULL) {
+        (void)fprintf(stderr, "trilith: %s: the response has an item without a valid key\n", verb);
+        return false;
+    }
+
     bool is_safe = true;
     for (size_t i = 0; i < key.count && is_safe; i++) {
         is_safe = strchr("\t\n\r", key.data[i]) == NULL; /* strchr() also matches a NUL. */
