@@ -178,13 +178,16 @@ def test_the_tutorial_works_with_docker(settings, monkeypatch):
     def shell(commands):
         return subprocess.check_output(["bash", "-ec", commands], cwd=ROOT)
 
+    def without_sizes(lines):
+        return [re.sub(transcripts.SIZE, "(SIZE)", line) for line in lines]
+
     assert_names_are_free()
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", PROJECT)
     try:
         shell(start if settings.build else start.replace("--build", "--no-build"))
         for part in transcripts.parse(page):
             if isinstance(part, list):
-                assert transcripts.check(f"{function}; {part[0]}", part[1], normal=list)
+                assert transcripts.check(f"{function}; {part[0]}", part[1], normal=without_sizes)
             elif part == "```json":
                 assert json.loads(shell(transaction)) == json.loads(result)
             elif kill in part:
