@@ -484,6 +484,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.awaits_restore = options->awaits_restore;
 
     pump_options.node.flush_bytes = options->flush_bytes;
+    pump_options.node.small_flush_bytes = options->small_flush_bytes;
     pump_options.node.election_timeout_ns = options->election_timeout_ns;
     pump_options.node.history_bytes = (size_t)options->history_bytes;
     pump_options.node.history_extra_bytes = (size_t)options->history_extra_bytes;

@@ -25,6 +25,7 @@
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
 #define CLIENT_MEMORY_MIN (32 * MIB) /* enough for the largest request and its response */
 #define FLUSH_MEMORY_DEFAULT (256 * MIB)
+#define FLUSH_MEMORY_SMALL (64 * MIB) /* the part of the default that is used under any load */
 #define FLUSH_MEMORY_MIN (16 * MIB)
 #define FLUSH_MEMORY_MAX (384 * MIB) /* LMDB keeps at most 512 MiB of dirty pages */
 #define HISTORY_DEFAULT (64 * MIB)
@@ -777,6 +778,10 @@ static enum tl_err get_memory(struct settings *settings, struct options *options
         err = get_size(settings, sizes[i].id, TL_MAX(share, sizes[i].low), sizes[i].low,
                        sizes[i].high, sizes[i].out_bytes);
     }
+
+    options->small_flush_bytes = options->flush_bytes;
+    if (settings->all[SETTING_FLUSH_MEMORY].text == NULL)
+        options->small_flush_bytes = TL_MIN(options->flush_bytes, FLUSH_MEMORY_SMALL);
 
     uint64_t grown_bytes = TL_MIN(options->memory_bytes / HISTORY_MEMORY_SHARE, HISTORY_MAX);
     if (settings->all[SETTING_HISTORY].text == NULL && grown_bytes > options->history_bytes)

@@ -97,6 +97,8 @@ struct options {
     uint64_t history_bytes;
     uint64_t history_extra_bytes; /* the further memory for recent events; 0 with --history */
     uint64_t flush_bytes;
+    /* the part of flush_bytes that is used under any load; all of it with --flush-memory */
+    uint64_t small_flush_bytes;
     uint64_t memory_bytes;   /* the memory that the process may use */
     uint32_t memory_divisor; /* the divisor of the limits that have no option; 1 to 8 */
     uint32_t memtable_scale; /* the factor of the size of memtables; 1 to MEMTABLE_SCALE_MAX */

@@ -211,11 +211,13 @@ static const struct {
                          {NULL, NULL},
                          "Memory for the recent changes from which watches resume, at least 16MiB "
                          "(ten minutes of changes, from 64MiB to an eighth of the memory)"},
-    [SETTING_FLUSH_MEMORY] = {"flush-memory",
-                              "SIZE",
-                              {NULL, NULL},
-                              "Memory for the pages that flushes of the tables write, from 16MiB "
-                              "to 384MiB; large tables are faster with more (256MiB)"},
+    [SETTING_FLUSH_MEMORY] =
+        {"flush-memory",
+         "SIZE",
+         {NULL, NULL},
+         "Memory for the pages that flushes of the tables write, from 16MiB "
+         "to 384MiB; large tables are faster with more (64MiB, and up to 256MiB "
+         "if the load needs it)"},
     [SETTING_IDEMPOTENCY_RECORDS] =
         {"idempotency-records",
          "N",

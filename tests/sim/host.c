@@ -604,6 +604,8 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .digest_interval = 16,
         .memtable_rows_max = sim->swarm.memtable_rows_max,
         .memtable_scale = sim->swarm.has_ample_memory ? MEMTABLE_SCALE_MAX : 1,
+        .flush_bytes = 4 * sim->swarm.small_flush_bytes,
+        .small_flush_bytes = sim->swarm.small_flush_bytes,
         .page_cache_bytes = sim->swarm.has_ample_memory ? UINT64_MAX : 0,
         .log_cache_bytes = sim->swarm.log_cache_bytes,
         .free_bytes_min = sim->swarm.free_bytes_min,
@@ -737,6 +739,8 @@ static void count_up(struct sim *sim, struct sim_node *node)
     counters->snapshots_failed += metrics->snapshots_failed_count;
     counters->rebuilds += metrics->tables_rebuilt_count;
     counters->optional_rebuilds += metrics->optional_rebuilds_count;
+    counters->memtable_growths += metrics->memtable_growths_count;
+    counters->memtable_shrinks += metrics->memtable_shrinks_count;
     counters->installs += metrics->snapshots_installed_count;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (!host_has(node, g)) continue;

@@ -35,6 +35,8 @@
     X(flushes)                  \
     X(rebuilds)                 \
     X(optional_rebuilds)        \
+    X(memtable_growths)         \
+    X(memtable_shrinks)         \
     X(entries_truncated)        \
     X(entries_deleted)          \
     X(entries_committed)        \

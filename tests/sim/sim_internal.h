@@ -160,6 +160,8 @@ struct swarm {
     /* When the operator upgrades the cluster's format; a time after the fault phase means never. */
     uint64_t upgrade_ns;
     size_t history_bytes;
+    /* a quarter of the memory for flushes; with 0, every row fills a memtable */
+    uint64_t small_flush_bytes;
     bool has_ample_memory; /* true if flushes may rebuild their tables because that is faster */
     uint32_t watchers_count;
     uint32_t timed_ppm; /* the share of writes that use a TTL or a lease, or delete a range */

@@ -1071,4 +1071,8 @@ void swarm_draw(struct swarm *swarm, const struct sim_options *options)
     /* The rebuild of a table delays its leader. */
     if (profile == NULL && seed % 7 == 5 && !swarm->is_punctual) swarm->page_full_ppm = 100000;
     swarm->has_ample_memory = profile == NULL && seed % 11 == 10 && !swarm->is_punctual;
+    if (profile == NULL && seed % 3 == 1) {
+        uint32_t groups_count = swarm->shards_count > 0 ? TABLETS_COUNT : 1;
+        swarm->small_flush_bytes = (1 + seed % 5) * groups_count * MEMTABLE_PAGE_BYTES;
+    }
 }

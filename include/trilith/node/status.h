@@ -410,6 +410,9 @@ struct node_metrics {
     uint64_t tables_repaired_count;
     uint64_t tables_rebuilt_count;
     uint64_t optional_rebuilds_count;
+    /* The changes from small to large memtables, and back. They alternate. */
+    uint64_t memtable_growths_count;
+    uint64_t memtable_shrinks_count;
     uint64_t logs_damaged_count; /* times that a log had damaged entries that were not needed */
 };
 const struct node_metrics *node_get_metrics(const struct node *node);

@@ -153,6 +153,9 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
 
     add_seconds(text, "flush_seconds", "Duration of table flushes.", &metrics->flush_us);
     add_counter(text, "flushes_total", "Memtables flushed to the table.", metrics->flushes_count);
+    add_gauge(text, "large_memtables",
+              "1 while the load makes this node use more memory for memtables and flushes.",
+              metrics->memtable_growths_count - metrics->memtable_shrinks_count);
     add_counter(text, "prefetch_jobs_total", "Batches of reads passed to the prefetch threads.",
                 metrics->prefetch_jobs_count);
     add_gauge(text, "prefetch_queue_depth",

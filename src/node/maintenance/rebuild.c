@@ -116,6 +116,7 @@ bool node_rebuild_if_faster(struct node_group *group)
 {
     struct node *node = group->node;
     if (group->id == 0 || node->snapshots.rebuilding != NULL) return false;
+    if (group->flush.is_oldest_small) return false; /* larger memtables are tried first */
 
     uint64_t utilization = 0;
     for (uint32_t i = 0; i < node->groups_count; i++)

@@ -4,6 +4,10 @@
  * flush is requested, it is frozen: it becomes read-only, and a new memtable takes its place. A
  * background job then writes the frozen memtable to the table.
  *
+ * To save memory, a node normally freezes a memtable at a *small size*, well before it is full. It
+ * lets memtables become large only while their flushes would take too much time otherwise
+ * (rules/flush_costs.h).
+ *
  * A memtable is frozen only between two log entries, and keeps a copy of the group's state (such as
  * the applied index) at that point. An entry is applied only once it is durable in this node's log,
  * so the table never reflects an entry that the log could lose in a crash.
@@ -23,6 +27,7 @@
 #define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
 #define LOW_SPACE_MEMTABLE_SHARE 8u
 #define LOW_SPACE_LOG_BYTES (16u * 1024u * 1024u) /* the entries of all active memtables then */
+#define SMALL_MEMTABLE_SHARE 2u /* a small memtable may have 1/2 of the memory of its flush */
 #define IDLE_MEMTABLE_SHARE 64u /* a memtable below 1/64 of the maximum size counts as idle */
 /* The factor by which a memtable's maximum age is multiplied while its replica is being removed
  * from this node. The LMDB table will be deleted, so flushing to it would only take disk bandwidth
@@ -148,31 +153,16 @@ static void measure_load(struct node *node)
     node->flush.measured_ns = node->now_ns;
 }
 
-/* Counts the groups among which the memory limit for memtables is divided. A group with a nearly
- * empty memtable is not counted, which leaves its share to the others. */
-void node_share_memtables(struct node *node)
-{
-    measure_load(node);
-    uint32_t busy_count = 0;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        TL_ASSERT(node->groups[i]->storage.views != NULL);
-        size_t bytes = memtable_bytes(views_active(node->groups[i]->storage.views));
-        busy_count += bytes > node_limit(node, MEMTABLE_BYTES_MAX) / IDLE_MEMTABLE_SHARE;
-    }
-    node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
-}
-
 /* Returns the maximum number of LMDB pages that one flush of the group may write. Each group's LMDB
  * table permanently keeps the page buffers of its largest flush. To bound their total memory, the
  * node's limit is divided equally among all data groups, including the idle ones. */
-static uint64_t flush_pages_max(const struct node_group *group)
+static uint64_t flush_pages_max(const struct node_group *group, uint64_t flush_bytes)
 {
     struct node *node = group->node;
     uint64_t free_bytes = node_space_now(node)->free_bytes;
     uint64_t space_bytes =
         TL_MAX(free_bytes / FLUSH_SPACE_SHARE, TL_MIN(free_bytes, FLUSH_SPACE_MIN));
-    uint64_t bytes =
-        TL_MIN(node->options.flush_bytes, space_bytes) / TL_MAX(node->groups_count - 1, 1u);
+    uint64_t bytes = TL_MIN(flush_bytes, space_bytes) / TL_MAX(node->groups_count - 1, 1u);
     if (node_is_low_on_space(node)) bytes /= LOW_SPACE_MEMTABLE_SHARE;
     return bytes / 1000 * group->flush.memtable_permille / MEMTABLE_PAGE_BYTES;
 }
@@ -183,7 +173,10 @@ static uint64_t raise_fill(uint64_t fill, uint64_t used, uint64_t limit)
     return TL_MAX(fill, used * 1000 / TL_MAX(limit, 1u));
 }
 
-uint64_t node_group_memtable_fill(const struct node_group *group)
+/* Returns the used thousandths of the active memtable's nearest limit, if the node's memtables
+ * share scaled_bytes, and the pages of its flushes share flush_bytes. */
+static uint64_t fill_within(const struct node_group *group, uint64_t scaled_bytes,
+                            uint64_t flush_bytes)
 {
     if (!has_memtable(group)) return 0;
     TL_ASSERT(group->flush.memtable_permille > 0);
@@ -200,9 +193,9 @@ uint64_t node_group_memtable_fill(const struct node_group *group)
         uint64_t log_bytes = group->flush.memtable_entries_bytes * (group->node->groups_count - 1);
         fill = raise_fill(fill, log_bytes, LOW_SPACE_LOG_BYTES + 1);
     }
-    if (is_flushed) fill = raise_fill(fill, memtable_pages(active), flush_pages_max(group) + 1);
+    if (is_flushed)
+        fill = raise_fill(fill, memtable_pages(active), flush_pages_max(group, flush_bytes) + 1);
 
-    uint64_t scaled_bytes = node_memtable_bytes_max(group->node, &group->node->store.space);
     uint64_t bytes_max = node_limit(group->node, scaled_bytes);
     fill = raise_fill(fill, memtable_bytes(active), bytes_max * permille / 1000);
 
@@ -212,10 +205,102 @@ uint64_t node_group_memtable_fill(const struct node_group *group)
     return raise_fill(fill, memtable_keys_count(active), rows_max / 1000);
 }
 
+uint64_t node_group_memtable_fill(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    return fill_within(group, node_memtable_bytes_max(node, &node->store.space),
+                       node->options.flush_bytes);
+}
+
 bool node_group_is_memtable_full(const struct node_group *group)
 {
     return node_group_memtable_fill(group) >= 1000;
 }
+
+/* ---- small and large memtables ---- */
+
+static uint64_t small_flush_bytes(const struct node *node)
+{
+    return TL_MIN(node->options.small_flush_bytes, node->options.flush_bytes);
+}
+
+static uint64_t small_memtable_bytes(const struct node *node)
+{
+    uint64_t bytes = TL_MAX(small_flush_bytes(node) / SMALL_MEMTABLE_SHARE, MEMTABLE_BYTES_MAX);
+    return TL_MIN(bytes, node_memtable_bytes_max(node, &node->store.space));
+}
+
+/* Returns whether the two sizes differ. They may not with --flush-memory, or with little memory. */
+static bool can_grow(const struct node *node)
+{
+    return small_flush_bytes(node) < node->options.flush_bytes ||
+           small_memtable_bytes(node) < node_memtable_bytes_max(node, &node->store.space);
+}
+
+/* Measures the load if the active memtable has just reached the small size. That size is never
+ * above the size of a full memtable. */
+static void check_small_size(struct node_group *group)
+{
+    const struct node *node = group->node;
+    struct group_flush *flush = &group->flush;
+    if (flush->costs.has_reached_small) return;
+
+    if (fill_within(group, small_memtable_bytes(node), small_flush_bytes(node)) < 1000) return;
+    flush_costs_record_small(&flush->costs, memtable_pages(views_active(group->storage.views)),
+                             node->now_ns - flush->memtable_began_ns);
+}
+
+/* Returns whether the active memtable should be frozen because of its size. While an earlier
+ * memtable is being flushed, it may always grow until it is full, so a short stall of the disk
+ * delays no writes. */
+static bool has_final_size(const struct node_group *group)
+{
+    if (!group->flush.costs.has_reached_small) return false;
+    if (!group->node->flush.sizing.is_large && views_frozen_count(group->storage.views) == 0)
+        return true;
+    return node_group_is_memtable_full(group);
+}
+
+static void choose_size(struct node *node)
+{
+    uint64_t rate = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++)
+        rate += flush_costs_small_rate(&node->groups[i]->flush.costs, node->now_ns);
+
+    struct flush_sizing *sizing = &node->flush.sizing;
+    bool was_large = sizing->is_large;
+    uint64_t utilization =
+        flush_sizing_choose(sizing, rate, small_flush_bytes(node) / MEMTABLE_PAGE_BYTES);
+    if (sizing->is_large == was_large) return;
+
+    if (sizing->is_large) {
+        node->metrics.memtable_growths_count++;
+        node_log(node, LOG_LEVEL_INFO, "memtables_grown", "flush_time_percent=%llu",
+                 (unsigned long long)utilization / 10);
+    } else {
+        node->metrics.memtable_shrinks_count++;
+        node_log(node, LOG_LEVEL_INFO, "memtables_shrunk", NULL);
+    }
+}
+
+/* Counts the groups among which the memory limit for memtables is divided. A group with a nearly
+ * empty memtable is not counted, which leaves its share to the others. */
+void node_share_memtables(struct node *node)
+{
+    measure_load(node);
+    /* During a flush the writes may be delayed, which does not mean that the load has fallen. */
+    if (node->flush.sizing.is_large && !node_is_flushing(node)) choose_size(node);
+
+    uint32_t busy_count = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        TL_ASSERT(node->groups[i]->storage.views != NULL);
+        size_t bytes = memtable_bytes(views_active(node->groups[i]->storage.views));
+        busy_count += bytes > node_limit(node, MEMTABLE_BYTES_MAX) / IDLE_MEMTABLE_SHARE;
+    }
+    node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
+}
+
+/* ---- freezing ---- */
 
 struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t checkpoint)
 {
@@ -249,7 +334,6 @@ bool node_group_is_at_flush_point(const struct node_group *group)
 static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
-    if (!node_group_may_apply(group) || !has_memtable(group)) return false;
     if (group->repair.is_damaged) return node_group_is_memtable_full(group);
     if (node_group_is_at_flush_point(group)) return true;
     raft_index wanted = group->flush.wanted_index;
@@ -257,7 +341,7 @@ static bool freeze_is_due(const struct node_group *group)
         wanted <= group->state.group.index) {
         return true;
     }
-    if (node_group_is_memtable_full(group) || node->now_ns >= aged_ns(group)) return true;
+    if (has_final_size(group) || node->now_ns >= aged_ns(group)) return true;
     return node->is_stopping && group->flush.durable_index < group->flush.stop_index;
 }
 
@@ -292,7 +376,7 @@ static void attach_histories(struct node_group *group)
     bool is_tablet = node_is_sharded(node);
     size_t kept_bytes =
         (size_t)node_limit(node, is_tablet ? TABLET_HISTORY_KEPT_BYTES : HISTORY_KEPT_BYTES);
-    size_t bytes = kept_bytes / (node_group_is_memtable_full(group) ? BUSY_HISTORY_SHARE : 1);
+    size_t bytes = kept_bytes / (has_final_size(group) ? BUSY_HISTORY_SHARE : 1);
     attach_history(group, state->history, ENV_KEY_HISTORY, bytes, kept_bytes);
     size_t deletions_bytes =
         (size_t)node_limit(node, is_tablet ? TABLET_DELETIONS_KEPT_BYTES : NODE_DELETIONS_BYTES);
@@ -305,13 +389,15 @@ static void freeze(struct node_group *group)
     flush_check(group);
     TL_ASSERT(group->snapshot.installing == NULL);
     node_throttle_record_freeze(group);
-    flush_costs_record_freeze(&group->flush.costs,
-                              memtable_pages(views_active(group->storage.views)), node->now_ns);
 
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
     attach_histories(group);
+    if (frozen_count == 0)
+        group->flush.is_oldest_small = has_final_size(group) && !node_group_is_memtable_full(group);
+    flush_costs_record_freeze(&group->flush.costs,
+                              memtable_pages(views_active(group->storage.views)), node->now_ns);
     group->flush.memtable_revision = group->state.group.revision;
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
     group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
@@ -324,6 +410,8 @@ static void freeze(struct node_group *group)
 
 void node_group_maybe_freeze(struct node_group *group)
 {
+    if (!node_group_may_apply(group) || !has_memtable(group)) return;
+    check_small_size(group);
     if (freeze_is_due(group) && can_freeze(group)) freeze(group);
 }
 
@@ -379,7 +467,13 @@ void node_group_flushed_in_place(struct node_group *group)
     struct node *node = group->node;
     bool is_sample = group->throttle.frozen_costs[0] > 0;
     uint64_t pages = is_sample ? memtable_pages(node->flush.job.memtable) : 0;
-    flush_costs_record_in_place(&group->flush.costs, pages, node->now_ns - node->flush.began_ns);
+    uint64_t spent_ns = node->now_ns - node->flush.began_ns;
+    flush_costs_record_in_place(&group->flush.costs, pages, spent_ns);
+    if (is_sample && !node->flush.sizing.is_large && can_grow(node)) {
+        flush_sizing_record(&node->flush.sizing, pages, spent_ns,
+                            small_flush_bytes(node) / MEMTABLE_PAGE_BYTES);
+        choose_size(node);
+    }
 
     views_flushed(group->storage.views);
     node_group_flushed(group, node->flush.began_ns);
@@ -392,6 +486,7 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns)
     group->flush.durable_index = views_base(group->storage.views);
     memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
+    group->flush.is_oldest_small = false;
     node_throttle_record_flush(group, began_ns);
 
     /* Measure the free space again, because the flush may have changed it. */

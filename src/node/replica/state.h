@@ -70,6 +70,7 @@ struct group_flush {
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
+    bool is_oldest_small;  /* true if the oldest one was frozen for its size before it was full */
     raft_index stop_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
     raft_index wanted_index;
@@ -86,6 +87,7 @@ struct node_flush {
     uint64_t freezes_count;
     uint64_t recent_cost; /* the decaying sum of the costs of large flushes (node_write_cost()) */
     uint64_t recent_ns;   /* the same sum of their durations */
+    struct flush_sizing sizing;
     uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
     uint64_t measured_ns;
     /* the time until which the node counts as busy with writes, and so lets memtables exceed their

@@ -1,4 +1,4 @@
-/* flush_costs.c - decides whether a flush changes its table in place, or rebuilds the table. */
+/* flush_costs.c - decides how large memtables become, and whether a flush rebuilds its table. */
 
 #include "flush_costs.h"
 
@@ -16,11 +16,31 @@
 #define PROBE_FACTOR 4u
 #define PROBES_COUNT_MAX 2u
 
+/* The utilization from which memtables grow. A slow disk has few writes to spare, and those of a
+ * flush delay the log's, so saving them is worth the memory under a much lighter load. */
+#define GROW_UTILIZATION 800u
+#define SLOW_DISK_GROW_UTILIZATION 100u
+#define SLOW_DISK_PAGE_NS 120000u /* about 8,000 scattered writes a second */
+#define SHRINK_SHARE 2u           /* memtables shrink below this fraction of that utilization */
+/* The cost of a page is the mean over the pages of at least this many small memtables, and at most
+ * twice as many. One stall of the disk therefore changes it little. */
+#define SIZING_MEMTABLES_COUNT 2u
+
+void flush_costs_record_small(struct flush_costs *costs, uint64_t pages, uint64_t fill_ns)
+{
+    costs->small_pages = pages;
+    costs->small_ns = fill_ns;
+    costs->has_reached_small = true;
+}
+
 void flush_costs_record_freeze(struct flush_costs *costs, uint64_t pages, uint64_t now_ns)
 {
     costs->interval_ns = now_ns - costs->frozen_ns;
     costs->frozen_ns = now_ns;
     costs->frozen_pages = pages;
+
+    if (!costs->has_reached_small) flush_costs_record_small(costs, pages, costs->interval_ns);
+    costs->has_reached_small = false;
 }
 
 void flush_costs_record_in_place(struct flush_costs *costs, uint64_t pages, uint64_t spent_ns)
@@ -69,4 +89,42 @@ bool flush_costs_favor_rebuild(const struct flush_costs *costs, uint64_t pages,
         return false;
     uint64_t kib_ns = costs->kib_ns != 0 ? costs->kib_ns : ASSUMED_KIB_NS;
     return (table_bytes / 1024 + 1) * kib_ns < pages * costs->page_ns;
+}
+
+/* ---- the size of memtables ---- */
+
+uint64_t flush_costs_small_rate(const struct flush_costs *costs, uint64_t now_ns)
+{
+    /* As above, the load has fallen if the active memtable takes more than twice as long. */
+    uint64_t waited_ns = costs->has_reached_small ? 0 : now_ns - costs->frozen_ns;
+    uint64_t interval_ns = TL_MAX(costs->small_ns, waited_ns / 2);
+    return costs->small_pages * 1000000 / (interval_ns / 1000 + 1);
+}
+
+void flush_sizing_record(struct flush_sizing *sizing, uint64_t pages, uint64_t spent_ns,
+                         uint64_t small_pages)
+{
+    TL_ASSERT(!sizing->is_large);
+    sizing->pages += pages;
+    sizing->spent_ns += spent_ns;
+    if (sizing->pages > 2 * SIZING_MEMTABLES_COUNT * small_pages) {
+        sizing->pages /= 2;
+        sizing->spent_ns /= 2;
+    }
+}
+
+uint64_t flush_sizing_choose(struct flush_sizing *sizing, uint64_t rate, uint64_t small_pages)
+{
+    uint64_t pages = TL_MAX(sizing->pages, SIZING_MEMTABLES_COUNT * small_pages);
+    uint64_t page_ns = sizing->spent_ns / (pages + 1);
+    uint64_t utilization = rate * page_ns / 1000000;
+    uint64_t limit = page_ns >= SLOW_DISK_PAGE_NS ? SLOW_DISK_GROW_UTILIZATION : GROW_UTILIZATION;
+
+    /* After shrinking, the cost is measured anew, because the disk may have been slow only once. */
+    if (utilization >= limit) {
+        sizing->is_large = true;
+    } else if (sizing->is_large && utilization < limit / SHRINK_SHARE) {
+        *sizing = (struct flush_sizing){.is_large = false};
+    }
+    return utilization;
 }

@@ -161,6 +161,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
     group->core.commit = TL_MAX(group->core.commit, state->index);
     group->flush.memtable_began_ns = 0;
+    group->flush.costs.has_reached_small = false;
     group->rebuild = (struct group_rebuild){.is_needed = false};
     group->apply.is_stalled = false;
     group->throttle = (struct group_throttle){.rate = 0};

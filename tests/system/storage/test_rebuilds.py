@@ -1,4 +1,5 @@
-"""Overloads nodes whose flushes in place are slow, so that they choose to rebuild their tables."""
+"""Overloads nodes whose flushes in place are slow, so that they enlarge their memtables and rebuild
+their tables."""
 
 import os
 import signal
@@ -41,6 +42,18 @@ def test_jobs_end_while_their_tables_are_replaced(new_cluster, options):
         cluster.wait_ready()
         load.check()
     expect(0, "", cluster.nodes, "verify", path)
+
+
+def test_slow_flushes_enlarge_the_memtables(new_cluster):
+    env = slow_pages(page_us=1000)
+    del env["TRILITH_FLUSH_MEMORY"]
+    [node] = new_cluster(1, env=env).nodes
+    assert node.metrics()["trilith_large_memtables"] == 0
+
+    with bench.Load([node], rows=2000, rate=1000, value_bytes=50_000):
+        wait_for(lambda: node.metrics()["trilith_large_memtables"], 60, "large memtables", node)
+    assert "event=memtables_grown" in node.log_text()
+    node.kill()
 
 
 def test_a_stop_abandons_a_slow_flush(new_cluster):

@@ -1,4 +1,4 @@
-/* Tests of the choice between a flush in place and a rebuild, on a model of a disk. */
+/* Tests of the choices of rebuilds and of the size of memtables, on a model of a disk. */
 
 #include "src/node/rules/flush_costs.h"
 #include "tests/lib/unit.h"
@@ -81,4 +81,75 @@ Test(flush_costs, a_replica_that_has_become_idle_needs_no_flusher)
     (void)flush(2);
     cr_assert_geq(flush_costs_utilization(&costs, now_ns), 999);
     cr_assert_lt(flush_costs_utilization(&costs, now_ns + 1000 * S), 50);
+}
+
+/* ---- the size of memtables ---- */
+
+#define SMALL_PAGES 16384u
+#define FAST_PAGE_NS 40000u
+#define VOLUME_PAGE_NS 370000u
+
+static struct flush_sizing sizing;
+
+/* Flushes this many memtables under a load that dirties `rate` pages a second in small memtables,
+ * whose limits vary as in a node. Returns how often the size has changed. */
+static uint32_t run_load(uint32_t count, uint64_t rate, uint64_t page_ns)
+{
+    uint32_t changes_count = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        bool was_large = sizing.is_large;
+        uint64_t pages = SMALL_PAGES * (500 + i * 317 % 500) / 1000;
+        uint64_t small_ns = pages * S / rate;
+        flush_costs_record_small(&costs, pages, small_ns);
+        now_ns += was_large ? 6 * small_ns : small_ns;
+        flush_costs_record_freeze(&costs, was_large ? 4 * pages : pages, now_ns);
+
+        if (!was_large) flush_sizing_record(&sizing, pages, pages * page_ns, SMALL_PAGES);
+        (void)flush_sizing_choose(&sizing, flush_costs_small_rate(&costs, now_ns), SMALL_PAGES);
+        changes_count += sizing.is_large != was_large;
+    }
+    return changes_count;
+}
+
+Test(flush_sizing, a_flood_on_a_fast_disk_stays_small_despite_a_stall)
+{
+    cr_assert_eq(run_load(100, 10000, FAST_PAGE_NS), 0);
+    cr_assert_eq(run_load(1, 10000, 4 * FAST_PAGE_NS), 0);
+    cr_assert_eq(run_load(100, 10000, FAST_PAGE_NS), 0);
+}
+
+Test(flush_sizing, a_fast_disk_that_cannot_keep_up_gets_large_memtables)
+{
+    cr_assert_eq(run_load(100, 25000, FAST_PAGE_NS), 1);
+}
+
+Test(flush_sizing, a_volume_gets_large_memtables_under_a_moderate_load)
+{
+    cr_assert_eq(run_load(100, 100, VOLUME_PAGE_NS), 0);
+    cr_assert_eq(run_load(1, 900, VOLUME_PAGE_NS), 1);
+}
+
+Test(flush_sizing, every_steady_load_settles)
+{
+    for (uint64_t page_ns = 10000; page_ns < 2000000; page_ns += page_ns / 8) {
+        for (uint64_t rate = 10; rate < 100000; rate += rate / 8) {
+            sizing = (struct flush_sizing){0};
+            cr_assert_leq(run_load(100, rate, page_ns), 1, "%llu pages a second of %llu ns",
+                          (unsigned long long)rate, (unsigned long long)page_ns);
+        }
+    }
+}
+
+Test(flush_sizing, memtables_shrink_when_the_load_falls_or_ends)
+{
+    cr_assert_eq(run_load(10, 200, VOLUME_PAGE_NS), 0);
+    cr_assert_eq(run_load(10, 3000, VOLUME_PAGE_NS), 1);
+    cr_assert_eq(run_load(10, 200, VOLUME_PAGE_NS), 0, "too light to grow, too heavy to shrink");
+    cr_assert_eq(run_load(10, 100, VOLUME_PAGE_NS), 1);
+
+    cr_assert_eq(run_load(10, 3000, VOLUME_PAGE_NS), 1);
+    uint64_t rate = flush_costs_small_rate(&costs, now_ns + 1000 * S);
+    (void)flush_sizing_choose(&sizing, rate, SMALL_PAGES);
+    cr_assert(!sizing.is_large);
+    cr_assert_eq(run_load(100, 10000, FAST_PAGE_NS), 0, "the slow disk is forgotten");
 }

@@ -189,6 +189,7 @@ Test(node_optional_rebuild, memtables_and_the_reserve_grow_unless_space_is_short
 {
     struct node_options *options = &site->node->options;
     options->flush_bytes = options->log_map_bytes = options->table_map_bytes = 100 * GIB;
+    options->small_flush_bytes = options->flush_bytes;
     options->limits_divisor = 256; /* the usual memtable then takes 4 to 8 values */
     options->memtable_age_ns = 1000 * CLUSTER_S;
     options->memtable_scale = MEMTABLE_SCALE_MAX;
@@ -197,4 +198,78 @@ Test(node_optional_rebuild, memtables_and_the_reserve_grow_unless_space_is_short
     uint64_t reserve_bytes = node_space_now(site->node)->reserve_bytes;
     cr_assert_gt(count_puts(100 * GIB), 60);
     cr_assert_gt(node_space_now(site->node)->reserve_bytes, reserve_bytes + (256u << 20));
+}
+
+/* Gives the node small memtables of 4 to 8 values, and large ones of 16 to 32. */
+static void allow_two_sizes(void)
+{
+    struct node_options *options = &site->node->options;
+    options->log_map_bytes = options->table_map_bytes = 100 * GIB;
+    options->small_flush_bytes = 40 * MEMTABLE_PAGE_BYTES;
+    options->flush_bytes = 4 * options->small_flush_bytes;
+    options->memtable_age_ns = 1000 * CLUSTER_S;
+}
+
+/* Puts values of 16 KiB at new keys until the node has this many frozen memtables. Returns the
+ * number of puts. */
+static uint32_t put_until_frozen(uint32_t frozen_count)
+{
+    static char value[16384];
+    static uint32_t number;
+    memset(value, 'x', sizeof value - 1);
+    const struct node_group *group = node_find_group(site->node, NODE_DATA_GROUP);
+
+    uint32_t count = 0;
+    for (; views_frozen_count(group->storage.views) < frozen_count; count++) {
+        char key[16];
+        (void)text_format(key, sizeof key, "k%u", number++);
+        cr_assert_eq(site_put(leader, key, value, NULL), TL_OK);
+        cluster_pass(cluster, 10 * CLUSTER_MS);
+    }
+    return count;
+}
+
+/* Fills one memtable, whose flush then takes flush_ns. Returns the number of puts. */
+static uint32_t fill_and_flush(uint64_t flush_ns)
+{
+    site->holds_flush = true;
+    uint32_t count = put_until_frozen(1);
+    cluster_pass(cluster, flush_ns);
+    site->holds_flush = false;
+    cluster_pass(cluster, CLUSTER_MS);
+    return count;
+}
+
+Test(node_optional_rebuild, memtables_are_large_only_while_flushes_need_it)
+{
+    allow_two_sizes();
+    site->node->options.page_cache_bytes = 0;
+    const struct node_metrics *metrics = node_get_metrics(site->node);
+    for (uint32_t i = 0; i < 10; i++) cr_assert_leq(fill_and_flush(0), 9);
+    cr_assert_eq(metrics->memtable_growths_count, 0);
+
+    (void)fill_and_flush(100 * CLUSTER_MS);
+    for (uint32_t i = 0; i < 10; i++) cr_assert_geq(fill_and_flush(0), 15);
+    cr_assert(metrics->memtable_growths_count == 1 && metrics->memtable_shrinks_count == 0);
+
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    cr_assert_eq(metrics->memtable_shrinks_count, 1);
+    cr_assert_leq(fill_and_flush(0), 9);
+}
+
+Test(node_optional_rebuild, a_small_memtable_grows_while_a_flush_stalls)
+{
+    allow_two_sizes();
+    site->holds_flush = true;
+    cr_assert_leq(put_until_frozen(1), 9);
+    cr_assert_geq(put_until_frozen(2), 15);
+}
+
+Test(node_optional_rebuild, a_small_memtable_is_flushed_in_place)
+{
+    allow_two_sizes();
+    (void)fill_and_flush(0);
+    node_find_group(site->node, NODE_DATA_GROUP)->flush.costs.page_ns = CLUSTER_S;
+    (void)fill_and_flush(0);
+    cr_assert_eq(count_rebuilds(), 0);
 }
