@@ -7,7 +7,6 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 15s
 x-environment: &environment
-  TRILITH_HISTORY: 64MiB # By default, each node may take an eighth of the memory.
   TRILITH_VIEW: node1:8080,node2:8080,node3:8080
   TRILITH_ENDPOINTS: node1:8080,node2:8080,node3:8080
   # The command line reads this variable too, so `docker exec node1 trilith status` works.

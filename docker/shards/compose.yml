@@ -8,7 +8,6 @@ x-node: &node
   build: {context: ../.., target: trilith}
   stop_grace_period: 15s
 x-environment: &environment
-  TRILITH_HISTORY: 64MiB # By default, each node may take an eighth of the memory.
   TRILITH_SHARDS: "2"
   TRILITH_VIEW: &view node1:8080,node2:8080,node3:8080,node4:8080,node5:8080,node6:8080
   TRILITH_ENDPOINTS: *view

@@ -12,6 +12,7 @@
  */
 
 #include "protocol/protocol.h"
+#include "etcd/etcd.h"
 #include "overview/overview.h"
 #include "status/metrics.h"
 
@@ -43,6 +44,7 @@ static void on_turn(uv_prepare_t *watch)
     http2_end_writes(server);
     audit_maybe_end_intervals(server);
     observer_on_turn(server);
+    lists_on_turn(server);
     bool has_ticks = exchanges_resume(server);
     bool has_logins = logins_on_turn(server);
     /* These two come last, to send all output of the turn. */
@@ -81,6 +83,7 @@ static struct buf *on_inquiry(void *context, const struct inquiry *inquiry)
     if (inquiry->kind == INQUIRY_FAULT) return faults_reply(server, inquiry->body);
     if (inquiry->kind == INQUIRY_STOPPING) {
         observer_record_stop(server, store_id_raft(&inquiry->from));
+        node_demand_history(server->node, NODE_HISTORY_MEMBER);
         return buf_create(0);
     }
     return recorder_reply(server, inquiry->kind, inquiry->group, false);
@@ -203,6 +206,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->sleeping);
     h2o_linklist_init_anchor(&server->streams);
     h2o_linklist_init_anchor(&server->starved);
+    h2o_linklist_init_anchor(&server->lists);
 
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK)

@@ -100,6 +100,9 @@ enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *comman
     struct kv_deletion *deletion = kv_deletion_create();
     enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &result->results);
     if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
+    apply->range_step = (struct kv_range_step){.is_executed = true,
+                                               .is_last = result->results.count == 0,
+                                               .end_hash = hash_checksum(range.end)};
 
     result->status = KV_DELETED;
     result->number = deletion->count;

@@ -31,8 +31,9 @@ struct kv_apply {
     struct kv_attempts *attempts; /* points to kv_state.attempts */
     /* the results for the idempotency record, if they differ from those of the result; owned */
     struct buf *recorded_results;
-    bool is_stamped; /* this field and the next five are copied to struct kv_state on success */
+    bool is_stamped; /* this field and the next six are copied to struct kv_state on success */
     uint32_t expired_count;
+    struct kv_range_step range_step;
     bool has_unblocked;
     uint64_t first_deadline_us;
     uint64_t tick_deadline_us;

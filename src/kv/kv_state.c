@@ -357,6 +357,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     state->cost_bytes = apply.cost_bytes;
     state->is_stamped = apply.is_stamped;
     state->expired_count = apply.expired_count;
+    state->range_step = apply.range_step;
     state->has_unblocked = apply.has_unblocked;
     state->first_deadline_us = apply.first_deadline_us;
     state->tick_deadline_us = apply.tick_deadline_us;

@@ -5,8 +5,9 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/cluster/state.h src/node/events.c src/node/fetch/backfill.c src/node/fetch/checkpoint.c \
     src/node/fetch/fetch.c src/node/fetch/fetch.h src/node/fetch/locks.c src/node/fetch/past.c src/node/fetch/proof.c \
     src/node/fetch/state.h src/node/fetch/view.c src/node/fetch/watch.c src/node/host/archives.c src/node/host/core.c \
-    src/node/host/host.c src/node/host/host.h src/node/host/log_batch.c src/node/host/prefetch.c \
-    src/node/host/retention.c src/node/host/state.h src/node/leadership/leader.c src/node/leadership/leadership.h \
+    src/node/host/history_demand.c src/node/host/host.c src/node/host/host.h src/node/host/log_batch.c \
+    src/node/host/prefetch.c src/node/host/retention.c src/node/host/state.h \
+    src/node/leadership/leader.c src/node/leadership/leadership.h \
     src/node/leadership/state.h src/node/leadership/transfer.c src/node/maintenance/defrag.c \
     src/node/maintenance/maintenance.h src/node/maintenance/rebuild.c src/node/maintenance/recheck.c \
     src/node/maintenance/repair.c src/node/maintenance/scrub.c src/node/maintenance/state.h src/node/open.c \

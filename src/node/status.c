@@ -245,6 +245,10 @@ void node_get_status(const struct node *node, struct node_status *out_status)
 
     out_status->cluster_id = node->placement->genesis.cluster_id;
     out_status->history_bytes = node->histories.bytes;
+    for (uint32_t i = 0; i < NODE_HISTORY_REASONS_COUNT; i++) {
+        uint64_t until_ns = TL_MAX(node->history_demand.until_ns[i], node->now_ns);
+        out_status->history_demand_ms[i] = (uint32_t)((until_ns - node->now_ns) / 1000000);
+    }
     out_status->history_index_bytes = node->histories.index_bytes + node->deletions.index_bytes;
     out_status->scan_steps_count = node->histories.scan_steps_count;
     out_status->placement_epoch = node_member_newest(node)->epoch;

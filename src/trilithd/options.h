@@ -95,7 +95,7 @@ struct options {
     uint32_t idempotency_records;
     uint64_t client_memory_bytes;
     uint64_t history_bytes;
-    uint64_t history_extra_bytes; /* the further memory for recent events; 0 with --history */
+    uint64_t history_extra_bytes; /* the further memory for events on demand; 0 with --history */
     uint64_t flush_bytes;
     /* the part of flush_bytes that is used under any load; all of it with --flush-memory */
     uint64_t small_flush_bytes;

@@ -206,11 +206,12 @@ static const struct {
                                {NULL, NULL},
                                "Memory limit for incomplete request bodies and unsent "
                                "responses (256MiB)"},
-    [SETTING_HISTORY] = {"history",
-                         "SIZE",
-                         {NULL, NULL},
-                         "Memory for the recent changes from which watches resume, at least 16MiB "
-                         "(ten minutes of changes, from 64MiB to an eighth of the memory)"},
+    [SETTING_HISTORY] =
+        {"history",
+         "SIZE",
+         {NULL, NULL},
+         "Memory for the recent changes from which watches resume, at least 16MiB "
+         "(64MiB, and on demand up to ten minutes of changes and an eighth of the memory)"},
     [SETTING_FLUSH_MEMORY] =
         {"flush-memory",
          "SIZE",

@@ -119,8 +119,10 @@ int main(int argc, char **argv)
     printf("%" PRIu64 " flushes, %" PRIu64 " failed splits, %" PRIu64 " snapshots, %" PRIu64
            " defrags, %" PRIu64 " restarts\n",
            totals->flushes, totals->rebuilds, totals->snapshots, totals->defrags, totals->restarts);
+    printf("%" PRIu64 " histories grown, %" PRIu64 " shrunk\n", totals->growths, totals->shrinks);
+    has_all &= totals->growths > 0 && totals->shrinks > 0;
     if (!has_all && !options.is_queue && count >= COVERING_SEEDS_MIN) {
-        printf("a count is 0, but this many seeds must reach every type and status\n");
+        printf("a count is 0, but this many seeds must reach every case\n");
         return 1;
     }
     printf("%" PRIu64 " seeds from %" PRIu64 ": no failure\n", count, options.seed - count);

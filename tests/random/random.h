@@ -90,6 +90,10 @@ void replica_deinit(struct replica *replica);
 void replica_catch_up(struct replica *replica);
 /* Begins a new memtable, and flushes until at most frozen_max are left. */
 void replica_flush(struct replica *replica, uint32_t frozen_max);
+/* Begins or ends a demand for the long history. */
+void replica_toggle_history(struct replica *replica);
+/* Frees a part of the history's surplus, and compares the replica when none is left. */
+void replica_step_history(struct replica *replica);
 /* Discards the memtables, and opens the files again. */
 void replica_restart(struct replica *replica);
 /* Installs a snapshot of the source's table, unless the replica's is newer. With the replica as its
@@ -117,6 +121,7 @@ struct totals {
     uint64_t commands[COMMAND_TYPES_COUNT + 1];
     uint64_t statuses[KV_STATUS_LAST + 1];
     uint64_t flushes, rebuilds, snapshots, defrags, restarts;
+    uint64_t growths, shrinks; /* histories that have exceeded their base, and returned to it */
 };
 
 struct run {

@@ -118,8 +118,27 @@ void replica_init(struct replica *replica, struct run *run, const char *dir, uin
     replica->kept_bytes = ONE_OF(16 * KIB, 128 * KIB, MIB, 8 * MIB);
     replica->pool =
         (struct history_pool){.base_bytes = MIB * any_size(64), .block_bytes = HISTORY_BLOCK_BYTES};
+    replica->pool.extra_bytes = 8 * MIB;
+    if (one_in(2)) replica->pool.base_bytes /= 16; /* small enough for most seeds to exceed it */
     start(replica);
     replica_catch_up(replica);
+}
+
+void replica_toggle_history(struct replica *replica)
+{
+    struct history_pool *pool = &replica->pool;
+    pool->is_extended = !pool->is_extended;
+    replica->run->totals->growths += !pool->is_extended && history_pool_exceeds_base(pool);
+}
+
+void replica_step_history(struct replica *replica)
+{
+    struct history_pool *pool = &replica->pool;
+    bool was_long = !pool->is_extended && history_pool_exceeds_base(pool);
+    (void)history_pool_step(pool);
+    if (!was_long || history_pool_exceeds_base(pool)) return;
+    replica->run->totals->shrinks++;
+    compare_all(replica);
 }
 
 void replica_deinit(struct replica *replica)

@@ -70,6 +70,8 @@ void run_step_replicas(struct run *run)
 
         replica_catch_up(replica);
         if (!one_in(4)) replica_flush(replica, below(VIEW_FROZEN_MAX + 1));
+        if (one_in(10)) replica_toggle_history(replica);
+        replica_step_history(replica);
         if (one_in(20)) compare_all(replica);
         if (one_in(40)) replica_install(replica, replica);
         if (one_in(40)) replica_restart(replica);

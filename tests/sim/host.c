@@ -614,6 +614,8 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .history_bytes = sim->swarm.history_bytes,
         /* Histories of different lengths make the nodes depend on each other. */
         .history_extra_bytes = node->number % 2 * 4 * sim->swarm.history_bytes,
+        /* On most nodes a demand for the long history also ends within a run. */
+        .history_demand_ns = node->number % 3 * SIM_S,
         .bootstrap_formats = sim->swarm.bootstrap_formats,
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
         .is_non_voting = node->is_non_voting,
@@ -741,6 +743,8 @@ static void count_up(struct sim *sim, struct sim_node *node)
     counters->optional_rebuilds += metrics->optional_rebuilds_count;
     counters->memtable_growths += metrics->memtable_growths_count;
     counters->memtable_shrinks += metrics->memtable_shrinks_count;
+    counters->histories_grown += metrics->history_growths_count;
+    counters->histories_shrunk += metrics->history_shrinks_count;
     counters->installs += metrics->snapshots_installed_count;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (!host_has(node, g)) continue;

@@ -185,6 +185,8 @@
     X(watches_leaderless)       \
     X(watches_cut_off)          \
     X(watches_in_install)       \
+    X(histories_grown)          \
+    X(histories_shrunk)         \
     X(watch_messages_full)      \
     X(watch_events)             \
     X(watch_events_expired)     \

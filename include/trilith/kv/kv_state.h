@@ -78,6 +78,13 @@ struct kv_attempts {
     size_t parts_bytes;
 };
 
+/* A COMMAND_DELETE_RANGE that was executed, which is one step of a client's deletion. */
+struct kv_range_step {
+    bool is_executed;
+    bool is_last;      /* true if the group has no further keys in the range */
+    uint64_t end_hash; /* the hash_checksum() of the range's end */
+};
+
 struct kv_state {
     struct group_state group;
     /* The reason for the last TL_ERR_CORRUPT, as a static string. If NULL, see kv_table_fault(). */
@@ -89,6 +96,7 @@ struct kv_state {
     uint64_t cost_bytes;
     bool is_stamped;        /* true if the last entry was a command with a lease-clock stamp */
     uint32_t expired_count; /* number of expired keys that the last entry deleted */
+    struct kv_range_step range_step; /* the step of the last entry, or zeros */
     /* A lower bound on all deadlines. It differs between replicas, and affects no result. */
     uint64_t first_deadline_us;
     /* A lower bound on the deadlines that a tick would not skip because of a lock. It affects no

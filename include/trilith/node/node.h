@@ -168,6 +168,15 @@ struct node_io {
 
 #define NODE_REPLACE_AFTER_NS 600000000000ull /* the default of --replace-after */
 
+/* The signs that someone will need more than the newest events (node_demand_history()). */
+enum node_history_reason {
+    NODE_HISTORY_COMPACT,  /* a client of etcd expects all revisions since its Compact */
+    NODE_HISTORY_READ,     /* a read or watch has reached far back, or was refused as compacted */
+    NODE_HISTORY_MEMBER,   /* a member has gone away, so its watchers will resume elsewhere */
+    NODE_HISTORY_DELETION, /* the deletion of a range would displace its own beginning */
+    NODE_HISTORY_REASONS_COUNT
+};
+
 struct node_options {
     const char *address; /* this node's "host:port"; copied, like all strings in the options */
     /* The "host:port" for peers; a member uses the address in the placement instead. */
@@ -216,7 +225,8 @@ struct node_options {
     uint32_t idempotency_records; /* --idempotency-records; 0 to use the limit in each command */
     bool has_tentative_writes;    /* --tentative-writes */
     size_t history_bytes;         /* --history; default 64 MiB */
-    size_t history_extra_bytes;   /* the further memory for recent events (history.h); default 0 */
+    size_t history_extra_bytes;   /* the further memory for events on demand; default 0 */
+    uint64_t history_demand_ns;   /* 0 for HISTORY_DEMAND_NS; shorter in the simulator */
     bool awaits_restore;          /* --await-restore */
     uint64_t scrub_interval_ns;   /* --scrub-interval; default 24 h; 0 to scrub only on request */
     uint64_t replace_after_ns;    /* --replace-after; default 10 min; 0 to replace no member */

@@ -245,6 +245,11 @@ const struct group_state *node_applied_state(const struct node *node, raft_group
 struct history *node_history(const struct node *node, raft_group group);
 /* Returns the history of deletions of a replica, or NULL if node_history() is NULL. */
 struct history *node_deletions(const struct node *node, raft_group group);
+/* Lets the histories use history_extra_bytes for the next quarter of an hour. */
+void node_demand_history(struct node *node, enum node_history_reason reason);
+/* Demands the long history if an authorized client, which needs the group's events after
+ * `position`, is far back in this node's history. */
+void node_note_history_read(struct node *node, raft_group group, uint64_t position);
 /* Returns whether node_history() may still get older events from a peer. */
 bool node_is_backfilling(const struct node *node, raft_group group);
 /* Returns how stale a local read may be, in ms. That is the time since this replica was last known

@@ -13,6 +13,9 @@
 
 #define NODE_TEXT_BYTES 1024u /* size of a status message, including its NUL */
 
+/* Returns the word for the reason in metrics and in the log. */
+const char *node_history_reason_name(enum node_history_reason reason);
+
 enum node_stage {
     NODE_STAGE_BOOTSTRAP = 0,
     NODE_STAGE_REPLAY = 1,
@@ -166,7 +169,9 @@ struct node_status {
     uint64_t member_group_0_revisions[CLUSTER_MEMBERS_MAX];
     size_t history_bytes;       /* the memory used by the watch histories of all groups */
     size_t history_index_bytes; /* the memory of the indexes of events and deletions */
-    uint64_t scan_steps_count;  /* the keys and events that revision scans have examined */
+    /* The time for which each reason still demands the long history. */
+    uint32_t history_demand_ms[NODE_HISTORY_REASONS_COUNT];
+    uint64_t scan_steps_count; /* the keys and events that revision scans have examined */
     bool is_scrubbing;
     uint64_t scrub_age_s; /* seconds since the last scrub ended, or since an early start */
     struct node_defrag_status defrag;
@@ -345,6 +350,8 @@ struct node_metrics {
     uint64_t watch_messages_count; /* batches of events delivered to watches */
     uint64_t watch_proofs_count; /* resumptions below the history that a replica here has allowed */
     uint64_t watch_proof_items_count; /* rows and events that proofs have examined */
+    uint64_t history_growths_count;   /* demands during which the history has exceeded its base */
+    uint64_t history_shrinks_count;   /* those after which it has returned to its base */
     /* Transactions across tablets that this node has coordinated, their attempts that have met a
      * lock or a hold, and all their attempts after the first. */
     uint64_t cross_transactions_count;

@@ -2,8 +2,8 @@
  *
  * Role:       The log contains requests, not their effects, so watches read the history instead.
  *             Events are appended to blocks. The histories of a node share a pool, which drops the
- *             oldest block of any history when it is full. Beyond a base amount, the pool also
- *             drops blocks for their age.
+ *             oldest block of any history when it is full. The pool exceeds a base amount only
+ *             while its owner extends it, and then also drops blocks for their age.
  *
  *             A replica has a second history, of deletions, in another pool. Its events have no
  *             rows, so it reaches back much further. Together with the revisions of the rows, it
@@ -35,16 +35,18 @@ struct range_counts;
 struct table;
 
 /* The memory of all histories of a node. The owner sets the first three fields, zeroes the rest,
- * and keeps now_ms current. */
+ * and keeps now_ms and is_extended current. */
 struct history_pool {
-    size_t base_bytes;   /* the memory for events of any age */
-    size_t extra_bytes;  /* the further memory for recent events, and for the indexes */
-    size_t block_bytes;  /* HISTORY_BLOCK_BYTES, or less in tests */
-    int64_t now_ms;      /* the time of a monotonic clock */
-    size_t bytes;        /* the memory of the blocks, including the dropped_blocks */
-    size_t events_count; /* the events in these blocks */
-    size_t index_bytes;  /* the memory of the indexes, including the dropped_index */
-    size_t peak_bytes;   /* the highest value of `bytes` since memory was returned to the kernel */
+    size_t base_bytes;    /* the memory for events of any age */
+    size_t extra_bytes;   /* the further memory for recent events, and for the indexes */
+    size_t block_bytes;   /* HISTORY_BLOCK_BYTES, or less in tests */
+    int64_t now_ms;       /* the time of a monotonic clock */
+    bool is_extended;     /* whether extra_bytes may be used; if not, the pool shrinks in steps */
+    uint64_t added_bytes; /* the size of all events that history_add() has appended */
+    size_t bytes;         /* the memory of the blocks, including the dropped_blocks */
+    size_t events_count;  /* the events in these blocks */
+    size_t index_bytes;   /* the memory of the indexes, including the dropped_index */
+    size_t peak_bytes;    /* the highest value of `bytes` since memory was returned to the kernel */
     uint64_t scan_steps_count; /* the keys and events that revision scans have examined */
     struct history *histories;
     /* The unused memory that is freed in steps, because it can have gigabytes. */
@@ -55,6 +57,8 @@ struct history_pool {
 /* Frees a bounded amount of the memory that is unused or has expired. Returns whether more is
  * left. */
 bool history_pool_step(struct history_pool *pool);
+/* Returns whether the events would fill the base even without the oldest block. */
+bool history_pool_exceeds_base(const struct history_pool *pool);
 
 /* Creates an empty history of a group that is at the given revision. The pool is borrowed. */
 struct history *history_create(struct history_pool *pool, uint64_t revision);
@@ -64,6 +68,9 @@ void history_destroy(struct history *history); /* accepts NULL */
 uint64_t history_first(const struct history *history);
 /* Returns how far back in time the history is at least complete. */
 uint64_t history_age_ms(const struct history *history);
+/* Returns about how many bytes of events in the pool are newer than the first event above `after`,
+ * or 0 if there is no such event. The pool drops that event when they fill it. */
+uint64_t history_distance_bytes(const struct history *history, uint64_t after);
 
 /* Appends a copy of the event, whose revision must not be below that of the last event. */
 void history_add(struct history *history, const struct event *event);

@@ -17,6 +17,10 @@ void etcd_serve(struct exchange *exchange);
 void etcd_version_serve(struct exchange *exchange);
 void etcd_health_serve(struct exchange *exchange);
 
+/* Reports the revision of one large Range to the node, and of the next in the following turn. A
+ * list whose client does not read falls back in the history without reading it. */
+void lists_on_turn(struct http_server *server);
+
 /* Names the elements of counters->etcd_methods. */
 void etcd_counters_init(struct http_counters *counters);
 /* Counts the start of a call, before its caller is checked. Unknown methods are not counted. */

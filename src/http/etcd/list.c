@@ -24,6 +24,7 @@ static const uint8_t zeros[HTTP_PIECE_BYTES];
 struct list {
     struct etcd_call *call;
     struct http_server *server;
+    h2o_linklist_t link; /* the link in server->lists */
     enum { LIST_ONE_MESSAGE, LIST_MESSAGES, LIST_JSON } form;
     struct list_rest *rest;  /* rest->start is the first key of the next batch */
     struct etcd_error error; /* the outcome so far */
@@ -342,7 +343,18 @@ static void free_list(void *memory)
 {
     struct list *list = memory;
     end_wait(list);
+    h2o_linklist_unlink(&list->link);
     revision_scan_deinit(&list->scan);
+}
+
+void lists_on_turn(struct http_server *server)
+{
+    if (h2o_linklist_is_empty(&server->lists) || server->state != SERVER_OPEN) return;
+    struct list *list = TL_CONTAINER_OF(server->lists.next, struct list, link);
+    h2o_linklist_unlink(&list->link);
+    h2o_linklist_insert(&server->lists, &list->link);
+    if (list->rest->rows_count > 0)
+        node_note_history_read(server->node, NODE_DATA_GROUP, list->rest->revision);
 }
 
 void list_respond(struct etcd_call *call, ProtobufCMessage *response, struct list_rest *rest)
@@ -358,6 +370,7 @@ void list_respond(struct etcd_call *call, ProtobufCMessage *response, struct lis
         .error = etcd_error_of(exchange, ETCD_OK),
         .batch_bytes = BATCH_BYTES,
     };
+    h2o_linklist_insert(&exchange->server->lists, &list->link);
     if (response->descriptor == &etcd__range_stream_response__descriptor)
         list->form = LIST_MESSAGES;
     if (!frame_rows(list, response)) {

@@ -338,7 +338,7 @@ static void maybe_remember_count(struct reads *reads, uint64_t rows_count)
 enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revision,
                                       uint64_t present, bool needs_events)
 {
-    const struct node *node = call->exchange->server->node;
+    struct node *node = call->exchange->server->node;
     if (revision <= 0) return ETCD_OK;
     if ((uint64_t)revision > present) return ETCD_FUTURE;
     uint64_t first = history_first(node_history(node, NODE_DATA_GROUP));
@@ -346,6 +346,7 @@ enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revi
     bool is_compacted =
         (uint64_t)revision < node_applied_state(node, NODE_DATA_GROUP)->compacted_revision ||
         (uint64_t)revision + 1 < first;
+    if (is_compacted) node_demand_history(node, NODE_HISTORY_READ);
     return is_compacted ? ETCD_COMPACTED : ETCD_OK;
 }
 
@@ -435,13 +436,17 @@ enum etcd_status reads_scan(struct etcd_call *call, struct revision_scan *scan,
                             struct view_reader *reader, bool *out_is_done)
 {
     struct exchange *exchange = call->exchange;
-    const struct node *node = exchange->server->node;
+    struct node *node = exchange->server->node;
+    node_note_history_read(node, NODE_DATA_GROUP, scan->revision);
     struct tl_fault fault;
     enum tl_err err = revision_scan_run(scan, reader, node_history(node, NODE_DATA_GROUP),
                                         node_deletions(node, NODE_DATA_GROUP), exchange->revision,
                                         out_is_done, &fault);
     if (err == TL_OK) return ETCD_OK;
-    if (err == TL_ERR_COMPACTED) return ETCD_COMPACTED;
+    if (err == TL_ERR_COMPACTED) {
+        node_demand_history(node, NODE_HISTORY_READ);
+        return ETCD_COMPACTED;
+    }
     (void)exchange_view_failed(exchange, err, &fault);
     return ETCD_NOT_EXECUTED;
 }

@@ -366,6 +366,7 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
     if (watches->stream.is_stopped) return;
 
     if (watch->start < 0 || (uint64_t)watch->start < state->compacted_revision) {
+        node_demand_history(node, NODE_HISTORY_READ);
         cancel_compacted(watch, state->compacted_revision);
         return;
     }

@@ -257,6 +257,7 @@ struct http_server {
     uint32_t exchanges_waiting_count;
     uint32_t exchanges_writing_count;
     h2o_linklist_t starved;       /* streams that wait for memory, longest wait first */
+    h2o_linklist_t lists;         /* large Ranges that are being sent (etcd/list.c) */
     uint32_t lists_waiting_count; /* large Ranges that wait for memory (etcd/list.c) */
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
     /* True once the node has a cluster; is_sharded and cluster_number are then valid. */

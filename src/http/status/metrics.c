@@ -1009,6 +1009,13 @@ static void add_watches(struct text *text, const struct node_metrics *metrics,
                 metrics->watch_proof_items_count);
     add_gauge(text, "history_bytes", "Memory of the recent events of all groups.",
               node->history_bytes);
+    add_head(text, "history_demand_seconds", "gauge",
+             "Time for which this reason still lets the history grow.");
+    for (uint32_t i = 0; i < NODE_HISTORY_REASONS_COUNT; i++) {
+        char labels[LABELS_BYTES_MAX];
+        (void)text_format(labels, sizeof labels, "reason=\"%s\"", node_history_reason_name(i));
+        add_line_ms(text, "history_demand_seconds", labels, node->history_demand_ms[i]);
+    }
     add_gauge(text, "history_index_bytes", "Memory of the index for reads at past revisions.",
               node->history_index_bytes);
     add_counter(text, "revision_scan_steps_total",

@@ -173,6 +173,7 @@ enum tl_err node_on_backfill_reply(struct node *node, raft_id peer, struct bytes
         struct group_backfill *backfill = &group->backfill;
         if (reply.piece.last + 1 != history_first(group->state.history)) return TL_OK;
         if (reply.piece.first != 0) {
+            node_note_backfill(node, reply.piece.events.count);
             history_prepend(group->state.history, &reply.piece);
             *backfill = (struct group_backfill){.asked = peer};
         } else {

@@ -705,6 +705,16 @@ static bool has_time_for_proof(const struct node *node, struct node_fetch *fetch
     return true;
 }
 
+/* Judges whether a step that has used the local history, with this result, needs a longer one. */
+static void note_history_use(struct node *node, const struct node_fetch *fetch, enum tl_err err)
+{
+    if (err == TL_ERR_COMPACTED) {
+        node_demand_history(node, NODE_HISTORY_READ);
+    } else {
+        node_note_history_read(node, fetch->query.group, fetch->query.position);
+    }
+}
+
 /* Executes one step of a fetch of events. Returns TL_ERR_BUSY if further steps follow. */
 static enum tl_err step_events(struct node *node, struct node_fetch *fetch, uint64_t limit_ns,
                                struct fetch_result *out_result)
@@ -750,6 +760,7 @@ static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t
         err = TL_ERR_DIVERGED;
     } else if (has_events_here(node, fetch)) {
         err = step_events(node, fetch, limit_ns, &result);
+        note_history_use(node, fetch, err);
     }
     if (err == TL_ERR_BUSY || node->is_failed) return;
     if (err == TL_OK || err == TL_ERR_DIVERGED || fetch->is_inbound) {
@@ -797,6 +808,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     bool is_done = false;
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
     if (node->is_failed) return;
+    if (fetch->query.is_at) note_history_use(node, fetch, err);
 
     if (err == TL_ERR_DAMAGED && !fetch->is_inbound) {
         fetch->damaged_at |= bit_of(node, fetch, node->self);

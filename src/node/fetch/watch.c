@@ -33,6 +33,7 @@
 #define LEADERLESS_NS 3000000000ull
 #define CHECK_NS 50000000ull
 #define FETCHES_MAX 256u
+#define CHECKED_PARTS_MAX 1024u /* the work of one check_stalled() */
 /* The work that watches may do in one iteration of the event loop, about a millisecond. One unit is
  * the cost of inspecting one watch event. */
 #define TURN_WORK 16384
@@ -211,10 +212,32 @@ static bool check_source(struct node *node, raft_group id)
     return node->now_ns < watches->current_ns + LEADERLESS_NS;
 }
 
+/* A watch whose client does not read falls back in the history without being served. Examines the
+ * positions of some watches, and moves these to the end of their list, so that all get a turn. */
+static void check_stalled(struct node *node)
+{
+    struct watch_list *others = &node->watches.others;
+    const struct node_watch *first = others->first;
+    if (first == NULL || node->histories.extra_bytes == 0) return;
+    uint32_t count = 0;
+    do {
+        struct node_watch *watch = others->first;
+        watch_list_remove(others, watch);
+        watch_list_push(others, watch);
+        count++;
+        for (uint32_t i = 0; i < watch->groups_count; i++) {
+            if ((watch->behind >> i & 1) == 0) continue;
+            node_note_history_read(node, watch->parts[i].group, watch->parts[i].position);
+            count++;
+        }
+    } while (others->first != first && count < CHECKED_PARTS_MAX);
+}
+
 static void check_sources(struct node *node)
 {
     if (node->now_ns < node->watches.check_ns) return;
     node->watches.check_ns = node->now_ns + CHECK_NS;
+    check_stalled(node);
     uint64_t leaderless = 0;
     for (raft_group id = 1; id < NODE_GROUPS_MAX; id++) {
         if (node->watches.groups[id].parts_count == 0 || check_source(node, id)) continue;
@@ -383,6 +406,7 @@ static bool serve_part(struct node *node, struct watch_part *part)
     uint64_t position = part->position;
     struct buf *events = node_reset_events(node);
     if (position < last) {
+        node_note_history_read(node, part->group, position);
         uint32_t checked_count;
         enum tl_err err = history_read(history, &part->watch->filter, position, last, events,
                                        &position, &checked_count);

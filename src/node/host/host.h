@@ -174,6 +174,17 @@ bool node_is_low_on_space(struct node *node);
 /* Returns MEMTABLE_BYTES_MAX, enlarged as far as the node's memory and this free space allow. */
 uint64_t node_memtable_bytes_max(const struct node *node, const struct node_space *space);
 
+/* ---- history_demand.c ---- */
+/* Ends a demand that has expired, and reports a history that has grown. */
+void node_history_demand_step(struct node *node);
+/* Records that the node has started with the replicas of an earlier process. */
+void node_note_restart(struct node *node);
+/* Demands the long history if a restarted node is about to get much of it back from a peer. */
+void node_note_backfill(struct node *node, size_t piece_bytes);
+/* Demands the long history if the range_step that was just applied belongs to a large deletion.
+ * added_before_bytes is the pool's added_bytes before that entry. */
+void node_group_note_deletion(struct node_group *group, uint64_t added_before_bytes);
+
 /* ---- retention.c ---- */
 /* Sets the fields of an op of the group's Raft core that govern the deletion of old entries. */
 void node_group_set_retention(struct node_group *group, struct log_op *op);

@@ -211,6 +211,7 @@ struct node_peer {
     uint64_t up_since_ns;
     uint64_t forward_lost_ns; /* when the connection for forwarded requests last broke, or 0 */
     bool is_refusing;         /* true if the peer refuses connections, so its process has ended */
+    bool is_present;          /* true from a frame of the peer until it seems unreachable */
     bool is_gone;             /* true if the peer was last logged as down */
     /* the version of the cluster layout that the peer has applied, as last reported */
     uint64_t placement_epoch;
@@ -278,6 +279,26 @@ struct node_group {
     struct group_backfill backfill;
 };
 
+#define NODE_RECENT_DELETIONS_MAX 8u
+
+/* The progress of a client's deletion of a range, across its steps and groups. */
+struct recent_deletion {
+    uint64_t end_hash;
+    uint64_t began_bytes; /* the pool's added_bytes before the first step */
+    uint64_t bytes;       /* the size of the deletion's own events */
+    uint64_t finished;    /* the set of groups that have executed their last step */
+    uint64_t until_ns;    /* the time after which no further step is expected */
+};
+
+/* The demand for the long history (history_demand.c). */
+struct node_history_demand {
+    uint64_t until_ns[NODE_HISTORY_REASONS_COUNT];
+    enum node_history_reason reason; /* the newest reason, which lasts longest */
+    bool has_grown;                  /* true from the log line until the history has shrunk */
+    uint64_t restart_until_ns;       /* the time until which a backfill belongs to the restart */
+    struct recent_deletion deletions[NODE_RECENT_DELETIONS_MAX];
+};
+
 struct node {
     /* The following fields are constant after node_open(), except for the free space in `store`. */
     struct node_io io;
@@ -338,6 +359,7 @@ struct node {
     struct node_watches watches;
     struct history_pool histories;
     struct history_pool deletions; /* the memory of the histories of deletions */
+    struct node_history_demand history_demand;
     struct node_backfill backfill;
     struct node_outbox outbox;
     struct node_log_queries log_queries;

@@ -29,6 +29,9 @@
 /* A member that refuses connections still counts as up for this long. Its process has ended, but
  * may be restarting. */
 #define UP_REFUSED_NS 1000000000ull
+/* The silence after which a member's watchers are expected elsewhere. The events that they need
+ * must still be in the history then, so this is much shorter than UP_SILENT_NS. */
+#define PRESENT_SILENT_NS 1000000000ull
 
 void node_reports_wake(struct node *node)
 {
@@ -442,11 +445,23 @@ static void on_tablet_report(struct node *node, const struct node_peer *peer,
     group->report.current_ns = node_peer_current_ns(peer);
 }
 
+/* Demands the long history once when a member becomes unreachable. A member that stays away has no
+ * watchers left, and neither has a member that was never heard. */
+static void check_departure(struct node *node, struct node_peer *peer)
+{
+    uint64_t silent_ns = TL_MAX(PRESENT_SILENT_NS, node->options.election_timeout_ns);
+    bool is_away = peer->is_refusing || node->now_ns >= node_peer_current_ns(peer) + silent_ns;
+    if (!peer->is_present || !is_away) return;
+    peer->is_present = false;
+    node_demand_history(node, NODE_HISTORY_MEMBER);
+}
+
 /* Logs the members that have gone or are back, and lists those that are down in the report. */
 static void check_presence(struct node *node, struct report *report)
 {
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
+        check_departure(node, peer);
         bool is_gone = !is_up_at(node, peer, node->now_ns);
         if (is_gone) {
             uint64_t unhealthy_s = peer->observation.health.unhealthy_ns / 1000000000;
@@ -598,6 +613,7 @@ void node_peer_hear(struct node *node, struct node_peer *peer)
         peer->is_report_awaited = true;
     peer->heard_ns = node->now_ns;
     peer->is_refusing = false;
+    peer->is_present = true;
 }
 
 bool node_peer_is_up(const struct node *node, const struct node_peer *peer)

@@ -222,6 +222,8 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
     struct node *node = group->node;
     raft_index index = group->state.group.index + 1;
     uint64_t hold_id = group->state.group.hold_id;
+    uint64_t compacted_revision = group->state.group.compacted_revision;
+    uint64_t added_bytes = node->histories.added_bytes;
     TL_ASSERT(entry_index(entry) == index);
 
     struct kv_result result;
@@ -239,6 +241,9 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;
 
+    if (group->state.group.compacted_revision != compacted_revision)
+        node_demand_history(node, NODE_HISTORY_COMPACT);
+    if (group->state.range_step.is_executed) node_group_note_deletion(group, added_bytes);
     if (hold_id != 0 && group->state.group.hold_id == 0) node_group_released(group, hold_id);
     if (group->state.is_stamped) node_group_stamp_applied(group);
     enum entry_type type = entry_type_of(entry);

@@ -293,6 +293,9 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind)
     if (kind == ENV_KEY_HISTORY) {
         group->backfill = (struct group_backfill){.has_ended = false};
         if (group->node->backfill.awaited == 0) group->node->backfill.check_ns = 0;
+        /* The time of the Compact is not stored, so it may have been just now. */
+        if (table_state(group->storage.table)->compacted_revision != 0)
+            node_demand_history(group->node, NODE_HISTORY_COMPACT);
     }
     if (group->repair.has_stand_in || history_load(history, group->storage.table, kind)) return;
     node_log(group->node, LOG_LEVEL_WARN, "history_dropped",
@@ -302,6 +305,7 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind)
 void node_histories_step(struct node *node)
 {
     node->histories.now_ms = node->deletions.now_ms = (int64_t)(node->now_ns / 1000000);
+    node_history_demand_step(node);
     node->requests.has_new |= history_pool_step(&node->histories);
     node->requests.has_new |= history_pool_step(&node->deletions);
 }
@@ -442,6 +446,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     }
 
     report_recovered(group, info);
+    if (info->last_index > 1) node_note_restart(node); /* a new log has at most the genesis */
     *out_group = group;
     return TL_OK;
 }

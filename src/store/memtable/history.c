@@ -18,6 +18,7 @@ struct history_block {
     struct history_block *next; /* the link of a block that is in no history */
     uint64_t last;              /* the revision of the last event */
     int64_t time_ms;            /* the pool's time of the last event */
+    uint64_t added_bytes;       /* the pool's added_bytes after the last event, modulo 2^64 */
     struct buf *events;
     uint64_t offset; /* the offset of the first event in the index */
     size_t indexed_bytes;
@@ -234,27 +235,43 @@ static void free_index_nodes(struct history_pool *pool, size_t steps_max)
     pool->index_bytes -= event_index_free(&pool->dropped_index, steps_max) * EVENT_INDEX_NODE_BYTES;
 }
 
-/* Returns the memory limit of the blocks. The memory of the index is set aside for all events, so
- * that a scan cannot displace the events that it needs. */
+/* Returns the memory limit of the blocks of an extended pool. The memory of the index is set aside
+ * for all events, so that a scan cannot displace the events that it needs. */
 static size_t limit_bytes(const struct history_pool *pool)
 {
     size_t index_bytes = pool->events_count * EVENT_INDEX_NODE_BYTES;
     return pool->base_bytes + pool->extra_bytes - TL_MIN(index_bytes, pool->extra_bytes);
 }
 
-static void make_space(struct history_pool *pool, size_t bytes)
+/* Frees blocks until `bytes` more fit. old_bytes is the pool's size before the present change. A
+ * pool that is no longer extended only gets a block smaller, and leaves the rest of its surplus to
+ * history_pool_step(). */
+static void make_space(struct history_pool *pool, size_t bytes, size_t old_bytes)
 {
-    while (pool->bytes + bytes > limit_bytes(pool) && free_block(pool)) continue;
+    size_t smaller_bytes = old_bytes - TL_MIN(old_bytes, pool->block_bytes);
+    size_t bytes_max = pool->is_extended ? SIZE_MAX : TL_MAX(pool->base_bytes, smaller_bytes);
+    while (pool->bytes + bytes > TL_MIN(limit_bytes(pool), bytes_max) && free_block(pool)) continue;
+}
+
+/* Returns the pool's oldest block if the others fill the base, and otherwise NULL. */
+static const struct history_block *find_beyond_base(const struct history_pool *pool)
+{
+    const struct history *history = pool->bytes > pool->base_bytes ? find_oldest(pool) : NULL;
+    if (history == NULL) return NULL;
+    const struct history_block *block = block_at(history, 0);
+    return pool->bytes - block->events->capacity >= pool->base_bytes ? block : NULL;
+}
+
+bool history_pool_exceeds_base(const struct history_pool *pool)
+{
+    return find_beyond_base(pool) != NULL;
 }
 
 static bool has_surplus_block(const struct history_pool *pool)
 {
     if (pool->dropped_blocks != NULL) return true;
-    const struct history *history = pool->bytes > pool->base_bytes ? find_oldest(pool) : NULL;
-    if (history == NULL) return false;
-    const struct history_block *block = block_at(history, 0);
-    if (pool->bytes - block->events->capacity < pool->base_bytes) return false;
-    return pool->now_ms - block->time_ms > HISTORY_AGE_MS;
+    const struct history_block *block = find_beyond_base(pool);
+    return block != NULL && (!pool->is_extended || pool->now_ms - block->time_ms > HISTORY_AGE_MS);
 }
 
 bool history_pool_step(struct history_pool *pool)
@@ -293,7 +310,7 @@ static struct history_block *add_block(struct history *history, size_t event_byt
     if (history->count > 0) maybe_shrink_block(history, block_at(history, history->count - 1));
     bool is_large = event_bytes > pool->block_bytes / LARGE_EVENT_SHARE;
     size_t bytes = is_large ? event_bytes : pool->block_bytes;
-    make_space(pool, bytes);
+    make_space(pool, bytes, pool->bytes);
 
     struct history_block *block = create_block(pool, bytes);
     block->offset = history->next_offset;
@@ -354,6 +371,8 @@ void history_add(struct history *history, const struct event *event)
     history->pool->events_count++;
     block->last = event->revision;
     block->time_ms = history->pool->now_ms;
+    history->pool->added_bytes += bytes;
+    block->added_bytes = history->pool->added_bytes;
     if (history->assists_count > 0) {
         history->assists_count--;
         index_next_event(history, block);
@@ -401,6 +420,13 @@ static uint32_t find_block(const struct history *history, uint64_t after)
         }
     }
     return low;
+}
+
+uint64_t history_distance_bytes(const struct history *history, uint64_t after)
+{
+    uint32_t number = find_block(history, after);
+    if (number == history->count) return 0;
+    return history->pool->added_bytes - block_at(history, number)->added_bytes;
 }
 
 struct history_cursor history_seek(struct history *history, uint64_t after)
@@ -523,18 +549,23 @@ void history_prepend(struct history *history, const struct history_piece *piece)
     history->first_ms = TL_MIN(history->first_ms, pool->now_ms - piece->age_ms);
     history->has_hint = false;
 
-    uint64_t offset = history->count > 0 ? block_at(history, 0)->offset : history->next_offset;
+    size_t old_bytes = pool->bytes;
+    const struct history_block *newer = history->count > 0 ? block_at(history, 0) : NULL;
+    uint64_t offset = newer != NULL ? newer->offset : history->next_offset;
     for (struct history_block *block = split_events(pool, piece->events); block != NULL;
          block = block->next) {
         offset -= block->events->count;
         block->offset = offset;
         block->time_ms = history->first_ms; /* invariant 2 */
+        block->added_bytes =
+            newer != NULL ? newer->added_bytes - newer->events->count : pool->added_bytes;
+        newer = block;
         if (history->count == history->capacity) grow_ring(history);
         history->oldest = (history->oldest + history->capacity - 1) & (history->capacity - 1);
         history->ring[history->oldest] = block;
         history->count++;
     }
-    make_space(pool, 0);
+    make_space(pool, 0, old_bytes);
 }
 
 struct history_delta *history_delta_create(struct history *history, uint64_t after, uint64_t last,

@@ -113,8 +113,8 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     if (cluster->is_secure)
         optional[count++] = "--secret-file=" LOCAL_CLUSTER_KEYS "/" KEY_FILE_SECRET;
     (void)execlp(keeper->program, "trilithd", "--address", address, "--view", cluster->endpoints,
-                 "--data-dir", name, "--enable-fault-injection", "--allow-any-fs", "--history",
-                 "64MiB", "--start-timeout", "0s", "--log-format", "text", optional[0], optional[1],
+                 "--data-dir", name, "--enable-fault-injection", "--allow-any-fs",
+                 "--start-timeout", "0s", "--log-format", "text", optional[0], optional[1],
                  (char *)NULL);
     (void)fprintf(stderr, "%s: %s\n", keeper->program, strerror(errno));
     _exit(1);

@@ -4,8 +4,9 @@ and 2 GiB of memory for each node."""
 import pytest
 
 from lib.cluster import wait_for, wait_output
-from lib.etcd_api import OUT_OF_RANGE, UNAVAILABLE, Grpc, expect_error, prefix, put_all
-from lib.memory import limited_cluster
+from lib.etcd_api import OUT_OF_RANGE, UNAVAILABLE, Grpc, expect_error, message_of, prefix, put_all
+from lib.http2 import WINDOW_UPDATE, frame, u32
+from lib.memory import history_reasons, limited_cluster
 from lib.secured import stop
 
 pytestmark = pytest.mark.needs("py:hpack", "cgroups", "disk")
@@ -54,8 +55,9 @@ def test_a_list_and_watches_outlast_3000_updates_and_a_rolling_restart():
     versions = range(1, 31)
     with limited_cluster(3, 2 * GIB) as cluster:
         first = cluster.nodes[0]
-        update_pods(first, [0])
+        compacted = update_pods(first, [0])
         with Grpc(first) as client:
+            client.must("compact", revision=compacted)  # Kubernetes does so every five minutes.
             for value in (b"replaced", b"own"):
                 revision = client.must("put", key=b"own", value=value)["header"]["revision"]
             paused = client.watch(**PODS, prev_kv=True)
@@ -79,6 +81,83 @@ def test_a_list_and_watches_outlast_3000_updates_and_a_rolling_restart():
         with Grpc(first) as client:
             check_events(client.watch(**PODS, start_revision=revision, prev_kv=True), versions)
         assert first.metrics()['trilith_history_seconds{group="1"}'] >= 2
+
+
+@pytest.mark.parametrize("reader", ["watch", "range_stream"])
+def test_a_client_that_pauses_keeps_its_history_without_compact(reader):
+    versions = range(1, 21)
+    with limited_cluster(1, 2 * GIB) as cluster:
+        [node] = cluster.nodes
+        update_pods(node, [0])
+        with Grpc(node, window=0) as slow:
+            request = {"create_request": PODS | {"prev_kv": True}} if reader == "watch" else PODS
+            stream = slow.start(reader, message_of(reader, request), is_complete=reader != "watch")
+            slow.read_until(lambda: stream.response.headers)
+            update_pods(node, versions)
+            assert history_reasons(node) == {"read"}
+            slow.send(frame(WINDOW_UPDATE, 0, stream.number, u32(1 << 30)))
+            if reader == "watch":
+                assert stream.read()["created"]
+                check_events(stream, versions)
+                return
+            values = []
+            while "code" not in (message := stream.read()):
+                values += [row["value"] for row in message["range_response"].get("kvs", [])]
+            assert message["code"] == 0 and values == [value_of(0)] * len(KEYS)
+
+
+def list_and_watch(nodes, version, between_pages):
+    """Acts like Kubernetes: lists the pods in pages from all nodes in turn, and then watches from
+    the list's revision. The pods have `version`, and get 8 MB of changes before each further page.
+    Returns their last version."""
+    revision, last = 0, version
+    for page_number, at in enumerate(range(0, len(KEYS), 8)):
+        with Grpc(nodes[page_number % len(nodes)]) as client:
+            page = client.must("range", **PODS | {"key": KEYS[at]}, limit=8, revision=revision)
+        assert [(row["key"], row["value"]) for row in page["kvs"]] == [
+            (key, value_of(version)) for key in KEYS[at : at + 8]
+        ]
+        revision = revision or page["header"]["revision"]
+        update_pods(nodes[0], [last + 1, last + 2])
+        last += 2
+        between_pages(page_number)
+    with Grpc(nodes[-1]) as client:
+        watch = client.watch(**PODS, start_revision=revision + 1, prev_kv=True)
+        check_events(watch, range(version + 1, last + 1))
+    return last
+
+
+@pytest.mark.tier(3)
+def test_a_kubernetes_that_has_not_compacted_yet_lists_under_churn_and_restarts():
+    with limited_cluster(3, 4 * GIB) as cluster:
+        nodes = cluster.nodes
+        update_pods(nodes[0], range(20, -1, -1))
+        assert all(node.metrics()["trilith_history_bytes"] <= 64 * MIB for node in nodes)
+        version = list_and_watch(nodes, 0, lambda _: None)
+        assert all("read" in history_reasons(node) for node in nodes)
+
+        # The list is beyond the base when the restarts begin, and each start forgets the demand.
+        def restart(page_number):
+            if 8 <= page_number < 11:
+                node = nodes[page_number - 8]
+                wait_output(nodes, ["members", "can-stop", node.address], 0)
+                stop(node)
+                cluster.wait_ready([node.start()])
+
+        version = list_and_watch(nodes, version, restart)
+        list_and_watch(nodes, version, lambda _: None)
+
+
+def test_a_refused_range_is_a_sign_and_a_short_list_is_not():
+    with limited_cluster(1, 2 * GIB) as cluster:
+        [node] = cluster.nodes
+        revision = update_pods(node, [0])
+        update_pods(node, range(1, 18))
+        with Grpc(node) as client:
+            assert client.must("range", **PODS, limit=10)["more"]
+            assert "read" not in history_reasons(node)
+            expect_error(client.call("range", **next_page(revision)), OUT_OF_RANGE, "compacted")
+        assert "read" in history_reasons(node)
 
 
 def test_reads_wait_for_the_backfill():
@@ -114,5 +193,7 @@ def test_reads_wait_for_the_backfill():
 def test_the_history_stays_within_an_eighth_of_the_memory():
     with limited_cluster(1, 512 * MIB) as cluster:
         [node] = cluster.nodes
+        with Grpc(node) as client:
+            client.must("compact", revision=update_pods(node, [0]))
         update_pods(node, range(20))
         assert 63 * MIB < node.metrics()["trilith_history_bytes"] <= 64 * MIB

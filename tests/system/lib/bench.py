@@ -43,7 +43,7 @@ class Load:
     """A trilith-bench process that writes to the nodes until it is stopped. `rate` is in
     writes a second, and 0 means no limit."""
 
-    def __init__(self, nodes, rows, rate=0, seconds=600, value_bytes=256):
+    def __init__(self, nodes, rows, rate=0, seconds=600, value_bytes=256, connections=32):
         self.process = subprocess.Popen(
             [
                 program("trilith-bench"),
@@ -54,7 +54,7 @@ class Load:
                 "--value-bytes",
                 str(value_bytes),
                 "--connections",
-                "32",
+                str(connections),
                 "--seconds",
                 str(seconds),
                 *(["--rate", str(rate)] if rate else []),

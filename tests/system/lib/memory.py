@@ -61,6 +61,13 @@ def limited_cluster(count, limit, options=()):
         yield cluster
 
 
+def history_reasons(node):
+    """Returns the reasons for which the node's history may grow now."""
+    series = 'trilith_history_demand_seconds{reason="'
+    metrics = node.metrics()
+    return {name[len(series) : -2] for name in metrics if name.startswith(series) and metrics[name]}
+
+
 def table_files(node):
     return glob.glob(os.path.join(glob.escape(node.dir), "kv.*", "data.mdb"))
 

@@ -30,6 +30,7 @@ static void form(uint32_t count)
         sites[i].options.history_extra_bytes = 100 * BASE_BYTES;
     }
     struct site *leader = &sites[cluster_form(cluster)];
+    for (uint32_t i = 0; i < count; i++) node_demand_history(sites[i].node, NODE_HISTORY_READ);
     char value[1000] = "";
     memset(value, 'v', sizeof value - 1);
     struct kv_result result;

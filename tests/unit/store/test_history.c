@@ -164,6 +164,7 @@ Test(history, recent_events_use_the_extra_memory_until_they_expire)
 {
     pool.base_bytes = 100000;
     pool.extra_bytes = 4000000;
+    pool.is_extended = true;
     for (uint64_t second = 1; second <= 1000; second++) {
         pool.now_ms += 1000;
         add_revisions(second, second, 2000);
@@ -184,6 +185,49 @@ Test(history, recent_events_use_the_extra_memory_until_they_expire)
     cr_assert_gt(run_steps(), 100);
     cr_assert(pool.bytes >= 100000 && pool.bytes < 104000);
     expect_revisions(history, history_first(history), 3000);
+}
+
+Test(history, the_extra_memory_is_used_only_while_extended_and_returns_in_steps)
+{
+    pool.base_bytes = 100000;
+    pool.extra_bytes = 4000000;
+    add_revisions(1, 1000, 300);
+    cr_assert(pool.bytes > 95000 && pool.bytes <= 100000);
+
+    pool.is_extended = true;
+    add_revisions(1001, 3000, 300);
+    cr_assert(run_steps() == 1 && pool.bytes > 1500000 && history_pool_exceeds_base(&pool));
+
+    pool.is_extended = false;
+    size_t bytes = pool.bytes;
+    add_revisions(3001, 3010, 300);
+    cr_assert(pool.bytes < bytes && pool.bytes > bytes - 10 * pool.block_bytes);
+    cr_assert_gt(run_steps(), 40);
+    cr_assert_not(history_pool_exceeds_base(&pool));
+    add_revisions(3011, 3020, 300);
+    cr_assert(pool.bytes > 95000 && pool.bytes <= 100000);
+    expect_revisions(history, history_first(history), 3020);
+}
+
+Test(history, the_distance_counts_the_events_of_all_histories)
+{
+    struct history *other = history_create(&pool, 0);
+    add_to(other, 1, "a", 1);
+    add_revisions(1, 100, 1000);
+    uint64_t bytes = 200 * (EVENT_HEAD_BYTES + 1 + ROW_HEADER_BYTES + 1000);
+    cr_assert(history_distance_bytes(other, 0) == bytes && history_distance_bytes(other, 1) == 0);
+
+    struct history *copy = history_create(&pool, 100);
+    struct history_piece piece = {.last = 100};
+    struct buf *copied = history_get_piece(history, SIZE_MAX, &piece);
+    history_prepend(copy, &piece);
+    buf_release(copied);
+    for (struct history **in = (struct history *[]){history, copy, NULL}; *in != NULL; in++) {
+        uint64_t distance = history_distance_bytes(*in, 50);
+        cr_assert(distance <= bytes / 2 && distance >= bytes / 2 - pool.block_bytes);
+    }
+    history_destroy(copy);
+    history_destroy(other);
 }
 
 Test(history, no_sizes_of_events_waste_memory)
