@@ -143,6 +143,7 @@ def test_a_kubernetes_that_has_not_compacted_yet_lists_under_churn_and_restarts(
                 wait_output(nodes, ["members", "can-stop", node.address], 0)
                 stop(node)
                 cluster.wait_ready([node.start()])
+                wait_for(lambda: not cluster.data_group(node)["backfilling"], 60, "the backfill")
 
         version = list_and_watch(nodes, version, restart)
         list_and_watch(nodes, version, lambda _: None)
