@@ -24,6 +24,7 @@ void flusher_execute(struct worker *worker, struct job_list *jobs)
         } else {
             TL_ASSERT(job->kind == JOB_FLUSH);
             job->err = table_flush(job->flush->table, job->flush->memtable, &job->fault);
+            if (job->err == TL_OK) table_free_buffers(job->flush->table, job->flush->is_busy);
             warn_of_foreign_reader(table_report_foreign_reader(job->flush->table),
                                    table_dir(job->flush->table));
         }

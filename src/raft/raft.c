@@ -490,6 +490,12 @@ void raft_applied(struct raft *raft, raft_index index)
     raft_check(raft);
 }
 
+void raft_shrink_cache(struct raft *raft, uint64_t bytes)
+{
+    raft_log_shrink_cache(&raft->log, raft->applied, bytes);
+    raft_check(raft);
+}
+
 enum tl_err raft_recover_applied(struct raft *raft, raft_index index, struct hash128 hash)
 {
     TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE);

@@ -111,6 +111,9 @@ void raft_log_install(struct raft_log *log, const struct raft_base *base, bool k
  * rest fit the cache's size limit. */
 void raft_log_set_evictable(struct raft_log *log, raft_index index);
 
+/* Drops the oldest entries <= last from the cache until it has at most `bytes`. */
+void raft_log_shrink_cache(struct raft_log *log, raft_index last, uint64_t bytes);
+
 /* ---- append ops, which are writes to the log on disk (raft_op.c) ---- */
 
 struct raft_op {

@@ -190,3 +190,9 @@ void raft_log_set_evictable(struct raft_log *log, raft_index index)
     while (log->evictable_bytes > log->cache_bytes_max) evict_first(log);
     raft_log_check(log);
 }
+
+void raft_log_shrink_cache(struct raft_log *log, raft_index last, uint64_t bytes)
+{
+    while (log->evictable_bytes > bytes && log->first <= last) evict_first(log);
+    raft_log_check(log);
+}

@@ -192,6 +192,7 @@ static void flush_oldest(struct replica *replica)
         return;
     }
     require_ok(err, "table_flush()");
+    table_free_buffers(replica->table, index % 4 != 0);
     views_flushed(replica->views);
     views_collect(replica->views);
 }

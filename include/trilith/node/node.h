@@ -68,12 +68,13 @@ struct node_log_batch {
     struct node_log_batch *next; /* link in the log writer's queue */
 };
 
-/* A job that calls table_flush(table, memtable). The node owns the job, which stays valid until
- * node_on_flush_done(). */
+/* A job that calls table_flush(table, memtable), and then table_free_buffers(table, is_busy). The
+ * node owns the job, which stays valid until node_on_flush_done(). */
 struct node_flush_job {
     raft_group group;
     struct table *table;
     const struct memtable *memtable;
+    bool is_busy;
 };
 
 /* A job that calls prefetch_run(prefetch). The node owns the job, which stays valid until

@@ -339,6 +339,9 @@ void raft_log_read_done(struct raft *raft, raft_id peer, struct buf *const *entr
  * output.applicable. */
 void raft_applied(struct raft *raft, raft_index index);
 
+/* Evicts the oldest applied entries until the cache has at most `bytes`. It may grow again. */
+void raft_shrink_cache(struct raft *raft, uint64_t bytes);
+
 /* Reports the last entry of a table that this replica has flushed earlier, and opens only now. That
  * entry is committed, even if the stored commit index is lower, as with raft_options.applied.
  *

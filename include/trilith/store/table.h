@@ -105,6 +105,11 @@ uint64_t table_file_bytes(const struct table *table);
  * reader is returned once. Called on the thread of the last flush, before the next one. */
 uint32_t table_report_foreign_reader(struct table *table);
 
+/* Frees the page buffers that LMDB has kept from earlier flushes. With is_busy, it leaves enough
+ * for further flushes like the last. Writes nothing, and does not affect readers. Called on the
+ * thread of the last flush, before the next one. */
+void table_free_buffers(struct table *table, bool is_busy);
+
 /* Writes a frozen memtable and its final state in one synced transaction, in key order.
  * memtable_first() must equal the table's index. After TL_OK the data is durable; after an error
  * the outcome is unknown. Also returns TL_ERR_IO if the data file was deleted meanwhile.

@@ -31,7 +31,7 @@
 #define OVERRUN_SHARE 4u
 #define COMFORT_FACTOR 2u /* the multiple of its space and memory that an optional rebuild needs */
 /* The most replaced tables beside which a rebuild is optional. Each keeps its map, its descriptors
- * and the buffers of its largest flush. */
+ * and possibly the page buffers of its flushes. */
 #define RETIRED_TABLES_MAX 2u
 
 static bool is_needed(const struct node_group *group)

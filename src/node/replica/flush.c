@@ -55,6 +55,9 @@
 #define BUSY_HISTORY_SHARE 4u
 /* On a full disk, each kind of history may take 1/64 of the free space, in all tables together. */
 #define FULL_HISTORY_SHARE 64u
+/* The log entries that a group keeps in memory after a flush, unless the node is busy. Entries are
+ * scattered over the heap, so they keep several times their size from returning to the kernel. */
+#define QUIET_CACHE_BYTES (64u * 1024u)
 
 static bool has_memtable(const struct node_group *group)
 {
@@ -154,7 +157,7 @@ static void measure_load(struct node *node)
 }
 
 /* Returns the maximum number of LMDB pages that one flush of the group may write. Each group's LMDB
- * table permanently keeps the page buffers of its largest flush. To bound their total memory, the
+ * table keeps the page buffers of its flushes while it is busy. To bound their total memory, the
  * node's limit is divided equally among all data groups, including the idle ones. */
 static uint64_t flush_pages_max(const struct node_group *group, uint64_t flush_bytes)
 {
@@ -388,6 +391,7 @@ static void freeze(struct node_group *group)
     struct node *node = group->node;
     flush_check(group);
     TL_ASSERT(group->snapshot.installing == NULL);
+    group->flush.was_filled = has_final_size(group);
     node_throttle_record_freeze(group);
 
     uint32_t frozen_count = views_frozen_count(group->storage.views);
@@ -395,7 +399,8 @@ static void freeze(struct node_group *group)
     TL_ASSERT(group->apply.conf != NULL);
     attach_histories(group);
     if (frozen_count == 0)
-        group->flush.is_oldest_small = has_final_size(group) && !node_group_is_memtable_full(group);
+        group->flush.is_oldest_small =
+            group->flush.was_filled && !node_group_is_memtable_full(group);
     flush_costs_record_freeze(&group->flush.costs,
                               memtable_pages(views_active(group->storage.views)), node->now_ns);
     group->flush.memtable_revision = group->state.group.revision;
@@ -443,6 +448,16 @@ struct node_group *node_next_to_flush(const struct node *node)
     return oldest;
 }
 
+/* Returns whether the table should keep its page buffers after the flush that is beginning. Only a
+ * later flush can free them, so the log must already have entries for one. */
+static bool expects_large_flush(const struct node_group *group)
+{
+    if (views_frozen_count(group->storage.views) > 1) return true;
+    struct raft_status status;
+    raft_get_status(group->raft, &status);
+    return group->flush.was_filled && status.last > group->node->flush.index;
+}
+
 void node_group_flush(struct node_group *group)
 {
     struct node *node = group->node;
@@ -458,6 +473,7 @@ void node_group_flush(struct node_group *group)
         .group = group->id,
         .table = group->storage.table,
         .memtable = memtable,
+        .is_busy = expects_large_flush(group),
     };
     node->io.flush(node->io.context, &node->flush.job);
 }
@@ -488,6 +504,8 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns)
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
     group->flush.is_oldest_small = false;
     node_throttle_record_flush(group, began_ns);
+    if (node->now_ns >= node->flush.busy_until_ns)
+        raft_shrink_cache(group->raft, QUIET_CACHE_BYTES);
 
     /* Measure the free space again, because the flush may have changed it. */
     node->store.space_read_ns = 0;

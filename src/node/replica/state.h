@@ -71,6 +71,7 @@ struct group_flush {
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
     bool is_oldest_small;  /* true if the oldest one was frozen for its size before it was full */
+    bool was_filled;       /* true if the newest one was frozen for its size, small or large */
     raft_index stop_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
     raft_index wanted_index;

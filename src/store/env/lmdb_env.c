@@ -448,3 +448,42 @@ enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group, struct tl_fault *
     (void)close(fd); /* for a directory, only the result of fsync matters */
     return rc == 0 ? TL_OK : lmdb_env_fail(rc, "fsync of the directory", dir, group, out_fault);
 }
+
+/* The buffers that one nested transaction frees. As many remain in the end. */
+#define SCRATCH_PAGES_COUNT 32u
+#define SCRATCH_KEY_KIND 0xffu /* the first byte of no stored key */
+
+/* Writes values that take one overflow page each. Returns LMDB's code. */
+static int put_scratch_pages(MDB_txn *txn, MDB_dbi dbi, size_t page_bytes)
+{
+    int rc = MDB_SUCCESS;
+    for (uint8_t i = 0; i < SCRATCH_PAGES_COUNT && rc == MDB_SUCCESS; i++) {
+        uint8_t name[] = {SCRATCH_KEY_KIND, i};
+        MDB_val key = {.mv_size = sizeof name, .mv_data = name};
+        MDB_val value = {.mv_size = page_bytes / 4 * 3};
+        rc = mdb_put(txn, dbi, &key, &value, MDB_RESERVE);
+    }
+    return rc;
+}
+
+/* LMDB keeps the buffer of each page that a transaction has changed for later transactions, and has
+ * no call that frees them. But a nested transaction copies a page of its parent into one of these
+ * buffers, and its commit passes the parent's copy to free() (mdb.c, mdb_txn_commit). So the same
+ * few pages are changed again and again, in a parent that is finally aborted.
+ *
+ * Reopening the env would free the buffers too. But it would have to wait for all readers, would
+ * lose the mapped pages, and could fail. */
+void lmdb_env_free_buffers(MDB_env *env, MDB_dbi unnamed_dbi, size_t page_bytes, uint64_t bytes)
+{
+    MDB_txn *parent = NULL;
+    if (mdb_txn_begin(env, NULL, 0, &parent) != MDB_SUCCESS) return;
+
+    int rc = put_scratch_pages(parent, unnamed_dbi, page_bytes);
+    for (uint64_t at = 0; at < bytes && rc == MDB_SUCCESS; at += SCRATCH_PAGES_COUNT * page_bytes) {
+        MDB_txn *nested = NULL;
+        rc = mdb_txn_begin(env, parent, 0, &nested);
+        if (rc == MDB_SUCCESS) rc = put_scratch_pages(nested, unnamed_dbi, page_bytes);
+        if (rc == MDB_SUCCESS) rc = mdb_txn_commit(nested);
+    }
+    mdb_txn_abort(parent); /* also aborts a nested transaction that is still open */
+}

@@ -81,6 +81,12 @@ TL_MUST_CHECK enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, u
 TL_MUST_CHECK enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group,
                                             struct tl_fault *out_fault);
 
+/* Frees about `bytes` of the page buffers that LMDB keeps from earlier write transactions, or all
+ * but a few if it has less. Takes about 0.2 ms for each MiB, and changes neither the file nor what
+ * readers see. The unnamed database must have been opened, and the thread must not be in a write
+ * transaction. After a failure, some buffers merely remain. */
+void lmdb_env_free_buffers(MDB_env *env, MDB_dbi unnamed_dbi, size_t page_bytes, uint64_t bytes);
+
 /* These functions read integers in native byte order, as LMDB writes them. */
 static inline uint16_t native_u16(const uint8_t *at)
 {

@@ -847,6 +847,29 @@ static enum tl_err latch(struct log_store *store, enum tl_err err, const struct 
     return err;
 }
 
+/* The page buffers of a large commit, such as that of a follower that catches up, are freed after
+ * the first commit that needs less than 1/SMALL_COMMIT_SHARE of them. */
+#define BUFFER_BYTES_KEPT (4u * 1024u * 1024u)
+#define SMALL_COMMIT_SHARE 16u
+
+static void maybe_free_buffers(struct log_store *store, const struct log_op *ops,
+                               uint32_t ops_count)
+{
+    /* A page may be half empty. LMDB keeps no buffers of entries that take several pages. */
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < ops_count; i++) {
+        for (uint32_t k = 0; k < ops[i].entries_count; k++)
+            bytes += TL_MIN(2 * (uint64_t)ops[i].entries[k]->count, store->page_bytes);
+    }
+    store->buffer_bytes = TL_MAX(store->buffer_bytes, bytes);
+    if (store->buffer_bytes <= TL_MAX(bytes * SMALL_COMMIT_SHARE, BUFFER_BYTES_KEPT)) return;
+
+    (void)lmdb_map_set_current(&store->map);
+    lmdb_env_free_buffers(store->env, store->dbi_main, store->page_bytes, store->buffer_bytes);
+    (void)lmdb_map_set_current(NULL);
+    store->buffer_bytes = 0;
+}
+
 enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32_t ops_count,
                              struct tl_fault *out_fault)
 {
@@ -880,6 +903,7 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
         return latch(store, err, &fault, out_fault);
     }
     for (uint32_t i = 0; i < ops_count; i++) ops[i].out_has_base = ops[i].out_base.index > 0;
+    maybe_free_buffers(store, ops, ops_count);
     log_store_check(store);
 
     /* LMDB skips a commit without changes, which must not postpone the flush of the meta page. */

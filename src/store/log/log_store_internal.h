@@ -150,6 +150,7 @@ struct log_store {
     uint64_t txn_id;           /* LMDB's id of the last commit */
     uint64_t unflushed_txn_id; /* equal to txn_id if that commit's meta page is not flushed */
     uint64_t pages_count;      /* pages of all groups and the tail, including the running commit */
+    uint64_t buffer_bytes;     /* the estimated size of the page buffers that LMDB keeps */
     uint32_t pending_groups_count; /* groups_count plus the groups created by the running commit */
     bool has_active; /* true if the database `active` exists; created by the first install */
     MDB_dbi dbi_active;

@@ -42,6 +42,7 @@
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
 #define FLUSH_CHECK_KEYS 8u /* keys between two checks whether a flush has waited for the disk */
+#define SURPLUS_BYTES_MIN (256u * 1024u) /* the least size of page buffers that is worth freeing */
 
 static const uint8_t meta_key[] = {ENV_KEY_META};
 
@@ -799,6 +800,16 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
     return lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
 }
 
+/* Estimates the size of the pages of a flush. An eighth is added for branch pages and for the error
+ * of the estimate, because a buffer that is not counted is never freed. */
+static uint64_t flush_bytes_of(const struct memtable *memtable)
+{
+    uint64_t bytes = memtable_pages(memtable) * MEMTABLE_PAGE_BYTES;
+    const struct history_delta *delta = memtable_history(memtable);
+    for (; delta != NULL; delta = delta->next) bytes += history_delta_bytes(delta);
+    return bytes + bytes / 8;
+}
+
 enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                         struct tl_fault *out_fault)
 {
@@ -821,8 +832,23 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
     if (err != TL_ERR_PAGE_FULL) table->latched = err;
     if (err != TL_OK) return err;
     table->state = *memtable_final(memtable);
+    table->flush_bytes = flush_bytes_of(memtable);
+    table->buffer_bytes = TL_MAX(table->buffer_bytes, table->flush_bytes);
     reserve_blocks(table);
     return TL_OK;
+}
+
+void table_free_buffers(struct table *table, bool is_busy)
+{
+    /* Under a steady load, the sizes of flushes differ by a factor of two. */
+    uint64_t kept_bytes = is_busy ? 2 * table->flush_bytes : 0;
+    if (table->latched != TL_OK || table->buffer_bytes < kept_bytes + SURPLUS_BYTES_MIN) return;
+
+    (void)lmdb_map_set_current(&table->map);
+    lmdb_env_free_buffers(table->env, table->dbi, table->page_bytes,
+                          table->buffer_bytes - kept_bytes);
+    (void)lmdb_map_set_current(NULL);
+    table->buffer_bytes = kept_bytes;
 }
 
 uint32_t table_report_foreign_reader(struct table *table)

@@ -33,6 +33,8 @@ struct table {
     _Atomic uint64_t root; /* the root page of the last commit */
     struct lmdb_readers readers;
     enum tl_err latched;
+    uint64_t flush_bytes;  /* the estimated size of the pages of the last flush */
+    uint64_t buffer_bytes; /* the estimated size of the page buffers that LMDB keeps */
 
     /* Shared. */
     atomic_uint readers_count;

@@ -176,6 +176,12 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
     return stores_use(0, out_fault);
 }
 
+void table_free_buffers(struct table *table, bool is_busy)
+{
+    (void)table;
+    (void)is_busy;
+}
+
 /* ---- the fake node ---- */
 
 static void enter(struct node *node)

@@ -670,6 +670,9 @@ static void run_flush(struct site *site)
         err = table_flush(job->table, job->memtable, &fault);
         cr_assert(err == TL_OK || err == TL_ERR_PAGE_FULL, "%s", fault.reason);
     }
+    if (err == TL_OK) table_free_buffers(job->table, job->is_busy);
+    site->busy_flushes_count += job->is_busy;
+    site->was_flush_busy = job->is_busy;
     node_on_flush_done(site->node, job, err, &fault);
 }
 

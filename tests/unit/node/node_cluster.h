@@ -50,6 +50,8 @@ struct site {
     struct node_log_batch *batches[256];
     uint32_t batches_count;
     struct node_flush_job *flush;
+    uint32_t busy_flushes_count; /* the finished flushes that had is_busy */
+    bool was_flush_busy;         /* is_busy of the last finished flush */
     struct node_log_read *reads[256];
     uint32_t reads_count;
     struct node_snapshot_job *snapshots[8];

@@ -159,6 +159,25 @@ Test(node_store, full_memtables_are_flushed_and_restart_finds_all)
     cluster_destroy(cluster);
 }
 
+Test(node_store, a_table_keeps_its_page_buffers_only_until_the_last_flush_of_a_load)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].options.memtable_rows_max = 100;
+    struct site *leader = &cluster->sites[cluster_form(cluster)];
+    put_many(leader, 0, 1000);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    cr_assert_geq(leader->busy_flushes_count, 5);
+    cr_assert_not(leader->was_flush_busy);
+
+    /* One of these writes fills a memtable, and no flush follows until the next write. */
+    uint32_t busy_count = leader->busy_flushes_count;
+    uint64_t flushes_count = node_get_metrics(leader->node)->flushes_count;
+    for (uint32_t i = 0; i < 110; i++) put_many(leader, i, 1);
+    cr_assert_gt(node_get_metrics(leader->node)->flushes_count, flushes_count);
+    cr_assert_eq(leader->busy_flushes_count, busy_count);
+    cluster_destroy(cluster);
+}
+
 Test(node_store, leader_refuses_when_no_more_can_be_frozen)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

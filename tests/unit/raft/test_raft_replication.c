@@ -612,6 +612,21 @@ Test(raft_replication, entries_that_are_not_applied_leave_memory)
     cr_assert_eq(cluster_status(c, 2).applied, status.commit);
 }
 
+Test(raft_replication, shrinking_the_cache_evicts_only_applied_entries)
+{
+    make_leader();
+    cluster_at(c, 2)->holds_apply = true;
+    for (uint32_t i = 0; i < 50; i++) {
+        cr_assert_eq(cluster_propose_bytes(c, 1, 400), TL_OK);
+        cluster_settle(c);
+    }
+    raft_shrink_cache(cluster_at(c, 1)->raft, 4000);
+    raft_shrink_cache(cluster_at(c, 2)->raft, 4000);
+    cr_assert_geq(cluster_status(c, 1).memory_bytes, 3500);
+    cr_assert_leq(cluster_status(c, 1).memory_bytes, 5000);
+    cr_assert_geq(cluster_status(c, 2).memory_bytes, 50 * 400);
+}
+
 Test(raft_replication, applying_what_is_not_applicable_stops_the_process, .signal = SIGABRT)
 {
     make_leader();

@@ -2,6 +2,7 @@
 
 #include <dirent.h>
 #include <fcntl.h>
+#include <malloc.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -782,4 +783,18 @@ Test(log_store, the_data_file_is_closed_on_exec)
     }
     (void)closedir(stream);
     cr_assert_geq(count, 2, "data and lock file");
+}
+
+Test(log_store, a_small_commit_frees_the_page_buffers_of_a_large_one)
+{
+    struct log_model *model = model_create(1);
+    model_append(model, 2000, 3000);
+    size_t before_bytes = mallinfo2().uordblks;
+    model_append(model, 1, 10);
+    /* mallinfo2() does not see a sanitizer's heap. */
+    if (UNIT_SIZE(true, false)) cr_assert_lt(mallinfo2().uordblks + 1900 * 4096, before_bytes);
+
+    model_append(model, 1, 10);
+    fixture_reopen();
+    model_assert_stored(model, "after a restart");
 }

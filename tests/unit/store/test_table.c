@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <lmdb.h>
+#include <malloc.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -19,6 +20,7 @@
 #include "sys_fault.h"
 #include "tests/lib/unit.h"
 #include "tmpdir.h"
+#include "trilith/base/hash.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/table.h"
 
@@ -807,4 +809,80 @@ Test(table, a_preempted_reader_gets_the_index_of_the_rows_that_it_sees)
     is_reading = false;
     cr_assert_eq(pthread_join(thread, NULL), 0);
     cr_assert_eq(wrong_count, 0, "%u reads", wrong_count);
+}
+
+/* ---- page buffers ---- */
+
+/* Flushes rows that take one page each. */
+static void flush_pages(raft_index index, uint32_t count)
+{
+    static const uint8_t value[3000];
+    struct memtable *memtable = memtable_start();
+    for (uint32_t i = 0; i < count; i++) {
+        char key[16];
+        (void)snprintf(key, sizeof key, "r%05u", i);
+        rows_put(memtable, index, key, bytes_make(value, sizeof value));
+    }
+    freeze(memtable, index);
+    cr_assert_eq(flush(memtable), TL_OK, "%s", fault.reason);
+}
+
+/* Asserts the size of the heap above `base_bytes`. mallinfo2() does not see a sanitizer's heap. */
+static void assert_heap_pages(size_t base_bytes, size_t count_min, size_t count_max)
+{
+    if (UNIT_SIZE(false, true)) return;
+    size_t count = (TL_MAX(mallinfo2().uordblks, base_bytes) - base_bytes) / PAGE_BYTES;
+    cr_assert_geq(count, count_min);
+    cr_assert_leq(count, count_max);
+}
+
+Test(table, a_busy_table_keeps_the_page_buffers_that_it_needs_and_a_quiet_one_none)
+{
+    size_t base_bytes = mallinfo2().uordblks;
+    flush_pages(1, 4000);
+    table_free_buffers(table, true);
+    assert_heap_pages(base_bytes, 4000, 4200);
+    flush_pages(2, 500);
+    table_free_buffers(table, true);
+    assert_heap_pages(base_bytes, 0, 1200);
+    flush_pages(3, 500);
+    table_free_buffers(table, true);
+    assert_heap_pages(base_bytes, 500, 1200);
+    table_free_buffers(table, false);
+    assert_heap_pages(base_bytes, 0, 64);
+}
+
+static struct hash128 hash_of_file(void)
+{
+    char path[TMPDIR_PATH_BYTES_MAX + 16];
+    static uint8_t content[4 * 1024 * 1024];
+    (void)snprintf(path, sizeof path, "%s/data.mdb", dir);
+    int fd = open(path, O_RDONLY);
+    ssize_t count = read(fd, content, sizeof content);
+    cr_assert(count > 0 && (size_t)count < sizeof content);
+    (void)close(fd);
+    return hash_bytes(bytes_make(content, (size_t)count));
+}
+
+Test(table, freeing_buffers_changes_nothing_even_if_a_call_fails)
+{
+    bool has_failed = true;
+    /* These steps reach both kinds of begin, puts, and the commit of a nested transaction. */
+    for (uint32_t n = 1, index = 1; has_failed; n += 11, index++) {
+        flush_pages(index, 64);
+        struct table_reader *reader;
+        raft_index read_index;
+        struct bytes row;
+        cr_assert_eq(table_reader_create(table, &reader), TL_OK);
+        cr_assert_eq(table_reader_begin(reader, &read_index, &fault), TL_OK);
+
+        struct hash128 before = hash_of_file();
+        lmdb_fault_arm(n, ENOMEM, LMDB_FAULT_WITHOUT_EFFECT);
+        table_free_buffers(table, false);
+        has_failed = lmdb_fault_disarm();
+        cr_assert(has_failed || n > 100, "call %u", n);
+        cr_assert(hash_equal(hash_of_file(), before), "call %u", n);
+        cr_assert_eq(table_get(reader, bytes_of("r00063"), &row, &fault), TL_OK);
+        table_reader_destroy(reader);
+    }
 }
