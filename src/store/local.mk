@@ -59,3 +59,4 @@ tests_unit_test_view_threads_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
     tests/unit/store/test_view_threads.c tests/lib/rows.h tests/lib/tmpdir.h
 tests_unit_test_view_threads_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib
 tests_unit_test_view_threads_LDADD = $(STORE_LIBS)
+libstore_a_SOURCES += include/trilith/store/arena_spares.h

@@ -7,6 +7,7 @@ trilithd_SOURCES = src/trilithd/main.c src/trilithd/options.c src/trilithd/setti
     src/trilithd/dial.c src/trilithd/dial.h src/trilithd/security.c src/trilithd/security.h
 trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h src/trilithd/backoff.c \
     src/trilithd/backoff.h src/trilithd/machine.c src/trilithd/machine.h src/trilithd/write_hooks.c
+trilithd_SOURCES += src/trilithd/heap.c src/trilithd/heap.h
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 trilithd_LDADD = libhttp.a libnet.a libnode.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
     libsecurity.a libbase.a $(OPENSSL_LIBS) \

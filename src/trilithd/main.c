@@ -11,7 +11,6 @@
 
 #include <argp.h>
 #include <errno.h>
-#include <malloc.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -21,6 +20,7 @@
 #include <uv.h>
 
 #include "backoff.h"
+#include "heap.h"
 #include "machine.h"
 #include "notify.h"
 #include "options.h"
@@ -59,10 +59,6 @@
 /* The memory budget of a client connection. A small request uses about a seventh of it. */
 #define MEMORY_PER_CONNECTION_BYTES (128u * 1024u)
 
-#define MMAP_THRESHOLD_OPENING (128 * 1024) /* see tune_malloc() */
-#define MMAP_THRESHOLD_SERVING (16 * 1024 * 1024)
-#define TRIM_THRESHOLD (64 * 1024 * 1024)
-
 /* A supervisor restarts the node after every code except EXIT_USAGE and EXIT_DIR, so these two are
  * only for problems that an operator must fix (docs/operations/upgrade.md). */
 enum exit_code {
@@ -88,6 +84,9 @@ struct program {
     uv_signal_t signals[TL_COUNT_OF(stop_signals)];
     uv_timer_t http_guard; /* ends the wait for open HTTP connections */
     uv_check_t ready_watch;
+    struct heap heap;
+    uv_check_t heap_watch;
+    uv_idle_t heap_idle; /* active while the heap has further steps */
     enum store_repair repair;
     bool is_stopping;
     bool is_pump_stopping;
@@ -262,25 +261,6 @@ static uint32_t connections_max(const struct options *options)
     return (uint32_t)TL_MIN(affordable_count, descriptors_count);
 }
 
-/* Keeps the resident memory constant under steady load, and large values cheap.
- *
- * glibc gives every thread its own arena. But some memory is allocated by one thread and freed by
- * another (entries read in the background, LMDB's dirty pages), so each arena would keep its own
- * peak. Two arenas are enough for four threads that seldom allocate. Blocks of a few megabytes are
- * kept in the heap: responses, entries, and the 8 MiB in which h2o receives a large form. If they
- * were mapped each time, the kernel would spend more time on clearing their pages than the server
- * on using them. The top of the heap is trimmed late, because the next turn needs it again. Chunks
- * of memtables have their own maps (arena.c).
- *
- * While groups are being opened, large blocks are mapped instead, because LMDB and the core
- * allocate a few megabytes of zeros for each group, most of which an idle group never uses. */
-static void tune_malloc(const struct options *options)
-{
-    (void)mallopt(M_ARENA_MAX, 2); /* fails with another malloc, which is not tuned */
-    (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_OPENING);
-    (void)mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD / (int)options->memory_divisor);
-}
-
 static int exit_code_of(enum tl_err err)
 {
     switch (err) {
@@ -428,15 +408,14 @@ static void watch_signals(struct program *program)
     }
 }
 
-/* Raises malloc's mmap threshold (see tune_malloc()) when the node first becomes ready, or when a
+/* Raises malloc's mmap threshold when the node first becomes ready, or when a
  * restore begins, because a node is not ready until its restore ends. */
 static void on_ready_watch(uv_check_t *handle)
 {
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
     const struct node *node = pump_node(program->pump);
     if (node_is_ready(node) || node_get_restore(node)->stage == RESTORE_RUNNING) {
-        (void)mallopt(M_MMAP_THRESHOLD,
-                      MMAP_THRESHOLD_SERVING / (int)program->options.memory_divisor);
+        heap_tune_for_serving(program->options.memory_divisor);
         uv_close((uv_handle_t *)handle, NULL);
     }
 }
@@ -448,6 +427,35 @@ static void watch_ready(struct program *program)
     program->ready_watch.data = program;
     rc = uv_check_start(&program->ready_watch, on_ready_watch);
     TL_ASSERT(rc == 0);
+}
+
+static void on_heap_idle(uv_idle_t *handle)
+{
+    (void)handle; /* an active idle handle only keeps the poll from blocking */
+}
+
+/* The heap needs no timer of its own, because even an idle node has turns for its heartbeats. */
+static void on_heap_watch(uv_check_t *handle)
+{
+    struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
+    bool has_more = heap_step(&program->heap, uv_now(&program->loop));
+    int rc = has_more ? uv_idle_start(&program->heap_idle, on_heap_idle)
+                      : uv_idle_stop(&program->heap_idle);
+    TL_ASSERT(rc == 0);
+}
+
+static void watch_heap(struct program *program)
+{
+    heap_init(&program->heap);
+    int rc = uv_idle_init(&program->loop, &program->heap_idle);
+    TL_ASSERT(rc == 0);
+    rc = uv_check_init(&program->loop, &program->heap_watch);
+    TL_ASSERT(rc == 0);
+    program->heap_watch.data = program;
+    rc = uv_check_start(&program->heap_watch, on_heap_watch);
+    TL_ASSERT(rc == 0);
+    uv_unref((uv_handle_t *)&program->heap_idle);
+    uv_unref((uv_handle_t *)&program->heap_watch);
 }
 
 static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault)
@@ -775,6 +783,7 @@ static int run(struct program *program)
 
     watch_signals(program);
     watch_ready(program);
+    watch_heap(program);
     log_listening(program);
     /* READY=1 must not wait for a quorum: a cluster's first node would never finish starting. */
     notify_manager("READY=1");
@@ -852,7 +861,7 @@ int main(int argc, char **argv)
 
     backoff_init(options->data_dir);
     handle_signals(options);
-    tune_malloc(options);
+    heap_tune_for_opening(options->memory_divisor);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
 
     int code = run(&program);

@@ -258,6 +258,11 @@ tests_unit_test_machine_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
     -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
 tests_unit_test_machine_LDADD = libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
 
+check_PROGRAMS += tests/unit/test_heap
+tests_unit_test_heap_SOURCES = src/trilithd/heap.c tests/unit/trilithd/test_heap.c
+tests_unit_test_heap_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(CRITERION_CFLAGS)
+tests_unit_test_heap_LDADD = libstore.a libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
+
 # ---- trilith ----
 check_PROGRAMS += tests/unit/test_backup_file
 tests_unit_test_backup_file_SOURCES = tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_backup_file.c

@@ -46,7 +46,6 @@ struct history_pool {
     size_t bytes;         /* the memory of the blocks, including the dropped_blocks */
     size_t events_count;  /* the events in these blocks */
     size_t index_bytes;   /* the memory of the indexes, including the dropped_index */
-    size_t peak_bytes;    /* the highest value of `bytes` since memory was returned to the kernel */
     uint64_t scan_steps_count; /* the keys and events that revision scans have examined */
     struct history *histories;
     /* The unused memory that is freed in steps, because it can have gigabytes. */

@@ -9,7 +9,7 @@
  * Invariants:
  * (1) at ... end is the free part of one chunk, and begins at a multiple of 8
  * (2) an arena without chunks has no allocations
- * (3) kept_bytes is the sum of the chunks that the thread keeps
+ * (3) kept_bytes is the sum of the chunks that the thread keeps, and at least unused_bytes
  */
 
 #include "arena.h"
@@ -17,10 +17,14 @@
 #include <sys/mman.h>
 
 #include "trilith/base/assert.h"
+#include "trilith/store/arena_spares.h"
 
 /* The largest allocation that is served from a shared chunk. A larger one gets a chunk of its own,
  * so that at most a quarter of a chunk is wasted. */
 #define PIECE_BYTES_MAX (ARENA_CHUNK_BYTES / 4)
+/* The size of an arena's first chunk. A recycled chunk is resident as a whole, so with large ones a
+ * trickle of writes would hold megabytes for each tablet. */
+#define FIRST_CHUNK_BYTES (64u * 1024u)
 
 /* Returns how much a thread keeps for reuse when it clears this arena: the chunks of a usual full
  * memtable, or all those of a larger arena. Sanitizer builds keep none, so that a late reader
@@ -44,6 +48,8 @@ _Static_assert(sizeof(struct arena_chunk) % 8 == 0, "pieces are aligned to 8");
 
 static _Thread_local struct arena_chunk *kept_chunks;
 static _Thread_local size_t kept_bytes;
+static _Thread_local size_t unused_bytes; /* the lowest kept_bytes since arena_mark_spares() */
+static _Thread_local size_t mapped_bytes; /* the sum of all chunks, in use or kept */
 
 static void arena_check(const struct arena *arena)
 {
@@ -59,12 +65,14 @@ static struct arena_chunk *unlink_kept(struct arena_chunk **link)
     TL_ASSERT(kept_bytes >= chunk->bytes); /* invariant 3 */
     *link = chunk->next;
     kept_bytes -= chunk->bytes;
+    unused_bytes = TL_MIN(unused_bytes, kept_bytes);
     return chunk;
 }
 
 static void chunk_unmap(struct arena_chunk *chunk)
 {
     TL_ASSERT(chunk->bytes > sizeof *chunk);
+    mapped_bytes -= chunk->bytes;
     int rc = munmap(chunk, chunk->bytes);
     TL_ASSERT(rc == 0);
 }
@@ -88,6 +96,7 @@ static struct arena_chunk *chunk_acquire(size_t bytes)
     if (kept_chunks != NULL) chunk_unmap(unlink_kept(&kept_chunks));
     void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     TL_ASSERT(memory != MAP_FAILED);
+    mapped_bytes += bytes;
     chunk = memory;
     *chunk = (struct arena_chunk){.bytes = bytes};
     return chunk;
@@ -124,9 +133,11 @@ void *arena_alloc(struct arena *arena, size_t bytes)
     }
     if ((size_t)(arena->end - arena->at) < bytes) {
         arena->bytes += (size_t)(arena->end - arena->at);
-        struct arena_chunk *chunk = chunk_add(arena, ARENA_CHUNK_BYTES);
+        bool is_first = arena->end == NULL && bytes <= FIRST_CHUNK_BYTES / 4;
+        size_t chunk_bytes = is_first ? FIRST_CHUNK_BYTES : ARENA_CHUNK_BYTES;
+        struct arena_chunk *chunk = chunk_add(arena, chunk_bytes);
         arena->at = (uint8_t *)(chunk + 1);
-        arena->end = (uint8_t *)chunk + ARENA_CHUNK_BYTES;
+        arena->end = (uint8_t *)chunk + chunk_bytes;
     }
     void *piece = arena->at;
     arena->at += bytes;
@@ -144,4 +155,24 @@ void arena_clear(struct arena *arena)
         chunk_release(chunk, kept_bytes_max(arena));
     }
     *arena = (struct arena){0};
+}
+
+size_t arena_mapped_bytes(void)
+{
+    return mapped_bytes;
+}
+
+void arena_mark_spares(void)
+{
+    unused_bytes = kept_bytes;
+}
+
+bool arena_unmap_spares(size_t bytes_max)
+{
+    TL_ASSERT(unused_bytes <= kept_bytes); /* invariant 3 */
+    size_t needed_bytes = kept_bytes - unused_bytes;
+    size_t target_bytes = kept_bytes - TL_MIN(unused_bytes, bytes_max);
+    while (kept_bytes > target_bytes) chunk_unmap(unlink_kept(&kept_chunks));
+    unused_bytes = kept_bytes - TL_MIN(needed_bytes, kept_bytes);
+    return unused_bytes > 0;
 }

@@ -21,7 +21,7 @@ struct arena_chunk;
 /* A region allocator. A struct of all zeros is an empty arena. */
 struct arena {
     struct arena_chunk *chunks;
-    uint8_t *at; /* start of the free part of the newest chunk of ARENA_CHUNK_BYTES */
+    uint8_t *at; /* start of the free part of the newest shared chunk */
     uint8_t *end;
     size_t bytes; /* bytes allocated, plus those wasted at the ends of chunks */
 };

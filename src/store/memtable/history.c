@@ -8,7 +8,6 @@
 
 #include "trilith/store/history.h"
 
-#include <malloc.h>
 #include <stdlib.h>
 
 #include "event_index.h"
@@ -62,7 +61,6 @@ struct history {
 /* The work of one history_pool_step(). */
 #define STEP_BLOCKS 8u
 #define STEP_INDEX_NODES 4096u
-#define RETURNED_BYTES (16u * 1024u * 1024u) /* the shrinkage at which the kernel gets pages back */
 
 static struct history_block *block_at(const struct history *history, uint32_t number)
 {
@@ -155,7 +153,6 @@ static struct history_block *create_block(struct history_pool *pool, size_t byte
     TL_ASSERT(block != NULL);
     *block = (struct history_block){.events = buf_create(bytes)};
     pool->bytes += bytes;
-    pool->peak_bytes = TL_MAX(pool->peak_bytes, pool->bytes);
     return block;
 }
 
@@ -279,12 +276,6 @@ bool history_pool_step(struct history_pool *pool)
     if (pool->dropped_index != NULL) free_index_nodes(pool, STEP_INDEX_NODES);
     uint32_t count = 0;
     while (count < STEP_BLOCKS && has_surplus_block(pool) && free_block(pool)) count++;
-
-    /* The allocator on its own returns only the top of the heap. */
-    if (pool->bytes + RETURNED_BYTES <= pool->peak_bytes) {
-        pool->peak_bytes = pool->bytes;
-        (void)malloc_trim(0);
-    }
     return count == STEP_BLOCKS || pool->dropped_index != NULL;
 }
 
