@@ -21,7 +21,7 @@ void node_options_init(struct node_options *options)
         .heartbeat_interval_ns = 50000000,
         .memtable_age_ns = 5000000000,
         .flush_bytes = 256ull * 1024 * 1024,
-        .small_flush_bytes = 64ull * 1024 * 1024,
+        .small_flush_bytes = 56ull * 1024 * 1024,
         .digest_interval = 256,
         .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,

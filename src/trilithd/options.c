@@ -25,7 +25,7 @@
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
 #define CLIENT_MEMORY_MIN (32 * MIB) /* enough for the largest request and its response */
 #define FLUSH_MEMORY_DEFAULT (256 * MIB)
-#define FLUSH_MEMORY_SMALL (64 * MIB) /* the part of the default that is used under any load */
+#define FLUSH_MEMORY_SMALL (56 * MIB) /* the part of the default that is used under any load */
 #define FLUSH_MEMORY_MIN (16 * MIB)
 #define FLUSH_MEMORY_MAX (384 * MIB) /* LMDB keeps at most 512 MiB of dirty pages */
 #define HISTORY_DEFAULT (64 * MIB)

@@ -217,7 +217,7 @@ static const struct {
          "SIZE",
          {NULL, NULL},
          "Memory for the pages that flushes of the tables write, from 16MiB "
-         "to 384MiB; large tables are faster with more (64MiB, and up to 256MiB "
+         "to 384MiB; large tables are faster with more (56MiB, and up to 256MiB "
          "if the load needs it)"},
     [SETTING_IDEMPOTENCY_RECORDS] =
         {"idempotency-records",

@@ -209,7 +209,7 @@ struct node_options {
      * is up to 6 times as long. */
     uint64_t memtable_age_ns;
     uint64_t flush_bytes; /* --flush-memory; default 256 MiB */
-    /* The part of flush_bytes that is used while the flushes keep up easily; default 64 MiB. */
+    /* The part of flush_bytes that is used while the flushes keep up easily; default 56 MiB. */
     uint64_t small_flush_bytes;
     /* The highest factor of the size of memtables, and of their age under load; at most
      * MEMTABLE_SCALE_MAX; 0 means 1. */

@@ -738,7 +738,7 @@ Test(options, the_defaults_follow_the_memory_and_fit_into_it)
         cr_assert_eq(options.history_bytes + options.history_extra_bytes, memory_bytes / 8);
     }
     cr_assert(parse(A "--history 64MiB") == TL_OK && options.history_extra_bytes == 0);
-    cr_assert(options.small_flush_bytes == 64u << 20 && options.flush_bytes == 256u << 20);
+    cr_assert(options.small_flush_bytes == 56u << 20 && options.flush_bytes == 256u << 20);
     cr_assert(parse(A "--flush-memory 256MiB") == TL_OK && options.small_flush_bytes == 256u << 20);
     memory_bytes = 1u << 30;
     cr_assert_eq(parse(A "--history 1GiB"), TL_OK);
