@@ -806,6 +806,25 @@ struct history *node_deletions(const struct node *node, raft_group group)
     return node_history(node, group);
 }
 
+void node_demand_history(struct node *node, enum node_history_reason reason)
+{
+    (void)node;
+    (void)reason;
+}
+
+void node_note_history_read(struct node *node, raft_group group, uint64_t position)
+{
+    (void)node;
+    (void)group;
+    (void)position;
+}
+
+const char *node_history_reason_name(enum node_history_reason reason)
+{
+    static const char *const names[] = {"compact", "read", "member", "deletion"};
+    return names[reason];
+}
+
 bool node_is_backfilling(const struct node *node, raft_group group)
 {
     (void)node;
