@@ -139,22 +139,20 @@ static void trim(struct heap *heap)
 
 bool heap_step(struct heap *heap, uint64_t now_ms)
 {
-    switch (heap->stage) {
-    case HEAP_WAITING:
+    if (heap->stage == HEAP_WAITING) {
         if (now_ms < heap->checked_ms + heap->interval_ms) return false;
         heap->checked_ms = now_ms;
         heap->stage = HEAP_UNMAPPING;
-        /* fall through */
-    case HEAP_UNMAPPING:
-        if (arena_unmap_spares(HEAP_STEP_BYTES)) break;
+    }
+
+    if (heap->stage == HEAP_UNMAPPING) {
+        if (arena_unmap_spares(HEAP_STEP_BYTES)) return true;
         arena_mark_spares();
         heap->stage = plan_trim(heap) ? HEAP_DISCARDING : HEAP_WAITING;
-        break;
-    case HEAP_DISCARDING:
-        if (discard_blocks(heap)) break;
+    } else {
+        if (discard_blocks(heap)) return true;
         trim(heap);
         heap->stage = HEAP_WAITING;
-        break;
     }
     return heap->stage != HEAP_WAITING;
 }
