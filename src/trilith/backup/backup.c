@@ -1,4 +1,4 @@
-/* backup.c - the verb backup: its output file, its summary, and its handling of signals. */
+/* backup.c - the verb backup: its output file and its summary. */
 
 #include "backup.h"
 
@@ -6,45 +6,10 @@
 #include <libgen.h>
 #include <limits.h>
 #include <signal.h>
-#include <stdatomic.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "trilith/base/size.h"
-
-static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
-static struct sigaction previous_actions[TL_COUNT_OF(signals)];
-static atomic_int caught_signal;
-
-/* ---- signals ---- */
-
-/* The first signal only sets a flag, because the backup has to delete its snapshots on the nodes or
- * its temporary tables. A second one reaches the previous handler and ends the process at once. */
-static void on_signal(int number)
-{
-    caught_signal = number;
-    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
-        (void)sigaction(signals[i], &previous_actions[i], NULL);
-    }
-}
-
-/* Installs the handlers without SA_RESTART, so that a signal also interrupts a write that is
- * blocked on a pipe. */
-static void catch_signals(void)
-{
-    const struct sigaction action = {.sa_handler = on_signal};
-    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
-        (void)sigaction(signals[i], NULL, &previous_actions[i]);
-    }
-    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
-        if (previous_actions[i].sa_handler != SIG_IGN) (void)sigaction(signals[i], &action, NULL);
-    }
-}
-
-bool backup_is_interrupted(void)
-{
-    return caught_signal != 0;
-}
 
 /* ---- the output ---- */
 
@@ -69,7 +34,7 @@ void backup_output_begin(struct backup_output *output, struct backup_head head)
 enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk)
 {
     enum tl_err err = backup_writer_add(output->writer, chunk);
-    if (err == TL_ERR_IO && !backup_is_interrupted()) {
+    if (err == TL_ERR_IO && !cli_is_interrupted()) {
         progress_clear(&output->progress);
         output_file_report(&output->file);
     } else if (err == TL_OK) {
@@ -177,21 +142,19 @@ int backup_save(struct cli *cli, const char *path, const struct cli_backup *opti
     (void)signal(SIGXFSZ, SIG_IGN);
     struct backup_output output = {.options = options};
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
-    catch_signals();
+    /* The backup has to delete its snapshots on the nodes or its temporary tables. */
+    cli_postpone_signals();
 
     bool is_partial = false;
     int code = read_source(cli, &output, &is_partial);
-    if (code == TRILITH_OK && (backup_is_interrupted() || !backup_output_commit(&output)))
+    if (code == TRILITH_OK && (cli_is_interrupted() || !backup_output_commit(&output)))
         code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);
     output_file_discard(&output.file);
     backup_writer_destroy(output.writer);
     strbuf_clear(&output.details);
 
-    /* The signal was only postponed until the cleanup was done; see on_signal(). */
-    if (backup_is_interrupted()) {
-        progress_clear(&output.progress);
-        (void)raise(caught_signal);
-    }
+    if (cli_is_interrupted()) progress_clear(&output.progress);
+    cli_raise_postponed();
     return code == TRILITH_OK && is_partial ? TRILITH_ERROR : code;
 }

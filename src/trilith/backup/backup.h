@@ -1,7 +1,7 @@
 /* backup.h - the parts that backup, verify and restore share.
  *
  * Errors:     A function that returns false has printed the reason on standard error.
- * Thread:     one, except for backup_is_interrupted().
+ * Thread:     one.
  */
 
 #ifndef TRILITH_BACKUP_H
@@ -36,8 +36,6 @@ void backup_output_begin(struct backup_output *output, struct backup_head head);
 TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
 /* Completes the backup, and gives the file its name. */
 bool backup_output_commit(struct backup_output *output);
-/* Returns whether a signal has asked the backup to release its resources and end. */
-bool backup_is_interrupted(void);
 
 #define BACKUP_PAUSE_MS 50u /* the pause between two attempts of a request */
 

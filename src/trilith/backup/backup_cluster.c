@@ -272,7 +272,7 @@ static void release(struct held *held)
 
 static bool is_ending(const struct fetch *fetch)
 {
-    return backup_is_interrupted() || atomic_load(&fetch->is_abandoned);
+    return cli_is_interrupted() || atomic_load(&fetch->is_abandoned);
 }
 
 /* Renews all snapshots, if that is due. One request renews all tablets of a member. A failure is
@@ -437,12 +437,12 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
          * the output blocks. */
         struct chunk_request current = next;
         next = (struct chunk_request){.held = held, .number = number + 1};
-        next.is_wanted = current.is_ok && next.number < chunks_count && !backup_is_interrupted();
+        next.is_wanted = current.is_ok && next.number < chunks_count && !cli_is_interrupted();
         client_pool_submit(pool, &next);
         outcome = handle_chunk(fetch, &current, &chunks_count);
         trilith_response_clear(&current.response);
 
-        if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
+        if (cli_is_interrupted()) outcome = OUTCOME_FATAL;
         atomic_store(&fetch->is_abandoned, outcome != OUTCOME_DONE);
         await_job(fetch, pool);
     }
@@ -493,7 +493,7 @@ static enum outcome attempt(struct fetch *fetch, struct held *held)
         if (is_new) source->failures_count++;
         release(&fetch->ahead); /* The node may need that snapshot slot. */
     }
-    return backup_is_interrupted() ? OUTCOME_FATAL : outcome;
+    return cli_is_interrupted() ? OUTCOME_FATAL : outcome;
 }
 
 /* ---- the tablets at a checkpoint ---- */
@@ -522,7 +522,7 @@ static bool register_tablet(struct fetch *fetch, raft_group tablet, uint64_t che
             if (best == NULL || rank_for_tablet(source, tablet) < rank_for_tablet(best, tablet))
                 best = source;
         }
-        if (best == NULL || fetch->is_denied || backup_is_interrupted()) return false;
+        if (best == NULL || fetch->is_denied || cli_is_interrupted()) return false;
         *held = hold(fetch, best, tablet, checkpoint);
         best->tablets_count += held->source != NULL;
         /* A member that responds may still have other tablets. */
@@ -594,7 +594,7 @@ static enum outcome attempt_tablets(struct fetch *fetch)
         }
         release(held);
     }
-    if (backup_is_interrupted()) return OUTCOME_FATAL;
+    if (cli_is_interrupted()) return OUTCOME_FATAL;
     if (outcome != OUTCOME_RETRY) return outcome;
 
     if (fetch->culprit != NULL && !fetch->is_busy) fetch->culprit->failures_count++;
@@ -701,7 +701,7 @@ static int await_elections(struct cli *cli, struct cli_survey *survey)
     int code = TRILITH_OK;
     while (code == TRILITH_OK && find_unavailable(survey) != 0 &&
            clock_monotonic_ms() < deadline_ms) {
-        if (backup_is_interrupted()) return TRILITH_ERROR;
+        if (cli_is_interrupted()) return TRILITH_ERROR;
         clock_sleep_ms(BACKUP_PAUSE_MS);
         cli_survey_end(survey);
         code = cli_survey_begin(cli, "backup", survey);

@@ -126,7 +126,7 @@ int backup_run_child(void (*run)(void *context), void *context)
     }
     int status = -1;
     while (child > 0) {
-        if (backup_is_interrupted()) (void)kill(child, SIGKILL);
+        if (cli_is_interrupted()) (void)kill(child, SIGKILL);
         if (waitpid(child, &status, 0) == child) return status;
         if (errno != EINTR) break;
     }
@@ -283,7 +283,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
         status = backup_run_child(run_replay, rescue);
     }
     if (status == -1) return fail_errno("a child process");
-    if (backup_is_interrupted()) return false;
+    if (cli_is_interrupted()) return false;
 
     /* Even a replay that has failed may have identified the cluster. */
     const struct report *report = rescue->report;
@@ -339,7 +339,7 @@ static bool write_snapshot(struct snapshot *snapshot, struct backup_output *outp
             (void)fprintf(stderr, "trilith: backup: %s\n",
                           backup_writer_summary(output->writer)->reason);
         }
-        if (err != TL_OK || backup_is_interrupted()) return false;
+        if (err != TL_OK || cli_is_interrupted()) return false;
     }
     return true;
 }

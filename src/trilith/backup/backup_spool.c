@@ -92,7 +92,7 @@ static bool write_chunk(struct backup_output *output, struct bytes chunk)
         (void)fprintf(stderr, "trilith: backup: %s\n",
                       backup_writer_summary(output->writer)->reason);
     }
-    return err == TL_OK && !backup_is_interrupted();
+    return err == TL_OK && !cli_is_interrupted();
 }
 
 static bool write_payloads(struct backup_spool *spool, struct backup_output *output)

@@ -49,7 +49,7 @@ int etcd_client_open(struct etcd_client *out_client, struct cli *cli)
         .endpoint = (const char *)out_client->endpoint.data,
         .credentials = has_credentials ? cli->credentials : NULL,
         .timeout_ms = cli->timeout_ms,
-        .is_stopped = backup_is_interrupted,
+        .is_stopped = cli_is_interrupted,
     });
     TL_ASSERT(out_client->channel != NULL);
     return TRILITH_OK;
@@ -120,13 +120,13 @@ void *etcd_client_call(struct etcd_client *client, const char *path,
         if (!has_token_expired && client->response.code != CLIENT_GRPC_UNAVAILABLE) return response;
         if (is_first) retry = retry_begin(client->timeout_ms);
         if (has_token_expired) strbuf_clear(&client->token);
-        if (!client->has_connected || backup_is_interrupted() || !retry_pause(&retry)) return NULL;
+        if (!client->has_connected || cli_is_interrupted() || !retry_pause(&retry)) return NULL;
     }
 }
 
 int etcd_client_report(const struct etcd_client *client)
 {
-    if (backup_is_interrupted()) return TRILITH_ERROR;
+    if (cli_is_interrupted()) return TRILITH_ERROR;
     const struct client_grpc_response *response = &client->response;
     bool is_unavailable = response->code == CLIENT_GRPC_UNAVAILABLE;
     const char *advice = "";

@@ -242,7 +242,7 @@ void etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf
 {
     struct listing listing = {.client = client, .added_roles = json_object()};
     if (!read_all(&listing)) {
-        if (!backup_is_interrupted()) {
+        if (!cli_is_interrupted()) {
             (void)fprintf(
                 stderr, "trilith: backup: warning: the users of etcd cannot be listed: %s%s\n",
                 client->response.reason,

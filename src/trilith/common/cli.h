@@ -227,6 +227,13 @@ void cli_remove_tree(const char *path);
 /* Finds trilithd in this program's directory, or else leaves the search to PATH. The buffer has
  * PATH_MAX bytes. */
 void cli_find_server(char *out_path);
+/* Makes the first SIGINT, SIGTERM or SIGHUP only set a flag, so that the verb can end in order. A
+ * second signal reaches the previous handler, and ends the process at once. */
+void cli_postpone_signals(void);
+/* Returns whether a signal has been postponed. Any thread may call this function. */
+bool cli_is_interrupted(void);
+/* Raises the postponed signal, if there is any. */
+void cli_raise_postponed(void);
 /* Reads a line of standard input, and returns whether the line says yes. Later lines remain for the
  * shell. */
 bool cli_read_yes(void);

@@ -1,11 +1,18 @@
-/* system.c - helpers for files, programs and the terminal; see cli.h. */
+/* system.c - helpers for files, programs, signals and the terminal; see cli.h. */
 
 #include <ftw.h>
 #include <limits.h>
+#include <signal.h>
+#include <stdatomic.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "cli.h"
+#include "trilith/base/buf.h"
+
+static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
+static struct sigaction previous_actions[TL_COUNT_OF(signals)];
+static atomic_int caught_signal;
 
 static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *place)
 {
@@ -27,6 +34,37 @@ void cli_find_server(char *out_path)
     char *slash = count > 0 ? memrchr(out_path, '/', (size_t)count) : NULL;
     if (slash != NULL) memcpy(slash + 1, name, sizeof name);
     if (slash == NULL || access(out_path, X_OK) != 0) memcpy(out_path, name, sizeof name);
+}
+
+static void on_signal(int number)
+{
+    caught_signal = number;
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        (void)sigaction(signals[i], &previous_actions[i], NULL);
+    }
+}
+
+/* The handlers have no SA_RESTART, so that a signal also interrupts a write that is blocked on a
+ * pipe. */
+void cli_postpone_signals(void)
+{
+    const struct sigaction action = {.sa_handler = on_signal};
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        (void)sigaction(signals[i], NULL, &previous_actions[i]);
+    }
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        if (previous_actions[i].sa_handler != SIG_IGN) (void)sigaction(signals[i], &action, NULL);
+    }
+}
+
+bool cli_is_interrupted(void)
+{
+    return caught_signal != 0;
+}
+
+void cli_raise_postponed(void)
+{
+    if (cli_is_interrupted()) (void)raise(caught_signal);
 }
 
 bool cli_read_yes(void)
