@@ -34,6 +34,8 @@ libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/
     src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
     src/trilith/export/import_input.c src/trilith/export/import_input.h src/trilith/export/import_row.c \
     src/trilith/export/import_row.h
+# An import reads its rows with the JSON reader of the server.
+libcli_a_SOURCES += src/http/syntax/json.c src/http/syntax/json_reader.c src/http/syntax/parse.c
 # Only the command line uses gRPC, so this file is not in libtrilith.
 libcli_a_SOURCES += src/client/client_grpc.c include/trilith/client/client_grpc.h
 nodist_libcli_a_SOURCES = src/http/etcd/etcd.pb-c.c

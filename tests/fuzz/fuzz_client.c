@@ -24,7 +24,10 @@ static void expect_same_row(const struct import_row *row)
     TL_ASSERT(json_object_del(put, "op") == 0);
     struct import_row copy;
     char reason[IMPORT_REASON_BYTES];
-    TL_ASSERT(import_row_of_object(put, &copy, reason) == IMPORT_ROW);
+    struct import_end end;
+    char *line = json_dumps(put, JSON_COMPACT);
+    TL_ASSERT(import_row_parse(line, strlen(line), &copy, &end, reason) == IMPORT_ROW);
+    free(line);
     TL_ASSERT(bytes_equal(bytes_make(row->key.data, row->key.count),
                           bytes_make(copy.key.data, copy.key.count)));
     TL_ASSERT(import_row_is_equal(row, copy.value.data, copy.value.count, copy.content_type));

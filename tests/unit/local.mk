@@ -295,7 +295,7 @@ tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith
     tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
-tests_unit_test_import_row_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
+tests_unit_test_import_row_LDADD = libhttp.a libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(OPENSSL_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_literal
 tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_literal_sources)

@@ -1,6 +1,7 @@
 /* client_pool.h - threads that send requests in parallel, each with a client of its own.
  *
- * Role:       The command line uses it for backups and restores. The header is not installed.
+ * Role:       The command line uses it for backups, restores and imports. The header is not
+ *             installed.
  * Thread:     One thread calls these functions. The callback runs on the threads of the pool.
  * Ownership:  The pool borrows the clients until it is destroyed, and passes jobs on unchanged.
  *             The caller gives each client its credentials.

@@ -18,11 +18,20 @@
  * reported, and the import continues.
  *
  * All writes are conditional, so a request can be repeated even if its outcome is unknown.
+ *
+ * The main thread reads the input, and a pool of threads writes up to REQUESTS_MAX batches at a
+ * time. One thread does all of the above for a batch. These invariants hold:
+ *
+ *   I1. A key is in at most one unfinished batch. So its last row is written last.
+ *   I2. After a failure or a signal, no further request begins, and the report is printed only when
+ *       all requests have ended. So it counts every row that was or may have been written.
+ *   I3. While the cluster is slow, a batch is submitted only when all others have finished.
  */
 
 #include <errno.h>
 #include <inttypes.h>
 #include <jansson.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -32,35 +41,64 @@
 #include "../common/output_file.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
+#include "../../http/syntax/json_reader.h"
+#include "trilith/base/clock.h"
+#include "trilith/base/hash.h"
 #include "trilith/base/progress.h"
+#include "trilith/client/client_pool.h"
 #include "trilith/wire/tablet.h"
 
 #define BATCH_ROWS_MAX 128u /* the most operations that a transaction may have */
 /* The JSON size limit of a batch, unless it has only one row. The server accepts 1 MiB. */
 #define BATCH_BYTES_MAX 1000000u
 #define TRIES_MAX 100u /* the retry limit for conflicts with other clients' writes */
+#define REQUESTS_MAX 4u
+/* A request that takes this fraction of the timeout, by default half a second, is slow. With faster
+ * requests, REQUESTS_MAX of them fit into the two seconds that libtrilith waits for a leader. */
+#define SLOW_DIVISOR 64u
 
-/* Rows of one tablet that wait to be written. */
+/* Rows of one tablet that are written together. */
 struct batch {
     size_t rows_count;
     size_t json_bytes;
+    uint64_t key_hashes[BATCH_ROWS_MAX];
     struct import_row rows[BATCH_ROWS_MAX];
 };
 
+/* A batch that has been submitted to the pool, whose thread owns the rows. */
+struct job {
+    atomic_bool is_unfinished;
+    struct batch batch;
+};
+
+/* The atomic fields are written by the threads of the pool. */
 struct import {
     struct cli *cli;
     struct import_input input;
     const char *name; /* the input's name, for messages */
     bool is_sharded;
     uint64_t file_bytes; /* the input's size; 0 if unknown */
-    uint64_t created_count;
-    uint64_t replaced_count;
-    uint64_t equal_count;
-    uint64_t kept_count; /* keys that --if-absent left with a different value */
-    uint64_t refused_count;
-    struct strbuf body; /* the body of the current request */
+    _Atomic uint64_t created_count;
+    _Atomic uint64_t replaced_count;
+    _Atomic uint64_t equal_count;
+    _Atomic uint64_t kept_count; /* keys that --if-absent left with a different value */
+    _Atomic uint64_t refused_count;
+    _Atomic uint64_t doubtful_count; /* keys that may or may not have been written */
+    atomic_bool is_slow;             /* true unless the last request was served quickly */
+    atomic_int code;                 /* the status of the first request that has failed */
+    struct trilith_response failure; /* the response to that request, without its body */
     struct progress progress;
+    struct client_pool *pool;
     struct batch batches[TABLETS_COUNT]; /* one per tablet; only the first without shards */
+    /* One job for each thread, one that waits for a thread, and one that is being submitted. */
+    struct job jobs[REQUESTS_MAX + 2];
+};
+
+/* A thread of the pool, while it writes a batch. */
+struct writer {
+    struct import *import;
+    struct trilith_client *client;
+    struct strbuf body; /* the body of the current request */
 };
 
 static uint64_t done_count(const struct import *import)
@@ -71,12 +109,19 @@ static uint64_t done_count(const struct import *import)
 
 /* ---- failures ---- */
 
+static bool is_ending(const struct import *import)
+{
+    return import->code != TRILITH_OK || cli_is_interrupted();
+}
+
 static void refuse(struct import *import, uint64_t position, const char *reason)
 {
     import->refused_count++;
+    flockfile(stderr); /* The main thread must not draw the bar in between. */
     progress_clear(&import->progress);
     (void)fprintf(stderr, "trilith: import: %s, %s %" PRIu64 ": %s\n", import->name,
                   import_input_unit(&import->input), position, reason);
+    funlockfile(stderr);
 }
 
 /* Returns whether the server has refused the contents of the request. Other errors, such as a node
@@ -95,11 +140,33 @@ static void refuse_row(struct import *import, const struct import_row *row,
     refuse(import, row->position, end != NULL ? end + 3 : response->message);
 }
 
-static int fail_request(const struct import *import, const struct trilith_response *response,
-                        enum trilith_status status)
+/* Ends the import because of this response, unless the import is ending already. */
+static void fail_request(struct import *import, const struct trilith_response *response,
+                         enum trilith_status status)
 {
-    progress_clear(&import->progress);
-    return cli_report(response, status, "import");
+    int expected = TRILITH_OK;
+    if (cli_is_interrupted() ||
+        !atomic_compare_exchange_strong(&import->code, &expected, (int)status)) {
+        return;
+    }
+    import->failure = *response;
+    import->failure.body = NULL;
+}
+
+/* Records whether a write that has just ended was slow, or had to be sent more than once. */
+static void record_pace(struct import *import, uint64_t begin_ms, enum trilith_status status,
+                        const struct trilith_response *response)
+{
+    import->is_slow = status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN ||
+                      response->attempts_count > 1 ||
+                      clock_monotonic_ms() - begin_ms > import->cli->timeout_ms / SLOW_DIVISOR;
+}
+
+/* Returns whether to repeat a request, like retry_again(), but not if the import is ending. */
+static bool may_repeat(const struct import *import, const struct retry *retry,
+                       enum trilith_status status, struct trilith_response *response)
+{
+    return !is_ending(import) && retry_again(retry, status, response) && !is_ending(import);
 }
 
 /* ---- the outcome of a row ---- */
@@ -138,10 +205,10 @@ static void settle_found(struct import *import, struct import_row *row, const ui
 
 /* ---- one row by itself ---- */
 
-static enum trilith_status put_row(struct import *import, const struct import_row *row,
+static enum trilith_status put_row(struct writer *writer, const struct import_row *row,
                                    struct trilith_response *response)
 {
-    struct trilith_client *client = import->cli->client;
+    struct trilith_client *client = writer->client;
     bool is_absent = row->revision == 0;
     if (!import_row_fits_kvs(row)) {
         const struct trilith_write_options options = {.content_type = row->content_type,
@@ -157,68 +224,71 @@ static enum trilith_status put_row(struct import *import, const struct import_ro
     (void)snprintf(etag, sizeof etag, "\"%" PRIu64 "\"", row->revision);
     const struct trilith_header headers[] = {
         {is_absent ? "If-None-Match" : "If-Match", is_absent ? "*" : etag}, {NULL, NULL}};
-    import_row_make_form(row, &import->body);
-    return trilith_request(client, "PUT", "/kvs", import->body.data, import->body.count, headers,
+    import_row_make_form(row, &writer->body);
+    return trilith_request(client, "PUT", "/kvs", writer->body.data, writer->body.count, headers,
                            true, response);
 }
 
 /* Reads the key, and writes the row if that is necessary. */
-static enum trilith_status write_alone_once(struct import *import, struct import_row *row,
+static enum trilith_status write_alone_once(struct writer *writer, struct import_row *row,
                                             struct trilith_response *response)
 {
+    struct import *import = writer->import;
     enum trilith_status status =
-        trilith_get(import->cli->client, row->key.data, row->key.count, NULL, response);
+        trilith_get(writer->client, row->key.data, row->key.count, NULL, response);
     row->revision = 0;
     if (status == TRILITH_OK) {
         settle_found(import, row, response->body, response->body_bytes, response->content_type,
                      response->revision);
     }
     if (row->is_settled || (status != TRILITH_OK && status != TRILITH_NOT_FOUND)) return status;
+    if (is_ending(import)) return TRILITH_UNAVAILABLE;
+
     trilith_response_clear(response);
-    status = put_row(import, row, response);
+    uint64_t begin_ms = clock_monotonic_ms();
+    status = put_row(writer, row, response);
+    record_pace(import, begin_ms, status, response);
     if (status == TRILITH_OK) settle_written(import, row);
+    if (status == TRILITH_UNKNOWN) row->is_in_doubt = true;
     return status;
 }
 
-/* Writes a row without a transaction, and returns the exit code. */
-static int write_alone(struct import *import, struct import_row *row)
+/* Writes a row without a transaction. */
+static void write_alone(struct writer *writer, struct import_row *row)
 {
+    struct import *import = writer->import;
     enum trilith_status status = TRILITH_CONDITION_FAILED;
     struct trilith_response response = {.http_status = 0};
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
-        const struct retry retry = retry_begin(import->cli->timeout_ms);
         trilith_response_clear(&response);
+        if (is_ending(import)) return;
+        const struct retry retry = retry_begin(import->cli->timeout_ms);
         do {
-            status = write_alone_once(import, row, &response);
-        } while (retry_again(&retry, status, &response));
+            status = write_alone_once(writer, row, &response);
+        } while (may_repeat(import, &retry, status, &response));
     }
 
-    int code = TRILITH_OK;
     if (status == TRILITH_CONDITION_FAILED) {
         refuse(import, row->position, "other clients write this key continually");
     } else if (is_refusal(status, &response)) {
         refuse_row(import, row, &response);
     } else if (status != TRILITH_OK) {
-        code = fail_request(import, &response, status);
+        fail_request(import, &response, status);
     }
     trilith_response_clear(&response);
-    return code;
 }
 
 /* ---- many rows ---- */
 
 /* Updates a row with the result of the transaction's read of its key. */
-static void apply_result(struct import *import, struct import_row *row, const json_t *result)
+static void apply_result(struct import *import, struct import_row *row, struct bytes result)
 {
     row->revision = 0;
-    if (!json_is_true(json_object_get(result, "exists"))) return;
-    struct cli_bytes value = cli_decode(result, "value", "encoding");
-    if (value.data != NULL) {
-        settle_found(import, row, value.data, value.count,
-                     json_string_value(json_object_get(result, "content_type")),
-                     cli_json_number(result, "revision"));
-    }
-    free(value.data);
+    struct import_row found;
+    if (!import_row_of_result(result, &found)) return;
+    settle_found(import, row, found.value.data, found.value.count, found.content_type,
+                 found.revision);
+    import_row_clear(&found);
 }
 
 /* Updates the rows after the conditions failed, in which case the transaction has read the keys. A
@@ -226,13 +296,18 @@ static void apply_result(struct import *import, struct import_row *row, const js
 static void apply_results(struct import *import, struct import_row *rows, size_t rows_count,
                           const struct trilith_response *response)
 {
-    json_t *root = cli_parse_items(response);
-    const json_t *results = json_object_get(root, "results");
-    size_t at = 0;
-    for (size_t i = 0; i < rows_count && json_is_array(results); i++) {
-        if (!rows[i].is_settled) apply_result(import, &rows[i], json_array_get(results, at++));
+    static const char *const name = "results";
+    struct bytes results;
+    (void)import_find_members(bytes_make(response->body, response->body_bytes), &name, 1, &results);
+    struct json_reader reader = json_reader_make(results);
+    if (results.count == 0 || json_reader_kind(&reader) != JSON_KIND_ARRAY) return;
+
+    json_reader_enter(&reader);
+    for (size_t i = 0; i < rows_count; i++) {
+        if (rows[i].is_settled) continue;
+        if (!json_reader_more(&reader)) return;
+        apply_result(import, &rows[i], json_reader_value(&reader));
     }
-    json_decref(root);
 }
 
 static size_t count_open(const struct import_row *rows, size_t rows_count)
@@ -244,18 +319,25 @@ static size_t count_open(const struct import_row *rows, size_t rows_count)
 
 /* Sends one transaction for the unsettled rows. Returns TRILITH_ERROR if the server refused it;
  * *response then says why. */
-static enum trilith_status write_once(struct import *import, struct import_row *rows,
+static enum trilith_status write_once(struct writer *writer, struct import_row *rows,
                                       size_t rows_count, struct trilith_response *response)
 {
-    import_row_make_txn(rows, rows_count, &import->body);
+    struct import *import = writer->import;
+    import_row_make_txn(rows, rows_count, &writer->body);
     const struct trilith_write_options options = {.routing_key = rows[0].key.data,
                                                   .routing_key_bytes = rows[0].key.count};
     const struct retry retry = retry_begin(import->cli->timeout_ms);
     enum trilith_status status;
     do {
-        status = trilith_txn_json(import->cli->client, (const char *)import->body.data,
-                                  import->body.count, &options, response);
-    } while (retry_again(&retry, status, response));
+        uint64_t begin_ms = clock_monotonic_ms();
+        status = trilith_txn_json(writer->client, (const char *)writer->body.data,
+                                  writer->body.count, &options, response);
+        record_pace(import, begin_ms, status, response);
+        for (size_t i = 0; i < rows_count && status == TRILITH_UNKNOWN; i++) {
+            rows[i].is_in_doubt = true;
+        }
+    } while (may_repeat(import, &retry, status, response));
+
     if (status == TRILITH_CONDITION_FAILED) apply_results(import, rows, rows_count, response);
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {
         if (!rows[i].is_settled) settle_written(import, &rows[i]);
@@ -263,83 +345,137 @@ static enum trilith_status write_once(struct import *import, struct import_row *
     return status;
 }
 
-/* Writes the rows, and returns the exit code. If the server refuses the transaction, each half of
- * the rows is written by itself. The recursion is at most 7 deep, because BATCH_ROWS_MAX is 2^7. */
-static int write_rows(struct import *import, struct import_row *rows, size_t rows_count)
+/* Writes the rows. If the server refuses the transaction, each half of the rows is written by
+ * itself. The recursion is at most 7 deep, because BATCH_ROWS_MAX is 2^7. */
+static void write_rows(struct writer *writer, struct import_row *rows, size_t rows_count)
 {
+    struct import *import = writer->import;
     struct trilith_response response = {.http_status = 0};
     enum trilith_status status = TRILITH_CONDITION_FAILED;
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
         trilith_response_clear(&response);
-        if (count_open(rows, rows_count) == 0) return TRILITH_OK;
-        status = write_once(import, rows, rows_count, &response);
+        if (count_open(rows, rows_count) == 0 || is_ending(import)) return;
+        status = write_once(writer, rows, rows_count, &response);
     }
 
-    int code = TRILITH_OK;
     bool is_contended = status == TRILITH_CONDITION_FAILED;
     bool is_refused = is_refusal(status, &response);
     if ((is_contended || is_refused) && rows_count > 1) {
         size_t half = rows_count / 2;
-        code = write_rows(import, rows, half);
-        if (code == TRILITH_OK) code = write_rows(import, rows + half, rows_count - half);
+        write_rows(writer, rows, half);
+        write_rows(writer, rows + half, rows_count - half);
     } else if (is_contended || (is_refused && import_row_fits_kvs(&rows[0]))) {
         /* A refused row gets another try if /kvs can store it, because that API has its own size
          * limit. */
-        if (!rows[0].is_settled) code = write_alone(import, &rows[0]);
+        if (!rows[0].is_settled) write_alone(writer, &rows[0]);
     } else if (is_refused) {
         refuse_row(import, &rows[0], &response);
     } else if (status != TRILITH_OK) {
-        code = fail_request(import, &response, status);
+        fail_request(import, &response, status);
     }
     trilith_response_clear(&response);
-    return code;
 }
 
-static int write_batch(struct import *import, struct batch *batch)
+/* Writes the batch of a job, and frees its rows. Runs on a thread of the pool. */
+static void run_job(void *context, struct trilith_client *client, void *argument)
 {
-    bool is_large = batch->json_bytes > BATCH_BYTES_MAX; /* such a batch has only one row */
-    int code = is_large ? write_alone(import, &batch->rows[0])
-                        : write_rows(import, batch->rows, batch->rows_count);
-    for (size_t i = 0; i < batch->rows_count; i++) import_row_clear(&batch->rows[i]);
+    struct writer writer = {.import = context, .client = client};
+    struct job *job = argument;
+    struct batch *batch = &job->batch;
+    if (batch->json_bytes > BATCH_BYTES_MAX) {
+        write_alone(&writer, &batch->rows[0]); /* Such a batch has only one row. */
+    } else {
+        write_rows(&writer, batch->rows, batch->rows_count);
+    }
+
+    for (size_t i = 0; i < batch->rows_count; i++) {
+        struct import_row *row = &batch->rows[i];
+        if (row->is_in_doubt && !row->is_settled) writer.import->doubtful_count++;
+        import_row_clear(row);
+    }
+    strbuf_clear(&writer.body);
+    job->is_unfinished = false;
+}
+
+/* ---- batches ---- */
+
+/* Moves the rows of a batch into a job of the pool. */
+static void submit(struct import *import, struct batch *batch)
+{
+    if (batch->rows_count == 0) return;
+    if (import->is_slow) client_pool_wait(import->pool); /* I3 */
+    struct job *job = import->jobs;
+    while (job->is_unfinished) {
+        job++;
+        TL_ASSERT(job < import->jobs + TL_COUNT_OF(import->jobs));
+    }
+
+    job->is_unfinished = true;
+    job->batch = *batch;
     batch->rows_count = 0;
     batch->json_bytes = 0;
-    return code;
+    client_pool_submit(import->pool, job);
 }
 
-static int write_all(struct import *import)
-{
-    int code = TRILITH_OK;
-    for (uint32_t i = 0; i < TABLETS_COUNT && code == TRILITH_OK; i++) {
-        code = write_batch(import, &import->batches[i]);
-    }
-    return code;
-}
-
-/* Returns whether the batch contains the key. A transaction can write a key only once. */
-static bool has_key(const struct batch *batch, const struct cli_bytes *key)
+/* Returns whether the batch may contain a key. A collision of hashes only costs time. */
+static bool has_key(const struct batch *batch, uint64_t key_hash)
 {
     for (size_t i = 0; i < batch->rows_count; i++) {
-        const struct cli_bytes *other = &batch->rows[i].key;
-        if (other->count == key->count && memcmp(other->data, key->data, key->count) == 0) {
-            return true;
-        }
+        if (batch->key_hashes[i] == key_hash) return true;
     }
     return false;
 }
 
-/* Adds a row to its tablet's batch, which takes ownership. Writes the batch first if the row does
- * not fit. Returns an exit code. */
-static int add_row(struct import *import, struct import_row *row)
+static bool is_being_written(const struct import *import, uint64_t key_hash)
+{
+    for (size_t i = 0; i < TL_COUNT_OF(import->jobs); i++) {
+        const struct job *job = &import->jobs[i];
+        if (job->is_unfinished && has_key(&job->batch, key_hash)) return true;
+    }
+    return false;
+}
+
+/* Adds a row to its tablet's batch, which takes ownership. Submits the batch first if the row does
+ * not fit, or if the batch has the key, because a transaction can write a key only once. */
+static void add_row(struct import *import, struct import_row *row)
 {
     struct bytes key = bytes_make(row->key.data, row->key.count);
+    uint64_t key_hash = hash_checksum(key);
     struct batch *batch = &import->batches[import->is_sharded ? tablet_of_key(key) - 1 : 0];
     bool is_full = batch->rows_count == BATCH_ROWS_MAX ||
                    batch->json_bytes + row->json_bytes > BATCH_BYTES_MAX;
-    int code = TRILITH_OK;
-    if (is_full || has_key(batch, &row->key)) code = write_batch(import, batch);
+    if (is_full || has_key(batch, key_hash)) submit(import, batch);
+    if (is_being_written(import, key_hash)) client_pool_wait(import->pool); /* I1 */
+
+    batch->key_hashes[batch->rows_count] = key_hash;
     batch->rows[batch->rows_count++] = *row;
     batch->json_bytes += row->json_bytes;
-    return code;
+}
+
+static bool is_stopped(void *context)
+{
+    (void)context;
+    return cli_is_interrupted();
+}
+
+/* Creates a client for the pool. Its list of endpoints begins with the endpoint that has responded,
+ * so that each client does not have to wait for a silent node again. */
+static struct trilith_client *create_client(const struct cli *cli)
+{
+    struct strbuf twice = {.count = 0};
+    strbuf_printf(&twice, ",%s,%s,", cli->endpoints, cli->endpoints);
+    char first[CLI_ENDPOINT_BYTES + 2];
+    (void)snprintf(first, sizeof first, ",%s,", trilith_client_endpoint(cli->client));
+    char *comma = strstr((char *)twice.data, first);
+    if (comma != NULL) comma[1 + strlen(cli->endpoints)] = '\0';
+
+    struct trilith_client *client =
+        cli_connect(cli, comma != NULL ? comma + 1 : cli->endpoints, cli->timeout_ms);
+    TL_ASSERT(client != NULL); /* main() has accepted the same endpoints. */
+    strbuf_clear(&twice);
+    trilith_client_set_cluster(client, cli->identity.cluster_id);
+    trilith_client_set_stop(client, is_stopped, NULL);
+    return client;
 }
 
 /* ---- the file ---- */
@@ -401,29 +537,29 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
     return false;
 }
 
-/* Imports all rows, and returns the exit code of the requests. Sets *out_is_complete if the input
- * was intact. */
-static int import_rows(struct import *import, bool *out_is_complete)
+/* Submits all rows, and waits until they are written or the import has ended. Returns whether the
+ * input was intact. */
+static bool import_rows(struct import *import)
 {
-    int code = TRILITH_OK;
     enum import_step step;
     char reason[IMPORT_REASON_BYTES];
     do {
         struct import_row row;
         step = import_input_next(&import->input, &row, reason);
-        if (step == IMPORT_STEP_ROW) code = add_row(import, &row);
+        if (step == IMPORT_STEP_ROW) add_row(import, &row);
         if (step == IMPORT_STEP_REFUSED) refuse(import, import->input.position, reason);
-        if (code == TRILITH_OK) draw_progress(import);
-    } while (code == TRILITH_OK && (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
+        draw_progress(import);
+    } while (!is_ending(import) && (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
 
-    if (code == TRILITH_OK) code = write_all(import);
+    /* If the import is ending, these jobs only free their rows. */
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) submit(import, &import->batches[i]);
+    client_pool_wait(import->pool); /* I2 */
     progress_clear(&import->progress);
     /* The file may have changed, or become unreadable, since it was checked. */
     if (step == IMPORT_STEP_FAILED) {
         (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
     }
-    *out_is_complete = step == IMPORT_STEP_END;
-    return code;
+    return step == IMPORT_STEP_END;
 }
 
 static void warn_of(const char *what, uint64_t count)
@@ -463,26 +599,49 @@ static void print_summary(const struct import *import)
     (void)printf(".\n");
 }
 
+/* Reports why the import has ended early and what it has written, and returns the exit code. */
+static int report_failure(const struct import *import)
+{
+    enum trilith_status status = (enum trilith_status)import->code;
+    /* "Not executed" may be true of only the last try, or of only one of several batches. */
+    if (status == TRILITH_UNAVAILABLE && import->doubtful_count > 0) status = TRILITH_UNKNOWN;
+    int code =
+        status != TRILITH_OK ? cli_report(&import->failure, status, "import") : TRILITH_ERROR;
+
+    (void)fprintf(stderr, "trilith: import: %" PRIu64 " keys are written", done_count(import));
+    if (import->doubtful_count > 0) {
+        (void)fprintf(stderr, ", and %" PRIu64 " more may be", import->doubtful_count);
+    }
+    (void)fprintf(stderr, "; a repeat does not write them again\n");
+    return code;
+}
+
 /* Imports an input that has been checked, prints the summary, and returns the exit code. */
 static int write_input(struct import *import, FILE *in)
 {
+    struct trilith_client *clients[REQUESTS_MAX];
+    for (uint32_t i = 0; i < REQUESTS_MAX; i++) clients[i] = create_client(import->cli);
+    import->pool = client_pool_create(clients, REQUESTS_MAX, run_job, import);
     import->progress = progress_begin(0, "import");
+    import->is_slow = true; /* The first batch goes alone, to show the cluster's speed. */
     import_input_init(&import->input, in, NULL);
-    bool is_complete;
-    int code = import_rows(import, &is_complete);
+    cli_postpone_signals();
 
-    if (code == TRILITH_OK) {
-        print_summary(import);
-        if (!is_complete || import->refused_count > 0) code = TRILITH_ERROR;
+    int code = TRILITH_ERROR;
+    bool is_complete = import->pool != NULL && import_rows(import);
+    if (import->pool == NULL) {
+        (void)fprintf(stderr, "trilith: import: threads cannot be created\n");
+    } else if (is_ending(import)) {
+        code = report_failure(import);
     } else {
-        (void)fprintf(stderr,
-                      "trilith: import: %" PRIu64 " keys are written; a repeat does not write them "
-                      "again\n",
-                      done_count(import));
+        print_summary(import);
+        if (is_complete && import->refused_count == 0) code = TRILITH_OK;
     }
 
+    client_pool_destroy(TL_TAKE(&import->pool));
+    for (uint32_t i = 0; i < REQUESTS_MAX; i++) trilith_client_destroy(clients[i]);
     import_input_deinit(&import->input);
-    strbuf_clear(&import->body);
+    cli_raise_postponed();
     return code;
 }
 
@@ -520,18 +679,21 @@ int cli_import(struct cli *cli)
         return TRILITH_ERROR;
     }
 
-    static struct import import;
-    import = (struct import){.cli = cli, .name = is_stdin ? "standard input" : path};
+    struct import *import = calloc(1, sizeof *import);
+    TL_ASSERT(import != NULL);
+    import->cli = cli;
+    import->name = is_stdin ? "standard input" : path;
     struct trilith_response response;
     enum trilith_status status;
     json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
     int code = cluster != NULL ? TRILITH_OK : cli_report(&response, status, "import");
     trilith_response_clear(&response);
     if (cluster != NULL) {
-        import.is_sharded = cli_is_sharded(cluster);
-        code = run(&import, in);
+        import->is_sharded = cli_is_sharded(cluster);
+        code = run(import, in);
     }
 
+    free(import);
     json_decref(cluster);
     if (!is_stdin) (void)fclose(in); /* The file was only read. */
     return code;

@@ -5,20 +5,20 @@
  * Consul   [{"key":TEXT,"flags":N,"value":BASE64},...]
  *          Only `flags` distinguishes these entries from etcd's, so it is required.
  *
- * Jansson parses only whole documents, so this file finds the end of each entry by counting
- * brackets, and passes one entry at a time to Jansson.
+ * The JSON reader needs a whole text in memory, so this file finds the end of each entry by
+ * counting brackets, and passes one entry at a time to the reader.
  */
 
 #include "import_input.h"
 
 #include <errno.h>
 #include <inttypes.h>
-#include <jansson.h>
 #include <stdarg.h>
-#include <stdlib.h>
 #include <string.h>
 
-#include "trilith/base/ascii.h"
+#include "../../http/syntax/parse.h"
+
+#define HEAD_BYTES 256u /* the bytes from which the format is detected */
 
 __attribute__((format(printf, 3, 4))) static enum import_step explain(enum import_step step,
                                                                       char *reason,
@@ -33,11 +33,22 @@ __attribute__((format(printf, 3, 4))) static enum import_step explain(enum impor
 
 /* ---- bytes ---- */
 
-static void advance(struct import_input *input)
+/* Moves past `count` bytes of the buffer, and reads the next block if none is left. */
+static void advance(struct import_input *input, size_t count)
 {
-    bool is_in_head = input->head_at < input->head_count;
-    input->next = is_in_head ? input->head[input->head_at++] : getc_unlocked(input->in);
-    if (input->copy != NULL && input->next != EOF) (void)putc_unlocked(input->next, input->copy);
+    input->buffer_at += count;
+    if (input->buffer_at == input->buffer_count) {
+        input->buffer_at = 0;
+        input->buffer_count = fread(input->buffer, 1, sizeof input->buffer, input->in);
+        if (input->copy != NULL) (void)fwrite(input->buffer, 1, input->buffer_count, input->copy);
+    }
+    input->next = input->buffer_count > 0 ? input->buffer[input->buffer_at] : EOF;
+}
+
+/* Returns the rest of the buffer, which is empty only at the end of the input. */
+static struct bytes buffered(const struct import_input *input)
+{
+    return bytes_make(input->buffer + input->buffer_at, input->buffer_count - input->buffer_at);
 }
 
 static void begin_item(struct import_input *input)
@@ -46,15 +57,12 @@ static void begin_item(struct import_input *input)
     input->is_too_long = false;
 }
 
-/* Appends the next input byte to the current item, and advances. */
-static void keep(struct import_input *input)
+/* Appends the next `count` bytes of the buffer to the current item, and advances. */
+static void keep(struct import_input *input, size_t count)
 {
-    if (input->item.count < IMPORT_ITEM_BYTES_MAX) {
-        strbuf_add_byte(&input->item, (uint8_t)input->next);
-    } else {
-        input->is_too_long = true;
-    }
-    advance(input);
+    if (input->item.count + count > IMPORT_ITEM_BYTES_MAX) input->is_too_long = true;
+    if (!input->is_too_long) strbuf_add(&input->item, bytes_make(buffered(input).data, count));
+    advance(input, count);
 }
 
 static enum import_step refuse_too_long(char *reason)
@@ -88,7 +96,7 @@ static enum import_step check_end(struct import_input *input, const struct impor
                        " lines are before it",
                        line, end->keys_count, line - 1);
     }
-    while (ascii_is_json_space(input->next)) advance(input);
+    while (ascii_is_json_space(input->next)) advance(input, 1);
     if (input->next == EOF) return IMPORT_STEP_END;
     return explain(IMPORT_STEP_FAILED, reason, "line %" PRIu64 " ends the export, but more follows",
                    line);
@@ -105,9 +113,13 @@ static enum import_step next_line(struct import_input *input, struct import_row 
 
     input->position++;
     begin_item(input);
-    while (input->next != EOF && input->next != '\n') keep(input);
+    while (input->next != EOF && input->next != '\n') {
+        struct bytes rest = buffered(input);
+        const uint8_t *end = memchr(rest.data, '\n', rest.count);
+        keep(input, end != NULL ? (size_t)(end - rest.data) : rest.count);
+    }
     bool has_newline = input->next == '\n';
-    if (has_newline) advance(input);
+    if (has_newline) advance(input, 1);
     if (input->is_too_long) return refuse_too_long(reason);
 
     struct import_end end;
@@ -126,20 +138,23 @@ static enum import_step next_line(struct import_input *input, struct import_row 
 /* Skips white space, and then this character if it is next. */
 static bool skip_token(struct import_input *input, int c)
 {
-    while (ascii_is_json_space(input->next)) advance(input);
+    while (ascii_is_json_space(input->next)) advance(input, 1);
     if (input->next != c) return false;
-    if (c != EOF) advance(input);
+    if (c != EOF) advance(input, 1);
     return true;
 }
 
 static void keep_string(struct import_input *input)
 {
-    keep(input);
+    keep(input, 1);
     while (input->next != EOF && input->next != '"') {
-        if (input->next == '\\') keep(input);
-        if (input->next != EOF) keep(input);
+        bool is_escape = input->next == '\\';
+        struct bytes rest = buffered(input);
+        size_t plain_count = json_plain_run(rest.data, rest.count);
+        keep(input, TL_MAX(plain_count, (size_t)1));
+        if (is_escape && input->next != EOF) keep(input, 1);
     }
-    if (input->next != EOF) keep(input);
+    if (input->next != EOF) keep(input, 1);
 }
 
 /* Copies one JSON value to the item without validating it. Returns false if there is none, or if
@@ -148,7 +163,7 @@ static bool read_value(struct import_input *input)
 {
     uint64_t depth = 0;
     begin_item(input);
-    while (ascii_is_json_space(input->next)) advance(input);
+    while (ascii_is_json_space(input->next)) advance(input, 1);
 
     while (input->next != EOF) {
         int c = input->next;
@@ -159,7 +174,7 @@ static bool read_value(struct import_input *input)
         if (c == '"') {
             keep_string(input);
         } else {
-            keep(input);
+            keep(input, 1);
         }
         if (is_closing && depth == 0) return true;
     }
@@ -183,66 +198,65 @@ static enum import_step fail_syntax(const struct import_input *input, const char
 
 /* ---- entries of etcd and Consul ---- */
 
-/* Returns a string that is equal for entries of one partition and namespace. */
-static char *scope_of(const json_t *entry)
+/* The members of an entry. Both formats have the first two. */
+enum { ENTRY_KEY, ENTRY_VALUE, ENTRY_MEMBERS_MAX = 6 };
+enum { ETCD_LEASE = 2 };
+enum { CONSUL_FLAGS = 2, CONSUL_NAMESPACE, CONSUL_PARTITION };
+
+static bool is_number(struct bytes member)
 {
-    char *scope;
-    if (asprintf(&scope, "%s/%s", cli_json_text(entry, "partition"),
-                 cli_json_text(entry, "namespace")) < 0) {
-        abort();
-    }
-    return scope;
+    return member.count > 0 && strchr("-0123456789", member.data[0]) != NULL;
+}
+
+static bool is_nonzero(struct bytes member)
+{
+    return is_number(member) && !text_is(member, "0");
 }
 
 /* Returns whether a Consul entry has the first entry's namespace and partition. Equal keys of
  * different namespaces would overwrite each other. */
-static bool is_in_first_scope(struct import_input *input, const json_t *entry)
+static bool is_in_first_scope(struct import_input *input, const struct bytes *entry)
 {
-    if (input->scope == NULL) input->scope = scope_of(entry);
-    char *scope = scope_of(entry);
-    bool is_same = strcmp(scope, input->scope) == 0;
-    free(scope);
+    struct strbuf scope = {.count = 0};
+    strbuf_add(&scope, entry[CONSUL_PARTITION]);
+    strbuf_add_byte(&scope, '/');
+    strbuf_add(&scope, entry[CONSUL_NAMESPACE]);
+    if (input->scope.count == 0) strbuf_add(&input->scope, strbuf_bytes(&scope));
+    bool is_same = bytes_equal(strbuf_bytes(&scope), strbuf_bytes(&input->scope));
+    strbuf_clear(&scope);
     return is_same;
 }
 
-/* Returns whether all members of the object are among the names, which end with NULL. */
-static bool has_only(const json_t *object, const char *const *names)
+static bool parse_etcd_entry(struct bytes text, struct bytes out_entry[ENTRY_MEMBERS_MAX])
 {
-    size_t count = 0;
-    for (; *names != NULL; names++) count += json_object_get(object, *names) != NULL;
-    return count == json_object_size(object);
+    static const char *const names[] = {"key",          "value",  "lease", "create_revision",
+                                        "mod_revision", "version"};
+    return import_find_members(text, names, TL_COUNT_OF(names), out_entry) &&
+           import_is_string(out_entry[ENTRY_KEY]) &&
+           (out_entry[ENTRY_VALUE].count == 0 || import_is_string(out_entry[ENTRY_VALUE]));
 }
 
-static bool is_etcd_entry(const json_t *entry)
+static bool parse_consul_entry(struct bytes text, struct bytes out_entry[ENTRY_MEMBERS_MAX])
 {
-    static const char *const names[] = {
-        "key", "value", "create_revision", "mod_revision", "version", "lease", NULL};
-    const json_t *value = json_object_get(entry, "value");
-    return has_only(entry, names) && json_is_string(json_object_get(entry, "key")) &&
-           (value == NULL || json_is_string(value));
+    static const char *const names[] = {"key", "value", "flags", "namespace", "partition"};
+    return import_find_members(text, names, TL_COUNT_OF(names), out_entry) &&
+           import_is_string(out_entry[ENTRY_KEY]) && is_number(out_entry[CONSUL_FLAGS]) &&
+           import_is_string(out_entry[ENTRY_VALUE]);
 }
 
-static bool is_consul_entry(const json_t *entry)
-{
-    static const char *const names[] = {"key", "flags", "value", "namespace", "partition", NULL};
-    return has_only(entry, names) && json_is_string(json_object_get(entry, "key")) &&
-           json_is_number(json_object_get(entry, "flags")) &&
-           json_is_string(json_object_get(entry, "value"));
-}
-
-static enum import_step convert_entry(struct import_input *input, const json_t *entry,
-                                      struct import_row *out_row, char *reason)
+/* Makes a row from the entry that is the current item. */
+static enum import_step convert_entry(struct import_input *input, struct import_row *out_row,
+                                      char *reason)
 {
     bool is_etcd = input->format == IMPORT_ETCD;
-    json_t *key = json_object_get(entry, "key");
-    json_t *value = json_object_get(entry, "value");
-    if (is_etcd && !is_etcd_entry(entry)) {
+    struct bytes entry[ENTRY_MEMBERS_MAX];
+    if (is_etcd && !parse_etcd_entry(strbuf_bytes(&input->item), entry)) {
         return fail_shape(input,
                           "expected key, and optionally value, create_revision, "
                           "mod_revision, version and lease",
                           reason);
     }
-    if (!is_etcd && !is_consul_entry(entry)) {
+    if (!is_etcd && !parse_consul_entry(strbuf_bytes(&input->item), entry)) {
         return fail_shape(
             input, "expected key, flags and value, and optionally namespace and partition", reason);
     }
@@ -254,22 +268,24 @@ static enum import_step convert_entry(struct import_input *input, const json_t *
     }
 
     /* The entry is converted into a line of an export, so that it gets the same checks. */
-    json_t *line = json_pack(
-        "{s:O, s:s, s:o, s:s}", "key", key, "key_encoding", is_etcd ? "base64" : "utf-8", "value",
-        value != NULL ? json_incref(value) : json_string(""), "encoding", "base64");
-    enum import_kind kind = import_row_of_object(line, out_row, reason);
-    json_decref(line);
+    bool has_value = entry[ENTRY_VALUE].count > 0;
+    const struct bytes line[IMPORT_MEMBERS_COUNT] = {
+        [IMPORT_KEY] = entry[ENTRY_KEY],
+        [IMPORT_KEY_ENCODING] = bytes_of(is_etcd ? "\"base64\"" : "\"utf-8\""),
+        [IMPORT_VALUE] = has_value ? entry[ENTRY_VALUE] : bytes_of("\"\""),
+        [IMPORT_ENCODING] = bytes_of("\"base64\""),
+    };
+    enum import_kind kind = import_row_of_members(line, out_row, reason);
     if (kind == IMPORT_TOO_LARGE) return IMPORT_STEP_REFUSED;
     if (kind != IMPORT_ROW) return fail_shape(input, reason, reason);
 
-    out_row->is_key_only = value == NULL;
-    input->leases_count += json_number_value(json_object_get(entry, "lease")) != 0;
-    input->flags_count += json_number_value(json_object_get(entry, "flags")) != 0;
+    out_row->is_key_only = !has_value;
+    input->leases_count += is_etcd && is_nonzero(entry[ETCD_LEASE]);
+    input->flags_count += !is_etcd && is_nonzero(entry[CONSUL_FLAGS]);
     return IMPORT_STEP_ROW;
 }
 
-/* Reads the next entry of etcd's or Consul's array. Integers are parsed as reals, because Jansson's
- * integers cannot hold all 64 bits of Consul's flags. */
+/* Reads the next entry of etcd's or Consul's array. */
 static enum import_step next_entry(struct import_input *input, struct import_row *out_row,
                                    char *reason)
 {
@@ -279,12 +295,7 @@ static enum import_step next_entry(struct import_input *input, struct import_row
     if (!read_value(input)) return fail_syntax(input, "a complete entry", reason);
     input->position++;
     if (input->is_too_long) return refuse_too_long(reason);
-    json_t *entry =
-        json_loadb((const char *)input->item.data, input->item.count,
-                   JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL, NULL);
-    enum import_step step = convert_entry(input, entry, out_row, reason);
-    json_decref(entry);
-    return step;
+    return convert_entry(input, out_row, reason);
 }
 
 static bool enter_array(struct import_input *input)
@@ -332,13 +343,12 @@ static enum import_step next_of_document(struct import_input *input, struct impo
 
 /* ---- the format ---- */
 
-/* Reads the first bytes of the input, and copies them to `out_tokens` without white space. */
-static void read_head(struct import_input *input, char out_tokens[sizeof input->head + 1])
+/* Copies the first bytes of the input to `out_tokens`, without white space. */
+static void copy_head(const struct import_input *input, char out_tokens[HEAD_BYTES + 1])
 {
-    input->head_count = fread(input->head, 1, sizeof input->head, input->in);
     size_t count = 0;
-    for (size_t i = 0; i < input->head_count; i++) {
-        if (!ascii_is_json_space(input->head[i])) out_tokens[count++] = (char)input->head[i];
+    for (size_t i = 0; i < input->buffer_count && i < HEAD_BYTES; i++) {
+        if (!ascii_is_json_space(input->buffer[i])) out_tokens[count++] = (char)input->buffer[i];
     }
     out_tokens[count] = '\0';
 }
@@ -358,17 +368,17 @@ static enum import_format detect_format(const char *tokens)
 void import_input_init(struct import_input *input, FILE *in, FILE *copy)
 {
     *input = (struct import_input){.in = in, .copy = copy};
-    char tokens[sizeof input->head + 1];
-    read_head(input, tokens);
+    advance(input, 0);
+    char tokens[HEAD_BYTES + 1];
+    copy_head(input, tokens);
     input->format = detect_format(tokens);
-    advance(input);
     if (input->format == IMPORT_CONSUL) (void)enter_array(input); /* The bracket was detected. */
 }
 
 void import_input_deinit(struct import_input *input)
 {
     strbuf_clear(&input->item);
-    free(input->scope);
+    strbuf_clear(&input->scope);
 }
 
 enum import_step import_input_next(struct import_input *input, struct import_row *out_row,
@@ -377,7 +387,7 @@ enum import_step import_input_next(struct import_input *input, struct import_row
     enum import_step step;
     if (input->format == IMPORT_UNKNOWN) {
         step = explain(IMPORT_STEP_FAILED, out_reason, "%s",
-                       input->head_count == 0 ? "it is empty" : "the format is unknown");
+                       input->next == EOF ? "it is empty" : "the format is unknown");
     } else if (input->format == IMPORT_LINES) {
         step = next_line(input, out_row, out_reason);
     } else {

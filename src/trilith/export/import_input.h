@@ -16,6 +16,7 @@
 
 /* The largest value fits even if each byte is written as \u0000. */
 #define IMPORT_ITEM_BYTES_MAX (16u * 1024u * 1024u)
+#define IMPORT_BUFFER_BYTES 16384u
 
 enum import_format { IMPORT_LINES, IMPORT_ETCD, IMPORT_CONSUL, IMPORT_UNKNOWN };
 
@@ -28,17 +29,17 @@ struct import_input {
     uint64_t leases_count;  /* the rows that had a lease in etcd */
     uint64_t flags_count;   /* the rows that had flags in Consul */
     /* The remaining fields are private. */
-    uint8_t head[256]; /* the first bytes, read to detect the format and then replayed */
-    size_t head_count;
-    size_t head_at;
-    int next;           /* the next byte, or EOF */
-    struct strbuf item; /* the current line or JSON value */
-    bool is_too_long;   /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
-    bool is_in_object;  /* true after the opening brace of etcd's object */
-    bool is_in_array;   /* true while inside the array of entries */
-    bool is_first;      /* true before the array's first entry */
-    bool has_more;      /* true if etcd has more keys than it returned */
-    char *scope;        /* owned; the partition and namespace of Consul's first entry */
+    uint8_t buffer[IMPORT_BUFFER_BYTES]; /* the last block that was read */
+    size_t buffer_count;
+    size_t buffer_at;    /* the index of the next byte */
+    int next;            /* the next byte, or EOF */
+    struct strbuf item;  /* the current line or JSON value */
+    bool is_too_long;    /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
+    bool is_in_object;   /* true after the opening brace of etcd's object */
+    bool is_in_array;    /* true while inside the array of entries */
+    bool is_first;       /* true before the array's first entry */
+    bool has_more;       /* true if etcd has more keys than it returned */
+    struct strbuf scope; /* the partition and namespace of Consul's first entry */
 };
 
 enum import_step {

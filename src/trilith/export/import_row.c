@@ -1,4 +1,9 @@
-/* import_row.c - see import_row.h. */
+/* import_row.c - see import_row.h.
+ *
+ * Rows are read with the server's JSON reader, and their strings are copied into transactions as
+ * they are. Parsing and printing them with Jansson would take longer than the cluster needs to
+ * store them.
+ */
 
 #include "import_row.h"
 
@@ -8,6 +13,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "../../http/syntax/json.h"
+#include "../../http/syntax/json_reader.h"
+#include "../../http/syntax/parse.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/row.h"
 
@@ -21,10 +29,19 @@
 #define KVS_VALUE_BYTES_MAX (1536u * 1024u)
 #define KVS_CONTENT_TYPE "text/plain; charset=utf-8"
 
-static const char *const names[] = {"key",      "key_encoding", "value",
-                                    "encoding", "content_type", "ttl"};
-#define KEY_NAMES 2u /* the number of leading `names` that describe the key */
-#define NAMES_COUNT (sizeof names / sizeof names[0])
+static const char *const line_names[IMPORT_MEMBERS_COUNT] = {
+    [IMPORT_KEY] = "key",
+    [IMPORT_KEY_ENCODING] = "key_encoding",
+    [IMPORT_VALUE] = "value",
+    [IMPORT_ENCODING] = "encoding",
+    [IMPORT_CONTENT_TYPE] = "content_type",
+    [IMPORT_TTL] = "ttl",
+};
+
+static void add(struct strbuf *text, const char *string)
+{
+    strbuf_add(text, bytes_make(string, strlen(string)));
+}
 
 static enum import_kind damaged(char reason[IMPORT_REASON_BYTES], const char *text)
 {
@@ -38,10 +55,80 @@ static enum import_kind too_large(char reason[IMPORT_REASON_BYTES], const char *
     return IMPORT_TOO_LARGE;
 }
 
-static bool is_encoding(const json_t *object, const char *name)
+static enum import_kind wrong_members(char reason[IMPORT_REASON_BYTES])
 {
-    const char *encoding = json_string_value(json_object_get(object, name));
-    return encoding == NULL || strcmp(encoding, "utf-8") == 0 || strcmp(encoding, "base64") == 0;
+    return damaged(reason, "expected the strings key and value, and optionally key_encoding and "
+                           "encoding (utf-8 or base64), a printable content_type and a ttl");
+}
+
+bool import_find_members(struct bytes text, const char *const *names, size_t names_count,
+                         struct bytes *out_members)
+{
+    for (size_t i = 0; i < names_count; i++) out_members[i] = bytes_of("");
+    if (!json_is_valid(text)) return false;
+    struct json_reader reader = json_reader_make(text);
+    if (json_reader_kind(&reader) != JSON_KIND_OBJECT) return false;
+
+    bool has_only_names = true;
+    for (json_reader_enter(&reader); json_reader_more(&reader);) {
+        struct json_string name = json_reader_name(&reader);
+        struct bytes value = json_reader_value(&reader);
+        size_t i = 0;
+        while (i < names_count && !json_string_is(name, names[i])) i++;
+        if (i == names_count || out_members[i].count > 0) {
+            has_only_names = false;
+        } else {
+            out_members[i] = value;
+        }
+    }
+    return has_only_names;
+}
+
+bool import_is_string(struct bytes member)
+{
+    return member.count > 0 && member.data[0] == '"';
+}
+
+static bool is_base64(struct bytes encoding)
+{
+    return text_is(encoding, "\"base64\"");
+}
+
+static bool is_encoding(struct bytes member)
+{
+    return member.count == 0 || text_is(member, "\"utf-8\"") || is_base64(member);
+}
+
+/* Decodes a member, and adds a NUL. The result's data is NULL if the member is not a string. */
+static struct cli_bytes decode_text(struct bytes member)
+{
+    struct cli_bytes text = {.is_text = true};
+    if (!import_is_string(member)) return text;
+    struct bytes raw = bytes_make(member.data + 1, member.count - 2);
+    text.data = malloc(raw.count + 1);
+    TL_ASSERT(text.data != NULL);
+    if (memchr(raw.data, '\\', raw.count) != NULL) {
+        text.count = json_string_decode((struct json_string){raw, true}, text.data);
+    } else {
+        memcpy(text.data, raw.data, raw.count);
+        text.count = raw.count;
+    }
+    text.data[text.count] = '\0';
+    return text;
+}
+
+/* Decodes a key or a value. The result's data is NULL if the member is absent or malformed. */
+static struct cli_bytes decode(struct bytes member, struct bytes encoding)
+{
+    struct cli_bytes text = decode_text(member);
+    if (text.data == NULL || !is_base64(encoding)) return text;
+    struct cli_bytes binary = {.data = malloc(text.count + 1)};
+    TL_ASSERT(binary.data != NULL);
+    if (!base64_decode(bytes_make(text.data, text.count), binary.data, &binary.count)) {
+        free(TL_TAKE(&binary.data));
+    }
+    free(text.data);
+    return binary;
 }
 
 bool import_accepts_content_type(struct bytes type)
@@ -52,44 +139,19 @@ bool import_accepts_content_type(struct bytes type)
     return type.count > 0;
 }
 
-/* Returns whether the JSON value is absent or a valid content type. */
-static bool is_content_type(const json_t *member)
+/* Returns the members from `first` to `end` - 1 as JSON text without braces. The caller frees the
+ * text. */
+static char *join_members(const struct bytes *members, size_t first, size_t end)
 {
-    return member == NULL || import_accepts_content_type(
-                                 bytes_make(json_string_value(member), json_string_length(member)));
-}
-
-/* Returns whether all members are known, and are strings. The TTL is checked separately. */
-static bool has_valid_members(const json_t *object)
-{
-    size_t known_count = 0;
-    for (size_t i = 0; i < NAMES_COUNT; i++) {
-        const json_t *member = json_object_get(object, names[i]);
-        if (member == NULL) continue;
-        if (!json_is_string(member) && strcmp(names[i], "ttl") != 0) return false;
-        known_count++;
-    }
-    return json_object_size(object) == known_count && is_encoding(object, "key_encoding") &&
-           is_encoding(object, "encoding") &&
-           is_content_type(json_object_get(object, "content_type"));
-}
-
-/* Returns the object's members names[first] to names[end - 1] as JSON text without braces. The
- * caller frees the text. */
-static char *dump_members(const json_t *object, size_t first, size_t end)
-{
-    json_t *part = json_object();
+    struct strbuf text = {.count = 0};
     for (size_t i = first; i < end; i++) {
-        json_t *member = json_object_get(object, names[i]);
-        if (member != NULL) cli_json_put(part, names[i], json_incref(member));
+        if (members[i].count == 0) continue;
+        add(&text, text.count > 0 ? ",\"" : "\"");
+        add(&text, line_names[i]);
+        add(&text, "\":");
+        strbuf_add(&text, members[i]);
     }
-    char *text = json_dumps(part, JSON_COMPACT);
-    json_decref(part);
-    if (text == NULL) return NULL;
-    size_t count = strlen(text);
-    memmove(text, text + 1, count - 2);
-    text[count - 2] = '\0';
-    return text;
+    return (char *)text.data;
 }
 
 static enum import_kind parse_end(const json_t *object, struct import_end *out_end, char *reason)
@@ -106,26 +168,24 @@ static enum import_kind parse_end(const json_t *object, struct import_end *out_e
     return IMPORT_END;
 }
 
-static enum import_kind parse_row(const json_t *object, struct import_row *row, char *reason)
+static enum import_kind parse_row(const struct bytes *members, struct import_row *row, char *reason)
 {
-    if (!has_valid_members(object)) {
-        return damaged(reason,
-                       "expected the strings key and value, and optionally key_encoding and "
-                       "encoding (utf-8 or base64), a printable content_type and a ttl");
+    struct cli_bytes type = decode_text(members[IMPORT_CONTENT_TYPE]);
+    row->content_type = (char *)type.data;
+    if (!is_encoding(members[IMPORT_KEY_ENCODING]) || !is_encoding(members[IMPORT_ENCODING]) ||
+        (members[IMPORT_CONTENT_TYPE].count > 0 &&
+         !import_accepts_content_type(bytes_make(type.data, type.count)))) {
+        return wrong_members(reason);
     }
-    const json_t *ttl = json_object_get(object, "ttl");
-    if (ttl != NULL && (json_integer_value(ttl) < 1 || json_integer_value(ttl) > TTL_S_MAX)) {
+    uint64_t ttl_s = 0;
+    if (members[IMPORT_TTL].count > 0 &&
+        (!parse_u64(members[IMPORT_TTL], &ttl_s) || ttl_s < 1 || ttl_s > TTL_S_MAX)) {
         return damaged(reason, "its ttl is not a whole number from 1 to 1000000000");
     }
 
-    row->ttl_s = (uint32_t)json_integer_value(ttl);
-    const char *content_type = json_string_value(json_object_get(object, "content_type"));
-    row->key = cli_decode(object, "key", "key_encoding");
-    row->value = cli_decode(object, "value", "encoding");
-    row->content_type = content_type != NULL ? strdup(content_type) : NULL;
-    row->key_json = dump_members(object, 0, KEY_NAMES);
-    row->value_json = dump_members(object, KEY_NAMES, NAMES_COUNT);
-
+    row->ttl_s = (uint32_t)ttl_s;
+    row->key = decode(members[IMPORT_KEY], members[IMPORT_KEY_ENCODING]);
+    row->value = decode(members[IMPORT_VALUE], members[IMPORT_ENCODING]);
     if (row->key.data == NULL || row->key.count == 0) {
         return damaged(reason, "its key is missing, empty or malformed");
     }
@@ -136,17 +196,19 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
     if (row->value.count > VALUE_BYTES_MAX) {
         return too_large(reason, "the value is larger than 2 MiB");
     }
-    if (row->key_json == NULL || row->value_json == NULL) return damaged(reason, "out of memory");
 
+    row->key_json = join_members(members, IMPORT_KEY, IMPORT_VALUE);
+    row->value_json = join_members(members, IMPORT_VALUE, IMPORT_MEMBERS_COUNT);
     row->json_bytes = KEY_TIMES * strlen(row->key_json) + strlen(row->value_json) + FIXED_BYTES;
     return IMPORT_ROW;
 }
 
-enum import_kind import_row_of_object(const json_t *object, struct import_row *out_row,
-                                      char out_reason[IMPORT_REASON_BYTES])
+enum import_kind import_row_of_members(const struct bytes members[IMPORT_MEMBERS_COUNT],
+                                       struct import_row *out_row,
+                                       char out_reason[IMPORT_REASON_BYTES])
 {
     *out_row = (struct import_row){.position = 0};
-    enum import_kind kind = parse_row(object, out_row, out_reason);
+    enum import_kind kind = parse_row(members, out_row, out_reason);
     if (kind != IMPORT_ROW) import_row_clear(out_row);
     return kind;
 }
@@ -154,8 +216,13 @@ enum import_kind import_row_of_object(const json_t *object, struct import_row *o
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
                                   struct import_end *out_end, char out_reason[IMPORT_REASON_BYTES])
 {
-    json_error_t error;
-    json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, &error);
+    struct bytes members[IMPORT_MEMBERS_COUNT];
+    if (import_find_members(bytes_make(line, line_bytes), line_names, IMPORT_MEMBERS_COUNT,
+                            members)) {
+        return import_row_of_members(members, out_row, out_reason);
+    }
+
+    json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, NULL);
     enum import_kind kind;
     *out_row = (struct import_row){.position = 0};
     if (!json_is_object(object)) {
@@ -163,10 +230,24 @@ enum import_kind import_row_parse(const char *line, size_t line_bytes, struct im
     } else if (json_object_get(object, "keys") != NULL) {
         kind = parse_end(object, out_end, out_reason);
     } else {
-        kind = import_row_of_object(object, out_row, out_reason);
+        kind = wrong_members(out_reason);
     }
     json_decref(object);
     return kind;
+}
+
+bool import_row_of_result(struct bytes result, struct import_row *out_row)
+{
+    enum { VALUE, ENCODING, CONTENT_TYPE, REVISION, COUNT };
+    static const char *const names[COUNT] = {"value", "encoding", "content_type", "revision"};
+    struct bytes members[COUNT];
+    (void)import_find_members(result, names, COUNT, members); /* A result has more members. */
+
+    *out_row = (struct import_row){.value = decode(members[VALUE], members[ENCODING])};
+    if (out_row->value.data == NULL) return false;
+    out_row->content_type = (char *)decode_text(members[CONTENT_TYPE]).data;
+    (void)parse_u64(members[REVISION], &out_row->revision); /* With 0, the next write fails. */
+    return true;
 }
 
 void import_row_clear(struct import_row *row)
@@ -187,11 +268,6 @@ bool import_row_is_equal(const struct import_row *row, const uint8_t *value, siz
     const char *found = content_type != NULL && content_type[0] != '\0' ? content_type : none;
     return row->value.count == value_bytes && strcmp(wanted, found) == 0 &&
            (value_bytes == 0 || memcmp(row->value.data, value, value_bytes) == 0);
-}
-
-static void add(struct strbuf *text, const char *string)
-{
-    strbuf_add(text, bytes_make(string, strlen(string)));
 }
 
 /* ---- /kvs ---- */

@@ -2,7 +2,7 @@
  *
  * Role:       Parses lines in the format of `trilith export`, and builds the
  *             transactions that write their keys.
- * Thread:     one.
+ * Thread:     one for each row.
  */
 
 #ifndef TRILITH_IMPORT_ROW_H
@@ -25,6 +25,7 @@ struct import_row {
     uint64_t revision;  /* the key's expected revision in the cluster; 0 if absent */
     bool is_key_only;   /* true if etcd gave no value: an empty value, or --keys-only */
     bool is_settled;    /* true if the row needs no further request */
+    bool is_in_doubt;   /* true if a write of the row has had an unknown outcome */
 };
 
 /* The content of an export's last line. */
@@ -43,9 +44,30 @@ enum import_kind {
  * is set, and otherwise out_reason says what is wrong. */
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
                                   struct import_end *out_end, char out_reason[IMPORT_REASON_BYTES]);
-/* Parses an object with the members of a line. Never returns IMPORT_END. */
-enum import_kind import_row_of_object(const struct json_t *object, struct import_row *out_row,
-                                      char out_reason[IMPORT_REASON_BYTES]);
+
+/* The members of a line. Those of the key come first. */
+enum import_member {
+    IMPORT_KEY,
+    IMPORT_KEY_ENCODING,
+    IMPORT_VALUE,
+    IMPORT_ENCODING,
+    IMPORT_CONTENT_TYPE,
+    IMPORT_TTL,
+    IMPORT_MEMBERS_COUNT
+};
+/* Finds the JSON text of each named member of an object, which is empty if the member is absent.
+ * Returns whether `text` is a JSON object without other members, and with no member twice. */
+bool import_find_members(struct bytes text, const char *const *names, size_t names_count,
+                         struct bytes *out_members);
+/* Returns whether a member that import_find_members() has looked for is a string. */
+bool import_is_string(struct bytes member);
+/* Makes a row from the JSON texts of a line's members. Never returns IMPORT_END. */
+enum import_kind import_row_of_members(const struct bytes members[IMPORT_MEMBERS_COUNT],
+                                       struct import_row *out_row,
+                                       char out_reason[IMPORT_REASON_BYTES]);
+/* Makes a row with the value, the content type and the revision in the JSON result of a
+ * transaction's get. Returns false if the result has no value, because the key is absent. */
+bool import_row_of_result(struct bytes result, struct import_row *out_row);
 void import_row_clear(struct import_row *row);
 
 /* Returns whether the row has this value and content type. A missing content type counts as

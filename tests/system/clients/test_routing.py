@@ -196,7 +196,8 @@ def test_wrong_address_of_a_leader_gets_no_key_and_no_token(plain, fake, tmp_pat
         assert len(fake.asked) == 1
         import_lines(proxy)
         assert {asked[:2] for asked in fake.asked} == {("GET", "/v1/tablets")}
-        assert len(fake.asked) == 2 or (not fake.is_silent and len(fake.asked) < 8)
+        # Each of the import's four clients checks the address itself.
+        assert 1 <= len(fake.asked) - 1 <= 4 * (1 if fake.is_silent else 6)
 
 
 def start_load(entry, key):

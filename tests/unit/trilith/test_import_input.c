@@ -123,6 +123,24 @@ Test(import_input, a_broken_structure_ends_the_input)
     expect("{\"keys\":0}\n{\"keys\":0}\n", "failed", "more follows");
 }
 
+Test(import_input, a_block_may_end_at_any_byte)
+{
+    static const char *const parts[][3] = {
+        {"{\"key\":\"a\",", "\"value\":\"b\"}\n{\"key\":\"\\\"\",\"value\":\"\"}\n{\"keys\":2}\n",
+         "a=b \"= end"},
+        {"[", consul + 1, "dir/= dir/]}\"<\\=v end"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(parts); i++) {
+        for (size_t count = 0; count <= strlen(parts[i][1]); count++) {
+            char *text;
+            int blanks_count = (int)(IMPORT_BUFFER_BYTES - strlen(parts[i][0]) - count);
+            cr_assert_gt(asprintf(&text, "%s%*s%s", parts[i][0], blanks_count, "", parts[i][1]), 0);
+            expect(text, parts[i][2], NULL);
+            free(text);
+        }
+    }
+}
+
 Test(import_input, an_oversized_entry_is_skipped_in_bounded_memory)
 {
     char *text;

@@ -43,6 +43,11 @@ Test(import_row, text_and_bytes_are_what_they_were)
     expect_bytes(&row.value, "\0\xff\0", 3);
     cr_assert_null(row.content_type);
     import_row_clear(&row);
+    row = row_of(
+        " { \"encoding\" : \"base64\", \"value\": \"\\/w==\", \"key\": \"\\ud83e\\uddf1\" }\r");
+    expect_bytes(&row.key, "\xf0\x9f\xa7\xb1", 4);
+    expect_bytes(&row.value, "\xff", 1);
+    import_row_clear(&row);
     row = row_of("{\"key\":\"keys\",\"encoding\":\"utf-8\",\"value\":\"\"}");
     expect_bytes(&row.key, "keys", 4);
     cr_assert_eq(row.value.count, 0);
@@ -74,6 +79,9 @@ Test(import_row, what_is_no_row_is_refused)
         "{\"key\":\"a\",\"value\":\"Y Q=\",\"encoding\":\"base64\"}",
         "{\"key\":\"a\",\"value\":\"YQ==YQ==\",\"encoding\":\"base64\"}",
         "{\"key\":\"===\",\"key_encoding\":\"base64\",\"value\":\"b\"}",
+        "{\"key\":\"a\",\"value\":\"\\ud83e\"}",
+        "{\"key\":\"a\",\"value\":\"b\",\"encoding\":null}",
+        "{\"key\":\"a\",\"value\":\"b\",\"content_type\":1}",
         /* A content type must be valid as an HTTP header value. */
         "{\"key\":\"a\",\"value\":\"b\",\"content_type\":\"\"}",
         "{\"key\":\"a\",\"value\":\"b\",\"content_type\":\"a/b\\r\\nIf-Match: *\"}",
@@ -135,6 +143,20 @@ Test(import_row, without_a_content_type_it_is_bytes)
     cr_assert_not(import_row_is_equal(&row, (const uint8_t *)"c", 1, NULL));
     cr_assert_not(import_row_is_equal(&row, (const uint8_t *)"bb", 2, NULL));
     import_row_clear(&row);
+}
+
+Test(import_row, a_result_has_the_current_value)
+{
+    struct import_row row;
+    cr_assert(import_row_of_result(bytes_of("{\"key\":\"a\",\"exists\":true,\"value\":\"/w==\","
+                                            "\"encoding\":\"base64\",\"new\":{\"revision\":1},"
+                                            "\"content_type\":\"a/b\",\"revision\":7}"),
+                                   &row));
+    expect_bytes(&row.value, "\xff", 1);
+    cr_assert_str_eq(row.content_type, "a/b");
+    cr_assert_eq(row.revision, 7);
+    import_row_clear(&row);
+    cr_assert_not(import_row_of_result(bytes_of("{\"key\":\"a\",\"exists\":false}"), &row));
 }
 
 Test(import_row, a_transaction_writes_what_is_not_settled)
