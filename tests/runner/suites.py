@@ -303,6 +303,7 @@ ON_REQUEST = [
     Step("bench-archive", pytest("log_archive", MEASURE)),
     Step("bench-cold", install("fio") + "bench/cold.py"),
     Step("bench-dashboard", pytest("overview", MEASURE)),
+    Step("bench-import", "bench/import.py"),
     Step("bench-kubernetes", f"{KUBERNETES}bench/compare_kubernetes.py --bin {KUBERNETES_BIN}"),
     Step("bench-links", "bench/links.py --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd"),
     Step("bench-memory", "bench/memory.py"),
