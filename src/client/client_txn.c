@@ -11,6 +11,12 @@
 
 static bool has_failed_condition(const struct trilith_response *response)
 {
+    /* Nodes send this member first, and parsing all results only for it would be most of the cost
+     * of a large transaction. */
+    static const char yes[] = "{\"succeeded\":true", no[] = "{\"succeeded\":false";
+    if (strncmp((const char *)response->body, yes, sizeof yes - 1) == 0) return false;
+    if (strncmp((const char *)response->body, no, sizeof no - 1) == 0) return true;
+
     /* Allow NUL bytes, which may occur in the values that the transaction has read. */
     json_t *root =
         json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
