@@ -16,7 +16,9 @@ Without sides: trilith, single, grpc, and etcd and redis if they are installed.
 
 A load is put or get and a number of connections to the leader: put64, get64, put1. follower-get64
 goes to a follower instead. put64@2000 has a fixed rate of 2,000 requests a second, and its
-latencies count from the scheduled times.
+latencies count from the scheduled times. The sides grpc and etcd also have the loads count (of all
+keys), page (the first 10 rows, with that count) and batch (a transaction of 100 random keys, which
+needs --value-bytes 128 or less).
 
 All servers run all the time, and one side is under load at a time. Reads are linearizable. "CPU" is
 the processor time of all processes of a side for one request, in us: it depends less on the rest of
@@ -64,7 +66,8 @@ os.environ["PATH"] += os.pathsep + os.path.join(ROOT, "build-tools", "bin")
 
 LOADS, DISTANT_LOADS = "put64,get64,put1", "follower-get1,get64,follower-get64"
 LOAD_PATTERN = (
-    r"(?P<follower>follower-)?(?P<mode>put|get)(?P<connections>[1-9]\d*)(@(?P<rate>[1-9]\d*))?"
+    r"(?P<follower>follower-)?(?P<mode>put|get|count|page|batch)"
+    r"(?P<connections>[1-9]\d*)(@(?P<rate>[1-9]\d*))?"
 )
 SLICE_S = 0.025
 INSTALL = {
@@ -541,8 +544,8 @@ def main():
     ]
     if None in loads:
         parser.error(
-            "--loads: a load is [follower-]put or [follower-]get, a number of connections, "
-            "and optionally @RATE"
+            "--loads: a load is optionally follower-, then put, get, count, page or batch, "
+            "a number of connections, and optionally @RATE"
         )
     if any(
         int(load["connections"]) > 1000 or int(load["rate"] or 0) > 10_000_000 for load in loads

@@ -2,11 +2,14 @@
 
 #include "protocols.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "load/load.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/prng.h"
 
 /* ---- Redis: RESP 2 ---- */
 
@@ -68,6 +71,11 @@ const struct protocol redis_protocol = {
 #define WINDOW_BYTES_MAX 0x7fffffffu
 #define WINDOW_BYTES_INITIAL 65535u
 #define GRPC_HEADER_BYTES 5u
+#define RANGE_PATH "/etcdserverpb.KV/Range"
+#define PUT_PATH "/etcdserverpb.KV/Put"
+#define TXN_PATH "/etcdserverpb.KV/Txn"
+#define NAME_BYTES 64u
+#define PAGE_ROWS 10
 
 enum frame_type {
     FRAME_DATA = 0,
@@ -104,8 +112,8 @@ static char *write_frame(char *out, size_t payload_bytes, enum frame_type type, 
     return write_u32(out, stream);
 }
 
-/* Writes a one-byte length and the text. All HPACK strings and protobuf fields written this way are
- * shorter than 128 bytes. */
+/* Writes a one-byte length and the text. All HPACK strings written this way are shorter than 128
+ * bytes. */
 static char *write_text(char *out, const char *text)
 {
     size_t count = strlen(text);
@@ -165,43 +173,114 @@ static char *write_headers(char *out, const char *path, bool is_first)
     return write_text(out, "trailers");
 }
 
-static size_t write_etcd(struct response *response, char *out_request, const char *key,
-                         const char *value, size_t value_bytes)
+/* Writes the frames of a call up to its message, and returns the place of that message. */
+static char *begin_call(struct response *response, char *out, const char *path, bool is_get)
 {
     bool is_first = response->stream == 0;
-    char *out = is_first ? write_greeting(out_request) : write_owed(response, out_request);
+    out = is_first ? write_greeting(out) : write_owed(response, out);
     response->stream = is_first ? 1 : response->stream + 2;
-    response->is_get = value == NULL;
+    response->is_get = is_get;
     /* A gRPC call counts as failed until data arrives, because errors have no data. */
     response->status = 500;
 
-    const char *path = value == NULL ? "/etcdserverpb.KV/Range" : "/etcdserverpb.KV/Put";
     char *headers = out + FRAME_HEADER_BYTES;
     char *end = write_headers(headers, path, is_first);
     (void)write_frame(out, (size_t)(end - headers), FRAME_HEADERS, FLAG_END_HEADERS,
                       response->stream);
+    return end + FRAME_HEADER_BYTES + GRPC_HEADER_BYTES;
+}
 
-    /* RangeRequest and PutRequest: field 1 is the key, field 2 of a put the value. */
-    char *message = end + FRAME_HEADER_BYTES + GRPC_HEADER_BYTES;
-    char *at = message;
-    *at++ = 0x0a;
-    at = write_text(at, key);
-    if (value != NULL) {
-        *at++ = 0x12;
-        for (size_t rest = value_bytes;; rest >>= 7) {
-            *at++ = (char)(rest < 128 ? rest : (rest & 127) | 128);
-            if (rest < 128) break;
-        }
-        memcpy(at, value, value_bytes);
-        at += value_bytes;
+/* Writes the headers before the message of a call, which ends at `end`. */
+static void end_call(const struct response *response, char *message, const char *end)
+{
+    size_t message_bytes = (size_t)(end - message);
+    char *out = write_frame(message - GRPC_HEADER_BYTES - FRAME_HEADER_BYTES,
+                            GRPC_HEADER_BYTES + message_bytes, FRAME_DATA, FLAG_END_STREAM,
+                            response->stream);
+    *out = 0; /* the gRPC message is not compressed */
+    (void)write_u32(out + 1, (uint32_t)message_bytes);
+}
+
+/* Writes a protobuf field that has a length: a string or a message. */
+static char *write_field(char *out, unsigned number, const char *data, size_t count)
+{
+    *out++ = (char)(number << 3 | 2);
+    for (size_t rest = count;; rest >>= 7) {
+        *out++ = (char)(rest < 128 ? rest : (rest & 127) | 128);
+        if (rest < 128) break;
     }
+    memcpy(out, data, count);
+    return out + count;
+}
 
-    size_t message_bytes = (size_t)(at - message);
-    end = write_frame(end, GRPC_HEADER_BYTES + message_bytes, FRAME_DATA, FLAG_END_STREAM,
-                      response->stream);
-    *end = 0; /* the gRPC message is not compressed */
-    (void)write_u32(end + 1, (uint32_t)message_bytes);
-    return (size_t)(at - out_request);
+/* Writes a RangeRequest or PutRequest: field 1 is the key, field 2 the range's end or the value. */
+static char *write_pair(char *out, const char *key, const char *second, size_t second_bytes)
+{
+    out = write_field(out, 1, key, strlen(key));
+    return second != NULL ? write_field(out, 2, second, second_bytes) : out;
+}
+
+static size_t write_etcd(struct response *response, char *out_request, const char *key,
+                         const char *value, size_t value_bytes)
+{
+    char *message =
+        begin_call(response, out_request, value == NULL ? RANGE_PATH : PUT_PATH, value == NULL);
+    char *end = write_pair(message, key, value, value_bytes);
+    end_call(response, message, end);
+    return (size_t)(end - out_request);
+}
+
+static const char *name_of(const struct load_settings *settings, uint64_t key,
+                           char out_name[NAME_BYTES])
+{
+    (void)snprintf(out_name, NAME_BYTES, "%s%010" PRIu64, settings->family->path, key);
+    return out_name;
+}
+
+/* Writes a RangeRequest for all keys. A page that began at a random key would mostly reuse a count
+ * that Trilith has remembered, because no write changes the revision. */
+static char *write_range(char *out, const struct load_settings *settings)
+{
+    bool is_page = settings->mode == LOAD_PAGE;
+    char start[NAME_BYTES], end[NAME_BYTES];
+    (void)name_of(settings, 0, start);
+    out = write_pair(out, start, end, strlen(name_of(settings, settings->keys_count, end)));
+    *out++ = is_page ? 3 << 3 : 9 << 3; /* the field `limit` or `count_only` */
+    *out++ = is_page ? PAGE_ROWS : 1;
+    return out;
+}
+
+/* Writes a TxnRequest that puts random keys. They all differ, as etcd requires. */
+static char *write_batch(char *out, const struct load_settings *settings, struct prng *prng,
+                         const char *value)
+{
+    uint64_t keys[LOAD_BATCH_KEYS];
+    for (uint32_t count = 0; count < LOAD_BATCH_KEYS;) {
+        keys[count] = prng_below(prng, settings->keys_count);
+        uint32_t first = 0;
+        while (keys[first] != keys[count]) first++;
+        if (first < count) continue;
+
+        /* Field 2 is `request_put` in a RequestOp, and `success` in a TxnRequest. */
+        char name[NAME_BYTES], put[2 * NAME_BYTES + BATCH_VALUE_BYTES_MAX], op[sizeof put];
+        char *end =
+            write_pair(put, name_of(settings, keys[count++], name), value, settings->value_bytes);
+        end = write_field(op, 2, put, (size_t)(end - put));
+        out = write_field(out, 2, op, (size_t)(end - op));
+    }
+    return out;
+}
+
+static size_t write_etcd_many(struct response *response, char *out_request,
+                              const struct load_settings *settings, struct prng *prng,
+                              const char *value)
+{
+    bool is_batch = settings->mode == LOAD_BATCH;
+    char *message = begin_call(response, out_request, is_batch ? TXN_PATH : RANGE_PATH, !is_batch);
+    char *end =
+        is_batch ? write_batch(message, settings, prng, value) : write_range(message, settings);
+    end_call(response, message, end);
+    return (size_t)(end - out_request);
 }
 
 /* A RangeResponse begins with a header (field 1, shorter than 128 bytes). If the key exists, its
@@ -270,5 +349,7 @@ static bool consume_etcd(struct response *response, const char *data, size_t cou
     return is_complete;
 }
 
-const struct protocol etcd_protocol = {
-    .value_bytes_max = FRAME_BYTES_MAX - 256, .write = write_etcd, .consume = consume_etcd};
+const struct protocol etcd_protocol = {.value_bytes_max = FRAME_BYTES_MAX - 256,
+                                       .write = write_etcd,
+                                       .write_many = write_etcd_many,
+                                       .consume = consume_etcd};

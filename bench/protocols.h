@@ -5,6 +5,8 @@
 
 #include "load/protocol.h"
 
+#define BATCH_VALUE_BYTES_MAX 128u /* keeps a request of LOAD_BATCH within one frame of HTTP/2 */
+
 extern const struct protocol redis_protocol;
 extern const struct protocol etcd_protocol;
 

@@ -35,7 +35,8 @@ static const struct argp_option options[] = {
     {"rate", OPTION_RATE, "N", 0, "requests a second; latencies count from the scheduled times", 0},
     {"keys", 'k', "N", 0, "uniform keys (100000)", 0},
     {"value-bytes", 'v', "N", 0, "size of values (256)", 0},
-    {"mode", 'm', "MODE", 0, "put (the default), get, mixed, transfer or tagged-transfer", 0},
+    {"mode", 'm', "MODE", 0,
+     "put (the default), get, mixed, transfer, tagged-transfer, count, page or batch", 0},
     {"family", 'a', "FAMILY", 0,
      "kv, key-value-store or kvs: where keys are (kv); redis or etcd: another server", 0},
     {"idempotency", 'i', "KIND", 0,
@@ -93,9 +94,29 @@ static enum load_mode parse_mode(struct argp_state *state, const char *text)
     if (strcmp(text, "mixed") == 0) return LOAD_MIXED;
     if (strcmp(text, "transfer") == 0) return LOAD_TRANSFER;
     if (strcmp(text, "tagged-transfer") == 0) return LOAD_TAGGED_TRANSFER;
+    if (strcmp(text, "count") == 0) return LOAD_COUNT;
+    if (strcmp(text, "page") == 0) return LOAD_PAGE;
+    if (strcmp(text, "batch") == 0) return LOAD_BATCH;
     if (strcmp(text, "put") != 0)
-        argp_error(state, "--mode is put, get, mixed, transfer or tagged-transfer");
+        argp_error(state,
+                   "--mode is put, get, mixed, transfer, tagged-transfer, count, page or batch");
     return LOAD_PUT;
+}
+
+static void check_mode(struct argp_state *state, const struct load_settings *settings)
+{
+    const struct protocol *protocol = settings->family->protocol;
+    if (settings->mode >= LOAD_COUNT) {
+        if (protocol == NULL || protocol->write_many == NULL)
+            argp_error(state, "count, page and batch need --family etcd");
+    } else if (settings->mode >= LOAD_TRANSFER && settings->family != &load_kv_family) {
+        argp_error(state, "transfers need --family kv");
+    }
+    if (settings->mode == LOAD_BATCH &&
+        (settings->keys_count < LOAD_BATCH_KEYS || settings->value_bytes > BATCH_VALUE_BYTES_MAX)) {
+        argp_error(state, "a batch needs at least %u keys, and values of at most %u bytes",
+                   LOAD_BATCH_KEYS, BATCH_VALUE_BYTES_MAX);
+    }
 }
 
 static enum load_idempotency parse_idempotency(struct argp_state *state, const char *text)
@@ -182,6 +203,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     case 'm':
         settings->mode = parse_mode(state, text);
         break;
+    case ARGP_KEY_END:
+        check_mode(state, settings);
+        break;
     default:
         return ARGP_ERR_UNKNOWN;
     }
@@ -203,10 +227,6 @@ int main(int argc, char **argv)
     if (protocol != NULL && settings.value_bytes > protocol->value_bytes_max) {
         (void)fprintf(stderr, "trilith-bench: values for %s have at most %zu bytes\n",
                       settings.family->name, protocol->value_bytes_max);
-        return 2;
-    }
-    if (settings.mode >= LOAD_TRANSFER && strcmp(settings.family->name, "kv") != 0) {
-        (void)fprintf(stderr, "trilith-bench: transfers need --family kv\n");
         return 2;
     }
     if (protocol != NULL && arguments.has_credentials) {

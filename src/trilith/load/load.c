@@ -419,6 +419,9 @@ static void write_request(struct connection *c)
     const struct load_family *family = bench.settings->family;
     if (family->protocol == NULL) {
         write_http(c);
+    } else if (c->mode >= LOAD_COUNT) {
+        c->request_bytes = family->protocol->write_many(&c->response, c->request, bench.settings,
+                                                        &bench.prng, bench.body);
     } else {
         TL_ASSERT(c->mode != LOAD_DELETE);
         char name[64];
@@ -823,10 +826,11 @@ static void drop_silent(uint64_t now)
 
 static void begin_connections(void)
 {
+    size_t keys_count = bench.settings->mode == LOAD_BATCH ? LOAD_BATCH_KEYS : 1;
     bench.connections_count = bench.settings->connections_count;
     for (uint32_t i = 0; i < bench.settings->connections_count; i++) {
         struct connection *c = &bench.connections[i];
-        char *request = malloc(bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX);
+        char *request = malloc(keys_count * (bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX));
         if (request == NULL) err(1, "malloc");
         *c = (struct connection){.fd = -1,
                                  .request = request,

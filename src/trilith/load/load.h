@@ -24,10 +24,21 @@
 #define LOAD_KEYS_MAX 1000000000u
 #define LOAD_QUERY_BYTES_MAX 512u
 #define LOAD_VALUE_BYTES_MAX (1024u * 1024u)
+#define LOAD_BATCH_KEYS 100u
 
 /* A transfer is a transaction that increments two keys. A tagged transfer has both in one tablet.
- * Transfers need the family kv. */
-enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE, LOAD_TRANSFER, LOAD_TAGGED_TRANSFER };
+ * Transfers need the family kv. The modes after them need a protocol with write_many(). */
+enum load_mode {
+    LOAD_PUT,
+    LOAD_GET,
+    LOAD_MIXED,
+    LOAD_DELETE,
+    LOAD_TRANSFER,
+    LOAD_TAGGED_TRANSFER,
+    LOAD_COUNT, /* counts all keys */
+    LOAD_PAGE,  /* reads the first rows, and counts all keys */
+    LOAD_BATCH, /* puts LOAD_BATCH_KEYS random keys in a transaction */
+};
 
 /* The Idempotency-Key of a write: a session for each connection, a new key each time, or none. */
 enum load_idempotency { LOAD_SESSIONS, LOAD_PLAIN_KEYS, LOAD_NO_KEYS };

@@ -1,6 +1,6 @@
 /* protocol.h - requests and responses of other stores, for comparisons with them.
  *
- * Role:       The bytes of a put or a get, and where its response ends; see bench/protocols.c.
+ * Role:       The bytes of a request, and where its response ends; see bench/protocols.c.
  *             One request at a time on a connection.
  * Thread:     one.
  */
@@ -13,7 +13,7 @@
 #include <stdint.h>
 
 #define RESPONSE_HEAD_BYTES_MAX 8192u
-/* The maximum size of a request without its value. */
+/* The maximum size of a request for one key, without its value. */
 #define REQUEST_HEAD_BYTES_MAX 1024u
 
 /* The response that a connection waits for, and the connection's protocol state. All zeros for a
@@ -35,11 +35,19 @@ struct response {
     uint64_t unacknowledged_bytes; /* received bytes not yet returned to the connection's window */
 };
 
+struct load_settings;
+struct prng;
+
 struct protocol {
     size_t value_bytes_max;
     /* Writes a put, or a get if `value` is NULL. Returns the length of the request. */
     size_t (*write)(struct response *response, char *out_request, const char *key,
                     const char *value, size_t value_bytes);
+    /* Writes a request of LOAD_COUNT, LOAD_PAGE or LOAD_BATCH, and returns its length. NULL if the
+     * protocol lacks these modes. */
+    size_t (*write_many)(struct response *response, char *out_request,
+                         const struct load_settings *settings, struct prng *prng,
+                         const char *value);
     /* Consumes received bytes. Returns true if the response is complete. */
     bool (*consume)(struct response *response, const char *data, size_t count);
 };
