@@ -236,6 +236,11 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
     return TL_OK;
 }
 
+bool row_has_key_checksum(struct bytes row)
+{
+    return row.count >= ROW_HEADER_BYTES && get_u64(row.data + AT_KEY_CHECKSUM) != 0;
+}
+
 struct bytes row_content_type(struct bytes row, const struct row_header *header)
 {
     TL_ASSERT(row.count >= ROW_HEADER_BYTES + header->content_type_bytes);

@@ -8,6 +8,10 @@
 
 #include "src/store/env/lmdb_walk.h"
 #include "trilith/store/file_check.h"
+#include "trilith/store/revision_scan.h"
+#include "trilith/store/scan.h"
+
+#define COUNTS_PER_COMPARISON 4u
 
 struct tl_fault fault;
 
@@ -114,6 +118,112 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     return true;
 }
 
+static bool on_counted_row(void *context, struct bytes key, struct bytes row)
+{
+    (void)key, (void)row;
+    ++*(uint64_t *)context;
+    return true;
+}
+
+static void on_skipped(void *context, uint32_t rows_count)
+{
+    *(uint64_t *)context += rows_count;
+}
+
+static bool is_time_up(void *context)
+{
+    (void)context;
+    return one_in(16);
+}
+
+static uint64_t count_in_model(const struct model *model, const struct scan_range *range,
+                               raft_index index)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < model->keys_count; i++) {
+        struct bytes key = buf_bytes(model->keys[i].key);
+        if (!bytes_are_within(key, range->start, range->end)) continue;
+        const struct model_version *version = model_find(model, key, index);
+        count += version != NULL && version->exists;
+    }
+    return count;
+}
+
+/* Counts the current keys of a range in pages of random sizes. */
+static void compare_count(const struct replica *replica, struct view_reader *reader,
+                          struct scan_range range)
+{
+    uint64_t expected = count_in_model(&replica->run->model, &range, replica->state.group.index);
+    uint64_t count = 0;
+    for (bool is_last = false; !is_last;) {
+        struct scan_page page = {.range = range,
+                                 .rows_max = any_size(10000),
+                                 .bytes_max = SIZE_MAX,
+                                 .is_time_up = is_time_up};
+        REQUIRE_OK(scan_run(reader, &page, &fault));
+        count += page.rows_count;
+        is_last = page.is_last;
+        range.after = bytes_make(page.next, page.next_bytes);
+    }
+    SAME(count, expected);
+}
+
+/* Returns whether a restore has loaded a row with a revision that the group had not reached at
+ * `index`. A scan at that index would conclude that the row was written later. */
+static bool has_future_row(const struct model *model, raft_index index)
+{
+    for (size_t i = 0; i < model->keys_count; i++) {
+        const struct model_version *version =
+            model_find(model, buf_bytes(model->keys[i].key), index);
+        if (version != NULL && version->header.revision > model_step(model, index)->revision)
+            return true;
+    }
+    return false;
+}
+
+/* Counts the keys that a range had at a random index, unless the histories are too short. */
+static void compare_past_count(const struct replica *replica, struct view_reader *reader,
+                               const struct scan_range *range)
+{
+    const struct kv_state *state = &replica->state;
+    const struct model *model = &replica->run->model;
+    raft_index index = state->group.index + 1 - any_size((uint32_t)state->group.index);
+    if (has_future_row(model, index)) return;
+
+    uint64_t past_count = 0;
+    struct revision_scan scan = {.start = range->start,
+                                 .end = range->end,
+                                 .has_no_rows = true,
+                                 .revision = model_step(model, index)->revision,
+                                 .on_row = on_counted_row,
+                                 .on_skipped = on_skipped,
+                                 .is_time_up = is_time_up,
+                                 .context = &past_count};
+    enum tl_err err = TL_OK;
+    for (bool is_done = false; err == TL_OK && !is_done;) {
+        err = revision_scan_run(&scan, reader, state->history, state->deletions,
+                                state->group.revision, &is_done, &fault);
+    }
+    revision_scan_deinit(&scan);
+    if (err == TL_ERR_COMPACTED && scan.revision + 1 < history_first(state->history)) return;
+    require_ok(err, "revision_scan_run()");
+    SAME(past_count, count_in_model(model, range, index));
+}
+
+static void compare_counts(const struct replica *replica, struct view_reader *reader)
+{
+    static const uint8_t lowest_key[] = {0};
+    const struct model *model = &replica->run->model;
+    if (model->keys_count == 0 || replica->state.group.index == 0) return;
+    for (uint32_t i = 0; i < COUNTS_PER_COMPARISON; i++) {
+        struct scan_range range = {.start = bytes_make(lowest_key, 1)};
+        if (one_in(2)) range.start = buf_bytes(model->keys[below(model->keys_count)].key);
+        if (one_in(2)) range.end = buf_bytes(model->keys[below(model->keys_count)].key);
+        compare_count(replica, reader, range);
+        compare_past_count(replica, reader, &range);
+    }
+}
+
 static void compare_rows(const struct replica *replica)
 {
     const struct model *model = &replica->run->model;
@@ -135,6 +245,7 @@ static void compare_rows(const struct replica *replica)
         if (err != TL_ERR_NOT_FOUND) require_ok(err, "view_get()");
         HOLDS(is_version(row, key, model_find(model, key, index)));
     }
+    compare_counts(replica, reader);
     view_end(reader);
     view_reader_destroy(reader);
 }

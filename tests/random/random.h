@@ -111,7 +111,7 @@ extern struct tl_fault fault;
 void compare_step(struct replica *replica, const struct kv_result *result);
 /* Checks that the LMDB file in `dir` has pages of old_page_bytes, or of 4 KiB if that is 0. */
 void compare_page_size(const char *dir, uint32_t old_page_bytes);
-/* Compares all rows and events, and checks the table's file. */
+/* Compares all rows and events and some counts, and checks the table's file. */
 void compare_all(struct replica *replica);
 
 /* ---- run.c ---- */

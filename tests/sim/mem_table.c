@@ -396,6 +396,15 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
     return TL_OK;
 }
 
+uint64_t table_reader_revision(const struct table_reader *reader)
+{
+    const struct buf *meta = version_find(reader->version, meta_key());
+    struct group_state state = {.revision = 0};
+    struct bytes conf;
+    if (meta != NULL) TL_ASSERT(group_state_decode(buf_bytes(meta), &state, &conf) == TL_OK);
+    return state.revision;
+}
+
 void table_reader_end(struct table_reader *reader)
 {
     mem_table_version_release(TL_TAKE(&reader->version));
@@ -511,6 +520,21 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     TL_ASSERT(cursor->is_found);
     size_t at = version_search(cursor->reader->version, cursor->env_key);
     return cursor_set(cursor, cursor->is_reverse ? at - 1 : at + 1, out_fault);
+}
+
+/* Skips at most three rows, so that the small ranges of a simulation take several runs. */
+enum tl_err table_cursor_skip(struct table_cursor *cursor, struct bytes *last, struct bytes end,
+                              uint64_t rows_max, uint32_t *out_count, struct tl_fault *out_fault)
+{
+    enum tl_err err = TL_OK;
+    for (*out_count = 0; err == TL_OK && *out_count < TL_MIN(rows_max, 3u); ++*out_count) {
+        if (!cursor->is_found || cursor->env_key.data[0] != ENV_KEY_ROW) break;
+        struct bytes key = bytes_skip(cursor->env_key, 1);
+        if (!bytes_are_within(key, *last, end)) break;
+        *last = key;
+        err = table_cursor_next(cursor, out_fault);
+    }
+    return err;
 }
 
 /* A lookup cannot go astray in a simulated table, which has no B-tree pages that could be

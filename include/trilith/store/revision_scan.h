@@ -39,6 +39,10 @@ struct revision_scan {
     /* Callback for each row, in the scan's order; key and row are borrowed. The row's value has
      * not been checked, and the callback returns false if it is damaged. */
     bool (*on_row)(void *context, struct bytes key, struct bytes row);
+    /* Optional callback that may replace several calls of on_row while has_no_rows is true, which
+     * makes a count much faster. Together these rows are one step, and they may have needed several
+     * reads of the disk. There must be no delimiter. The field may change between two slices. */
+    void (*on_skipped)(void *context, uint32_t rows_count);
     /* Callback after each step, which returns true to end the slice. */
     bool (*is_time_up)(void *context);
     void *context;

@@ -74,6 +74,10 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
 TL_MUST_CHECK enum tl_err row_decode(struct bytes row, bool is_whole,
                                      struct row_header *out_header);
 
+/* Returns whether env_key_is_valid() compares the key of this row with a checksum. Accepts
+ * untrusted bytes. */
+bool row_has_key_checksum(struct bytes row);
+
 /* These functions return borrowed parts of a whole row that has passed row_decode(). */
 struct bytes row_content_type(struct bytes row, const struct row_header *header);
 struct bytes row_value(struct bytes row, const struct row_header *header);

@@ -69,6 +69,7 @@ struct reads {
     /* These fields belong to the current slice, the work of one turn. */
     uint64_t limit_ns; /* the end of the slice */
     uint32_t steps_count;
+    uint32_t clock_steps_count; /* steps_count at the last reading of the clock */
     size_t slice_bytes;
     uint32_t slice_rows_count;
     uint32_t prefetched_end; /* the index after the last prefetched read; 0 without a prefetch */
@@ -85,7 +86,8 @@ static bool is_time_up(void *context)
     if (reads->slice_rows_count >= reads->call->exchange->prefetch.items_max)
         reads->slice_bytes = SLICE_BYTES;
     if (reads->slice_bytes >= SLICE_BYTES) return true;
-    if (++reads->steps_count % STEPS_PER_CLOCK_READ != 0) return false;
+    if (++reads->steps_count - reads->clock_steps_count < STEPS_PER_CLOCK_READ) return false;
+    reads->clock_steps_count = reads->steps_count;
     uint64_t now_ns = clock_boottime_ns();
     if (now_ns >= reads->limit_ns) reads->slice_bytes = SLICE_BYTES;
     return now_ns >= reads->limit_ns;
@@ -225,6 +227,19 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
         if (is_page_full(reads)) end_page(reads, key);
     }
     return true;
+}
+
+/* Counts rows that precede or follow the page. */
+static void on_skipped(void *context, uint32_t rows_count)
+{
+    struct reads *reads = context;
+    reads->steps_count += rows_count - 1;
+    if (reads->stage == READ_SUBTRACTING) {
+        reads->known_count -= rows_count;
+        return;
+    }
+    reads->rows_count += rows_count;
+    if (!present(reads)->read.request->count_only) reads->matched_count += rows_count;
 }
 
 /* Adds sorted rows to the response until the slice ends. Returns whether all have been added. */
@@ -454,6 +469,12 @@ enum etcd_status reads_scan(struct etcd_call *call, struct revision_scan *scan,
 /* Runs a slice of the current scan, and begins the next stage if the scan has ended. */
 static enum etcd_status continue_scan(struct reads *reads, struct view_reader *reader)
 {
+    /* Skipping could pass the end of the prefetched rows, or the one row that a page with a known
+     * count needs for `more`. */
+    bool may_skip = reads->call->exchange->prefetch.items_max == PREFETCH_UNLIMITED &&
+                    (reads->stage == READ_SUBTRACTING || reads->counted_start == NULL);
+    reads->scan.on_skipped = may_skip ? on_skipped : NULL;
+
     bool is_done;
     enum etcd_status status = reads_scan(reads->call, &reads->scan, reader, &is_done);
     if (status == ETCD_NOT_EXECUTED) return status;
@@ -647,7 +668,8 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
 
     if (reads->revision == 0) reads->revision = exchange->revision;
     reads->limit_ns = clock_boottime_ns() + SLICE_NS;
-    reads->slice_bytes = reads->steps_count = reads->slice_rows_count = 0;
+    reads->slice_bytes = reads->steps_count = reads->clock_steps_count = reads->slice_rows_count =
+        0;
     bool is_prefetched = reads->prefetched_end > 0;
     uint32_t reads_end = is_prefetched ? reads->prefetched_end : reads->count;
     reads->prefetched_end = 0;

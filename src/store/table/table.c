@@ -965,8 +965,15 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
     }
 
     reader->index = state.index;
+    reader->revision = state.revision;
     *out_index = state.index;
     return TL_OK;
+}
+
+uint64_t table_reader_revision(const struct table_reader *reader)
+{
+    TL_ASSERT(reader->is_begun); /* invariant 3 */
+    return reader->revision;
 }
 
 enum tl_err table_reader_state(struct table_reader *reader, struct group_state *out_state,

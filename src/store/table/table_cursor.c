@@ -10,6 +10,10 @@
 
 #include "table_lmdb.h"
 
+/* The size of the rows after which a skip ends, so that its caller can check the time. Each of
+ * these pages may have to be read from the disk. */
+#define SKIP_BYTES_MAX (8u * SMALLEST_PAGE_BYTES)
+
 /* An item of LMDB. The key is empty beyond the ends of the table. */
 struct stored {
     MDB_val key;
@@ -239,6 +243,37 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     struct stored item = {.key.mv_size = 0};
     enum tl_err err = move(cursor, step_of(cursor), &item, out_fault);
     return err != TL_OK ? err : settle(cursor, &item, out_fault);
+}
+
+/* Returns whether an item whose key has been checked is a row that table_cursor_skip() may pass. A
+ * damaged key length shifts a row, so that its key checksum may read as 0, which means "none". Only
+ * the check of the header reveals that. */
+static bool is_skippable(const struct stored *item, struct bytes last, struct bytes end)
+{
+    struct bytes env_key = bytes_of_val(&item->key);
+    if (env_key.count == 0 || env_key.data[0] != ENV_KEY_ROW || env_key_is_segmented(env_key))
+        return false;
+    struct bytes key = bytes_skip(env_key, 1);
+    return row_has_key_checksum(bytes_of_val(&item->value)) && bytes_compare(last, key) < 0 &&
+           (end.count == 0 || bytes_compare(key, end) < 0);
+}
+
+enum tl_err table_cursor_skip(struct table_cursor *cursor, struct bytes *last, struct bytes end,
+                              uint64_t rows_max, uint32_t *out_count, struct tl_fault *out_fault)
+{
+    TL_ASSERT(cursor->is_found && !cursor->is_reverse);
+    struct stored item = {.key = val_of(cursor->env_key), .value = val_of(cursor->value)};
+    *out_count = 0;
+    for (size_t bytes = 0;
+         *out_count < rows_max && bytes < SKIP_BYTES_MAX && is_skippable(&item, *last, end);
+         ++*out_count) {
+        bytes += TL_MIN(item.key.mv_size + item.value.mv_size, SMALLEST_PAGE_BYTES);
+        cursor->env_key = bytes_of_val(&item.key);
+        *last = bytes_skip(cursor->env_key, 1);
+        enum tl_err err = move(cursor, MDB_NEXT, &item, out_fault);
+        if (err != TL_OK) return err;
+    }
+    return *out_count > 0 ? settle(cursor, &item, out_fault) : TL_OK;
 }
 
 enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)

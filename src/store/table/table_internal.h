@@ -24,6 +24,9 @@ struct table *table_reader_table(const struct table_reader *reader);
  * transaction ends. */
 const struct lmdb_tree *table_reader_tree(const struct table_reader *reader);
 
+/* Returns the revision of the state that the reader's transaction sees. */
+uint64_t table_reader_revision(const struct table_reader *reader);
+
 /* Sets whether the reader's next cursors request the pages ahead of them, and the size above which
  * they request only the first page of a value. A new reader reads ahead, with whole values. */
 void table_reader_set_read_ahead(struct table_reader *reader, bool is_enabled,
@@ -90,6 +93,14 @@ TL_MUST_CHECK enum tl_err table_cursor_open(struct table_cursor *cursor,
 /* Moves to the next key in the cursor's direction. */
 TL_MUST_CHECK enum tl_err table_cursor_next(struct table_cursor *cursor,
                                             struct tl_fault *out_fault);
+/* Counts rows and moves a forward cursor past them, which is much faster than table_cursor_next().
+ * It checks their keys, but not their headers. It passes at most rows_max rows of a few pages, and
+ * stops at any item that is not an ordinary row with a short key between *last and `end`. Both are
+ * user keys, and an empty `end` is no bound. Afterwards *last is the key of the last counted
+ * row. */
+TL_MUST_CHECK enum tl_err table_cursor_skip(struct table_cursor *cursor, struct bytes *last,
+                                            struct bytes end, uint64_t rows_max,
+                                            uint32_t *out_count, struct tl_fault *out_fault);
 /* Checks that a lookup from the root finds the item at the cursor. A cursor that moves never
  * compares the keys of branch pages, so it does not detect damage in them. */
 TL_MUST_CHECK enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor,

@@ -46,7 +46,8 @@ struct table_reader {
     MDB_txn *txn;       /* NULL if the table is a stand-in */
     MDB_cursor *cursor; /* cursor for lookups */
     bool is_begun;
-    raft_index index; /* log index of the state that the transaction sees */
+    raft_index index;  /* log index of the state that the transaction sees */
+    uint64_t revision; /* revision of that state */
     struct lmdb_tree tree;
     bool reads_ahead;
     size_t read_ahead_value_bytes_max;

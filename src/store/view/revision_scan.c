@@ -7,6 +7,9 @@
  * of the view are those of its revision. The proof ends at a deleted key, or at a row that existed
  * at the scan's revision and was replaced.
  *
+ * A count skips the rows of the table between two changes. Without the events it does so only if
+ * the table is not newer than the scan, because it would have to read when each row was created.
+ *
  * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
  * key's first event. It does not use the index, because many writes ask for their previous row.
  */
@@ -21,6 +24,8 @@ struct slice {
     struct history_cursor since; /* the position of the scan's revision, if is_indexed */
     bool is_indexed;
     struct event change; /* the key is empty if no change is left */
+    struct view_skip skip;
+    bool may_skip; /* true if each row of the table without a change is a key of the scan */
     uint64_t steps_count;
     bool is_cut;
     bool is_damaged;
@@ -217,7 +222,22 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     if (slice->is_damaged) return false;
     if (bytes_equal(key, scan->last)) return true;
     if (!is_ahead(scan, key) || !pass_changes(slice, key)) return false;
-    return bytes_equal(key, scan->last) || pass_present(slice, key, row);
+    if (!bytes_equal(key, scan->last) && !pass_present(slice, key, row)) return false;
+
+    slice->skip.rows_max = slice->may_skip && scan->has_no_rows ? UINT64_MAX : 0;
+    slice->skip.end = slice->change.key.count > 0 ? slice->change.key : scan->end;
+    return true;
+}
+
+static bool on_skipped(void *context, struct bytes last, uint32_t rows_count)
+{
+    struct slice *slice = context;
+    struct revision_scan *scan = slice->scan;
+    scan->on_skipped(scan->context, rows_count);
+    scan->last = last;
+    slice->steps_count += rows_count - 1;
+    slice->is_cut = end_step(slice);
+    return !slice->is_cut;
 }
 
 static enum tl_err read_single(struct slice *slice, struct view_reader *reader,
@@ -243,7 +263,12 @@ static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
     struct bytes env_key = rest_start(scan, space);
     if (scan->is_single) return read_single(slice, reader, env_key, out_fault);
     find_change(slice);
-    enum tl_err err = view_walk(reader, env_key, scan->is_reverse, on_item, slice, out_fault);
+
+    bool is_table_newer = view_reader_table_revision(reader) > scan->revision;
+    slice->may_skip = scan->on_skipped != NULL && (scan->needs_events || !is_table_newer);
+    slice->skip = (struct view_skip){.on_skipped = on_skipped};
+    enum tl_err err = view_walk_skipping(reader, env_key, scan->is_reverse, &slice->skip, on_item,
+                                         slice, out_fault);
     if (err != TL_OK || slice->is_cut || slice->is_damaged || slice->needs_seek) return err;
     if (!slice->lacks_row) (void)pass_changes(slice, bytes_make(NULL, 0));
     return TL_OK;
@@ -300,6 +325,7 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
 {
     TL_ASSERT(scan->start.count >= 1 && scan->start.count <= KEY_BYTES_MAX);
     TL_ASSERT(!scan->is_single || !scan->is_reverse);
+    TL_ASSERT(scan->on_skipped == NULL || scan->delimiter.count == 0);
     TL_ASSERT(scan->revision <= applied && scan->applied <= applied);
     scan->applied = applied;
 

@@ -18,8 +18,9 @@ struct walk_state {
     struct bytes high; /* exclusive upper bound, as an env key */
     size_t bytes;      /* total size of the keys and values in the page */
     uint64_t steps_count;
-    bool was_large;      /* true after a large row, a long key or a folder */
+    bool was_large;      /* true after a large row, a long key, a folder or skipped rows */
     struct bytes folder; /* the folder at which the walk has stopped for a seek, or empty */
+    struct view_skip skip;
     enum tl_err err;
 };
 
@@ -237,6 +238,26 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     return true;
 }
 
+/* Handles an item of a page that only counts, and lets the walk skip the rows after it. */
+static bool on_counted_item(void *context, struct bytes env_key, struct bytes row)
+{
+    struct walk_state *state = context;
+    bool is_wanted = on_item(context, env_key, row);
+    state->skip.rows_max = state->page->rows_max - state->page->rows_count;
+    state->skip.end = bytes_skip(state->high, 1);
+    return is_wanted;
+}
+
+static bool on_skipped(void *context, struct bytes last, uint32_t rows_count)
+{
+    struct walk_state *state = context;
+    state->steps_count += rows_count;
+    state->was_large = true;
+    set_next(state->page, last);
+    state->page->rows_count += rows_count;
+    return true;
+}
+
 void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
 {
     struct walk_state state;
@@ -265,7 +286,8 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
 
-    struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
+    struct walk_state state = {
+        .reader = reader, .page = page, .skip.on_skipped = on_skipped, .err = TL_OK};
     struct scan_bounds_space space;
     page->rows_count = 0;
     page->is_last = true;
@@ -279,7 +301,9 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
         if (bytes_compare(state.low, state.high) >= 0) break;
         struct bytes start = rest.is_reverse ? state.high : state.low;
         state.folder.count = 0;
-        enum tl_err err = view_walk(reader, start, rest.is_reverse, on_item, &state, out_fault);
+        enum tl_err err =
+            view_walk_skipping(reader, start, rest.is_reverse, &state.skip,
+                               page->on_row != NULL ? on_item : on_counted_item, &state, out_fault);
         if (err != TL_OK) return err;
         rest.after = state.folder;
     } while (state.folder.count > 0);

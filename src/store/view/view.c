@@ -673,3 +673,8 @@ struct table_reader *view_reader_table(const struct view_reader *reader)
     TL_ASSERT(reader->table != NULL); /* invariant 6 */
     return reader->table;
 }
+
+uint64_t view_reader_table_revision(const struct view_reader *reader)
+{
+    return table_reader_revision(view_reader_table(reader));
+}

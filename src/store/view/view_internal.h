@@ -42,12 +42,31 @@ TL_MUST_CHECK enum tl_err view_table_reader_create(struct table *table,
 const struct view *view_reader_view(const struct view_reader *reader);
 raft_index view_reader_applied(const struct view_reader *reader);
 struct table_reader *view_reader_table(const struct view_reader *reader);
+uint64_t view_reader_table_revision(const struct view_reader *reader);
 
-/* Implements view_walk() for the versions up to `at`, over a transaction that has begun. */
+/* The rows that a forward walk may count instead of passing them to on_item. They are rows of the
+ * table that directly follow the row of the last call of on_item, which sets the first two
+ * fields. */
+struct view_skip {
+    uint64_t rows_max; /* 0 to skip no rows */
+    struct bytes end;  /* the exclusive upper bound, as a user key; empty for none */
+    /* The callback for one or more skipped rows, whose keys have been checked. It gets the user key
+     * of the last row, and returns whether the walk continues. */
+    bool (*on_skipped)(void *context, struct bytes last, uint32_t rows_count);
+};
+
+/* Implements view_walk() for a count. */
+TL_MUST_CHECK enum tl_err view_walk_skipping(struct view_reader *reader, struct bytes start,
+                                             bool is_reverse, const struct view_skip *skip,
+                                             view_on_item on_item, void *context,
+                                             struct tl_fault *out_fault);
+
+/* Implements view_walk() for the versions up to `at`, over a transaction that has begun. `skip` may
+ * be NULL. */
 TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_reader *table,
                                        raft_index at, struct bytes start, bool is_reverse,
-                                       view_on_item on_item, void *context,
-                                       struct tl_fault *out_fault);
+                                       const struct view_skip *skip, view_on_item on_item,
+                                       void *context, struct tl_fault *out_fault);
 
 /* Finds the newest version with index <= at in the view's memtables, starting with
  * memtables[first]. Returns false if none of them has the key. */

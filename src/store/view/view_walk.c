@@ -15,52 +15,70 @@ struct walk {
     uint32_t memtables_count;
     struct memtable_cursor memtables[VIEW_MEMTABLES_MAX]; /* newest first */
     bool is_found[VIEW_MEMTABLES_MAX];
+    /* The newest cursor that is at the next key of the memtables, or NULL at their end. It is kept,
+     * so that a key of the table needs only one comparison. */
+    const struct memtable_cursor *first;
     struct table_cursor table;
 };
 
-/* Finds the next key among all cursors. Returns false if all cursors are at their end. */
-static bool next_key(const struct walk *walk, struct bytes *out_key)
+static void find_first(struct walk *walk)
 {
-    bool is_any = walk->table.is_found;
-    if (is_any) *out_key = walk->table.env_key;
+    walk->first = NULL;
     for (uint32_t i = 0; i < walk->memtables_count; i++) {
         const struct memtable_cursor *cursor = &walk->memtables[i];
         if (walk->is_found[i] &&
-            (!is_any || bytes_precede(walk->is_reverse, cursor->env_key, *out_key))) {
-            *out_key = cursor->env_key;
-            is_any = true;
+            (walk->first == NULL ||
+             bytes_precede(walk->is_reverse, cursor->env_key, walk->first->env_key))) {
+            walk->first = cursor;
         }
     }
-    return is_any;
 }
 
-/* Gets the value of `key`, which is at a cursor, and advances all cursors that are at it.
- * *out_value has no data when the key is deleted. The value stays valid, because memtables and the
- * map do not move in memory. */
-static enum tl_err consume_key(struct walk *walk, struct bytes key, struct bytes *out_value,
-                               struct tl_fault *out_fault)
+/* Advances the cursors of all memtables that are at the next key of the memtables. */
+static void advance_memtables(struct walk *walk)
 {
-    bool is_taken = false;
+    struct bytes key = walk->first->env_key;
     for (uint32_t i = 0; i < walk->memtables_count; i++) {
         struct memtable_cursor *cursor = &walk->memtables[i];
-        if (!walk->is_found[i] || !bytes_equal(cursor->env_key, key)) {
-            continue;
-        }
-        if (!is_taken) *out_value = cursor->version.value;
-        is_taken = true;
-        walk->is_found[i] = memtable_cursor_next(cursor);
+        if (cursor == walk->first || (walk->is_found[i] && bytes_equal(cursor->env_key, key)))
+            walk->is_found[i] = memtable_cursor_next(cursor);
     }
-    if (!walk->table.is_found || !bytes_equal(walk->table.env_key, key)) {
-        TL_ASSERT(is_taken); /* next_key() has found the key at some cursor */
-        return TL_OK;
+    find_first(walk);
+}
+
+/* Returns a negative number if only the table has the next key, a positive number if only memtables
+ * have it, and 0 if both do. A cursor must be left. */
+static int compare_table(const struct walk *walk)
+{
+    if (walk->first == NULL) return -1;
+    if (!walk->table.is_found) return 1;
+    return walk->is_reverse ? bytes_compare(walk->first->env_key, walk->table.env_key)
+                            : bytes_compare(walk->table.env_key, walk->first->env_key);
+}
+
+/* Skips rows of the table after `env_key`, up to the next key of the memtables. Sets *out_is_wanted
+ * if it has skipped any. */
+static enum tl_err skip_rows(struct walk *walk, const struct view_skip *skip, struct bytes env_key,
+                             void *context, bool *out_is_wanted, struct tl_fault *out_fault)
+{
+    TL_ASSERT(env_key.data[0] == ENV_KEY_ROW);
+    struct bytes last = bytes_skip(env_key, 1);
+    struct bytes end = skip->end;
+    if (walk->first != NULL && walk->first->env_key.data[0] == ENV_KEY_ROW) {
+        struct bytes key = bytes_skip(walk->first->env_key, 1);
+        if (end.count == 0 || bytes_compare(key, end) < 0) end = key;
     }
-    if (!is_taken) *out_value = walk->table.value;
-    return table_cursor_next(&walk->table, out_fault);
+
+    uint32_t count;
+    enum tl_err err =
+        table_cursor_skip(&walk->table, &last, end, skip->rows_max, &count, out_fault);
+    if (err == TL_OK && count > 0) *out_is_wanted = skip->on_skipped(context, last, count);
+    return err;
 }
 
 enum tl_err view_walk_at(const struct view *view, struct table_reader *table, raft_index at,
-                         struct bytes start, bool is_reverse, view_on_item on_item, void *context,
-                         struct tl_fault *out_fault)
+                         struct bytes start, bool is_reverse, const struct view_skip *skip,
+                         view_on_item on_item, void *context, struct tl_fault *out_fault)
 {
     TL_ASSERT(!is_reverse || start.count > 0); /* no key is before the empty one */
     TL_ASSERT(view->memtables_count <= VIEW_MEMTABLES_MAX);
@@ -73,21 +91,37 @@ enum tl_err view_walk_at(const struct view *view, struct table_reader *table, ra
         walk.is_found[i] =
             memtable_cursor_seek(&walk.memtables[i], view->memtables[i], start, is_reverse, at);
     }
-    struct bytes key;
+    find_first(&walk);
+
+    /* A key and its value stay valid when their cursor advances, because memtables and the map do
+     * not move in memory. */
+    bool may_skip = skip != NULL && !is_reverse;
     bool is_wanted = true;
-    while (err == TL_OK && is_wanted && next_key(&walk, &key)) {
-        struct bytes value;
-        err = consume_key(&walk, key, &value, out_fault);
-        if (err == TL_OK) is_wanted = on_item(context, key, value);
+    while (err == TL_OK && is_wanted && (walk.table.is_found || walk.first != NULL)) {
+        int order = compare_table(&walk);
+        struct bytes key = order < 0 ? walk.table.env_key : walk.first->env_key;
+        struct bytes value = order < 0 ? walk.table.value : walk.first->version.value;
+        if (order >= 0) advance_memtables(&walk);
+        if (order <= 0) err = table_cursor_next(&walk.table, out_fault);
+        is_wanted = err == TL_OK && on_item(context, key, value);
+        if (is_wanted && may_skip && skip->rows_max > 0 && walk.table.is_found)
+            err = skip_rows(&walk, skip, key, context, &is_wanted, out_fault);
     }
     table_cursor_close(&walk.table);
     return err;
 }
 
+enum tl_err view_walk_skipping(struct view_reader *reader, struct bytes start, bool is_reverse,
+                               const struct view_skip *skip, view_on_item on_item, void *context,
+                               struct tl_fault *out_fault)
+{
+    return view_walk_at(view_reader_view(reader), view_reader_table(reader),
+                        view_reader_applied(reader), start, is_reverse, skip, on_item, context,
+                        out_fault);
+}
+
 enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
                       view_on_item on_item, void *context, struct tl_fault *out_fault)
 {
-    return view_walk_at(view_reader_view(reader), view_reader_table(reader),
-                        view_reader_applied(reader), start, is_reverse, on_item, context,
-                        out_fault);
+    return view_walk_skipping(reader, start, is_reverse, NULL, on_item, context, out_fault);
 }

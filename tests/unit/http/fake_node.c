@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "trilith/store/view.h"
+#include "src/store/view/view_internal.h"
 #include "trilith/wire/token.h"
 
 struct fake_node fake;
@@ -1031,6 +1031,20 @@ enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_re
 {
     (void)reader, (void)start, (void)is_reverse, (void)on_item, (void)context, (void)out_fault;
     return TL_OK;
+}
+
+enum tl_err view_walk_skipping(struct view_reader *reader, struct bytes start, bool is_reverse,
+                               const struct view_skip *skip, view_on_item on_item, void *context,
+                               struct tl_fault *out_fault)
+{
+    (void)skip;
+    return view_walk(reader, start, is_reverse, on_item, context, out_fault);
+}
+
+uint64_t view_reader_table_revision(const struct view_reader *reader)
+{
+    (void)reader;
+    return 0;
 }
 
 /* ---- fake implementation of scan.h ---- */

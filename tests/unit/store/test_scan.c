@@ -1,8 +1,10 @@
 /* Tests that compare scans over the memtables and the table with a sorted array. */
 
+#include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #include "rows.h"
 #include "tests/lib/unit.h"
@@ -323,6 +325,79 @@ Test(scan, without_a_callback_rows_are_counted)
     run(&page);
     cr_assert_eq(page.rows_count, expected_rows(&page.range, expected));
     cr_assert_gt(page.rows_count, 10);
+}
+
+/* Flushes the rows k00 to k99, which have key checksums. */
+static void flush_checked_rows(struct bytes value)
+{
+    for (unsigned i = 0; i < 100; i++) {
+        char key[8];
+        (void)snprintf(key, sizeof key, "rk%02u", i);
+        uint8_t *row =
+            memtable_put(views_active(views), 1, bytes_of(key), rows_bytes(value), 0, false);
+        rows_fill(row, 1, value);
+        struct row_header header;
+        cr_assert_eq(row_decode(bytes_make(row, rows_bytes(value)), true, &header), TL_OK);
+        header.key_checksum = env_key_checksum(bytes_of(key));
+        row_encode_head(&header, bytes_make(NULL, 0), row);
+    }
+    memtable_publish(views_active(views), 1);
+    views_publish(views, 1);
+    freeze();
+    flush();
+}
+
+static void expect_count(enum tl_err expected)
+{
+    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, UINT32_MAX);
+    page.on_row = NULL;
+    raft_index applied;
+    cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
+    cr_assert_eq(scan_run(reader, &page, &fault), expected);
+    view_end(reader);
+    cr_assert(expected != TL_OK || page.rows_count == 100);
+}
+
+Test(scan, a_count_finds_a_damaged_key_and_a_zeroed_key_checksum)
+{
+    flush_checked_rows(bytes_of("v"));
+    static char file[1024 * 1024];
+    char path[sizeof dir + 16];
+    (void)snprintf(path, sizeof path, "%s/data.mdb", dir);
+    int fd = open(path, O_RDWR);
+    ssize_t file_bytes = read(fd, file, sizeof file);
+    cr_assert_gt(file_bytes, 0);
+    const char item[] = {'r', 'k', '5', '0', ROW_FORMAT};
+    const char *key = memmem(file, (size_t)file_bytes, item, sizeof item);
+    cr_assert_not_null(key);
+
+    /* The changed key keeps its place in the order. */
+    cr_assert_eq(pwrite(fd, "4z", 2, key - file + 2), 2);
+    expect_count(TL_ERR_CORRUPT);
+    cr_assert_eq(pwrite(fd, "50", 2, key - file + 2), 2);
+    expect_count(TL_OK);
+
+    const uint64_t zero = 0;
+    uint8_t checksum[sizeof zero];
+    put_u64(checksum, env_key_checksum(bytes_of("rk50")));
+    const char *field = memmem(key, 2 * ROW_HEADER_BYTES, checksum, sizeof checksum);
+    cr_assert_not_null(field);
+    cr_assert_eq(pwrite(fd, &zero, sizeof zero, field - file), (ssize_t)sizeof zero);
+    expect_count(TL_ERR_CORRUPT);
+    cr_assert_eq(close(fd), 0);
+}
+
+Test(scan, a_count_checks_the_time_after_a_few_pages)
+{
+    static const uint8_t value[1500];
+    flush_checked_rows(bytes_make(value, sizeof value));
+    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, UINT32_MAX);
+    page.on_row = NULL;
+    page.is_time_up = is_time_up;
+    seen.time_checks_max = 1;
+    run(&page);
+    cr_assert(page.is_cut);
+    cr_assert_leq(page.rows_count, 24);
 }
 
 Test(scan, deleted_keys_take_time_but_are_not_seen)
