@@ -5,45 +5,32 @@
 #include "kv_internal.h"
 #include "trilith/wire/snapshot_chunk.h"
 
-#define SMALL_TXN_KEYS_MAX 8u
-#define QUEUE_STEP 64u /* the least number of queue items that are added at once */
+#define COMPARED_VALUES_MAX 8u /* more of them may be too large for the loop thread to wait for */
+#define QUEUE_STEP 64u         /* the least number of queue items that are added at once */
 
-/* What a command reads. */
-enum reads {
-    READS_FEW_KEYS,
-    READS_MANY_KEYS,
-    READS_RANGES, /* items that depend on what the entries before it delete */
-};
-
-static enum reads reads_of_txn(const struct command *command)
+static uint32_t lookups_of_txn(const struct command *command)
 {
     struct txn *txn = txn_of_command(command);
     const struct txn_traits traits = txn_traits(txn);
     txn_destroy(txn);
-    if (traits.has_ranges) return READS_RANGES;
-    bool is_small = traits.conditions_count + traits.steps_max <= SMALL_TXN_KEYS_MAX;
-    return is_small ? READS_FEW_KEYS : READS_MANY_KEYS;
+    if (traits.has_ranges) return KV_LOOKUPS_RANGES;
+    if (traits.compared_values_count > COMPARED_VALUES_MAX) return KV_LOOKUPS_LARGE;
+    return traits.conditions_count + traits.steps_max;
 }
 
-static enum reads reads_of(const struct buf *entry)
+uint32_t kv_prefetch_lookups_count(const struct buf *entry)
 {
-    if (entry_type_of(entry) != ENTRY_COMMAND) return READS_FEW_KEYS;
+    if (entry_type_of(entry) != ENTRY_COMMAND) return 1;
 
     /* Most commands need not be decoded. The many keys of a load are neighbours. */
     enum command_type type = command_type_of(entry_payload(entry));
-    if (command_has_flag(type, CMD_READS_RANGE)) return READS_RANGES;
+    if (command_has_flag(type, CMD_READS_RANGE)) return KV_LOOKUPS_RANGES;
     bool has_txn = command_has_flag(type, CMD_HAS_TXN);
-    if (!has_txn && type != COMMAND_RENEW) return READS_FEW_KEYS;
+    if (!has_txn && type != COMMAND_RENEW) return 1;
 
     struct command command;
-    if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
-    if (has_txn) return reads_of_txn(&command);
-    return renew_count(&command) <= SMALL_TXN_KEYS_MAX ? READS_FEW_KEYS : READS_MANY_KEYS;
-}
-
-bool kv_prefetch_is_required(const struct buf *entry)
-{
-    return reads_of(entry) != READS_FEW_KEYS;
+    if (command_decode(entry_payload(entry), &command) != TL_OK) return 1;
+    return has_txn ? lookups_of_txn(&command) : renew_count(&command);
 }
 
 /* Adds the items of one kind whose keys begin with a number in [first, end), and the items that
@@ -145,7 +132,8 @@ static void add_load(struct prefetch *prefetch, struct bytes items)
 
 bool kv_prefetch_is_possible(const struct kv_state *state, const struct buf *entry)
 {
-    return entry_index(entry) == state->group.index + 1 || reads_of(entry) != READS_RANGES;
+    return entry_index(entry) == state->group.index + 1 ||
+           kv_prefetch_lookups_count(entry) != KV_LOOKUPS_RANGES;
 }
 
 void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,

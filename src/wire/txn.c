@@ -493,6 +493,7 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
             condition->type > TXN_IF_EXISTS || condition->comparison != TXN_EQUAL;
         traits->is_compound |= condition->is_range;
         traits->has_ranges |= condition->is_range;
+        traits->compared_values_count += condition->type == TXN_IF_VALUE;
     }
 
     uint32_t steps_max = 0;

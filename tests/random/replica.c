@@ -271,7 +271,8 @@ static void apply_batch(struct replica *replica)
     REQUIRE_OK(kv_table_create(replica->views, &rows));
     REQUIRE_OK(kv_table_begin(rows));
     for (uint32_t i = 0; i < count; i++) {
-        if (i == 0 || kv_prefetch_is_required(entries[i])) prefetch_entry(replica, entries[i]);
+        if (i == 0 || kv_prefetch_lookups_count(entries[i]) > 1)
+            prefetch_entry(replica, entries[i]);
         enum tl_err err = kv_state_apply(&replica->state, rows, entries[i], result);
         if (err != TL_OK) fault = *kv_table_fault(rows);
         require_ok(err, replica->state.fault_reason != NULL ? replica->state.fault_reason

@@ -158,7 +158,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_expiry.c tests/unit/node/test_node_backfill.c \
     tests/unit/node/test_node_history_demand.c \
     tests/unit/node/test_node_watch.c \
-    tests/unit/node/test_node_rest.c \
+    tests/unit/node/test_node_prefetch.c tests/unit/node/test_node_rest.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \
     tests/unit/node/test_node_log.c tests/unit/node/test_node_member.c \
     tests/unit/node/test_node_joiner.c tests/unit/node/test_node_disk_state.c \

@@ -11,9 +11,12 @@
 #include "trilith/kv/kv_state.h"
 #include "trilith/store/prefetch.h"
 
-/* Returns whether applying the entry may look up so many items that the loop thread should not risk
- * a page fault for each of them. */
-bool kv_prefetch_is_required(const struct buf *entry);
+#define KV_LOOKUPS_LARGE (UINT32_MAX - 1) /* many whole values, of any size */
+#define KV_LOOKUPS_RANGES UINT32_MAX      /* items that depend on what the entries before delete */
+
+/* Returns about how many items applying the entry looks up, each of which may cause a page fault,
+ * or one of the two constants above. */
+uint32_t kv_prefetch_lookups_count(const struct buf *entry);
 
 /* Returns whether the items of an entry can be predicted from `state`. The entry follows those that
  * `state` has applied, but need not be the next one. */

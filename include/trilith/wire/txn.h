@@ -125,7 +125,8 @@ struct txn_traits {
     bool has_ranges;   /* true if a condition or an operation has a range */
     uint32_t list_max; /* the length of the longest list */
     uint32_t conditions_count;
-    uint32_t items_count;  /* the number of conditions and operations */
+    uint32_t compared_values_count; /* the number of conditions on values */
+    uint32_t items_count;           /* the number of conditions and operations */
     uint32_t steps_max;    /* the most operations that can be executed, nested ones included */
     uint32_t first_format; /* the lowest format version that has all the operations */
 };

@@ -34,6 +34,9 @@ struct raft *node_group_input(struct node_group *group);
 /* ---- prefetch.c ---- */
 /* Returns whether reads of the tables should be prefetched, because the page cache is cold. */
 bool node_is_cold(struct node *node);
+/* Returns how many items the loop thread may look up in one step without a prefetch; 0 while the
+ * page cache is cold. */
+uint32_t node_direct_lookups_max(struct node *node);
 bool node_prefetch_is_waiting(const struct node_prefetch *request);
 /* Completes the requests of the jobs that are done. Called at the start of a turn. */
 void node_prefetches_deliver(struct node *node);

@@ -4,6 +4,12 @@
  * part of that job (RUNNING). A job takes many requests, because their disk reads then overlap.
  * Scans have a queue of their own and cannot occupy all jobs, so that lookups do not wait for them.
  *
+ * A node learns that its cache is cold only from a miss. Until then the loop thread risks a disk
+ * read for each lookup of a step that it cannot interrupt, so a large step is prefetched anyway.
+ * That adds half to the cost of a transaction. A larger risk is therefore accepted if all tables
+ * fit easily into the cache, and a job has just found it warm. An eviction under load then delays
+ * one step, and an eviction during a pause delays none.
+ *
  * If a job does not end, the disk has probably failed. Requests then proceed without a prefetch.
  * That blocks the loop thread on the same disk, so that the other members replace this node as
  * their leader.
@@ -15,6 +21,9 @@
 #define JOB_SCANS_MAX 16u
 #define JOB_TASKS_MAX 512u /* the number of keys after which a job takes no further request */
 #define JOB_STUCK_NS 10000000000ull
+#define DIRECT_LOOKUPS_MAX 8u
+#define WARM_DIRECT_LOOKUPS_MAX 128u /* about 0.1 s of reads from a network disk */
+#define WARM_NS 100000000ull         /* the time for which a job shows that the cache is warm */
 
 enum prefetch_state { PREFETCH_IDLE = 0, PREFETCH_QUEUED, PREFETCH_RUNNING, PREFETCH_DONE };
 
@@ -33,6 +42,32 @@ uint64_t node_prefetches_deadline(const struct node *node)
 bool node_is_cold(struct node *node)
 {
     return node->io.prefetch != NULL && node->io.is_cold(node->io.context);
+}
+
+static bool tables_fit_cache(const struct node *node)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++)
+        bytes += table_data_bytes(node->groups[i]->storage.table);
+    return bytes <= node->options.page_cache_bytes / 2;
+}
+
+/* Records what a job has shown about the cache. A small job, such as that of a tick, proves too
+ * little to count as warm. */
+static void note_warmth(struct node *node, const struct prefetch *prefetch)
+{
+    if (node_is_cold(node)) {
+        node->prefetches.warm_until_ns = 0;
+    } else if (prefetch_count(prefetch) > DIRECT_LOOKUPS_MAX && tables_fit_cache(node)) {
+        node->prefetches.warm_until_ns = node->now_ns + WARM_NS;
+    }
+}
+
+uint32_t node_direct_lookups_max(struct node *node)
+{
+    if (node_is_cold(node)) return 0;
+    bool is_warm = node->now_ns < node->prefetches.warm_until_ns;
+    return is_warm ? WARM_DIRECT_LOOKUPS_MAX : DIRECT_LOOKUPS_MAX;
 }
 
 static void move(struct node_prefetch *request, enum prefetch_state state,
@@ -120,6 +155,7 @@ void node_prefetches_deliver(struct node *node)
             continue;
         }
 
+        note_warmth(node, slot->job.prefetch);
         collect_results(node, slot);
         finish_all(node, &slot->requests);
         prefetch_destroy(TL_TAKE(&slot->job.prefetch));

@@ -76,7 +76,8 @@ struct node_prefetches {
     struct prefetch_list lookups; /* the queued requests without is_scan */
     struct prefetch_list scans;
     struct prefetch_slot slots[NODE_PREFETCH_JOBS_MAX];
-    bool is_stuck; /* true while a job is stuck; no request is accepted then */
+    bool is_stuck;          /* true while a job is stuck; no request is accepted then */
+    uint64_t warm_until_ns; /* the time until which a job has shown that the cache is warm */
 };
 
 /* Values from the last output of the group's Raft core (host/core.c). */

@@ -8,7 +8,7 @@
  * batch is applied, the next is read in the background.
  *
  * While the page cache is cold, an entry is applied only after another thread has read the items
- * that it needs (host/prefetch.c).
+ * that it needs (host/prefetch.c). The same holds for an entry that looks up many items.
  */
 
 #include "replica.h"
@@ -122,6 +122,12 @@ static raft_index prefetched_index(const struct node_group *group)
     return TL_MAX(group->apply.prefetched_index, group->state.group.index);
 }
 
+static bool needs_prefetch(struct node *node, const struct buf *entry)
+{
+    uint32_t lookups_max = node_direct_lookups_max(node);
+    return lookups_max == 0 || kv_prefetch_lookups_count(entry) > lookups_max;
+}
+
 /* Adds a unit for each of the next entries. While the cache is warm, that ends before the first
  * entry that does not require a prefetch. */
 static void describe_entries(struct node_prefetch *request, struct prefetch *prefetch)
@@ -136,8 +142,7 @@ static void describe_entries(struct node_prefetch *request, struct prefetch *pre
         current_entry_end();
         entry = entry_to_prefetch(group, ++index);
         if (entry == NULL || prefetch_count(prefetch) >= keys_max ||
-            !kv_prefetch_is_possible(&group->state, entry) ||
-            (!node_is_cold(group->node) && !kv_prefetch_is_required(entry))) {
+            !kv_prefetch_is_possible(&group->state, entry) || !needs_prefetch(group->node, entry)) {
             return;
         }
         (void)prefetch_begin_unit(prefetch);
@@ -154,7 +159,7 @@ static void on_entries_prefetched(struct node_prefetch *request)
 static bool start_prefetch(struct node_group *group, const struct buf *entry)
 {
     TL_ASSERT(entry_index(entry) == prefetched_index(group) + 1);
-    if (!node_is_cold(group->node) && !kv_prefetch_is_required(entry)) return false;
+    if (!needs_prefetch(group->node, entry)) return false;
     group->apply.prefetch = (struct node_prefetch){.group = group->id,
                                                    .is_required = true,
                                                    .describe = describe_entries,

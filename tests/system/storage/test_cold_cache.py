@@ -270,6 +270,15 @@ def test_transactions_are_prefetched(table):
     table.each(table.get, [row_key(tag, 10) for tag in tags])
 
 
+@plain_only
+def test_large_transactions_are_prefetched(table):
+    """The first transaction comes before any page fault has shown that the cache is cold."""
+    keys = table.sample(400)
+    with table.measured():
+        for at in range(0, len(keys), 100):
+            table.txn(table.nodes[0], keys[at : at + 100])
+
+
 @contextlib.contextmanager
 def loops_read_at_most(table, size):
     """Checks that no event loop reads more than `size` bytes from disk during a `with` block.
