@@ -91,6 +91,28 @@ def test_each_node_counts_a_list_once(new_cluster, seed):
     stop(*nodes)
 
 
+def test_counts_of_flushed_keys(new_cluster, seed):
+    """A count skips the rows of the table in runs, which end at each changed key."""
+    cluster = new_cluster(1)
+    [node] = cluster.nodes
+    generator = random.Random(seed)
+    with Grpc(node) as client:
+        keys, revision = create_pods(client, 1000, b"old")
+    stop(node)  # A node flushes its table when it stops.
+    node.start()
+    cluster.wait_ready()
+    with Grpc(node) as client:
+        for at in (0, 500):  # The second page subtracts the keys before it.
+            assert client.must("range", **PODS | {"key": keys[at]}, limit=1)["count"] == 1000 - at
+        for _ in checked_pages([client], keys, b"old", revision):
+            churn(client, keys, generator)
+        assert client.must("range", **PODS, count_only=True, revision=revision)["count"] == 1000
+        counted = client.must("range", **PODS, count_only=True)
+        assert counted["count"] == len(client.must("range", **PODS)["kvs"])
+        assert "more" not in counted
+    stop(node)
+
+
 def test_unchanged_pages_outlast_the_history_but_not_compact(new_cluster):
     [node] = new_cluster(1, ["--history", "16MiB"]).nodes
     with Grpc(node) as client:
