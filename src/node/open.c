@@ -4,7 +4,10 @@
 
 #include <stdlib.h>
 
-#define LOG_TAIL_BYTES (1024u * 1024u)
+/* The tail counts toward the log's retention, so it takes only a small share of it. */
+#define LOG_TAIL_SHARE 32u
+#define LOG_TAIL_BYTES_MIN (1024u * 1024u)
+#define LOG_TAIL_BYTES_MAX (4u * 1024u * 1024u)
 
 /* ---- open and close ---- */
 
@@ -115,13 +118,14 @@ static enum tl_err open_stores(struct node *node, raft_index out_stopped[NODE_GR
     err = data_dir_sub(node->store.data_dir, "log", dir, sizeof dir, out_fault);
     if (err != TL_OK) return err;
 
+    uint64_t tail_bytes = TL_MAX(options->log_retain_bytes / LOG_TAIL_SHARE, LOG_TAIL_BYTES_MIN);
     const struct log_store_options log_options = {
         .dir = dir,
         .map_bytes = options->log_map_bytes,
         .map_headroom_bytes = options->map_headroom_bytes,
         .prefill_bytes = options->log_prefill_bytes,
         .retain_bytes = options->log_retain_bytes,
-        .tail_bytes = LOG_TAIL_BYTES,
+        .tail_bytes = TL_MIN(tail_bytes, LOG_TAIL_BYTES_MAX),
         .seed = node->self,
     };
     err = log_store_open(&log_options, &node->store.log, out_fault);

@@ -6,9 +6,12 @@
  * tail. The tail is small, so a reader scans it, and there is no index that a crash could outdate.
  *
  * A drain in one commit would stall a disk with few IOPS. So each commit of a drain copies a piece,
- * and the last commit copies the records that have arrived meanwhile and empties the tail. A piece
- * has the records of a few groups. The oldest records would make a costly piece, because they
- * belong to all groups.
+ * until the rest fits into the commit that empties the tail. A piece has the records of a few
+ * groups, which take turns. The oldest records would make a costly piece, because they belong to
+ * all groups.
+ *
+ * A larger tail saves writes, because LMDB sorts the pages that one commit frees, and later commits
+ * then get more adjacent pages. But each piece scans the tail, and a truncation drains all of it.
  */
 
 #include "log_store_internal.h"
@@ -21,8 +24,12 @@
 
 /* A piece has up to 1/PIECE_SHARE of the tail's mean limit, plus PIECE_FACTOR times the bytes that
  * its commit has added to the tail, so that a drain ends under any load. */
-#define PIECE_SHARE 16u
+#define PIECE_SHARE 32u
 #define PIECE_FACTOR 3u
+/* The least size with which a record counts toward the tail's limit, which bounds a scan. */
+#define RECORD_BYTES_MIN 1024u
+/* The divisor of the limit while the format allows no pieces, so that each drain is one commit. */
+#define WHOLE_DRAIN_SHARE 4u
 
 static raft_group group_of(const MDB_val *key)
 {
@@ -367,24 +374,32 @@ enum tl_err log_tail_drain_group(const struct log_commit *commit)
     return copy_piece(commit, bit_of(commit->group->group), UINT64_MAX);
 }
 
+static bool is_full(const struct log_commit *commit)
+{
+    const struct log_tail *tail = &commit->store->tail;
+    uint64_t bytes = tail->pages_count * commit->store->page_bytes;
+    if (commit->formats < FORMATS_REDO) return bytes > tail->limit_bytes / WHOLE_DRAIN_SHARE;
+    return TL_MAX(bytes, tail->records_count * RECORD_BYTES_MIN) > tail->limit_bytes;
+}
+
 enum tl_err log_tail_maybe_drain(const struct log_commit *commit)
 {
     struct log_store *store = commit->store;
     struct log_tail *tail = &store->tail;
-    bool is_full = tail->pages_count * store->page_bytes > tail->limit_bytes;
-    if (!is_full && tail->copied_count == 0) return TL_OK;
+    if (!is_full(commit) && tail->copied_count == 0) return TL_OK;
     uint64_t bytes_max;
     if (!is_drain_partial(commit, &bytes_max)) return log_tail_drain(commit);
 
-    /* The piece has the next groups that fit, or else a part of the next group. */
+    /* The piece has the next groups that fit, or else a part of the next group. The loop ends
+     * within one round, because all groups together do not fit. */
     uint64_t groups = 0;
     uint64_t bytes = 0;
-    for (; tail->next_slot < store->pending_groups_count; tail->next_slot++) {
+    for (;; tail->next_slot = (tail->next_slot + 1) % store->pending_groups_count) {
         const struct log_group *group = &store->groups[tail->next_slot];
-        if (group->pending.tail_count == 0) continue;
+        if (group->pending.tail_bytes == 0) continue;
         bytes += group->pending.tail_bytes;
         if (groups == 0 || bytes <= bytes_max) groups |= bit_of(group->group);
         if (bytes > bytes_max) break;
     }
-    return groups != 0 ? copy_piece(commit, groups, bytes_max) : log_tail_drain(commit);
+    return copy_piece(commit, groups, bytes_max);
 }

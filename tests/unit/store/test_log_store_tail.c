@@ -132,13 +132,21 @@ static bool flip_last(size_t at)
 
 Test(log_store_tail, short_entries_stay_in_the_tail_until_it_is_full)
 {
-    formats = FORMATS_REDO - 1;
     cr_assert_eq(count_tail(), 3 * GROUPS_COUNT);
     expect_stored("in the tail");
     cr_assert_gt(log_store_group_bytes(fixture_store, 1), 4096 + 300);
     uint32_t count = 0;
-    for (; count_tail() > 0; count++) append(count % GROUPS_COUNT, 10, 300);
-    cr_assert(count * 4096 > TAIL_BYTES / 3 && count * 3000 < TAIL_BYTES * 3 / 2, "%u", count);
+    for (; count_tail() > 0; count++) append(count % GROUPS_COUNT, 10, 1000);
+    cr_assert(count * 10240 > TAIL_BYTES / 3 && count * 10240 < TAIL_BYTES * 3, "%u", count);
+    expect_stored("drained");
+}
+
+Test(log_store_tail, tiny_entries_do_not_make_the_tail_slow_to_scan)
+{
+    for (uint32_t i = 0; count_tail() > 0; i++) {
+        cr_assert_lt(count_tail(), 2 * TAIL_BYTES / 1024);
+        append(i % GROUPS_COUNT, 5, 1);
+    }
     expect_stored("drained");
 }
 
@@ -162,10 +170,13 @@ static size_t largest_piece(uint32_t groups_count)
 Test(log_store_tail, a_drain_has_small_pieces_once_the_format_allows_them)
 {
     formats = FORMATS_REDO - 1;
-    cr_assert_geq(largest_piece(GROUPS_COUNT), 24);
+    size_t whole = largest_piece(GROUPS_COUNT);
+    cr_assert(whole > 3 * GROUPS_COUNT && whole < 3 * GROUPS_COUNT + 24, "%zu", whole);
+
+    /* The commit that empties the tail is no exception. */
     formats = FORMATS_REDO;
-    cr_assert_leq(largest_piece(GROUPS_COUNT), 8);
-    cr_assert_leq(largest_piece(1), 8);
+    cr_assert_leq(largest_piece(GROUPS_COUNT), 6);
+    cr_assert_leq(largest_piece(1), 6);
 }
 
 Test(log_store_tail, a_copy_in_the_tail_does_not_hide_the_loss_of_a_later_entry)
