@@ -33,7 +33,8 @@ struct writeout {
 TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t bytes);
 
 /* Closes a file that has been unlinked and is no longer read. Its blocks are freed in portions,
- * because the file system may discard them, and the log would wait for one large discard. */
+ * because the file system may discard them, and the log would wait for one large discard.
+ * Waits for the disk after each portion. */
 void writeout_close_deleted(int fd);
 
 /* Names the file that LMDB is about to write on the calling thread, or none if fd is -1. */

@@ -69,7 +69,10 @@ void writeout_close_deleted(int fd)
     off_t bytes = fstat(fd, &status) == 0 && status.st_nlink == 0 ? status.st_size : 0;
     while (bytes > DELETED_PORTION_BYTES) {
         bytes -= DELETED_PORTION_BYTES;
-        if (ftruncate(fd, bytes) != 0) break;
+
+        /* A file system discards blocks only when its journal commits. Without the sync, it would
+         * collect all portions for the next periodic commit. */
+        if (ftruncate(fd, bytes) != 0 || fsync(fd) != 0) break;
     }
     (void)close(fd); /* frees the remaining blocks */
 }

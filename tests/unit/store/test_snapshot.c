@@ -930,6 +930,20 @@ Test(snapshot, killed_after_its_rename_a_stage_is_whole)
     cr_assert(is_whole_after_kill_at("stage-done"));
 }
 
+/* Otherwise the file system would discard all blocks at once, and stall the log. */
+Test(snapshot, a_deleted_table_is_synced_after_each_portion)
+{
+    char path[PATH_MAX + 16];
+    (void)snprintf(path, sizeof path, "%s/data.mdb", stage_path);
+    table_close(full_table_open(stage_path, &small));
+    cr_assert_eq(truncate(path, 20 * 1024 * 1024), 0);
+
+    sys_fault_arm(0, 0);
+    cr_assert_eq(table_delete(stage_path, &fault), TL_OK);
+    cr_assert_not_null(strstr(sys_fault_trace(), "unlink fsync fsync "), "%s", sys_fault_trace());
+    (void)sys_fault_disarm();
+}
+
 Test(snapshot, killed_while_it_is_deleted_a_table_is_deleted_again)
 {
     const char *const points[] = {"delete-before", "delete-half", "delete-half:2"};
