@@ -612,7 +612,7 @@ static int report_failure(const struct import *import)
     if (import->doubtful_count > 0) {
         (void)fprintf(stderr, ", and %" PRIu64 " more may be", import->doubtful_count);
     }
-    (void)fprintf(stderr, "; a repeat does not write them again\n");
+    (void)fprintf(stderr, "; run the command again to complete the import\n");
     return code;
 }
 

@@ -222,10 +222,17 @@ enum import_kind import_row_parse(const char *line, size_t line_bytes, struct im
         return import_row_of_members(members, out_row, out_reason);
     }
 
-    json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, NULL);
+    json_error_t error;
+    json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, &error);
     enum import_kind kind;
     *out_row = (struct import_row){.position = 0};
-    if (!json_is_object(object)) {
+    if (object == NULL) {
+        /* Jansson's text would quote the input, which may have escapes for a terminal. */
+        bool is_duplicate = json_error_code(&error) == json_error_duplicate_key;
+        (void)snprintf(out_reason, IMPORT_REASON_BYTES, "it %s at byte %d",
+                       is_duplicate ? "repeats a member" : "is not valid JSON", error.position);
+        kind = IMPORT_DAMAGED;
+    } else if (!json_is_object(object)) {
         kind = damaged(out_reason, "it is not a JSON object");
     } else if (json_object_get(object, "keys") != NULL) {
         kind = parse_end(object, out_end, out_reason);
