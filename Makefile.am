@@ -82,7 +82,6 @@ include src/client/local.mk
 include src/trilithd/local.mk
 include src/backup/local.mk
 include src/trilith/local.mk
-include src/trilith-backup/local.mk
 include tests/unit/local.mk
 include tests/sim/local.mk
 include tests/random/local.mk

@@ -1,4 +1,4 @@
-/* backup_input.c - reads a backup from a path or from standard input. */
+/* backup_input.c - reads a backup from a file or a pipe. */
 
 #include <errno.h>
 #include <fcntl.h>
@@ -14,10 +14,10 @@ static bool fail(const struct backup_input *input, const char *reason)
     return false;
 }
 
-/* Returns a new stream for standard input, which the caller closes, or NULL with errno set. */
-static FILE *duplicate_stdin(void)
+/* Returns a new stream for a descriptor, which the caller closes, or NULL with errno set. */
+static FILE *duplicate(int original)
 {
-    int fd = fcntl(STDIN_FILENO, F_DUPFD_CLOEXEC, 0);
+    int fd = fcntl(original, F_DUPFD_CLOEXEC, 0);
     if (fd < 0) return NULL;
     FILE *in = fdopen(fd, "rb");
     if (in == NULL) (void)close(fd); /* nothing was written */
@@ -34,12 +34,9 @@ static bool decode_journals(struct backup_input *input)
     return true;
 }
 
-bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path)
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *name, int fd)
 {
-    bool is_stdin = strcmp(path, "-") == 0;
-    *out_input = (struct backup_input){.verb = verb,
-                                       .name = is_stdin ? "standard input" : path,
-                                       .in = is_stdin ? duplicate_stdin() : fopen(path, "rbe")};
+    *out_input = (struct backup_input){.verb = verb, .name = name, .in = duplicate(fd)};
     struct stat status;
     if (out_input->in == NULL || fstat(fileno(out_input->in), &status) != 0) {
         return fail(out_input, strerror(errno));

@@ -2,7 +2,6 @@
 
 #include "trilith/base/hints.h"
 
-#include <stdbool.h>
 #include <string.h>
 
 #include "trilith/base/assert.h"
@@ -12,6 +11,15 @@ static const struct {
     const char *text;
 } hints[] = {
     {"trilith", "snapshot", "use `backup FILE`, `verify FILE` or `restore FILE`"},
+    {"trilith", "schedule", "the actions of `archive` make and monitor the scheduled backups"},
+    {"trilith", "cat dump",
+     "`backup --archive FILE` saves the archive's newest state, and `export` writes keys as JSON"},
+    {"trilith", "run follow changes forget",
+     "this is an action of `archive`; see `trilith help archive`"},
+    {"archive", "verify restore recover cat export",
+     "the archive is a source of other verbs, as in `verify --archive` and `restore --archive`"},
+    {"export", "--backup", "the source comes first: `export BACKUP FILE`"},
+    {"log", "--cluster", "use `log verify --all`"},
     {"trilith", "endpoint alarm health", "`status` shows the health of all nodes"},
     {"trilith", "move-leader", "use `leader transfer ADDRESS`"},
     {"trilith", "user role auth",
@@ -68,7 +76,7 @@ static const struct {
      "old versions are dropped automatically; see --history"},
 };
 
-static bool is_listed(const char *list, const char *word)
+bool hint_is_listed(const char *list, const char *word)
 {
     size_t word_count = strcspn(word, "=");
     while (list[0] != '\0') {
@@ -82,7 +90,7 @@ static bool is_listed(const char *list, const char *word)
 const char *hint_find(const char *scope, const char *word)
 {
     for (size_t i = 0; i < TL_COUNT_OF(hints); i++) {
-        if (is_listed(hints[i].scopes, scope) && is_listed(hints[i].words, word))
+        if (hint_is_listed(hints[i].scopes, scope) && hint_is_listed(hints[i].words, word))
             return hints[i].text;
     }
     return NULL;

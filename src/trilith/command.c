@@ -7,6 +7,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "archive/archive.h"
+#include "catalog/file_name.h"
+#include "common/timestamp.h"
+#include "source/source.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/hints.h"
@@ -73,7 +77,6 @@ const struct argp_option command_options[] = {
      "send this Idempotency-Key instead of a random one", 0},
     {"group", OPTION_GROUP, "N", 0, "only this Raft group (default: all)", 0},
     {"from", OPTION_FROM, "INDEX", 0, "the index of the first entry to show", 0},
-    {"cluster", OPTION_CLUSTER, NULL, 0, "verify the log of every member, and compare the logs", 0},
     {"limit", OPTION_LIMIT, "N", 0, "list at most N keys (default: all)", 0},
     {"delimiter", OPTION_DELIMITER, "TEXT", 0,
      "list by folder; this text ends the name of a folder", 0},
@@ -86,6 +89,28 @@ const struct argp_option command_options[] = {
     {"stop-before", OPTION_STOP_BEFORE, "GROUP:INDEX", 0,
      "with --dir, leave out this log entry and the later ones of its group", 0},
     {"etcd", OPTION_ETCD, "URL", 0, "read the keys and leases of a running etcd", 0},
+    {"archive", OPTION_ARCHIVE, NULL, 0, "read the archive, at its newest restore point", 0},
+    {"until", OPTION_UNTIL, "TIME", 0,
+     "read the archive's state of this time, such as '2026-01-05 14:30' or '2 hours ago'", 0},
+    {"until-revision", OPTION_UNTIL_REVISION, "N", 0,
+     "read the archive's state of this revision; not with shards", 0},
+    {"all-entries", OPTION_ALL_ENTRIES, NULL, 0,
+     "read the archive, including the entries after its last restore point", 0},
+    {"cluster", OPTION_CLUSTER, "ID", 0, "choose among several clusters in the archive", 0},
+    {"timeline", OPTION_TIMELINE, "N", 0, "choose among several timelines in the archive", 0},
+    {"identity", OPTION_IDENTITY, "FILE", 0, "the private key of an encrypted archive", 0},
+    {"backup-config", OPTION_BACKUP_CONFIG, "FILE", 0,
+     "the settings of the archive (/etc/trilith/backup.conf)", 0},
+    {"temp-dir", OPTION_TEMP_DIR, "DIR", 0,
+     "the directory for temporary copies of the data (TMPDIR, or /var/tmp)", 0},
+    {"format", OPTION_FORMAT, "FORMAT", 0,
+     "json (the default), or etcd for a snapshot that etcd can restore", 0},
+    {"without-data", OPTION_WITHOUT_DATA, NULL, 0,
+     "this machine has no data; use only the named sources", 0},
+    {"no-archive", OPTION_NO_ARCHIVE, NULL, 0,
+     "do not add the archive to a survivor's data, and lose what only the archive has", 0},
+    {"points", OPTION_POINTS, NULL, 0, "list each restore point instead of the periods", 0},
+    {"force", OPTION_FORCE, NULL, 0, "make a backup although none is due, and delete nothing", 0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
      "continue although some groups or ranges of keys are unavailable", 0},
     {"allow-torn", OPTION_ALLOW_TORN, NULL, 0,
@@ -94,14 +119,14 @@ const struct argp_option command_options[] = {
     {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
     {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},
     {"name", OPTION_NAME, "NAME", 0, "the name of the destination's schedule", 0},
-    {"archive", OPTION_ARCHIVE, NULL, 0, "the destination's log archive, not its backups", 0},
+    {"log", OPTION_LOG, NULL, 0, "the destination's log archive, not its backups", 0},
     {"nodes", OPTION_NODES, "N", 0, "how many nodes to start (3 for each shard)", 0},
     {"shards", OPTION_SHARDS, "N", 0, "form a cluster with N shards (none)", 0},
     {"secure", OPTION_SECURE, NULL, 0, "create a secret, and require TLS and tokens", 0},
     {"read", OPTION_READ, "PREFIX", 0, "the new token may read these keys; repeatable", 0},
     {"write", OPTION_WRITE, "PREFIX", 0, "the token may read and write these keys; repeatable", 0},
     {"admin", OPTION_ADMIN, NULL, 0, "the token may do everything", 0},
-    {"backup", OPTION_BACKUP, NULL, 0, "read the keys from a backup", 0},
+    {"backup", OPTION_BACKUP, NULL, 0, "the token may make backups", 0},
     {"certificate", OPTION_CERTIFICATE, NULL, 0,
      "grant the rights to client certificates whose common name is NAME", 0},
     {"any-certificate", OPTION_ANY_CERTIFICATE, NULL, 0,
@@ -126,9 +151,9 @@ const struct argp_option command_options[] = {
     {0},
 };
 
-void command_init(struct command *command, struct cli *cli)
+void command_init(struct cli_command *command, struct cli *cli)
 {
-    *command = (struct command){.cli = cli, .load = LOAD_SETTINGS_DEFAULT};
+    *command = (struct cli_command){.cli = cli, .load = LOAD_SETTINGS_DEFAULT};
     command->load.keys_count = BENCH_KEYS_DEFAULT;
     command->options = (struct cli_options){
         .group = -1, .bench = &command->load, .token.overlap_s = -1, .incr_by = 1};
@@ -136,7 +161,7 @@ void command_init(struct command *command, struct cli *cli)
     cli->given_credentials = &command->credentials;
 }
 
-bool command_refuse(struct command *command, const char *format, ...)
+bool command_refuse(struct cli_command *command, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -146,7 +171,7 @@ bool command_refuse(struct command *command, const char *format, ...)
     return false;
 }
 
-void command_print_error(const struct command *command)
+void command_print_error(const struct cli_command *command)
 {
     if (command->error[0] != '\0') (void)fprintf(stderr, "trilith: %s\n", command->error);
     if (command->hint != NULL) (void)fprintf(stderr, "trilith: hint: %s\n", command->hint);
@@ -154,7 +179,7 @@ void command_print_error(const struct command *command)
 
 /* ---- words ---- */
 
-static bool refuse_with_usage(struct command *command, const char *reason)
+static bool refuse_with_usage(struct cli_command *command, const char *reason)
 {
     char synopsis[VERB_SYNOPSIS_BYTES];
     verb_format_synopsis(command->verb, synopsis);
@@ -163,7 +188,7 @@ static bool refuse_with_usage(struct command *command, const char *reason)
 
 /* Reports an unknown action, or a missing one if `typed` is NULL. The message does not quote the
  * word, which may be a secret token. */
-static bool refuse_action(struct command *command, const char *typed)
+static bool refuse_action(struct cli_command *command, const char *typed)
 {
     const char *name = command->verb->name;
     command->hint = typed != NULL ? hint_find(name, typed) : NULL;
@@ -183,7 +208,7 @@ static bool refuse_action(struct command *command, const char *typed)
     return false;
 }
 
-static bool set_verb(struct command *command, const char *word)
+static bool set_verb(struct cli_command *command, const char *word)
 {
     command->verb = verb_find(word, NULL);
     if (command->verb != NULL) return true;
@@ -193,7 +218,7 @@ static bool set_verb(struct command *command, const char *word)
     return command_refuse(command, "unknown verb \"%s\"; did you mean \"%s\"?", word, meant);
 }
 
-bool command_add_word(struct command *command, char *word)
+bool command_add_word(struct cli_command *command, char *word)
 {
     struct cli *cli = command->cli;
     if (command->verb == NULL) return set_verb(command, word);
@@ -215,7 +240,7 @@ bool command_add_word(struct command *command, char *word)
  * The parse_ functions always return a value. They report errors in command->error. */
 
 struct value {
-    struct command *command;
+    struct cli_command *command;
     const char *option;
     const char *text;
 };
@@ -288,6 +313,38 @@ static const char *parse_path(const struct value *value)
     return value->text;
 }
 
+static uint64_t parse_time_ms(const struct value *value)
+{
+    uint64_t time_ms = 1;
+    enum timestamp_result result =
+        timestamp_parse(value->text, clock_wall_ns() / 1000000u, &time_ms);
+    if (result == TIMESTAMP_INVALID) {
+        (void)command_refuse(
+            value->command,
+            "--%s takes a time such as '2026-01-05 14:30:00 UTC' or '2 hours ago', "
+            "not \"%.60s\"",
+            value->option, value->text);
+    } else if (result == TIMESTAMP_AMBIGUOUS) {
+        (void)command_refuse(value->command,
+                             "--%s: the local clock has skipped or repeated \"%.60s\"; add a zone, "
+                             "such as +02:00",
+                             value->option, value->text);
+    }
+    return time_ms;
+}
+
+/* Stores a value of --cluster, which may also be the whole id that `status` shows. */
+static void set_cluster(const struct value *value)
+{
+    size_t count = strspn(value->text, "0123456789abcdef");
+    if (value->text[count] == '\0' && (count == CLUSTER_DIGITS || count == 2 * CLUSTER_DIGITS)) {
+        memcpy(value->command->options.archive.cluster, value->text, CLUSTER_DIGITS);
+        return;
+    }
+    (void)command_refuse(value->command,
+                         "--cluster takes the 16 hexadecimal digits in the names of the files");
+}
+
 /* Stores a value of --stop-before. A group has no state before its first entry. */
 static void set_stop(const struct value *value)
 {
@@ -302,12 +359,12 @@ static void set_stop(const struct value *value)
                              "--stop-before takes a group from 0 to %u and an index above 1, such "
                              "as 1:5012, not \"%s\"",
                              CLI_GROUPS_MAX - 1, value->text);
-    } else if (options->backup.stop_indexes[group] != 0) {
+    } else if (options->sources.stop_indexes[group] != 0) {
         (void)command_refuse(value->command,
                              "--stop-before names group %lld twice; expected only its lowest index",
                              group);
     } else {
-        options->backup.stop_indexes[group] = (uint64_t)index;
+        options->sources.stop_indexes[group] = (uint64_t)index;
     }
 }
 
@@ -317,20 +374,24 @@ static void set_flag(struct cli_options *options, int key)
     options->write.if_exists |= key == OPTION_IF_EXISTS;
     options->write.keeps_expiry |= key == OPTION_KEEP_EXPIRY;
     options->is_all |= key == OPTION_ALL;
-    options->is_delete_confirmed |= key == OPTION_YES;
+    options->is_confirmed |= key == OPTION_YES;
     options->watch.has_previous |= key == OPTION_PREVIOUS;
     options->is_dry_run |= key == OPTION_DRY_RUN;
     options->skips_wait |= key == OPTION_NO_WAIT;
-    options->log.whole_cluster |= key == OPTION_CLUSTER;
     options->scan.reverse |= key == OPTION_REVERSE;
     options->scan.keys_only |= key == OPTION_KEYS_ONLY;
     options->ls.count |= key == OPTION_COUNT;
     options->has_backup |= key == OPTION_BACKUP;
-    options->schedule.is_archive |= key == OPTION_ARCHIVE;
-    options->backup.is_salvaging |= key == OPTION_SALVAGE;
-    options->backup.allows_missing |= key == OPTION_ALLOW_MISSING;
-    options->restore.allows_missing |= key == OPTION_ALLOW_MISSING;
-    options->restore.allows_torn |= key == OPTION_ALLOW_TORN;
+    options->schedule.is_log |= key == OPTION_LOG;
+    options->sources.has_archive |= key == OPTION_ARCHIVE;
+    options->sources.is_salvaging |= key == OPTION_SALVAGE;
+    options->archive.has_all_entries |= key == OPTION_ALL_ENTRIES;
+    options->archive.shows_points |= key == OPTION_POINTS;
+    options->archive.is_forced |= key == OPTION_FORCE;
+    options->recover.has_no_data |= key == OPTION_WITHOUT_DATA;
+    options->recover.omits_archive |= key == OPTION_NO_ARCHIVE;
+    options->allows_missing |= key == OPTION_ALLOW_MISSING;
+    options->allows_torn |= key == OPTION_ALLOW_TORN;
     options->shows_tablets |= key == OPTION_TABLETS;
     options->demo.is_secure |= key == OPTION_SECURE;
     options->token.rights.is_admin |= key == OPTION_ADMIN;
@@ -341,7 +402,7 @@ static void set_flag(struct cli_options *options, int key)
 
 /* Stores an option whose value is a key, which may contain any byte. Returns false if the option is
  * of another kind. */
-static bool set_key_option(struct command *command, int key, const char *text, size_t count)
+static bool set_key_option(struct cli_command *command, int key, const char *text, size_t count)
 {
     struct cli_options *options = &command->options;
     switch (key) {
@@ -384,7 +445,7 @@ static void set_timeout(struct cli *cli, uint32_t timeout_ms)
     if (cli->has_timeout) cli->timeout_ms = timeout_ms;
 }
 
-static void set_common_option(struct command *command, int key, const struct value *value)
+static void set_common_option(struct cli_command *command, int key, const struct value *value)
 {
     static const char *const formats[] = {
         [CLI_FORMAT_TABLE] = "table", [CLI_FORMAT_JSON] = "json", [CLI_FORMAT_RAW] = "raw"};
@@ -394,7 +455,7 @@ static void set_common_option(struct command *command, int key, const struct val
         cli->endpoints = value->text;
         break;
     case OPTION_CONFIG:
-        command->config_file = parse_path(value);
+        cli->config_file = parse_path(value);
         break;
     case OPTION_OUTPUT:
         cli->format = (enum cli_format)parse_one_of(value, formats);
@@ -421,7 +482,7 @@ static void set_common_option(struct command *command, int key, const struct val
 }
 
 /* Stores an option that sets the size of a demo cluster or the load of `bench`. */
-static void set_size_option(struct command *command, int key, const struct value *value)
+static void set_size_option(struct cli_command *command, int key, const struct value *value)
 {
     static const char *const kinds[] = {
         [LOAD_SESSIONS] = "session", [LOAD_PLAIN_KEYS] = "key", [LOAD_NO_KEYS] = "none"};
@@ -481,7 +542,56 @@ static bool set_period_option(struct cli *cli, int key, const struct value *valu
     }
 }
 
-static void set_own_option(struct command *command, int key, const struct value *value)
+/* Stores an option for a source or its data. Returns false if the option is of another kind. */
+static bool set_source_option(struct cli_command *command, int key, const struct value *value)
+{
+    struct cli_options *options = &command->options;
+    switch (key) {
+    case OPTION_DIR:
+        if (options->sources.dirs_count < CLI_ARGS_MAX) {
+            options->sources.dirs[options->sources.dirs_count++] = parse_path(value);
+        } else {
+            (void)command_refuse(command, "a command has at most %u sources", SOURCES_MAX);
+        }
+        return true;
+    case OPTION_STOP_BEFORE:
+        set_stop(value);
+        return true;
+    case OPTION_ETCD:
+        options->sources.etcd_url = value->text;
+        return true;
+    case OPTION_UNTIL:
+        options->archive.until_ms = parse_time_ms(value);
+        return true;
+    case OPTION_UNTIL_REVISION:
+        options->archive.until_revision = (uint64_t)parse_number(value, 1, RAFT_NUMBER_MAX);
+        return true;
+    case OPTION_CLUSTER:
+        set_cluster(value);
+        return true;
+    case OPTION_TIMELINE:
+        options->archive.timeline = (uint32_t)parse_number(value, 1, UINT32_MAX);
+        return true;
+    case OPTION_IDENTITY:
+        options->archive.identity = parse_path(value);
+        return true;
+    case OPTION_BACKUP_CONFIG:
+        options->archive.config_file = parse_path(value);
+        return true;
+    case OPTION_TEMP_DIR:
+        options->temp_dir = parse_path(value);
+        return true;
+    case OPTION_FORMAT:
+        options->exports_etcd = strcmp(value->text, "etcd") == 0;
+        if (!options->exports_etcd && strcmp(value->text, "json") != 0)
+            (void)command_refuse(command, "--format is json or etcd, not \"%.60s\"", value->text);
+        return true;
+    default:
+        return false;
+    }
+}
+
+static void set_own_option(struct cli_command *command, int key, const struct value *value)
 {
     static const char *const levels[] = {"linearizable", "causal", "local"};
     struct cli *cli = command->cli;
@@ -528,32 +638,30 @@ static void set_own_option(struct command *command, int key, const struct value 
         cli->options->group = parse_number(value, 0, UINT32_MAX);
         break;
     case OPTION_FROM:
-        cli->options->log.from = (uint64_t)parse_number(value, 1, INT64_MAX);
+        cli->options->log_from = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
     case OPTION_LIMIT:
         cli->options->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
-    case OPTION_ETCD:
-        cli->options->backup.etcd_url = value->text;
-        break;
-    case OPTION_STOP_BEFORE:
-        set_stop(value);
-        break;
-    case OPTION_DIR:
-        cli->options->backup.dir = parse_path(value);
-        break;
     default:
-        if (!set_period_option(cli, key, value)) set_size_option(command, key, value);
+        if (!set_period_option(cli, key, value) && !set_source_option(command, key, value))
+            set_size_option(command, key, value);
     }
 }
 
-bool command_set_option(struct command *command, int key, const char *text, size_t count)
+bool command_set_option(struct cli_command *command, int key, const char *text, size_t count)
 {
     const struct argp_option *option = command_options;
     while (option->name != NULL && option->key != key) option++;
     TL_ASSERT(option->name != NULL);
     const struct value value = {command, option->name, text};
+    /* The user may expect that both values count, or have overlooked the first. */
+    const option_set single = OPTIONS_POINT | BIT(OPTION_CLUSTER) | BIT(OPTION_TIMELINE) |
+                              BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) | BIT(OPTION_SINCE);
+    if (key > OPTION_TIMEOUT && (command->given & single & BIT(key)) != 0)
+        return command_refuse(command, "--%s is given twice", option->name);
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);
+
     if (text == NULL) {
         set_flag(&command->options, key);
         command->cli->is_unrouted |= key == OPTION_NO_ROUTING;
@@ -565,7 +673,7 @@ bool command_set_option(struct command *command, int key, const char *text, size
     return command->error[0] == '\0';
 }
 
-bool command_check_next_word(struct command *command, int key, struct bytes word)
+bool command_check_next_word(struct cli_command *command, int key, struct bytes word)
 {
     if (key != OPTION_PREFIX && key != OPTION_START && key != OPTION_END) return true;
     if (word.count < 2 || memcmp(word.data, "--", 2) != 0) return true;
@@ -578,7 +686,7 @@ bool command_check_next_word(struct command *command, int key, struct bytes word
 
 /* An option without a meaning for the verb is refused, because the user expects an effect or has
  * meant another verb. */
-static bool check_options(struct command *command)
+static bool check_options(struct cli_command *command)
 {
     const struct verb *verb = command->verb;
     const struct cli *cli = command->cli;
@@ -593,10 +701,10 @@ static bool check_options(struct command *command)
                               verb->action != NULL ? verb->action : "", option->name);
     }
 
-    if (command->config_file != NULL && cli->endpoints != NULL) {
+    if (cli->config_file != NULL && cli->endpoints != NULL) {
         return command_refuse(command, "--config and --endpoints exclude each other");
     }
-    if (cli->options->is_delete_confirmed && !cli->options->is_all)
+    if (verb->run == cli_delete && cli->options->is_confirmed && !cli->options->is_all)
         return command_refuse(command, "--yes requires --all");
     if (cli->options->ls.count && cli->options->limit != 0) {
         return command_refuse(command, "--count and --limit exclude each other");
@@ -607,7 +715,8 @@ static bool check_options(struct command *command)
     if (cli->options->tries_lock_once && verb->run != cli_lock) {
         return command_refuse(command, "--timeout takes a time from 1ms; only lock accepts 0");
     }
-    if (__builtin_popcountll(command->given & OPTIONS_CONDITIONAL) > 1) {
+    const option_set conditions = command->given & OPTIONS_CONDITIONAL;
+    if ((conditions & (conditions - 1)) != 0) {
         return command_refuse(command,
                               "--if-match, --if-absent and --if-exists exclude each other");
     }
@@ -622,19 +731,21 @@ static bool check_options(struct command *command)
     return true;
 }
 
-/* Returns what is wrong with the arguments of export, or NULL. */
-static const char *check_export(const struct cli *cli)
+/* Returns what is wrong with the options of an action of `archive`, or NULL. */
+static const char *check_archive(const struct verb *verb, const struct cli_options *options)
 {
-    if (!cli->options->has_backup)
-        return cli->args_count > 1 ? "too many arguments without --backup" : NULL;
-    if (cli->args_count > 1 && cli->args[1][0] == '\0') return "an argument is empty";
-    if (cli->options->scan.at != NULL || cli->options->consistency != NULL)
-        return "--backup excludes --at and --consistency";
+    bool has_period = options->watch.since != NULL || options->archive.until_ms != 0;
+    if (verb->run == cli_archive_list && has_period && !options->archive.shows_points)
+        return "--since and --until need --points";
+    if (verb->run == cli_archive_changes && options->scan.prefix == NULL)
+        return "--prefix is missing; an empty prefix selects all keys";
+    if (verb == verb_find("archive", "record") && options->schedule.bytes == 0)
+        return "--bytes is missing";
     return NULL;
 }
 
 /* Returns what is wrong with the arguments, or NULL. */
-static const char *check_arguments(const struct verb *verb, const struct cli *cli, uint64_t given)
+static const char *check_arguments(const struct verb *verb, const struct cli *cli)
 {
     const struct cli_options *options = cli->options;
     bool has_key = cli->args_count > 0;
@@ -642,7 +753,9 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (cli->args_count < verb->args_min) return "an argument is missing";
     if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
 
-    if (verb->run == cli_export) return check_export(cli);
+    if (verb->sources != 0)
+        return has_key && cli->args[cli->args_count - 1][0] == '\0' ? "an argument is empty" : NULL;
+    if (strcmp(verb->name, "archive") == 0) return check_archive(verb, options);
     if (verb->run == cli_scan) {
         if (options->ls.count && options->ls.delimiter != NULL)
             return "--count and --delimiter exclude each other";
@@ -665,14 +778,6 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
                                              : "an address or --zone is missing";
     }
     if (options->members.zone != NULL && options->members.zone[0] == '\0') return "--zone is empty";
-    if ((given & BIT(OPTION_STOP_BEFORE)) != 0 && options->backup.dir == NULL)
-        return "--stop-before needs --dir";
-    if (options->backup.is_salvaging && options->backup.dir == NULL) return "--salvage needs --dir";
-    if (options->backup.allows_missing && options->backup.dir != NULL)
-        return "--allow-missing and --dir exclude each other";
-    if (options->backup.etcd_url != NULL &&
-        (options->backup.dir != NULL || options->backup.allows_missing))
-        return "--etcd excludes --dir and --allow-missing";
 
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
@@ -685,43 +790,57 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     }
     if (options->token.rights.is_certificate && options->token.rights.is_any_certificate)
         return "--certificate and --any-certificate exclude each other";
-    if (verb == verb_find("schedule", "record") && options->schedule.bytes == 0)
-        return "--bytes is missing";
     if (verb->run == cli_lock && options->lock_command == NULL)
         return "the command after -- is missing";
     return NULL;
 }
 
-bool command_check(struct command *command)
+bool command_check(struct cli_command *command)
 {
     if (command->verb == NULL) return command_refuse(command, "a verb is missing");
     if (command->verb->action != NULL && command->cli->args_count == 0) {
         return refuse_action(command, NULL);
     }
     if (!check_options(command)) return false;
-    const char *mistake = check_arguments(command->verb, command->cli, command->given);
-    return mistake == NULL || refuse_with_usage(command, mistake);
+    const char *mistake = check_arguments(command->verb, command->cli);
+    if (mistake != NULL) return refuse_with_usage(command, mistake);
+
+    /* For a watch, --since is a position instead, which only a node can check. */
+    const struct value since = {command, "since", command->options.watch.since};
+    if (since.text != NULL && command->verb->run != cli_watch)
+        command->options.archive.since_ms = parse_time_ms(&since);
+    return command->error[0] == '\0' && command_check_sources(command);
 }
 
-bool command_has_arguments(const struct command *command)
+bool command_has_arguments(const struct cli_command *command)
 {
     return command->verb != NULL && command->cli->args_count > (command->verb->action != NULL);
 }
 
-int command_run(const struct command *command)
+bool command_is_offline(const struct cli_command *command)
 {
-    struct tl_fault fault;
-    bool uses_lmdb = command->options.backup.dir != NULL || command->verb->run == cli_inspect;
-    if (uses_lmdb && store_check_library(&fault) != TL_OK) {
-        (void)fprintf(stderr, "trilith: %s: %s\n", command->verb->name, fault.reason);
-        return TRILITH_USAGE;
-    }
-    return command->verb->run(command->cli);
+    return command->verb->is_offline ||
+           (command->verb->run != cli_restore && command_has_source(command));
 }
 
-bool command_is_offline(const struct command *command)
+bool command_begin(struct cli_command *command)
 {
-    return command->verb->is_offline || command->options.backup.dir != NULL ||
-           command->options.backup.etcd_url != NULL ||
-           (command->verb->run == cli_export && command->options.has_backup);
+    const struct verb *verb = command->verb;
+    const struct cli_options *options = &command->options;
+    report_begin(verb->name, command->cli->format == CLI_FORMAT_JSON);
+    if (options->temp_dir != NULL && setenv("TMPDIR", options->temp_dir, 1) != 0) abort();
+
+    /* The loaded library may have another file format. */
+    struct tl_fault fault;
+    bool uses_lmdb =
+        options->sources.dirs_count > 0 || verb->run == cli_inspect || verb->run == cli_recover;
+    if (uses_lmdb && store_check_library(&fault) != TL_OK) return report_error("%s", fault.reason);
+
+    bool is_writing = verb->run == cli_archive_run || verb->run == cli_archive_follow;
+    return !command_uses_archive(command) || archive_begin(command->cli, is_writing);
+}
+
+void command_end(struct cli_command *command)
+{
+    archive_end(command->cli);
 }

@@ -53,7 +53,20 @@ enum {
     OPTION_DURATION,
     OPTION_BYTES,
     OPTION_NAME,
+    OPTION_LOG,
     OPTION_ARCHIVE,
+    OPTION_UNTIL,
+    OPTION_UNTIL_REVISION,
+    OPTION_ALL_ENTRIES,
+    OPTION_TIMELINE,
+    OPTION_IDENTITY,
+    OPTION_BACKUP_CONFIG,
+    OPTION_TEMP_DIR,
+    OPTION_POINTS,
+    OPTION_FORCE,
+    OPTION_FORMAT,
+    OPTION_WITHOUT_DATA,
+    OPTION_NO_ARCHIVE,
     OPTION_NODES,
     OPTION_SHARDS,
     OPTION_MODE,
@@ -88,12 +101,18 @@ enum {
     OPTION_FOR,
     OPTION_COUNT
 };
-_Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");
+
+__extension__ typedef unsigned __int128 option_set;
+_Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 128, "each option has a bit in a set");
 
 /* An option's bit in a set of options. Sets contain only the options after OPTION_TIMEOUT. */
-#define BIT(option) (UINT64_C(1) << ((option) - OPTION_TIMEOUT))
+#define BIT(option) ((option_set)1 << ((option) - OPTION_TIMEOUT))
 
+#define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
 #define OPTIONS_CONDITIONAL (BIT(OPTION_IF_MATCH) | BIT(OPTION_IF_ABSENT) | BIT(OPTION_IF_EXISTS))
+/* The options that choose the archive and its history, and those that choose a point in it. */
+#define OPTIONS_HISTORY (BIT(OPTION_BACKUP_CONFIG) | BIT(OPTION_CLUSTER) | BIT(OPTION_TIMELINE))
+#define OPTIONS_POINT (BIT(OPTION_AT) | BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION))
 
 /* ---- verb_table.c ---- */
 
@@ -106,11 +125,14 @@ struct verb {
     int (*run)(struct cli *cli);
     int args_min; /* the minimum number of arguments, including the action */
     int args_max;
-    uint64_t options;     /* the set of options accepted in addition to the common ones */
+    option_set options;   /* the set of options accepted in addition to the common ones */
     uint32_t timeout_ms;  /* the default of --timeout; 0 for the general default */
-    bool is_offline;      /* true if the verb needs no client */
+    uint32_t sources;     /* the set of the kinds of sources that the verb reads, or 0 */
+    bool is_offline;      /* true if the verb needs no client, or creates its own */
+    bool is_standalone;   /* true if the verb cannot run in the shell */
     const char *heading;  /* the title of the help section that begins with this verb, or NULL */
     const char *summary;  /* the verb's line in the short help; NULL if that only names the verb */
+    const char *notes;    /* paragraphs for the verb's own help, or NULL */
     const char *examples; /* commands without "trilith"; an indented line is a continuation */
 };
 
@@ -126,44 +148,53 @@ const char *verb_suggest_action(const char *name, const char *typed);
 
 /* ---- command.c ---- */
 
-#define COMMAND_ERROR_BYTES 256u
+#define COMMAND_ERROR_BYTES 384u
 
-struct command {
+struct cli_command {
     struct cli *cli;         /* the parsed arguments and most options; their texts are borrowed */
     const struct verb *verb; /* NULL until the verb has been parsed */
-    uint64_t given;          /* the set of options parsed so far */
+    option_set given;        /* the set of options parsed so far */
     struct cli_options options;
     struct load_settings load;
     struct trilith_credentials_options credentials;
-    const char *config_file;         /* NULL if not given */
     char error[COMMAND_ERROR_BYTES]; /* the reason why a function returned false */
     const char *hint;                /* static advice that belongs to `error`, or NULL */
 };
 
 extern const struct argp_option command_options[]; /* terminated by a row whose name is NULL */
 
-void command_init(struct command *command, struct cli *cli);
+void command_init(struct cli_command *command, struct cli *cli);
 /* Sets command->error, and returns false. */
-__attribute__((format(printf, 2, 3))) bool command_refuse(struct command *command,
+__attribute__((format(printf, 2, 3))) bool command_refuse(struct cli_command *command,
                                                           const char *format, ...);
 /* Prints the error and its hint on standard error, as far as they are set. */
-void command_print_error(const struct command *command);
+void command_print_error(const struct cli_command *command);
 /* Adds the next word that is not an option: the verb, its action, or an argument. */
-bool command_add_word(struct command *command, char *word);
+bool command_add_word(struct cli_command *command, char *word);
 /* Stores an option other than --help, --usage and --version. `text` is NULL for a flag. Otherwise
  * it has `count` bytes and is followed by a NUL. */
-bool command_set_option(struct command *command, int key, const char *text, size_t count);
+bool command_set_option(struct cli_command *command, int key, const char *text, size_t count);
 /* Checks a value that follows its option as a separate word. Refuses a bound of a range that looks
  * like another option, because the command would affect the wrong keys. */
-bool command_check_next_word(struct command *command, int key, struct bytes word);
+bool command_check_next_word(struct cli_command *command, int key, struct bytes word);
 /* Checks that the command is complete, and that its parts fit each other. */
-bool command_check(struct command *command);
+bool command_check(struct cli_command *command);
 /* Returns whether the verb has arguments other than its action. */
-bool command_has_arguments(const struct command *command);
-bool command_is_offline(const struct command *command);
-/* Runs the verb, and returns its exit code. Refuses a verb that uses LMDB if the loaded library has
- * another file format. */
-int command_run(const struct command *command);
+bool command_has_arguments(const struct cli_command *command);
+bool command_is_offline(const struct cli_command *command);
+/* Prepares the process for a checked command, before its client is created. Returns false after it
+ * has printed an error. The caller calls command_end() in both cases. */
+bool command_begin(struct cli_command *command);
+void command_end(struct cli_command *command);
+
+/* ---- command_sources.c ---- */
+
+/* Checks the sources of a command and their options, and adds those that are implied. */
+bool command_check_sources(struct cli_command *command);
+/* Returns whether the command reads or writes the archive. */
+bool command_uses_archive(const struct cli_command *command);
+/* Returns whether the command reads a source instead of the running cluster. */
+bool command_has_source(const struct cli_command *command);
 
 /* ---- help.c ---- */
 
@@ -173,14 +204,14 @@ int command_run(const struct command *command);
 void verb_format_synopsis(const struct verb *verb, char out_text[VERB_SYNOPSIS_BYTES]);
 /* Returns whether the help topic covers this row of the table of verbs. A topic without a verb
  * covers all rows, and a topic without an action covers all actions of its verb. */
-bool help_is_about(const struct command *topic, const struct verb *verb);
+bool help_is_about(const struct cli_command *topic, const struct verb *verb);
 /* Prints the verb's synopsis and, beside it, its description. */
 void help_print_row(const struct verb *verb);
 /* Prints the options of the set below a heading, or nothing if it is empty. */
-void help_print_own_options(const char *verb_name, uint64_t set);
+void help_print_own_options(const char *verb_name, option_set set);
 /* Prints the help of the topic's verb, or the short help if the topic has no verb. */
-void help_print(const struct command *topic);
+void help_print(const struct cli_command *topic);
 /* Runs the verb `help`, which passes the topic of its arguments to `print`. */
-int help_run(const struct cli *cli, void (*print)(const struct command *topic));
+int help_run(const struct cli *cli, void (*print)(const struct cli_command *topic));
 
 #endif

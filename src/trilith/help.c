@@ -4,8 +4,10 @@
 
 #include "command.h"
 #include "common/node_config.h"
+#include "source/source.h"
 
 #include "trilith/base/assert.h"
+#include "trilith/base/hints.h"
 
 #define TEXT_COLUMN 26 /* where the description of a verb or an option begins */
 #define LINE_COLUMNS 79
@@ -31,7 +33,9 @@ static const char epilogue[] =
     "Otherwise the endpoint is 127.0.0.1:8081.\n"
     "\n"
     "A TIME is a whole number with a unit: 500ms, 30s, 5m, 2h or 7d. Without a unit\n"
-    "it is in seconds, or in milliseconds for `fault`.\n"
+    "it is in seconds, or in milliseconds for `fault`. For the archive, --until and\n"
+    "--since take a date and time, which is local unless it has a zone, or an age:\n"
+    "'2026-01-05 14:30', 2026-01-05T14:30:00Z, 14:30 or '2 hours ago'.\n"
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown.";
@@ -46,19 +50,32 @@ static const char short_epilogue[] =
 
 /* The descriptions of options whose meaning for one verb is not that of command_options[]. */
 static const struct {
-    const char *verb_name;
+    const char *verb_names; /* separated by spaces */
     int key;
     const char *text;
+    const char *value; /* the name of the value, or NULL for the usual one */
 } own_meanings[] = {
-    {"delete", OPTION_ALL, "delete all keys"},
-    {"del", OPTION_ALL, "delete all keys"},
-    {"watch", OPTION_LIMIT, "exit after N lines with events"},
-    {"events", OPTION_LIMIT, "show N events (100)"},
-    {"log", OPTION_LIMIT, "show N entries (20)"},
-    {"status", OPTION_GROUP, "show the replicas of this Raft group in detail"},
-    {"log", OPTION_GROUP, "the Raft group (1)"},
-    {"lock", OPTION_TTL, "how long the lock outlasts a holder that has died (10s)"},
-    {"token", OPTION_BACKUP, "the token may make backups"},
+    {"delete del", OPTION_ALL, "delete all keys", NULL},
+    {"watch", OPTION_LIMIT, "exit after N lines with events", NULL},
+    {"events", OPTION_LIMIT, "show N events (100)", NULL},
+    {"log", OPTION_LIMIT, "show N entries (20)", NULL},
+    {"status", OPTION_GROUP, "show the replicas of this Raft group in detail", NULL},
+    {"log", OPTION_GROUP, "the Raft group (1)", NULL},
+    {"lock", OPTION_TTL, "how long the lock outlasts a holder that has died (10s)", NULL},
+    {"log", OPTION_ALL, "verify the log of every member, and compare the logs", NULL},
+    {"backup verify restore recover", OPTION_AT,
+     "with --archive, the backup or restore point of this name in `archive list`", "NAME"},
+    {"export", OPTION_AT,
+     "read the state at this position of checkpoint, history or watch; with --archive, a name from "
+     "`archive list`",
+     NULL},
+    {"recover", OPTION_DIR, "the node's data directory (default: that of its configuration)", NULL},
+    {"recover", OPTION_YES, "do not ask for confirmation", NULL},
+    {"recover", OPTION_TEMP_DIR, "the directory for temporary copies (default: the data directory)",
+     NULL},
+    {"archive", OPTION_SINCE, "list from this time on, such as '2026-01-05 14:30' or '2 hours ago'",
+     "TIME"},
+    {"archive", OPTION_UNTIL, "list up to this time", NULL},
 };
 
 /* Prints word-wrapped text beside a label that was just printed, or below a wide label. */
@@ -102,7 +119,7 @@ static void print_option(const struct argp_option *option)
     print_description(columns, option->doc);
 }
 
-void help_print_own_options(const char *verb_name, uint64_t set)
+void help_print_own_options(const char *verb_name, option_set set)
 {
     if (set != 0) (void)puts("\nOptions:");
     for (const struct argp_option *option = command_options; option->name != NULL; option++) {
@@ -110,8 +127,9 @@ void help_print_own_options(const char *verb_name, uint64_t set)
         struct argp_option own = *option;
         for (size_t i = 0; i < TL_COUNT_OF(own_meanings); i++) {
             if (own_meanings[i].key == own.key &&
-                strcmp(own_meanings[i].verb_name, verb_name) == 0) {
+                hint_is_listed(own_meanings[i].verb_names, verb_name)) {
                 own.doc = own_meanings[i].text;
+                if (own_meanings[i].value != NULL) own.arg = own_meanings[i].value;
             }
         }
         print_option(&own);
@@ -177,26 +195,51 @@ static void print_examples(const char *lines)
     }
 }
 
-bool help_is_about(const struct command *topic, const struct verb *verb)
+static void print_sources(const struct verb *verb)
+{
+    static const struct {
+        const char *syntax, *text;
+    } kinds[SOURCE_KINDS_COUNT] = {
+        [SOURCE_FILE] = {"BACKUP|-", "a file of `trilith backup`, or standard input"},
+        [SOURCE_DIR] = {"--dir DIR", "the data directory of a stopped node"},
+        [SOURCE_ARCHIVE] = {"--archive",
+                            "the scheduled backups and the log (`trilith help archive`), at their "
+                            "newest point, --at a stored backup, or --until a time"},
+        [SOURCE_ETCD] = {"--etcd URL", "a running etcd"},
+        [SOURCE_CLUSTER] = {"nothing", "the running cluster"},
+    };
+    (void)puts("\nA SOURCE is one of these:");
+    for (enum source_kind kind = 0; kind < SOURCE_KINDS_COUNT; kind++) {
+        if ((verb->sources & SOURCE_BIT(kind)) != 0)
+            print_description(printf("   %s", kinds[kind].syntax), kinds[kind].text);
+    }
+}
+
+bool help_is_about(const struct cli_command *topic, const struct verb *verb)
 {
     if (topic->verb == NULL) return true;
     if (strcmp(verb->name, topic->verb->name) != 0) return false;
     return topic->cli->args_count == 0 || verb->action == topic->verb->action;
 }
 
-void help_print(const struct command *topic)
+void help_print(const struct cli_command *topic)
 {
     if (topic->verb == NULL) {
         print_short();
         return;
     }
     (void)printf("Usage: trilith [OPTION...] %s [ARGUMENT...]\n\n", topic->verb->name);
-    uint64_t options = 0;
+    option_set options = 0;
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
         if (!help_is_about(topic, verb)) continue;
         help_print_row(verb);
         options |= verb->options;
     }
+    if ((topic->verb->sources & SOURCE_BIT(SOURCE_ETCD)) == 0) options &= ~BIT(OPTION_ETCD);
+
+    const struct verb *first = verb_find(topic->verb->name, NULL);
+    if (first->sources != 0) print_sources(first);
+    if (first->notes != NULL) (void)printf("\n%s\n", first->notes);
     help_print_own_options(topic->verb->name, options);
 
     (void)puts("\nExamples:");
@@ -211,10 +254,10 @@ static bool is_for_all(const struct cli *cli)
     return cli->args_count == 1 && strcmp(cli->args[0], "all") == 0;
 }
 
-int help_run(const struct cli *cli, void (*print)(const struct command *topic))
+int help_run(const struct cli *cli, void (*print)(const struct cli_command *topic))
 {
     struct cli words = {.args_count = 0};
-    struct command topic;
+    struct cli_command topic;
     command_init(&topic, &words);
     for (int i = 0; i < cli->args_count && !is_for_all(cli); i++) {
         if (command_add_word(&topic, cli->args[i])) continue;

@@ -3,16 +3,22 @@ trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/lite
     src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c
 load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
     src/trilith/load/load.h src/trilith/load/protocol.h
+catalog_sources = src/trilith/catalog/catalog.c src/trilith/catalog/catalog.h src/trilith/catalog/file_name.c \
+    src/trilith/catalog/file_name.h src/trilith/catalog/manifest.c src/trilith/catalog/manifest.h \
+    src/trilith/catalog/plan.c src/trilith/catalog/plan.h src/trilith/catalog/recovery.c \
+    src/trilith/catalog/recovery.h src/trilith/catalog/retention.c src/trilith/catalog/retention.h \
+    src/trilith/catalog/segment.c src/trilith/catalog/segment.h
+EXTRA_DIST += src/trilith/catalog/FORMAT.md
 
-# The verbs are in a library, because trilith-backup uses some of them.
 noinst_LIBRARIES += libcli.a
-libcli_a_SOURCES = $(trilith_literal_sources) $(load_sources)
+libcli_a_SOURCES = $(trilith_literal_sources) $(load_sources) $(catalog_sources)
 libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/trilith/common/endpoints.c \
     src/trilith/common/endpoints.h src/trilith/common/items.c src/trilith/common/node_config.c \
     src/trilith/common/node_config.h src/trilith/common/output.c src/trilith/common/output_file.c \
-    src/trilith/common/output_file.h src/trilith/common/retry.c src/trilith/common/retry.h \
-    src/trilith/common/spelling.c src/trilith/common/spelling.h src/trilith/common/system.c \
-    src/trilith/common/token_table.c
+    src/trilith/common/output_file.h src/trilith/common/report.c src/trilith/common/report.h \
+    src/trilith/common/retry.c src/trilith/common/retry.h src/trilith/common/spelling.c \
+    src/trilith/common/spelling.h src/trilith/common/system.c src/trilith/common/timestamp.c \
+    src/trilith/common/timestamp.h src/trilith/common/token_table.c
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c src/trilith/keys/txn.c \
     src/trilith/keys/watch.c
@@ -24,11 +30,23 @@ libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c
 libcli_a_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trilith/admin/init.c \
     src/trilith/admin/init.h src/trilith/admin/log.c src/trilith/admin/log_show.c src/trilith/admin/maintenance.c \
     src/trilith/admin/token.c
-libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h src/trilith/backup/backup_cluster.c \
-    src/trilith/backup/backup_dir.c src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c \
-    src/trilith/backup/schedule.c src/trilith/backup/restore.c src/trilith/backup/verify.c \
-    src/trilith/backup/backup_report.c src/trilith/backup/backup_etcd.c src/trilith/backup/backup_spool.c \
-    src/trilith/backup/etcd_users.c src/trilith/backup/etcd_client.c src/trilith/backup/etcd_client.h
+libcli_a_SOURCES += src/trilith/archive/archive.c src/trilith/archive/archive.h src/trilith/archive/checksum.c \
+    src/trilith/archive/checksum.h src/trilith/archive/destination.c src/trilith/archive/destination.h \
+    src/trilith/archive/directory.c src/trilith/archive/download.c src/trilith/archive/list.c \
+    src/trilith/archive/pipeline.c src/trilith/archive/pipeline.h src/trilith/archive/reader.c \
+    src/trilith/archive/reader.h src/trilith/archive/settings.c src/trilith/archive/settings.h
+libcli_a_SOURCES += src/trilith/source/backup_output.c src/trilith/source/backup_output.h \
+    src/trilith/source/backup_report.c src/trilith/source/backup_spool.c src/trilith/source/etcd_client.c \
+    src/trilith/source/etcd_client.h src/trilith/source/etcd_users.c src/trilith/source/source.c \
+    src/trilith/source/source.h src/trilith/source/source_archive.c src/trilith/source/source_cluster.c \
+    src/trilith/source/source_dir.c src/trilith/source/source_etcd.c src/trilith/source/source_file.c
+libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h src/trilith/backup/backup_tokens.c \
+    src/trilith/backup/inspect.c src/trilith/backup/recover.c src/trilith/backup/recover_probe.c \
+    src/trilith/backup/recover_probe.h src/trilith/backup/restore.c src/trilith/backup/verify.c
+libcli_a_SOURCES += src/trilith/archiver/follow.c src/trilith/archiver/log_source.c \
+    src/trilith/archiver/log_source.h src/trilith/archiver/run.c src/trilith/archiver/schedule.c \
+    src/trilith/archiver/timeline.c src/trilith/archiver/upload.c src/trilith/archiver/writer.c \
+    src/trilith/archiver/writer.h
 libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/trilith/export/export_backup.c \
     src/trilith/export/export_backup.h src/trilith/export/export_file.c src/trilith/export/export_file.h \
     src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
@@ -44,8 +62,8 @@ libcli_a_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(INIH_CFLAGS) $(OPENSSL_CFLAGS) $(CURL_CFLAGS) $(PROTOBUF_C_CFLAGS)
 
 bin_PROGRAMS += trilith
-trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/help.c src/trilith/main.c \
-    src/trilith/verb_table.c
+trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/command_sources.c \
+    src/trilith/help.c src/trilith/main.c src/trilith/verb_table.c
 trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c src/trilith/shell/local_cluster.h \
     src/trilith/shell/shell.c src/trilith/shell/shell.h src/trilith/shell/shell_child.c \
     src/trilith/shell/shell_complete.c src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \

@@ -20,14 +20,14 @@
 const char *argp_program_version = "trilith " TL_VERSION;
 
 struct parse {
-    struct command command;
+    struct cli_command command;
     int info_option;    /* OPTION_HELP, OPTION_USAGE or OPTION_VERSION; 0 if none was given */
     bool is_after_verb; /* true if that option followed the verb, and so may be a key or a value */
 };
 
 /* Adds a word to the command. For `lock`, everything after the first "--" that follows the key is
  * the command to run. */
-static bool parse_word(struct argp_state *state, struct command *command, char *word)
+static bool parse_word(struct argp_state *state, struct cli_command *command, char *word)
 {
     bool has_lock_key = command_has_arguments(command) && command->verb->run == cli_lock;
     bool is_first_quoted = state->quoted == state->next - 1;
@@ -55,7 +55,7 @@ static bool check_info_option(struct parse *parse)
 static error_t parse_option(int key, char *text, struct argp_state *state)
 {
     struct parse *parse = state->input;
-    struct command *command = &parse->command;
+    struct cli_command *command = &parse->command;
     bool is_ok = true;
     if (key == OPTION_HELP || key == OPTION_USAGE || key == OPTION_VERSION) {
         parse->info_option = key;
@@ -116,7 +116,7 @@ static int print_information(const struct parse *parse)
 }
 
 /* Returns the hint for the first option that has one, or NULL. */
-static const char *find_option_hint(const struct command *command, int argc, char **argv)
+static const char *find_option_hint(const struct cli_command *command, int argc, char **argv)
 {
     bool has_prefix = (command->given & BIT(OPTION_PREFIX)) != 0 && !command_has_arguments(command);
     for (int i = 1; i < argc && strcmp(argv[i], "--") != 0; i++) {
@@ -130,7 +130,7 @@ static const char *find_option_hint(const struct command *command, int argc, cha
     return NULL;
 }
 
-static int report_mistake(struct command *command, int argc, char **argv)
+static int report_mistake(struct cli_command *command, int argc, char **argv)
 {
     const char *hint = find_option_hint(command, argc, argv);
     if (hint != NULL) command->hint = hint;
@@ -149,19 +149,19 @@ static void on_waiting(const char *reason)
                   reason);
 }
 
-static int run_verb(struct command *command)
+static int run_verb(struct cli_command *command)
 {
     struct cli *cli = command->cli;
     const struct verb *verb = command->verb;
     if (!cli->has_timeout && verb->timeout_ms != 0) cli->timeout_ms = verb->timeout_ms;
     bool is_range = verb->run == cli_delete && cli_has_range(cli);
     if (!cli->has_timeout && is_range) cli->timeout_ms = RANGE_TIMEOUT_MS;
-    bool is_ready =
-        command_is_offline(command) || cli_open(cli, command->config_file, &command->credentials);
+    bool is_ready = command_begin(command) && (command_is_offline(command) || cli_open(cli));
     if (cli->client != NULL && verb->run != cli_shell) trilith_client_set_single_round(cli->client);
     if (cli->client != NULL) client_set_on_waiting(cli->client, on_waiting);
-    int code = is_ready ? command_run(command) : TRILITH_USAGE;
+    int code = is_ready ? verb->run(cli) : TRILITH_USAGE;
     cli_close(cli);
+    command_end(command);
     return code;
 }
 

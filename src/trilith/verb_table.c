@@ -5,14 +5,21 @@
 
 #include "command.h"
 #include "common/spelling.h"
+#include "source/source.h"
 
 #include "trilith/base/assert.h"
 
 #define LONG_TIMEOUT_MS 30000u /* for verbs that must survive an election */
+#define RECOVER_TIMEOUT_MS 120000u
+#define RECOVER_FILES_MAX 32 /* Their descriptors have to be inherited by a pipeline. */
+
+#define SOURCES_ALL (SOURCE_BIT(SOURCE_KINDS_COUNT) - 1)
+/* An interrupted restore can be repeated only from data that does not change. */
+#define SOURCES_AT_REST \
+    (SOURCE_BIT(SOURCE_FILE) | SOURCE_BIT(SOURCE_DIR) | SOURCE_BIT(SOURCE_ARCHIVE))
 
 #define OPTIONS_WRITE (OPTIONS_CONDITIONAL | BIT(OPTION_IDEMPOTENCY_KEY))
 #define OPTIONS_EXPIRING (OPTIONS_WRITE | BIT(OPTION_TTL) | BIT(OPTION_LEASE))
-#define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
 #define OPTIONS_DELETE (OPTIONS_WRITE | OPTIONS_RANGE | BIT(OPTION_ALL) | BIT(OPTION_YES))
 #define OPTIONS_WATCH                                                                   \
     (OPTIONS_RANGE | BIT(OPTION_SINCE) | BIT(OPTION_PREVIOUS) | BIT(OPTION_KEYS_ONLY) | \
@@ -27,7 +34,41 @@
 #define OPTIONS_TOKEN_ADD                                                                 \
     (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE) | \
      BIT(OPTION_EXPIRES) | BIT(OPTION_BACKUP) | BIT(OPTION_ANY_CERTIFICATE))
+/* Every verb with sources accepts the options of all kinds, so that it can say which it takes. */
+#define OPTIONS_SOURCE                                                         \
+    (BIT(OPTION_DIR) | BIT(OPTION_ARCHIVE) | OPTIONS_HISTORY | OPTIONS_POINT | \
+     BIT(OPTION_ALL_ENTRIES) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) | BIT(OPTION_TEMP_DIR))
+#define OPTIONS_DAMAGE (BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE))
+#define OPTIONS_PERIOD (OPTIONS_HISTORY | BIT(OPTION_SINCE) | BIT(OPTION_UNTIL))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
+
+static const char recover_notes[] =
+    "Stop the node first, and start it afterwards. It is then a cluster of one node,\n"
+    "which new nodes can join. Recover only one machine. A cluster with shards needs\n"
+    "`trilith restore` instead.\n"
+    "\n"
+    "After a lost majority, run recover on a survivor. It takes the newest state of\n"
+    "that node, the archive and the named files.\n"
+    "\n"
+    "After a total loss, put /etc/trilith back on a new machine, or name the node's\n"
+    "file with --config. Then run recover with --without-data and a source.";
+
+static const char restore_notes[] =
+    "The cluster must never have stored a key. Start its nodes with --await-restore,\n"
+    "so that they refuse clients until the restore is complete. Of several sources,\n"
+    "the newest state is restored. `trilith recover` needs no running cluster.";
+
+static const char archive_notes[] =
+    "The archive is a directory or an rclone remote that keeps scheduled backups and,\n"
+    "optionally, the log. Its settings are in /etc/trilith/backup.conf or in the\n"
+    "environment; trilith(1) lists all of them:\n"
+    "\n"
+    "    BACKUP_DESTINATION=/mnt/backups/trilith\n"
+    "    BACKUP_CONTINUOUS=yes\n"
+    "\n"
+    "The package calls `archive run` from a timer, and keeps `archive follow`\n"
+    "running. backup, verify, restore, export and recover read the archive with\n"
+    "--archive, or with --until for the state of an earlier time.";
 
 static int run_version(struct cli *cli)
 {
@@ -104,31 +145,71 @@ const struct verb verbs[] = {
      .examples = "lock locks/report -- ./make-report\n"
                  "lock locks/report --timeout 0 -- ./make-report"},
 
-    {"backup", NULL, "FILE|-", "save all keys of the cluster, a stopped node or etcd", cli_backup,
-     1, 1,
-     .options = BIT(OPTION_DIR) | BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE) | BIT(OPTION_ETCD) |
-                BIT(OPTION_ALLOW_MISSING),
-     .timeout_ms = LONG_TIMEOUT_MS, .heading = "Backup and export",
-     .summary = "save all keys of the cluster, or of etcd",
+    {"backup", NULL, "[SOURCE] FILE|-",
+     "save all keys of the cluster or of another source in one file", cli_backup, 1, 2,
+     .options = OPTIONS_SOURCE | OPTIONS_DAMAGE | BIT(OPTION_ALLOW_MISSING),
+     .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_ALL & ~SOURCE_BIT(SOURCE_FILE),
+     .heading = "Backup and export", .summary = "save all keys of the cluster, or of etcd",
      .examples = "backup monday.backup\n"
+                 "backup --dir /var/lib/trilith db1.backup\n"
                  "backup --etcd http://10.0.0.1:2379 etcd.backup"},
-    {"schedule", "record", "DESTINATION", "tell the cluster that a backup is stored", cli_schedule,
-     2, 2,
+    {"verify", NULL, "SOURCE", "check that a source can be restored; needs no cluster", cli_verify,
+     0, CLI_ARGS_MAX, .options = OPTIONS_SOURCE | OPTIONS_DAMAGE, .timeout_ms = LONG_TIMEOUT_MS,
+     .sources = SOURCES_ALL & ~SOURCE_BIT(SOURCE_CLUSTER),
+     .summary = "check that a backup can be restored",
+     .examples = "verify monday.backup\n"
+                 "verify --archive"},
+    {"restore", NULL, "SOURCE...", "load one or more sources into a new, empty cluster",
+     cli_restore, 0, CLI_ARGS_MAX,
+     .options =
+         OPTIONS_SOURCE | OPTIONS_DAMAGE | BIT(OPTION_ALLOW_MISSING) | BIT(OPTION_ALLOW_TORN),
+     .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_AT_REST,
+     .summary = "load backups into a new cluster", .notes = restore_notes,
+     .examples = "restore monday.backup\n"
+                 "restore --until '2026-01-05 14:30'\n"
+                 "restore db1.backup db2.backup --archive"},
+    {"recover", NULL, "[SOURCE...]",
+     "after a lost majority or a total loss, make this machine's stopped node a new cluster",
+     cli_recover, 0, RECOVER_FILES_MAX,
+     .options =
+         OPTIONS_SOURCE | BIT(OPTION_WITHOUT_DATA) | BIT(OPTION_NO_ARCHIVE) | BIT(OPTION_YES),
+     .timeout_ms = RECOVER_TIMEOUT_MS, .sources = SOURCES_AT_REST, .is_offline = true,
+     .is_standalone = true, .summary = "start again after a lost majority or a total loss",
+     .notes = recover_notes,
+     .examples = "recover\n"
+                 "recover --without-data --archive\n"
+                 "recover --without-data monday.backup"},
+    {"archive", "run", "", "make a backup if one is due, and delete the expired files",
+     cli_archive_run, 1, 1, .options = BIT(OPTION_BACKUP_CONFIG) | BIT(OPTION_FORCE),
+     .is_offline = true, .is_standalone = true,
+     .summary = "make and list scheduled backups, and archive the log", .notes = archive_notes,
+     .examples = "archive run --force"},
+    {"archive", "follow", "", "store the log continuously, until a signal arrives",
+     cli_archive_follow, 1, 1, .options = BIT(OPTION_BACKUP_CONFIG), .is_offline = true,
+     .is_standalone = true, .examples = "archive follow"},
+    {"archive", "list", "", "list the stored backups, and the periods that can be restored",
+     cli_archive_list, 1, 1, .options = OPTIONS_PERIOD | BIT(OPTION_POINTS), .is_offline = true,
+     .examples = "archive list"},
+    {"archive", "changes", "", "list when the keys with a --prefix were changed or deleted",
+     cli_archive_changes, 1, 1,
+     .options = OPTIONS_PERIOD | BIT(OPTION_PREFIX) | BIT(OPTION_IDENTITY) | BIT(OPTION_TEMP_DIR),
+     .is_offline = true, .examples = "archive changes --prefix shop/ --since '2 hours ago'"},
+    {"archive", "record", "DESTINATION",
+     "tell the cluster of a backup that your own script has stored", cli_schedule, 2, 2,
      .options = BIT(OPTION_NAME) | BIT(OPTION_BYTES) | BIT(OPTION_DURATION) | BIT(OPTION_INTERVAL),
-     .examples = "schedule record /mnt/backups --name nightly --bytes 52000"},
-    {"schedule", "forget", "[NAME]", "stop monitoring a destination that is no longer used",
-     cli_schedule, 1, 2, .options = BIT(OPTION_ARCHIVE), .examples = "schedule forget nightly"},
-    {"verify", NULL, "FILE|-", "check a backup; needs no cluster", cli_verify, 1, 1,
-     .is_offline = true, .examples = "verify monday.backup"},
-    {"restore", NULL, "FILE...|-", "load backups into a new cluster", cli_restore, 1, CLI_ARGS_MAX,
-     .options = BIT(OPTION_ALLOW_MISSING) | BIT(OPTION_ALLOW_TORN), .timeout_ms = LONG_TIMEOUT_MS,
-     .summary = "load backups into a new cluster", .examples = "restore monday.backup"},
-    {"export", NULL, "[BACKUP] FILE|-",
-     "write all keys or a range as lines of JSON; with --backup, read BACKUP instead of the "
-     "cluster, and FILE is optional",
-     cli_export, 1, 2, .options = OPTIONS_READ | OPTIONS_RANGE | BIT(OPTION_BACKUP),
-     .timeout_ms = LONG_TIMEOUT_MS, .summary = "write keys as lines of JSON",
-     .examples = "export --prefix shop/ shop.jsonl"},
+     .examples = "archive record /mnt/backups --name nightly --bytes 52000"},
+    {"archive", "forget", "[NAME]", "stop monitoring a destination that is no longer used",
+     cli_schedule, 1, 2, .options = BIT(OPTION_LOG), .examples = "archive forget nightly"},
+    {"export", NULL, "[SOURCE] FILE|-",
+     "write all keys or a range as lines of JSON, or all keys as a snapshot for etcd", cli_export,
+     1, 2,
+     .options = OPTIONS_READ | OPTIONS_RANGE | OPTIONS_SOURCE | OPTIONS_DAMAGE | BIT(OPTION_FORMAT),
+     .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_ALL,
+     .summary = "write present or earlier keys as JSON, or for etcd",
+     .examples = "export --prefix shop/ shop.jsonl\n"
+                 "export monday.backup --prefix shop/ -\n"
+                 "export --until '2 hours ago' --prefix shop/ -\n"
+                 "export --format etcd snapshot.db"},
     {"import", NULL, "FILE|-",
      "check a whole export, and then write its keys into the cluster; also reads etcdctl get -w "
      "json and consul kv export",
@@ -216,9 +297,8 @@ const struct verb verbs[] = {
      cli_defrag, 0, 0, .options = BIT(OPTION_GROUP), .examples = "defrag"},
     {"log", "show", "", "show the newest entries of the log, or the entries starting at --from",
      cli_log, 1, 1, .options = OPTIONS_LOG_SHOW, .examples = "log show --limit 5"},
-    {"log", "verify", "",
-     "check the hash chain of one node's log, or with --cluster of every member's", cli_log, 1, 1,
-     .options = BIT(OPTION_GROUP) | BIT(OPTION_CLUSTER), .examples = "log verify --cluster"},
+    {"log", "verify", "", "check the hash chain of one node's log, or with --all of every member's",
+     cli_log, 1, 1, .options = BIT(OPTION_GROUP) | BIT(OPTION_ALL), .examples = "log verify --all"},
     {"inspect", NULL, "DIR", "check the data directory of a stopped node", cli_inspect, 1, 1,
      .is_offline = true, .examples = "inspect data/127.0.0.1_8081"},
 
@@ -240,11 +320,12 @@ const struct verb verbs[] = {
      "brokenLinks (bl)",
      cli_fault, 2, 2, .examples = "fault print serverList"},
 
-    {"shell", NULL, "", "start an interactive shell", cli_shell, 0, 0, .heading = "Tools",
-     .summary = "start an interactive shell", .examples = "shell -e 10.0.0.1:8081"},
+    {"shell", NULL, "", "start an interactive shell", cli_shell, 0, 0, .is_standalone = true,
+     .heading = "Tools", .summary = "start an interactive shell",
+     .examples = "shell -e 10.0.0.1:8081"},
     {"demo", NULL, "", "start a temporary local cluster and a shell for it", cli_demo, 0, 0,
      .options = BIT(OPTION_NODES) | BIT(OPTION_SHARDS) | BIT(OPTION_SECURE), .is_offline = true,
-     .summary = "start a temporary local cluster and a shell for it",
+     .is_standalone = true, .summary = "start a temporary local cluster and a shell for it",
      .examples = "demo\n"
                  "demo --shards 2"},
     {"bench", NULL, "", "measure throughput and latency, using temporary keys", cli_bench, 0, 0,

@@ -11,7 +11,7 @@ sources=$(find src include tests bench -name '*.[ch]' | sort)
 node_folders="rules host peers requests fetch outbox replica snapshot maintenance leadership cluster"
 http_folders="syntax exchange status overview kv admin compat etcd router protocol"
 store_folders="env log memtable table view"
-trilith_folders="load common literal keys cluster admin backup export shell"
+trilith_folders="load common literal keys cluster admin catalog archive source backup archiver export shell"
 
 # Checks that no subfolder of a source layer includes or calls a subfolder that is later in the dependency order.
 # Includes alone would not show this, because a layer's public header declares the functions of all its subfolders.
@@ -76,13 +76,12 @@ errors=$(
             name = $2; gsub(/[<>"]/, "", name); where = FILENAME ":" FNR ": "
             if (name in confined && !listed(confined[name], module))
                 print where name " is confined to: " confined[name]
-            if (name ~ /^openssl\// && !listed("security client backup trilith trilith-backup", module))
-                print where "OpenSSL is confined to: security client backup trilith trilith-backup"
-            if (name ~ /^trilith\/backup\// && !listed("backup trilith trilith-backup", module))
-                print where name " is confined to: backup trilith trilith-backup"
+            if (name ~ /^openssl\// && !listed("security client backup trilith", module))
+                print where "OpenSSL is confined to: security client backup trilith"
+            if (name ~ /^trilith\/backup\// && !listed("backup trilith", module))
+                print where name " is confined to: backup trilith"
             if (module == "backup" && name ~ /^(\.\.|src|trilith)\// && name !~ /^trilith\/(base|wire|store|kv|backup)\//)
                 print where "layering: backup may not include " name
-            if (name ~ /trilith-backup\//) print where "layering: " module " may not include " name
             if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
                 print where "h2o.h is confined to src/http/protocol and src/http/server.c"
             if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))
@@ -95,7 +94,6 @@ errors=$(
     check_folders http "$http_folders"
     check_folders store "$store_folders"
     check_folders trilith "$trilith_folders" shell
-    check_folders trilith-backup archive
     find src -name '*.[ch]' -o -name '*.js' | sed 's,/[^/]*$,,' | sort | uniq -c |
         awk '$1 > 25 { print $2 ": folder has more than 25 source files" }'
     # shellcheck disable=SC2086 # The list is split into files.

@@ -59,7 +59,7 @@ tests_system_poisoned_trilith_SOURCES = tests/system/poison.c
 tests_system_poisoned_trilith_LDADD = $(trilith_OBJECTS) $(trilith_LDADD)
 tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
 
-system_test_needs = trilithd trilith trilith-backup trilith-bench tests/system/client_load \
+system_test_needs = trilithd trilith trilith-bench tests/system/client_load \
     tests/system/clock_shim.so tests/system/sync_shim.so tests/system/volume_server
 system_test_needs += tests/system/fail_shim.so tests/system/kill_shim.so $(poisoned_programs)
 system-test-needs: $(system_test_needs)

@@ -270,9 +270,9 @@ tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib 
 tests_unit_test_backup_file_LDADD = libbackup.a libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_archive
-tests_unit_test_archive_SOURCES = $(archive_file_sources) tests/unit/trilith/test_cut.c tests/lib/tmpdir.c \
+tests_unit_test_archive_SOURCES = $(catalog_sources) tests/unit/trilith/test_cut.c tests/lib/tmpdir.c \
     tests/lib/tmpdir.h tests/unit/trilith/test_catalog.c tests/unit/trilith/test_recovery.c
-tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith-backup \
+tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_archive_LDADD = libbackup.a libkv.a $(STORE_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(UNIT_LIBS)
@@ -285,7 +285,8 @@ tests_unit_test_restore_intents_LDADD = libbackup.a libkv.a $(STORE_LIBS) \
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \
     src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
-    tests/unit/trilith/test_endpoints.c tests/unit/trilith/test_spelling.c
+    src/trilith/common/timestamp.c src/trilith/common/timestamp.h tests/unit/trilith/test_endpoints.c \
+    tests/unit/trilith/test_spelling.c tests/unit/trilith/test_timestamp.c
 tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_command_words_LDADD = libbase.a $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_import_row

@@ -147,7 +147,7 @@ void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32
 /* ---- recognizing ---- */
 
 /* Returns a phrase that completes "the file is", if the path names a regular file that may be a
- * backup, including a compressed or encrypted backup of trilith-backup. Otherwise returns NULL. */
+ * backup, including a compressed or encrypted backup of the archive. Otherwise returns NULL. */
 const char *backup_file_recognize(const char *path);
 
 /* ---- backup_input.c, which reports errors on standard error ---- */
@@ -164,8 +164,9 @@ struct backup_input {
     bool is_restoring;                          /* true if group 0 records an incomplete restore */
 };
 
-/* Opens a path or "-", and reads the head. The caller closes the input in any case. */
-bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path);
+/* Reads the head at the position of a borrowed descriptor. The caller closes the input in any
+ * case. */
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *name, int fd);
 void backup_input_close(struct backup_input *input);
 /* Reads the backup to its end, with a progress bar, and passes each checked item to on_item unless
  * that is NULL. If on_item returns false, so does this function, without a message. */

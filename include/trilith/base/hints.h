@@ -8,11 +8,15 @@
 #ifndef TL_HINTS_H
 #define TL_HINTS_H
 
+#include <stdbool.h>
+
 #define HINT_EXTRA_ARGUMENT "..."      /* the word that stands for one argument too many */
 #define HINT_NEGATIVE_NUMBER "-NUMBER" /* the word that stands for any negative number */
 
 /* Returns the static hint for a word, or NULL. `scope` is the program or the verb that the word
  * follows. The value in "--option=value" is ignored. */
 const char *hint_find(const char *scope, const char *word);
+/* Returns whether a list of words, which are separated by spaces, has this word. */
+bool hint_is_listed(const char *list, const char *word);
 
 #endif

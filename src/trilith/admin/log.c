@@ -135,7 +135,7 @@ static int verify_one(struct cli *cli)
     return code;
 }
 
-/* ---- log verify --cluster ---- */
+/* ---- log verify --all ---- */
 
 static void check_node(const struct cli *cli, struct checked *node, const struct cli_member *member,
                        bool is_sharded)
@@ -412,5 +412,5 @@ int cli_log(struct cli *cli)
 {
     if (cli->options->group < 0) cli->options->group = 1;
     if (strcmp(cli->args[0], "show") == 0) return cli_log_show(cli);
-    return cli->options->log.whole_cluster ? verify_cluster(cli) : verify_one(cli);
+    return cli->options->is_all ? verify_cluster(cli) : verify_one(cli);
 }

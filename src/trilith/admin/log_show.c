@@ -177,7 +177,7 @@ static int find_newest(struct cli *cli, uint64_t *out_from)
 
 int cli_log_show(struct cli *cli)
 {
-    uint64_t from = cli->options->log.from;
+    uint64_t from = cli->options->log_from;
     int code = from == 0 ? find_newest(cli, &from) : TRILITH_OK;
     if (code == TRILITH_OK) code = show_pages(cli, from);
     cli_stay_at_node(cli, NULL);

@@ -1,4 +1,4 @@
-/* backup.c - the verb backup: its output file and its summary. */
+/* backup.c - the verb backup, which saves a source in a file. */
 
 #include "backup.h"
 
@@ -10,48 +10,6 @@
 #include <unistd.h>
 
 #include "trilith/base/size.h"
-
-/* ---- the output ---- */
-
-bool backup_output_check_new(const struct backup_output *output)
-{
-    if (output->file.is_stream || access(output->file.path, F_OK) != 0) return true;
-    (void)fprintf(stderr,
-                  "trilith: backup: %s: an incomplete backup does not replace a file; expected a "
-                  "new name\n",
-                  output->file.path);
-    return false;
-}
-
-void backup_output_begin(struct backup_output *output, struct backup_head head)
-{
-    TL_ASSERT(output->writer == NULL);
-    head.time_us = clock_wall_ns() / 1000u;
-    output->writer = backup_writer_create(output->file.out, &head);
-    output->progress = progress_begin(0, "backup");
-}
-
-enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk)
-{
-    enum tl_err err = backup_writer_add(output->writer, chunk);
-    if (err == TL_ERR_IO && !cli_is_interrupted()) {
-        progress_clear(&output->progress);
-        output_file_report(&output->file);
-    } else if (err == TL_OK) {
-        output_file_begin_flush(&output->file);
-        const struct backup_summary *summary = backup_writer_summary(output->writer);
-        progress_draw_bytes(&output->progress, summary->bytes, backup_estimate_bytes(summary));
-    }
-    return err;
-}
-
-bool backup_output_commit(struct backup_output *output)
-{
-    progress_clear(&output->progress);
-    if (backup_writer_finish(output->writer) == TL_OK) return output_file_commit(&output->file);
-    output_file_report(&output->file);
-    return false;
-}
 
 /* Prints the summary on standard error, because standard output may carry the backup. */
 static void print_summary(const struct cli *cli, const struct backup_output *output)
@@ -67,13 +25,13 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
     if (cli->format == CLI_FORMAT_JSON) {
         (void)fprintf(stderr, "%s{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "%s%s}\n", clear,
                       keys_count, summary->bytes,
-                      output->options->allows_missing && !is_whole ? ",\"complete\":false" : "",
+                      cli->options->allows_missing && !is_whole ? ",\"complete\":false" : "",
                       details);
     } else {
         (void)fprintf(stderr, "%sSaved %" PRIu64 " key%s%s%s (%s).\n%s", clear, keys_count,
                       keys_count == 1 ? "" : "s", is_whole ? "" : " of ", groups,
                       size_text_of(summary->bytes).text, details);
-        if (output->options->allows_missing) backup_print_missing(stderr, &summary->head);
+        if (cli->options->allows_missing) backup_print_missing(stderr, &summary->head);
     }
 }
 
@@ -91,70 +49,51 @@ static bool is_inside(const char *path, const char *directory, const char *name)
     return strncmp(parent, base, count) == 0 && (parent[count] == '/' || parent[count] == '\0');
 }
 
-static int read_source(struct cli *cli, struct backup_output *output, bool *out_is_partial)
+bool backup_check_outside(const struct source *source, const char *path)
 {
-    if (output->options->etcd_url != NULL) return backup_from_etcd(cli, output);
-    return output->options->dir != NULL ? backup_from_dir(output, out_is_partial)
-                                        : backup_from_cluster(cli, output, out_is_partial);
+    return source->kind != SOURCE_DIR || strcmp(path, "-") == 0 ||
+           !is_inside(path, source->name, ".") ||
+           is_inside(path, source->name, DATA_DIR_RECOVERY) ||
+           report_error("%s: the file must be outside the data directory, or in its "
+                        "folder " DATA_DIR_RECOVERY,
+                        path);
 }
 
-static bool is_verb_of_backup_tool(const char *word)
+static bool check_output(const struct source *source, const char *path)
 {
-    static const char *const verbs[] = {"run",    "archive", "list",    "changes",
-                                        "verify", "cat",     "restore", "recover"};
-    for (size_t i = 0; i < TL_COUNT_OF(verbs); i++) {
-        if (strcmp(word, verbs[i]) == 0) return true;
-    }
-    return false;
+    if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0)
+        return report_error("standard output is a terminal; expected a file or a pipe");
+    return backup_check_outside(source, path);
 }
 
-int cli_backup(struct cli *cli)
-{
-    const char *path = cli->args[0], *dir = cli->options->backup.dir;
-    if (is_verb_of_backup_tool(path)) {
-        (void)fprintf(stderr,
-                      "trilith: backup: did you mean `trilith-backup %s`? To save all keys "
-                      "unencrypted in a file of that name, write ./%s\n",
-                      path, path);
-        return TRILITH_USAGE;
-    }
-    if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0) {
-        (void)fprintf(stderr, "trilith: backup: standard output is a terminal; expected a file "
-                              "or a pipe\n");
-        return TRILITH_USAGE;
-    }
-    if (dir != NULL && strcmp(path, "-") != 0 && is_inside(path, dir, ".") &&
-        !is_inside(path, dir, DATA_DIR_RECOVERY)) {
-        (void)fprintf(stderr,
-                      "trilith: backup: %s: the file must be outside the data directory, or in its "
-                      "folder " DATA_DIR_RECOVERY "\n",
-                      path);
-        return TRILITH_USAGE;
-    }
-    return backup_save(cli, path, &cli->options->backup);
-}
-
-int backup_save(struct cli *cli, const char *path, const struct cli_backup *options)
+static int save(struct cli *cli, struct source *source, const char *path)
 {
     /* Make a closed pipe or a file size limit cause a write error instead of killing the
      * process. */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGXFSZ, SIG_IGN);
-    struct backup_output output = {.options = options};
+    struct backup_output output = {.writer = NULL};
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
-    /* The backup has to delete its snapshots on the nodes or its temporary tables. */
-    cli_postpone_signals();
 
-    bool is_partial = false;
-    int code = read_source(cli, &output, &is_partial);
-    if (code == TRILITH_OK && (cli_is_interrupted() || !backup_output_commit(&output)))
-        code = TRILITH_ERROR;
+    int code = source_save(cli, source, &output);
+    if (code == TRILITH_OK && !backup_output_commit(&output)) code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);
-    output_file_discard(&output.file);
-    backup_writer_destroy(output.writer);
-    strbuf_clear(&output.details);
+    backup_output_clear(&output);
+    return code == TRILITH_OK && source->is_partial ? TRILITH_ERROR : code;
+}
 
-    if (cli_is_interrupted()) progress_clear(&output.progress);
-    cli_raise_postponed();
-    return code == TRILITH_OK && is_partial ? TRILITH_ERROR : code;
+int backup_save_cluster(struct cli *cli, void (*on_progress)(void))
+{
+    struct source source = {.kind = SOURCE_CLUSTER, .on_progress = on_progress};
+    return save(cli, &source, "-");
+}
+
+int cli_backup(struct cli *cli)
+{
+    const char *path = cli->args[cli->args_count - 1];
+    struct sources sources;
+    (void)sources_collect(cli, 0, &sources);
+    int code = check_output(sources.all, path) ? save(cli, sources.all, path) : TRILITH_USAGE;
+    sources_clear(&sources);
+    return code;
 }

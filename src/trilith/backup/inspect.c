@@ -559,7 +559,7 @@ static bool check_in_child(struct inspect *inspect, struct group_report *report,
     uint32_t damages_count = inspect->damages_count;
     inspect->check = check;
     inspect->checked = report;
-    int status = backup_run_child(run_check, inspect);
+    int status = cli_run_child(run_check, inspect);
     if (status != 0) {
         struct tl_fault fault;
         bool is_table = check == check_table;

@@ -26,7 +26,7 @@
  * wrong. So every restore adds those of a day too. The margin is added to the revision instead of
  * being subtracted from the time, because a clock may be behind by more than a day. */
 #define REVISION_MARGIN (UINT64_C(86400) * 1000000)
-_Static_assert(CLI_ARGS_MAX <= BACKUP_INPUTS_MAX, "each argument can be an input");
+_Static_assert(SOURCES_MAX <= BACKUP_INPUTS_MAX, "each source can be an input");
 
 /* The body of one request that sends rows. */
 struct batch {
@@ -44,7 +44,6 @@ struct target {
 
 struct restore {
     struct cli *cli;
-    struct cli_restore options;
     uint32_t inputs_count;
     struct backup_input *inputs;
     struct backup_head heads[BACKUP_INPUTS_MAX];
@@ -81,11 +80,11 @@ static bool is_same_cluster(const struct backup_head *one, const struct backup_h
             store_id_is_zero(&one->cluster_id) || store_id_is_zero(&other->cluster_id));
 }
 
-static bool open_input(struct restore *restore, const char *path, bool is_alone)
+/* Checks that the input which was opened last fits the others. */
+static bool check_input(struct restore *restore, bool is_alone)
 {
-    uint32_t index = restore->inputs_count++;
-    struct backup_input *input = &restore->inputs[index];
-    if (!backup_input_open(input, "restore", path)) return false;
+    uint32_t index = restore->inputs_count - 1;
+    const struct backup_input *input = &restore->inputs[index];
 
     /* Several inputs are merged in a second pass, which a pipe does not allow. */
     if (!input->is_file && !is_alone) {
@@ -114,7 +113,7 @@ static bool check_complete(struct restore *restore)
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         restore->missing &= ~restore->heads[i].groups;
     }
-    if (restore->missing == 0 || restore->options.allows_missing) return true;
+    if (restore->missing == 0 || restore->cli->options->allows_missing) return true;
     char groups[BACKUP_GROUPS_TEXT_BYTES];
     backup_format_groups(restore->missing, groups);
     (void)fprintf(stderr,
@@ -140,7 +139,7 @@ static void record_revisions(struct restore *restore, const struct backup_input 
 static bool check_filled(const struct restore *restore)
 {
     bool is_filled = true;
-    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && !restore->options.allows_missing;
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && !restore->cli->options->allows_missing;
          group++) {
         const struct key_ranges *unfilled = &restore->merge.groups[group].unfilled;
         backup_print_ranges(stderr, "trilith: restore: skipped by every backup in ", group,
@@ -236,7 +235,7 @@ static bool check_cut(struct restore *restore)
     bool is_file = restore->inputs[0].is_file;
     if (is_file && !backup_merge_judge(&restore->merge, &restore->cut)) return false;
     bool is_whole = is_file ? restore->cut.is_whole : backup_merge_is_whole_pipe(&restore->merge);
-    if (is_whole || restore->options.allows_torn) return true;
+    if (is_whole || restore->cli->options->allows_torn) return true;
 
     if (!is_file) {
         (void)fputs("trilith: restore: a pipe cannot be examined in advance; save it as a file\n",
@@ -253,7 +252,7 @@ static bool check_cut(struct restore *restore)
     (void)fputs(
         "trilith: restore: the data is not known to be consistent, so nothing was restored\n"
         "trilith: restore: add the files of other survivors, or accept that with --allow-torn; "
-        "for a consistent older state, use trilith-backup restore, or one regular backup "
+        "for a consistent older state, restore --archive or one regular backup "
         "alone\n",
         stderr);
     return false;
@@ -263,7 +262,7 @@ static bool check_cut(struct restore *restore)
 static bool check_pipe_end(struct restore *restore)
 {
     if (!backup_merge_judge(&restore->merge, &restore->cut)) return false;
-    if (restore->cut.is_whole || restore->options.allows_torn) return true;
+    if (restore->cut.is_whole || restore->cli->options->allows_torn) return true;
     (void)fputs("trilith: restore: the data is not known to be consistent; accept that with "
                 "--allow-torn\n",
                 stderr);
@@ -314,7 +313,7 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
             break;
         }
         trilith_response_clear(&response);
-        clock_sleep_ms(BACKUP_PAUSE_MS);
+        clock_sleep_ms(CLI_PAUSE_MS);
     }
 
     json_t *root = NULL;
@@ -338,7 +337,9 @@ static json_t *post_json(struct restore *restore, struct trilith_client *client,
     return root;
 }
 
-bool restore_check_cluster(struct cli *cli)
+/* Checks that the cluster responds, grants the right admin, and either has never stored a key or
+ * has an incomplete restore. It changes nothing. */
+static bool check_cluster(struct cli *cli)
 {
     if (cli_check_endpoints(cli, "restore") != TRILITH_OK) return false;
     struct restore restore = {.cli = cli};
@@ -717,7 +718,7 @@ static void await_members(struct cli *cli)
         trilith_client_set_single_attempt(client);
         bool is_closed;
         while ((is_closed = is_restoring(client)) && clock_monotonic_ms() < deadline_ms) {
-            clock_sleep_ms(BACKUP_PAUSE_MS);
+            clock_sleep_ms(CLI_PAUSE_MS);
         }
         if (is_closed) {
             (void)fprintf(stderr,
@@ -861,15 +862,33 @@ static bool restore_cluster(struct restore *restore)
     return is_done;
 }
 
-int restore_files(struct cli *cli, char *const *paths, int count, struct cli_restore options)
+/* Opens an input for each source, and returns an exit code. */
+static int open_inputs(struct restore *restore, struct sources *sources)
 {
-    struct restore restore = {.cli = cli, .options = options, .older_keys = json_array()};
-    restore.inputs = calloc((size_t)count, sizeof *restore.inputs);
-    TL_ASSERT(restore.inputs != NULL);
-    bool is_ok = true;
-    for (int i = 0; i < count && is_ok; i++) is_ok = open_input(&restore, paths[i], count == 1);
-    is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
-            check_cut(&restore) && restore_cluster(&restore);
+    restore->inputs = calloc(sources->count, sizeof *restore->inputs);
+    TL_ASSERT(restore->inputs != NULL);
+    bool is_cluster_checked = false;
+    for (uint32_t i = 0; i < sources->count; i++) {
+        /* A download or a replay may take long, and should not be in vain. */
+        struct source *source = &sources->all[i];
+        if (source->kind != SOURCE_FILE && !is_cluster_checked) {
+            is_cluster_checked = check_cluster(restore->cli);
+            if (!is_cluster_checked) return TRILITH_ERROR;
+        }
+
+        int code = source_open(restore->cli, source, &restore->inputs[restore->inputs_count++]);
+        if (code != TRILITH_OK) return code;
+        if (!check_input(restore, sources->count == 1)) return TRILITH_ERROR;
+    }
+    return TRILITH_OK;
+}
+
+int restore_sources(struct cli *cli, struct sources *sources)
+{
+    struct restore restore = {.cli = cli, .older_keys = json_array()};
+    int code = open_inputs(&restore, sources);
+    bool is_ok = code == TRILITH_OK && check_complete(&restore) && verify_and_choose(&restore) &&
+                 check_cut(&restore) && restore_cluster(&restore);
 
     if (is_ok) {
         await_members(cli);
@@ -889,10 +908,14 @@ int restore_files(struct cli *cli, char *const *paths, int count, struct cli_res
     json_decref(restore.older_keys);
     strbuf_clear(&restore.needed_leases);
     strbuf_clear(&restore.sent_leases);
-    return is_ok ? TRILITH_OK : TRILITH_ERROR;
+    return is_ok || code != TRILITH_OK ? code : TRILITH_ERROR;
 }
 
 int cli_restore(struct cli *cli)
 {
-    return restore_files(cli, cli->args, cli->args_count, cli->options->restore);
+    struct sources sources;
+    (void)sources_collect(cli, cli->args_count, &sources);
+    int code = restore_sources(cli, &sources);
+    sources_clear(&sources);
+    return code;
 }

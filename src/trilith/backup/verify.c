@@ -62,24 +62,28 @@ static void print_text(const struct backup_input *input)
     backup_print_missing(stdout, head);
 }
 
-int verify_file(const char *path, enum cli_format format)
+int cli_verify(struct cli *cli)
 {
+    struct sources sources;
+    (void)sources_collect(cli, cli->args_count, &sources);
+    struct source *source = &sources.all[0];
+    source->is_verified = true;
+
     struct verification verification = {.tokens = {.count = 0}};
     struct backup_input *input = &verification.input;
-    bool is_intact = backup_input_open(input, "verify", path) &&
-                     backup_input_read(input, "verify", collect_token, &verification);
-    if (is_intact && format == CLI_FORMAT_JSON) {
+    int code = source_open(cli, source, input);
+    bool is_intact =
+        code == TRILITH_OK && backup_input_read(input, "verify", collect_token, &verification);
+    if (is_intact && cli->format == CLI_FORMAT_JSON) {
         print_json(input, &verification.tokens);
     } else if (is_intact) {
         print_text(input);
         backup_tokens_print(&verification.tokens, "A restore would store these tokens:");
     }
+    if (code == TRILITH_OK && (!is_intact || source->has_defect)) code = TRILITH_ERROR;
+
     backup_input_close(input);
     backup_tokens_clear(&verification.tokens);
-    return is_intact ? TRILITH_OK : TRILITH_ERROR;
-}
-
-int cli_verify(struct cli *cli)
-{
-    return verify_file(cli->args[0], cli->format);
+    sources_clear(&sources);
+    return code;
 }

@@ -19,10 +19,13 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 #define CLI_ENDPOINT_BYTES 280u
 #define CLI_ID_BYTES 40u
 
+#define CLI_PAUSE_MS 50u /* the pause between two attempts of a request */
+
 #define CLI_GRANTS_MAX 32u
 #define CLI_TOKEN_SECONDS_MAX 315360000u /* the limit of --expires and --overlap */
 
 struct load_settings;
+struct settings;
 
 struct cli_grant {
     bool is_write;
@@ -37,10 +40,10 @@ struct cli_rights {
     struct cli_grant grants[CLI_GRANTS_MAX];
 };
 
-/* The options of schedule. Each is 0 if it is not given. */
+/* The options of archive record and archive forget. Each is 0 if it is not given. */
 struct cli_schedule {
     const char *name;
-    bool is_archive;
+    bool is_log;
     uint32_t interval_s;
     uint32_t duration_s;
     int64_t bytes;
@@ -52,16 +55,25 @@ struct cli_identity {
     char endpoint[CLI_ENDPOINT_BYTES]; /* the node that reported the id */
 };
 
-struct cli_backup {
-    const char *dir;      /* --dir; NULL if a backup reads from the cluster */
-    const char *etcd_url; /* --etcd; NULL if not given */
-    bool allows_missing, is_salvaging;
+/* The options that name sources of data; see source/source.h. */
+struct cli_sources {
+    const char *dirs[CLI_ARGS_MAX];
+    uint32_t dirs_count;
+    bool is_salvaging;
     uint64_t stop_indexes[CLI_GROUPS_MAX]; /* --stop-before for each group, or 0 */
-    void (*on_progress)(void); /* called by any thread when the backup advances; may be NULL */
+    const char *etcd_url;
+    bool has_archive; /* true if the archive is named or implied */
 };
 
-struct cli_restore {
-    bool allows_missing, allows_torn;
+/* The options that choose the archive, and a history and a time within it. */
+struct cli_archive {
+    const char *config_file; /* --backup-config */
+    const char *identity;
+    char cluster[CLI_ID_BYTES]; /* the digits of a cluster's id that the files' names have */
+    uint32_t timeline;
+    uint64_t since_ms, until_ms; /* Unix times */
+    uint64_t until_revision;
+    bool has_all_entries, shows_points, is_forced;
 };
 
 /* The options of the verbs. An option that is not given is 0 or NULL, unless noted otherwise. */
@@ -72,11 +84,15 @@ struct cli_options {
     const char *consistency;
     int64_t group; /* -1 if not given */
     uint64_t limit;
-    bool is_all, is_dry_run, skips_wait, has_backup;
+    const char *temp_dir;
+    struct cli_sources sources;
+    struct cli_archive archive;
+    bool is_all, is_dry_run, skips_wait, has_backup, is_confirmed, allows_missing;
 
     /* Each of these belongs to one verb. */
-    struct cli_backup backup;
-    struct cli_restore restore;
+    struct {
+        bool has_no_data, omits_archive;
+    } recover;
     struct cli_schedule schedule;
     const struct load_settings *bench; /* without targets and family */
     struct {
@@ -93,10 +109,6 @@ struct cli_options {
         size_t tag_bytes;
     } lease;
     struct {
-        uint64_t from;
-        bool whole_cluster;
-    } log;
-    struct {
         const char *zone;
         uint32_t pause_s;
         bool has_pause;
@@ -111,10 +123,11 @@ struct cli_options {
         uint32_t expires_s;
         int64_t overlap_s; /* -1 if not given */
     } token;
+    uint64_t log_from;
     int64_t incr_by;           /* 1 if not given */
     char *const *lock_command; /* NULL-terminated */
     bool tries_lock_once;      /* --timeout 0 */
-    bool is_delete_confirmed, shows_tablets;
+    bool allows_torn, exports_etcd, shows_tablets;
 };
 
 /* A connection to a cluster, and the command that uses it. Strings are borrowed. */
@@ -125,10 +138,12 @@ struct cli {
     const struct trilith_credentials_options *given_credentials; /* --ca and similar options */
     enum cli_format format;
     uint32_t timeout_ms;
-    bool has_timeout; /* --timeout was given */
-    bool is_unrouted; /* true if keys go to the endpoints, not to their tablets' leaders */
-    struct cli_options *options; /* NULL in trilith-backup, which has no arguments here either */
-    int args_count;              /* the number of arguments after the verb */
+    bool has_timeout;          /* --timeout was given */
+    bool is_unrouted;          /* true if keys go to the endpoints, not to their tablets' leaders */
+    const char *config_file;   /* --config: the file of a node, or NULL */
+    struct settings *settings; /* those of backup.conf; NULL unless the command uses the archive */
+    struct cli_options *options;
+    int args_count; /* the number of arguments after the verb */
     char *args[CLI_ARGS_MAX];
     struct trilith_client *client;
     /* A callback that tells whether Ctrl-C has interrupted a verb of the shell, or NULL. */
@@ -160,9 +175,14 @@ int cli_reshard(struct cli *cli);
 int cli_export(struct cli *cli);
 int cli_import(struct cli *cli);
 int cli_backup(struct cli *cli);
-int cli_schedule(struct cli *cli);
 int cli_verify(struct cli *cli);
 int cli_restore(struct cli *cli);
+int cli_recover(struct cli *cli); /* continues as the owner of the data directory */
+int cli_archive_run(struct cli *cli);
+int cli_archive_follow(struct cli *cli);
+int cli_archive_list(struct cli *cli);
+int cli_archive_changes(struct cli *cli);
+int cli_schedule(struct cli *cli);
 int cli_upgrade(struct cli *cli);
 int cli_scrub(struct cli *cli);
 int cli_defrag(struct cli *cli);
@@ -202,11 +222,10 @@ bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix
 
 /* ---- connect.c ---- */
 
-/* Chooses the endpoints and the credentials, and creates cli->client. `config_file` is the file of
- * a node, or NULL. The environment completes `options`. Returns false after it has printed an
- * error. The caller calls cli_close() in both cases. */
-bool cli_open(struct cli *cli, const char *config_file,
-              struct trilith_credentials_options *options);
+/* Chooses the endpoints and the credentials, and creates cli->client. The environment completes the
+ * given credentials. Returns false after it has printed an error. The caller calls cli_close() in
+ * both cases. */
+bool cli_open(struct cli *cli);
 void cli_close(struct cli *cli);
 /* Sets cli->credentials. Returns false after it has printed an error. */
 bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_options *options);
@@ -232,8 +251,16 @@ void cli_find_server(char *out_path);
 void cli_postpone_signals(void);
 /* Returns whether a signal has been postponed. Any thread may call this function. */
 bool cli_is_interrupted(void);
-/* Raises the postponed signal, if there is any. */
+/* Restores the previous handlers, and raises the postponed signal, if there is any. */
 void cli_raise_postponed(void);
+/* Makes new files private, and disables core dumps. Called before a private key is read. */
+void cli_protect_process(void);
+/* Checks that no file system which /etc/fstab lists for the path or its parents is missing. The
+ * path is absolute, and has no links. Returns false after it has printed an error. */
+bool cli_check_mounted(const char *path);
+/* Runs a function in a child process, which leaves no core dump. Returns the child's wait status,
+ * or -1 with errno set. */
+int cli_run_child(void (*run)(void *context), void *context);
 /* Reads a line of standard input, and returns whether the line says yes. Later lines remain for the
  * shell. */
 bool cli_read_yes(void);
@@ -309,6 +336,9 @@ struct cli_bytes {
  * is NULL if the field is absent or malformed. */
 struct cli_bytes cli_decode(const struct json_t *object, const char *name,
                             const char *encoding_name);
+/* Adds a field in the form that cli_decode() reads. */
+void cli_encode(struct json_t *object, const char *name, const char *encoding_name,
+                const void *data, size_t data_bytes);
 /* Sets a cell to the decoded text, or to its size if it is binary. */
 void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t column,
                            const struct cli_bytes *decoded);

@@ -35,13 +35,12 @@ struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
 
 /* Sets cli->endpoints. The configuration file is not even read if the user has named endpoints, so
  * its credentials cannot reach them. */
-static bool choose_endpoints(struct cli *cli, const char *config_file, bool has_ca,
-                             struct node_config *config)
+static bool choose_endpoints(struct cli *cli, bool has_ca, struct node_config *config)
 {
     const char *given = cli->endpoints;
-    if (given == NULL && config_file == NULL) given = getenv("TRILITH_ENDPOINTS");
+    if (given == NULL && cli->config_file == NULL) given = getenv("TRILITH_ENDPOINTS");
     if (given == NULL) {
-        if (!node_config_read(config_file, config)) return false;
+        if (!node_config_read(cli->config_file, config)) return false;
         given =
             config->endpoints.count > 0 ? (const char *)config->endpoints.data : DEFAULT_ENDPOINT;
     }
@@ -67,12 +66,13 @@ static bool choose_credentials(struct cli *cli, struct trilith_credentials_optio
     return !has_any || cli_load_credentials(cli, options);
 }
 
-bool cli_open(struct cli *cli, const char *config_file, struct trilith_credentials_options *options)
+bool cli_open(struct cli *cli)
 {
+    struct trilith_credentials_options options = *cli->given_credentials;
     /* TRILITH_CA does not count for the endpoints, because it may be set for other commands. */
     struct node_config config = {.path = ""};
-    bool is_chosen = choose_endpoints(cli, config_file, options->ca_file != NULL, &config) &&
-                     choose_credentials(cli, options, &config);
+    bool is_chosen = choose_endpoints(cli, options.ca_file != NULL, &config) &&
+                     choose_credentials(cli, &options, &config);
     node_config_clear(&config);
     if (!is_chosen) return false;
 

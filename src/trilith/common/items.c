@@ -8,6 +8,7 @@
 
 #include "cli.h"
 #include "trilith/base/base64.h"
+#include "trilith/base/utf8.h"
 
 struct cli_bytes cli_decode(const json_t *object, const char *name, const char *encoding_name)
 {
@@ -27,6 +28,23 @@ struct cli_bytes cli_decode(const json_t *object, const char *name, const char *
         decoded.data = NULL;
     }
     return decoded;
+}
+
+void cli_encode(json_t *object, const char *name, const char *encoding_name, const void *data,
+                size_t data_bytes)
+{
+    const struct bytes bytes = bytes_make(data, data_bytes);
+    if (utf8_is_valid(bytes)) {
+        cli_json_put(object, name, json_stringn_nocheck((const char *)bytes.data, bytes.count));
+        return;
+    }
+    size_t count = base64_encoded_bytes(bytes.count);
+    char *text = malloc(count);
+    TL_ASSERT(text != NULL);
+    base64_encode(bytes, text);
+    cli_json_put(object, name, json_stringn_nocheck(text, count));
+    cli_json_put(object, encoding_name, json_string("base64"));
+    free(text);
 }
 
 void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t column,

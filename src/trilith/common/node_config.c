@@ -11,6 +11,7 @@
 #include <glob.h>
 #include <ini.h>
 #include <stdarg.h>
+#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -62,6 +63,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
         struct strbuf *text;
     } settings[] = {{"address", &config->address},
                     {"listen", &config->listen},
+                    {"peer-listen", &config->peer_listen},
                     {"view", &config->view},
                     {"join", &config->join},
                     {"data-dir", &config->data_dir},
@@ -169,6 +171,12 @@ static bool add_listener(struct node_config *config)
     return true;
 }
 
+static bool add_endpoints(struct node_config *config)
+{
+    return add_nodes(config, "address", &config->address) && add_listener(config) &&
+           add_nodes(config, "view", &config->view) && add_nodes(config, "join", &config->join);
+}
+
 /* Reads one file. Unless the user has named it, a file that cannot be opened or has no address is
  * no error, and yields no endpoints. */
 static bool read_file(const char *path, bool is_named, struct node_config *config)
@@ -183,8 +191,7 @@ static bool read_file(const char *path, bool is_named, struct node_config *confi
     (void)fclose(file); /* The file was only read. */
     if (!is_ok) return false;
     if (!has_address) return !is_named || refuse(config, "the file has no address");
-    return add_nodes(config, "address", &config->address) && add_listener(config) &&
-           add_nodes(config, "view", &config->view) && add_nodes(config, "join", &config->join);
+    return add_endpoints(config);
 }
 
 /* Returns whether two files name the same secret, and have a node in common. */
@@ -227,11 +234,40 @@ bool node_config_read(const char *path, struct node_config *out_config)
     return out_config->endpoints.count > 0 || read_instances(out_config);
 }
 
+bool node_config_read_own(const char *path, bool uses_default, struct node_config *out_config)
+{
+    struct node_config *config = out_config;
+    *config = (struct node_config){.path = ""};
+    if (path == NULL) path = getenv("TRILITH_CONFIG");
+    if (path != NULL && !read_file(path, true, config)) return false;
+    if (path == NULL && uses_default && !read_file(NODE_CONFIG_PATH, false, config)) return false;
+
+    const struct {
+        const char *name;
+        struct strbuf *text;
+    } variables[] = {{"TRILITH_ADDRESS", &config->address},
+                     {"TRILITH_LISTEN", &config->listen},
+                     {"TRILITH_PEER_LISTEN", &config->peer_listen},
+                     {"TRILITH_VIEW", &config->view},
+                     {"TRILITH_JOIN", &config->join},
+                     {"TRILITH_DATA_DIR", &config->data_dir}};
+    for (size_t i = 0; i < TL_COUNT_OF(variables); i++) {
+        const char *value = getenv(variables[i].name);
+        if (value == NULL || value[0] == '\0') continue;
+        strbuf_clear(variables[i].text);
+        strbuf_add(variables[i].text, bytes_of(value));
+        (void)snprintf(config->path, sizeof config->path, "the environment");
+    }
+    strbuf_clear(&config->endpoints);
+    return config->address.data == NULL || add_endpoints(config);
+}
+
 void node_config_clear(struct node_config *config)
 {
     strbuf_clear(&config->endpoints);
     strbuf_clear(&config->address);
     strbuf_clear(&config->listen);
+    strbuf_clear(&config->peer_listen);
     strbuf_clear(&config->view);
     strbuf_clear(&config->join);
     strbuf_clear(&config->data_dir);

@@ -17,6 +17,7 @@ struct node_config {
     struct strbuf endpoints; /* comma-separated HOST:PORT; the node itself comes first */
     struct strbuf address;
     struct strbuf listen;
+    struct strbuf peer_listen;
     struct strbuf view;
     struct strbuf join;
     struct strbuf data_dir;
@@ -28,6 +29,10 @@ struct node_config {
  * NODE_CONFIG_INSTANCES that can be opened and has an address, and yields no endpoints if there is
  * none. Returns false after it has printed an error. The caller clears the result in both cases. */
 bool node_config_read(const char *path, struct node_config *out_config);
+/* Reads the settings of this machine's node as trilithd would: from the file, which the variables
+ * override. Without `path` or TRILITH_CONFIG the file is NODE_CONFIG_PATH, or none. The rest is as
+ * for node_config_read(). */
+bool node_config_read_own(const char *path, bool uses_default, struct node_config *out_config);
 /* Sets cli->credentials from the file's secret, unless the node is open. `ca_file` may be NULL, and
  * otherwise replaces the file's CAs. The credentials are only for config->endpoints. Returns false
  * after it has printed an error. */

@@ -230,13 +230,19 @@ void output_file_discard(struct output_file *file)
     if (!file->is_stream) remove_temporary(file);
 }
 
-FILE *output_file_create_unnamed(void)
+const char *output_file_temp_dir(void)
 {
     const char *directory = getenv("TMPDIR");
-    if (directory == NULL || directory[0] == '\0') directory = "/tmp";
+    if (directory != NULL && directory[0] != '\0') return directory;
+    /* /tmp may be in memory, and /var/tmp may be read-only in a container. */
+    return access("/var/tmp", W_OK) == 0 ? "/var/tmp" : "/tmp";
+}
+
+FILE *output_file_create_unnamed(void)
+{
     char *path;
-    if (asprintf(&path, "%s/trilith-XXXXXX", directory) < 0) return NULL;
-    int fd = mkstemp(path);
+    if (asprintf(&path, "%s/trilith-XXXXXX", output_file_temp_dir()) < 0) return NULL;
+    int fd = mkostemp(path, O_CLOEXEC);
     FILE *file = fd >= 0 && unlink(path) == 0 ? fdopen(fd, "w+") : NULL;
     if (file == NULL && fd >= 0) (void)close(fd);
     free(path);

@@ -44,7 +44,9 @@ void output_file_discard(struct output_file *file);
 /* Prints errno as the reason why a write to the file has failed. */
 void output_file_report(const struct output_file *file);
 
-/* Creates a private file without a name in TMPDIR. Returns NULL with errno set. */
+/* Returns the directory for temporary files, which is TMPDIR if that is set. */
+const char *output_file_temp_dir(void);
+/* Creates a private file without a name in that directory. Returns NULL with errno set. */
 FILE *output_file_create_unnamed(void);
 
 #endif

@@ -1,13 +1,21 @@
 /* system.c - helpers for files, programs, signals and the terminal; see cli.h. */
 
+#include <errno.h>
 #include <ftw.h>
 #include <limits.h>
+#include <mntent.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "cli.h"
+#include "report.h"
 #include "trilith/base/buf.h"
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
@@ -27,6 +35,57 @@ void cli_remove_tree(const char *path)
     if (access(path, F_OK) == 0) (void)fprintf(stderr, "trilith: %s could not be removed\n", path);
 }
 
+static bool has_mount_point(const char *table, const char *path)
+{
+    FILE *in = setmntent(table, "r");
+    bool is_found = false;
+    for (const struct mntent *entry; in != NULL && !is_found && (entry = getmntent(in)) != NULL;) {
+        size_t count = strlen(path);
+        is_found = strncmp(entry->mnt_dir, path, count) == 0 &&
+                   entry->mnt_dir[count + strspn(entry->mnt_dir + count, "/")] == '\0';
+    }
+    if (in != NULL) (void)endmntent(in);
+    return is_found;
+}
+
+bool cli_check_mounted(const char *path)
+{
+    const char *fstab = getenv("LIBMOUNT_FSTAB"); /* the variable of mount(8) */
+    if (fstab == NULL) fstab = "/etc/fstab";
+    char folder[PATH_MAX];
+    (void)snprintf(folder, sizeof folder, "%s", path);
+    for (char *slash; (slash = strrchr(folder, '/')) != NULL; *slash = '\0') {
+        if (has_mount_point(fstab, folder) && !has_mount_point("/proc/self/mounts", folder))
+            return report_error("%s is listed in %s, but is not mounted", folder, fstab);
+    }
+    return true;
+}
+
+void cli_protect_process(void)
+{
+    (void)umask(077);
+    (void)prctl(PR_SET_DUMPABLE, 0L, 0L, 0L, 0L);
+}
+
+int cli_run_child(void (*run)(void *context), void *context)
+{
+    (void)signal(SIGCHLD, SIG_DFL); /* If it were ignored, waitpid() would get no status. */
+    pid_t child = fork();
+    if (child == 0) {
+        (void)prctl(PR_SET_PDEATHSIG, SIGKILL); /* The child holds the directory's lock, too. */
+        (void)setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
+        run(context);
+        _exit(0);
+    }
+    int status = -1;
+    while (child > 0) {
+        if (cli_is_interrupted()) (void)kill(child, SIGKILL);
+        if (waitpid(child, &status, 0) == child) return status;
+        if (errno != EINTR) break;
+    }
+    return -1;
+}
+
 void cli_find_server(char *out_path)
 {
     static const char name[] = "trilithd";
@@ -36,12 +95,17 @@ void cli_find_server(char *out_path)
     if (slash == NULL || access(out_path, X_OK) != 0) memcpy(out_path, name, sizeof name);
 }
 
-static void on_signal(int number)
+static void restore_handlers(void)
 {
-    caught_signal = number;
     for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
         (void)sigaction(signals[i], &previous_actions[i], NULL);
     }
+}
+
+static void on_signal(int number)
+{
+    caught_signal = number;
+    restore_handlers();
 }
 
 /* The handlers have no SA_RESTART, so that a signal also interrupts a write that is blocked on a
@@ -64,6 +128,7 @@ bool cli_is_interrupted(void)
 
 void cli_raise_postponed(void)
 {
+    restore_handlers();
     if (cli_is_interrupted()) (void)raise(caught_signal);
 }
 

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../cluster/cluster.h"
+#include "../backup/backup.h"
 #include "../common/retry.h"
 #include "export_backup.h"
 #include "export_file.h"
@@ -44,7 +44,7 @@ struct cursor {
 };
 
 /* A client and the settings with which a tablet is read. */
-struct source {
+struct tablet_reader {
     struct trilith_client *client;
     const char *consistency;
     uint32_t retry_ms;
@@ -67,8 +67,8 @@ static bool write_items(struct export *export, const json_t *items)
 
 /* Fetches the next page of a tablet. Returns NULL after reporting an error; *out_code is then the
  * exit code. */
-static json_t *get_page(struct export *export, struct source *source, const struct cursor *cursor,
-                        int *out_code)
+static json_t *get_page(struct export *export, struct tablet_reader *reader,
+                        const struct cursor *cursor, int *out_code)
 {
     struct trilith_scan_options options = export->cli->options->scan;
     options.after = cursor->after.data;
@@ -76,27 +76,27 @@ static json_t *get_page(struct export *export, struct source *source, const stru
     options.limit = PAGE_ROWS_MAX;
     options.has_content_types = true;
     options.group = cursor->group;
-    options.consistency = source->consistency;
+    options.consistency = reader->consistency;
 
-    const struct retry retry = retry_begin(source->retry_ms);
+    const struct retry retry = retry_begin(reader->retry_ms);
     struct trilith_response response;
     enum trilith_status status;
     do {
-        status = trilith_scan(source->client, &options, &response);
+        status = trilith_scan(reader->client, &options, &response);
     } while (retry_again(&retry, status, &response));
 
-    source->is_silent = response.http_status == 0;
+    reader->is_silent = response.http_status == 0;
     export->is_denied |= response.http_status == 401 || response.http_status == 403;
     if (status != TRILITH_OK) progress_clear(&export->progress);
-    return cli_take_page(&response, status, source->name, out_code);
+    return cli_take_page(&response, status, reader->name, out_code);
 }
 
 /* Writes the rest of the tablet. After a failure, the cursor is after the last written page. */
-static int export_rest(struct export *export, struct source *source, struct cursor *cursor)
+static int export_rest(struct export *export, struct tablet_reader *reader, struct cursor *cursor)
 {
     do {
         int code;
-        json_t *page = get_page(export, source, cursor, &code);
+        json_t *page = get_page(export, reader, cursor, &code);
         if (page == NULL) return code;
         if (!write_items(export, json_object_get(page, "items"))) code = TRILITH_ERROR;
         free(cursor->after.data);
@@ -138,8 +138,8 @@ static uint64_t find_tablets_with_leader(const json_t *cluster)
 static bool read_from_leader(struct export *export, struct cursor *cursor)
 {
     if ((export->with_leader >> cursor->group & 1) == 0) return false;
-    struct source source = {.client = export->cli->client, .name = "export"};
-    if (export_rest(export, &source, cursor) == TRILITH_OK) return true;
+    struct tablet_reader reader = {.client = export->cli->client, .name = "export"};
+    if (export_rest(export, &reader, cursor) == TRILITH_OK) return true;
     if (must_end(export)) return false;
     struct trilith_response response;
     enum trilith_status status;
@@ -175,14 +175,14 @@ static bool read_from_replica(struct export *export, int index, struct cursor *c
     char name[CLI_ENDPOINT_BYTES + 32];
     (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group,
                    member->address);
-    struct source source = {.client =
-                                cli_connect_member(export->cli, member, export->cli->timeout_ms),
-                            .consistency = "local",
-                            .retry_ms = export->cli->timeout_ms,
-                            .name = name};
-    bool is_read = source.client != NULL && export_rest(export, &source, cursor) == TRILITH_OK;
-    trilith_client_destroy(source.client);
-    if (source.is_silent) member_set_add(&export->silent, (uint32_t)index);
+    struct tablet_reader reader = {
+        .client = cli_connect_member(export->cli, member, export->cli->timeout_ms),
+        .consistency = "local",
+        .retry_ms = export->cli->timeout_ms,
+        .name = name};
+    bool is_read = reader.client != NULL && export_rest(export, &reader, cursor) == TRILITH_OK;
+    trilith_client_destroy(reader.client);
+    if (reader.is_silent) member_set_add(&export->silent, (uint32_t)index);
     return is_read;
 }
 
@@ -205,13 +205,13 @@ static int rescue_tablet(struct export *export, struct cursor *cursor)
 
 static int export_tablets(struct export *export)
 {
-    struct source source = {
+    struct tablet_reader reader = {
         .client = export->cli->client, .retry_ms = export->cli->timeout_ms, .name = "export"};
     int code = TRILITH_OK;
     for (uint32_t group = 1; group <= export->file.tablets_count && code == TRILITH_OK; group++) {
         struct cursor cursor = {.group = group};
         code = export->is_local ? rescue_tablet(export, &cursor)
-                                : export_rest(export, &source, &cursor);
+                                : export_rest(export, &reader, &cursor);
         free(cursor.after.data);
     }
     return code;
@@ -225,19 +225,9 @@ static int export_all(struct export *export, const char *path)
     return export_file_end(&export->file, code);
 }
 
-int cli_export(struct cli *cli)
+/* Exports the running cluster by scans, which need only the right to read the keys. */
+static int export_cluster(struct cli *cli, const char *path)
 {
-    const char *path = cli->args[0];
-    if (cli->options->has_backup) path = cli->args_count > 1 ? cli->args[1] : "-";
-    /* A pattern such as *.backup, or a forgotten --backup, makes a backup the output. */
-    const char *kind = strcmp(path, "-") != 0 ? backup_file_recognize(path) : NULL;
-    if (kind != NULL) {
-        (void)fprintf(stderr, "trilith: export: %s is %s; expected a name for the export\n", path,
-                      kind);
-        return TRILITH_USAGE;
-    }
-    if (cli->options->has_backup) return export_backup(cli, path);
-
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "export", &survey);
     if (code != TRILITH_OK) {
@@ -267,5 +257,29 @@ int cli_export(struct cli *cli)
         code = TRILITH_UNAVAILABLE;
     }
     cli_survey_end(&survey);
+    return code;
+}
+
+static bool check_output(const struct source *source, const char *path)
+{
+    /* A pattern such as *.backup, or a forgotten name, makes a backup the output. */
+    const char *kind = strcmp(path, "-") != 0 ? backup_file_recognize(path) : NULL;
+    if (kind == NULL) return backup_check_outside(source, path);
+    return report_error("%s is %s; expected a name for the export as the last argument, or - for "
+                        "standard output",
+                        path, kind);
+}
+
+int cli_export(struct cli *cli)
+{
+    const char *path = cli->args[cli->args_count - 1];
+    struct sources sources;
+    (void)sources_collect(cli, cli->args_count - 1, &sources);
+    struct source *source = &sources.all[0];
+    if (!check_output(source, path)) return TRILITH_USAGE;
+
+    int code = source->kind == SOURCE_CLUSTER ? export_cluster(cli, path)
+                                              : export_backup(cli, source, path);
+    sources_clear(&sources);
     return code;
 }

@@ -11,12 +11,10 @@
 #include <jansson.h>
 #include <stdlib.h>
 
-#include "../backup/backup.h"
 #include "export_file.h"
 #include "import_row.h"
 #include "trilith/backup/restore_intents.h"
 
-#include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 #include "trilith/wire/event.h"
 #include "trilith/wire/lease.h"
@@ -92,22 +90,6 @@ static bool write_deferred(struct extraction *extraction)
 
 /* ---- items ---- */
 
-/* Adds a field in the form that cli_decode() reads. */
-static void put_bytes(json_t *item, const char *name, const char *encoding_name, struct bytes bytes)
-{
-    if (utf8_is_valid(bytes)) {
-        cli_json_put(item, name, json_stringn_nocheck((const char *)bytes.data, bytes.count));
-        return;
-    }
-    size_t count = base64_encoded_bytes(bytes.count);
-    char *text = malloc(count);
-    TL_ASSERT(text != NULL);
-    base64_encode(bytes, text);
-    cli_json_put(item, name, json_stringn_nocheck(text, count));
-    cli_json_put(item, encoding_name, json_string("base64"));
-    free(text);
-}
-
 static void add_row(void *context, struct bytes env_key, struct bytes row, uint64_t lease_time_us)
 {
     struct extraction *extraction = context;
@@ -118,8 +100,9 @@ static void add_row(void *context, struct bytes env_key, struct bytes row, uint6
     enum tl_err err = row_decode(row, true, &header);
     TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
     json_t *item = json_object();
-    put_bytes(item, "key", "key_encoding", key);
-    put_bytes(item, "value", "encoding", row_value(row, &header));
+    cli_encode(item, "key", "key_encoding", key.data, key.count);
+    const struct bytes value = row_value(row, &header);
+    cli_encode(item, "value", "encoding", value.data, value.count);
     struct bytes type = row_content_type(row, &header);
     if (import_accepts_content_type(type) && utf8_is_valid(type)) {
         cli_json_put(item, "content_type", json_stringn((const char *)type.data, type.count));
@@ -202,7 +185,7 @@ static bool write_keys(struct extraction *extraction)
     return !extraction->has_failed && write_deferred(extraction);
 }
 
-int export_backup(const struct cli *cli, const char *path)
+int export_backup(struct cli *cli, struct source *source, const char *path)
 {
     const struct trilith_range range = cli_range(cli);
     if (range.prefix_bytes > KEY_BYTES_MAX || range.start_bytes > KEY_BYTES_MAX ||
@@ -218,9 +201,10 @@ int export_backup(const struct cli *cli, const char *path)
                            bytes_make(range.start, range.start_bytes),
                            bytes_make(range.end, range.end_bytes), extraction.bound);
 
-    int code = TRILITH_ERROR;
-    if (backup_input_open(&extraction.input, "export", cli->args[0]) &&
-        output_file_open(&extraction.file.output, "export", path)) {
+    int code = source_open(cli, source, &extraction.input);
+    if (code == TRILITH_OK && !output_file_open(&extraction.file.output, "export", path))
+        code = TRILITH_ERROR;
+    if (code == TRILITH_OK) {
         extraction.file.tablets_count =
             backup_reader_summary(extraction.input.reader)->head.data_groups_count;
         code =

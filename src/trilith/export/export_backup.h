@@ -1,11 +1,11 @@
-/* export_backup.h - export --backup: exports the keys of a backup, without a cluster. */
+/* export_backup.h - exports the keys of a source other than the running cluster. */
 
 #ifndef TRILITH_EXPORT_BACKUP_H
 #define TRILITH_EXPORT_BACKUP_H
 
-#include "../common/cli.h"
+#include "../source/source.h"
 
-/* Exports the backup that the first argument names to `path`, and returns the exit code. */
-int export_backup(const struct cli *cli, const char *path);
+/* Exports the source's backup to `path`, and returns the exit code. */
+int export_backup(struct cli *cli, struct source *source, const char *path);
 
 #endif

@@ -36,12 +36,15 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include "import_input.h"
 #include "../common/output_file.h"
+#include "../common/report.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
 #include "../../http/syntax/json_reader.h"
+#include "trilith/backup/backup_file.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/progress.h"
@@ -670,9 +673,18 @@ static int run(struct import *import, FILE *in)
 
 int cli_import(struct cli *cli)
 {
-    if (cli_check_endpoints(cli, "import") != TRILITH_OK) return TRILITH_ERROR;
     const char *path = cli->args[0];
     bool is_stdin = strcmp(path, "-") == 0;
+    const char *kind = !is_stdin && access(path, R_OK) == 0 ? backup_file_recognize(path) : NULL;
+    if (kind != NULL) {
+        (void)report_error("%s is %s; `trilith restore FILE` loads a backup into a new cluster, "
+                           "and `trilith export FILE - | trilith import -` copies its keys into "
+                           "this one",
+                           path, kind);
+        return TRILITH_USAGE;
+    }
+
+    if (cli_check_endpoints(cli, "import") != TRILITH_OK) return TRILITH_ERROR;
     FILE *in = is_stdin ? stdin : fopen(path, "rb");
     if (in == NULL) {
         (void)fprintf(stderr, "trilith: import: %s: %s\n", path, strerror(errno));

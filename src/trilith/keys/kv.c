@@ -281,7 +281,7 @@ static const char *check_range(const struct cli *cli, const struct trilith_range
 /* Asks for confirmation of `delete --all`, but only on a terminal. */
 static bool confirm_all(const struct cli *cli)
 {
-    if (cli->options->is_delete_confirmed) return true;
+    if (cli->options->is_confirmed) return true;
     if (isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
     (void)fprintf(stderr, "Delete all keys of the cluster at %s? [y/N] ",
                   trilith_client_endpoint(cli->client));

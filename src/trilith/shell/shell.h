@@ -19,7 +19,7 @@ struct shell_verb {
     const char *arguments; /* the synopsis; if NULL, it and both counts are the command line's */
     int args_min;
     int args_max;
-    uint64_t lacks; /* the set of command-line options that the shell refuses */
+    option_set lacks; /* the set of command-line options that the shell refuses */
 };
 
 struct shell {
@@ -34,7 +34,7 @@ struct shell {
 /* A line that has been parsed. */
 struct shell_line {
     struct cli cli;
-    struct command command;
+    struct cli_command command;
     struct verb verb;             /* the command's verb with the shell's arguments and options */
     const struct shell_verb *own; /* NULL if the verb runs as on the command line */
     bool asks_for_help;
@@ -49,7 +49,7 @@ struct shell_line {
 const struct shell_verb *shell_find_own(const struct verb *verb);
 /* Returns the verb with the arguments and options that it has in the shell. */
 struct verb shell_adapt(const struct verb *verb);
-void shell_print_help(const struct command *topic);
+void shell_print_help(const struct cli_command *topic);
 
 /* ---- shell_line.c ---- */
 
@@ -61,7 +61,7 @@ void shell_line_clear(struct shell_line *line);
 /* ---- shell_child.c ---- */
 
 /* Runs the command in a process of its own, and returns its exit code. */
-int shell_run_in_child(const struct shell *shell, struct command *command);
+int shell_run_in_child(const struct shell *shell, struct cli_command *command);
 
 /* ---- shell.c ---- */
 

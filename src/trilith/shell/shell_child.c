@@ -28,7 +28,7 @@ static void remove_handlers(void)
 
 /* Runs the verb in the child, with a new client, because the shell's connections cannot be
  * shared. */
-_Noreturn static void run_child(const struct shell *shell, struct command *command)
+_Noreturn static void run_child(const struct shell *shell, struct cli_command *command)
 {
     struct cli *cli = command->cli;
     __fpurge(stdin); /* Otherwise exit() would rewind the script that the shell is reading. */
@@ -36,7 +36,7 @@ _Noreturn static void run_child(const struct shell *shell, struct command *comma
     cli->client = shell_connect(shell, cli->timeout_ms);
     if (cli->client == NULL) _exit(TRILITH_ERROR);
     trilith_client_set_routing(cli->client, !cli->is_unrouted);
-    _exit(cli_flush(command_run(command)));
+    _exit(cli_flush(command_begin(command) ? command->verb->run(cli) : TRILITH_USAGE));
 }
 
 static int wait_for_child(pid_t child)
@@ -48,7 +48,7 @@ static int wait_for_child(pid_t child)
     return WIFEXITED(status) ? WEXITSTATUS(status) : CODE_SIGNAL + WTERMSIG(status);
 }
 
-int shell_run_in_child(const struct shell *shell, struct command *command)
+int shell_run_in_child(const struct shell *shell, struct cli_command *command)
 {
     /* On a terminal, Ctrl-C ends only the verb. A script must not continue after it. */
     const struct sigaction ignore = {.sa_handler = SIG_IGN};

@@ -27,7 +27,7 @@ static void offer(const char *text, struct bytes word, struct shell_candidates *
 static void find_verbs(struct bytes word, struct shell_candidates *candidates)
 {
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
-        if (verb->run != cli_shell && verb->run != cli_demo) offer(verb->name, word, candidates);
+        if (!verb->is_standalone) offer(verb->name, word, candidates);
         if (verb->run == cli_fault) offer(verb->action, word, candidates);
     }
     offer("exit", word, candidates);
@@ -40,7 +40,7 @@ static const struct verb *find_words(struct bytes name, struct bytes word, bool 
                                      struct shell_candidates *candidates)
 {
     const struct verb *first = NULL;
-    uint64_t options = 0;
+    option_set options = 0;
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
         if (!bytes_equal(name, bytes_of(verb->name))) continue;
         if (first == NULL) first = verb;

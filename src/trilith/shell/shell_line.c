@@ -15,7 +15,7 @@ struct reader {
     size_t at;
     bool has_options; /* false after "--" */
     struct shell_line *line;
-    struct command *command;
+    struct cli_command *command;
     struct literal_error error; /* a literal's error; without a message, see command->error */
 };
 
@@ -91,7 +91,7 @@ static bool read_verb(struct reader *reader)
 {
     static char fault[] = "fault";
     struct shell_line *line = reader->line;
-    struct command *command = reader->command;
+    struct cli_command *command = reader->command;
     char *name = read_string(reader, WORD_PLAIN);
     if (name == NULL) return false;
     /* In the shell, the word "fault" may be omitted before its actions. */
@@ -174,7 +174,7 @@ static bool is_for_line(const struct reader *reader, int key)
 
 static bool read_option(struct reader *reader, struct bytes word)
 {
-    struct command *command = reader->command;
+    struct cli_command *command = reader->command;
     const uint8_t *equals = memchr(word.data, '=', word.count);
     if (equals != NULL) word.count = (size_t)(equals - word.data);
     const struct argp_option *option = word.count > 1 ? find_option(word) : NULL;
@@ -224,6 +224,12 @@ static bool read_line(struct reader *reader)
     if (!read_verb(reader)) return false;
     for (skip_space(reader); rest_of(reader).count > 0; skip_space(reader)) {
         if (!read_next(reader)) return false;
+    }
+    const struct verb *verb = reader->command->verb;
+    if (verb->is_standalone) {
+        return command_refuse(reader->command, "%s%s%s cannot run in the shell; leave it first",
+                              verb->name, verb->action != NULL ? " " : "",
+                              verb->action != NULL ? verb->action : "");
     }
     if (!reader->line->asks_for_help) return command_check(reader->command);
     return !command_has_arguments(reader->command) ||

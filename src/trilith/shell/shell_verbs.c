@@ -397,13 +397,12 @@ struct verb shell_adapt(const struct verb *verb)
     return adapted;
 }
 
-void shell_print_help(const struct command *topic)
+void shell_print_help(const struct cli_command *topic)
 {
-    uint64_t options = 0;
+    option_set options = 0;
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
         if (topic->verb == NULL && verb->heading != NULL) (void)printf("%s:\n", verb->heading);
-        if (!help_is_about(topic, verb) || verb->run == cli_shell || verb->run == cli_demo)
-            continue;
+        if (!help_is_about(topic, verb) || verb->is_standalone) continue;
         const struct verb adapted = shell_adapt(verb);
         help_print_row(&adapted);
         options |= adapted.options;

@@ -4,8 +4,8 @@
 #include <jansson.h>
 #include <openssl/evp.h>
 
-#include "archive/plan.h"
-#include "archive/retention.h"
+#include "catalog/plan.h"
+#include "catalog/retention.h"
 #include "tests/lib/unit.h"
 
 #define HOUR 3600u

@@ -2,7 +2,7 @@
 
 #include <sys/stat.h>
 
-#include "archive/recovery.h"
+#include "catalog/recovery.h"
 #include "trilith/base/strbuf.h"
 #include "tests/lib/unit.h"
 #include "tmpdir.h"

@@ -1,0 +1,25 @@
+/* report.h - messages that name the running verb.
+ *
+ * Role:       Each message is one write, because several processes may share the streams.
+ * Thread:     one.
+ */
+
+#ifndef TRILITH_REPORT_H
+#define TRILITH_REPORT_H
+
+#include <stdbool.h>
+
+/* Sets the verb that the messages name; the text is borrowed. `is_json` reserves standard output
+ * for JSON. */
+void report_begin(const char *verb, bool is_json);
+const char *report_verb(void);
+
+/* Prints an error on standard error, and returns false. */
+__attribute__((format(printf, 1, 2))) bool report_error(const char *format, ...);
+/* Prints the subject and the text of errno as an error, and returns false. */
+bool report_errno(const char *subject);
+__attribute__((format(printf, 1, 2))) void report_warning(const char *format, ...);
+/* Prints a line at once: on standard output, or on standard error if the output is JSON. */
+__attribute__((format(printf, 1, 2))) void report_line(const char *format, ...);
+
+#endif
