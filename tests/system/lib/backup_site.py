@@ -1,4 +1,5 @@
-"""Runs trilith-backup for a secured cluster, with faults in the programs that it calls."""
+"""Runs the verbs that use the archive of a secured cluster, with faults in the programs that they
+call."""
 
 import contextlib
 import hashlib
@@ -81,7 +82,7 @@ def with_manifests(*paths):
 
 
 class Site:
-    """A cluster with the token, configuration and destination directory for trilith-backup."""
+    """A cluster with the token, configuration and destination directory for its archive."""
 
     def __init__(self, cluster):
         self.cluster, self.node, self.dir = cluster, cluster.nodes[0], Path(cluster.dir)
@@ -117,8 +118,15 @@ class Site:
             f"the {action} of {holder}",
         )
 
+    def command(self, *words):
+        """Returns the command for a verb. One that uses the archive gets the site's backup.conf."""
+        uses_archive = words[0] in ("archive", "recover") or "--archive" in words
+        if not uses_archive or "--no-archive" in words or "--backup-config" in words:
+            return ["trilith", *words]
+        return ["trilith", *words, "--backup-config", "backup.conf"]
+
     def start(self, *words, faults=(), options=None, wrapper=(), **settings):
-        """Starts trilith-backup, and returns its process. `options` are those of Popen."""
+        """Starts `trilith`, and returns its process. `options` are those of Popen."""
         scripts = Path(tempfile.mkdtemp(dir=self.dir))
         path = f"{self.programs}:{os.environ['PATH']}"
         for name in {fault[0] for fault in faults}:
@@ -129,7 +137,7 @@ class Site:
             )
             (scripts / name).chmod(0o755)
         return subprocess.Popen(
-            [*wrapper, "trilith-backup", "--config", "backup.conf", *words],
+            [*wrapper, *self.command(*words)],
             cwd=self.dir,
             env={"PATH": f"{scripts}:{path}", **self.settings, **settings},
             **{"stdout": PIPE, "stderr": PIPE, "start_new_session": True, **(options or {})},
@@ -149,7 +157,7 @@ class Site:
     def start_scheduled(self, **options):
         """Starts a run that makes a backup and, unlike a forced run, applies the retention."""
         self.wait_due()
-        return self.start("run", BACKUP_INTERVAL="1s", **options)
+        return self.start("archive", "run", BACKUP_INTERVAL="1s", **options)
 
     def files(self):
         """Returns the names of the stored files, without the archivers' empty markers."""
@@ -160,7 +168,7 @@ class Site:
         }
 
     def name_of(self, path):
-        """Returns the name by which trilith-backup knows a stored file."""
+        """Returns the name by which `trilith archive list` shows a stored file."""
         return str(path.relative_to(self.store))
 
     def last_backup(self):
@@ -168,13 +176,13 @@ class Site:
         return found and (found["destination"], found["bytes"], found["time_ms"])
 
     def back_up(self, message="", is_scheduled=False, **options):
-        """Runs trilith-backup, and returns the backup file's path from the cluster's record of its
-        last backup."""
+        """Runs `trilith archive run`, and returns the backup file's path from the cluster's record
+        of its last backup."""
         before = self.last_backup()
         if is_scheduled:
             finish(self.start_scheduled(**options), 0, message)
         else:
-            finish(self.start("run", "--force", **options), 0, message)
+            finish(self.start("archive", "run", "--force", **options), 0, message)
         destination, size, _ = after = self.last_backup()
         path = Path(destination.removeprefix("disk:"))
         assert after != before
@@ -217,7 +225,7 @@ class Site:
         return {"BACKUP_SIGNING_KEY": f"{name}.key"}
 
     def control_clock(self):
-        """Restarts the only node, and returns a clock that it shares with trilith-backup."""
+        """Restarts the only node, and returns a clock that it shares with the verbs."""
         clock = Clock(self.dir / "clock")
         self.node.kill()
         self.cluster.wait_ready([self.node.start(env=clock.env)])
@@ -226,12 +234,13 @@ class Site:
 
     @contextlib.contextmanager
     def new_node(self, *options):
-        """Yields the node of a new cluster, and a function that starts `trilith-backup restore` for
-        that cluster."""
+        """Yields the node of a new cluster, and a function that starts `trilith restore --archive`
+        for that cluster."""
 
         def restore(*words, **settings):
             return self.start(
                 "restore",
+                "--archive",
                 *words,
                 TRILITH_ENDPOINTS=new.view,
                 TRILITH_CA=new.keys.ca_file,

@@ -73,7 +73,7 @@ def check_formats(node, member=None):
         ["shards"],
         ["log", "show"],
         ["log", "verify"],
-        ["log", "verify", "--cluster"],
+        ["log", "verify", "--all"],
         ["txn", "{}"],
         ["leader", "transfer", member],
         ["members", "keep", member, "--dry-run"],

@@ -1,4 +1,4 @@
-"""Runs `trilith-backup archive` for a secured cluster, and reads the archive in its directory."""
+"""Runs `trilith archive follow` for a secured cluster, and reads the archive in its directory."""
 
 import contextlib
 import os
@@ -26,13 +26,14 @@ def times_in(text):
 
 
 class Archiver:
-    """A running `trilith-backup archive`, which has printed the text `awaited`."""
+    """A running `trilith archive follow`, which has printed the text `awaited`."""
 
     def __init__(self, site, faults=(), awaited="Archiving to", **settings):
         self.site, self.log = site, site.dir / f"archiver{len(site.archivers)}.log"
         with open(self.log, "wb") as log:
             self.process = site.start(
                 "archive",
+                "follow",
                 faults=faults,
                 **settings,
                 options={"stdout": log, "stderr": log},
@@ -91,38 +92,42 @@ class Archive(Site):
         ]
 
     def listed(self, kind):
-        """Returns the times of each period or gap that `trilith-backup list` prints."""
+        """Returns the times of each period or gap that `trilith archive list` prints."""
         return [
             times_in(line)
-            for line in finish(self.start("list")).decode().splitlines()
+            for line in finish(self.start("archive", "list")).decode().splitlines()
             if line.startswith(kind)
         ]
 
     def restored(self, *words, **settings):
-        """Returns the rows and the time of the state that `trilith-backup cat` writes."""
-        process = self.start("cat", *words, **settings)
+        """Returns the rows and the time of the state that `trilith backup --archive` writes."""
+        process = self.start("backup", "--archive", *words, "-", **settings)
         export = expect(
-            0, "", [], "export", "--backup", "-", input=finish(process, 0, "Restore point: ")
+            0, "", [], "export", "-", "-", input=finish(process, 0, "Restore point: ")
         ).stdout
         return rows_of_export(export), next(
             iter(times_in(process.errors.split("Restore point: ")[1])), None
         )
 
     def refused(self, *words, reason=NEAREST, code=1, **settings):
-        """Checks that `trilith-backup cat` fails without output, and returns the names of the
-        restore points that it offers instead."""
-        process = self.start("cat", *words, **settings)
+        """Checks that `trilith backup --archive` fails without output, and returns the names of
+        the restore points that it offers instead."""
+        process = self.start("backup", "--archive", *words, "-", **settings)
         assert not finish(process, code, reason)
         return re.findall(r"^  .*: (\S+)$", process.errors, re.MULTILINE)
 
     def offered(self, *words, **options):
         """Checks that a target is refused, and returns the rows of the segments that are offered."""
         names = self.refused(*words, **options)
-        return [self.restored(name)[0] for name in names if ".segment" in name]
+        return [self.restored("--at", name)[0] for name in names if ".segment" in name]
 
     def changes(self, prefix, *words):
-        """Returns the lines of `trilith-backup changes`, as two times, revision, kind and key."""
-        lines = finish(self.start("changes", "--prefix", prefix, *words)).decode().splitlines()
+        """Returns the lines of `trilith archive changes`, as two times, revision, kind and key."""
+        lines = (
+            finish(self.start("archive", "changes", "--prefix", prefix, *words))
+            .decode()
+            .splitlines()
+        )
         return [(*times_in(line), *line.split()[2:]) for line in lines]
 
     def rows(self):
@@ -144,7 +149,7 @@ class Archive(Site):
 
     def wait_archived(self, *words, **settings):
         """Waits for a restore point with the present revision, checks its rows, and returns them
-        with its time. The arguments are those of `trilith-backup cat`."""
+        with its time. The arguments are those of `trilith backup --archive`."""
         rows = self.rows()
         self.wait_point()
         state = self.restored(*words, **settings)

@@ -12,6 +12,7 @@ from lib.cluster import run_trilith, wait_for
 # The Git commit of the previous version, and its format; see "A release" in CONTRIBUTING.md.
 REVISION = "573e78cd"
 OLD_FORMAT = 7
+# The programs of that version, in which trilith-backup keeps the archive.
 PROGRAMS = ("trilithd", "trilith", "trilith-backup")
 
 
