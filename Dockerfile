@@ -8,15 +8,15 @@ RUN scripts/install-packages --no-tests
 COPY . .
 ARG VERSION
 RUN printf %s "${VERSION:-}" >.tarball-version && \
-    autoreconf -fi >/dev/null && ./configure -q && make -s -j"$(nproc)" trilithd trilith trilith-backup >/dev/null && \
-    install -s -D -t /out/bin trilithd trilith trilith-backup
+    autoreconf -fi >/dev/null && ./configure -q && make -s -j"$(nproc)" trilithd trilith >/dev/null && \
+    install -s -D -t /out/bin trilithd trilith
 # The packages that have the shared libraries which the programs need.
 RUN ldd /out/bin/* | awk '$2 == "=>" {print "*/" $1}' | sort -u | xargs dpkg -S | \
     cut -d: -f1 | sort -u >/out/packages
 
 FROM debian:bookworm-slim AS base
 COPY --from=build /out/packages /usr/local/share/trilith/packages
-# The health check needs curl, and trilith-backup needs the other packages that are named here.
+# The health check needs curl, and the archive needs the other packages that are named here.
 RUN apt-get update -qq && \
     DEBIAN_FRONTEND=noninteractive xargs apt-get install -y -qq --no-install-recommends age ca-certificates curl rclone zstd \
         </usr/local/share/trilith/packages >/dev/null && \

@@ -6,7 +6,7 @@ StartLimitIntervalSec=0
 [Service]\
 # The program exits with 0 unless BACKUP_CONTINUOUS is yes, and with 2 if a setting is wrong.\
 Type=exec\
-ExecStart=/usr/bin/trilith-backup archive\
+ExecStart=/usr/bin/trilith archive follow\
 Restart=on-failure\
 RestartSec=5s\
 RestartPreventExitStatus=2

@@ -33,8 +33,8 @@ spec:
       containers:
         - name: archive
           image: trilith
-          command: [trilith-backup, archive]
-          # trilith-backup(1) describes the settings. They must agree with those of the CronJob.
+          command: [trilith, archive, follow]
+          # trilith(1) describes the settings. They must agree with those of the CronJob.
           env:
             - name: BACKUP_CONTINUOUS
               value: "yes"

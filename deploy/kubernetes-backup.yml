@@ -29,8 +29,8 @@ spec:
           containers:
             - name: backup
               image: trilith
-              command: [trilith-backup, run]
-              # trilith-backup(1) describes the settings.
+              command: [trilith, archive, run]
+              # trilith(1) describes the settings.
               env:
                 - name: BACKUP_DESTINATION
                   value: REMOTE:PATH
