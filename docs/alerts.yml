@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster has no backup from the last two intervals{{ with $labels.destination }} in {{ . }}{{ end }}"
-          description: "Backups fail, cannot be restored, or are not set up. See `Backups on a schedule` in docs/operations/backup.md. For a retired destination, run `trilith schedule forget NAME`."
+          description: "Backups fail, cannot be restored, or are not set up. See `Backups on a schedule` in docs/operations/backup.md. For a retired destination, run `trilith archive forget NAME`."
 
       - alert: TrilithArchiveOverdue
         # The age is infinite if an archiver has started, but has never succeeded.
@@ -154,7 +154,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The log archive in {{ $labels.destination }} is more than five minutes behind"
-          description: "Newer writes cannot be restored from the archive. Read the log of trilith-archive. For a retired archive, run `trilith schedule forget NAME --archive`."
+          description: "Newer writes cannot be restored from the log archive. Read the log of trilith-archive. For a retired log archive, run `trilith archive forget NAME --log`."
 
       - alert: TrilithLeaderChangesOften
         expr: max by (job, group) (increase(trilith_raft_leader_changes_total[15m])) > 5

@@ -346,7 +346,7 @@ static enum tl_err read_contents(const char *path, struct contents *out_contents
     *out_contents = contents;
     if (!contents.is_exchanging) return TL_OK;
     tl_fault_set(fault, path, UINT32_MAX, 0,
-                 "a recovery was interrupted; keep all files, and repeat `trilith-backup recover`");
+                 "a recovery was interrupted; keep all files, and repeat `trilith recover`");
     return TL_ERR_FOREIGN;
 }
 

@@ -211,7 +211,7 @@ static struct bytes directory_of(const struct schedule *schedule)
 }
 
 /* Returns whether the slot's schedule continues the unnamed schedule. That is the case after an
- * upgrade from a version of trilith-backup that sent no name. */
+ * upgrade from a version whose scheduled backups sent no name. */
 static bool replaces_unnamed(const struct schedules *schedules, uint32_t slot)
 {
     struct bytes directory = directory_of(&schedules->slots[slot]);

@@ -133,7 +133,7 @@ struct etcd_error {
     X(ETCD_USE_BACKUP, GRPC_UNIMPLEMENTED,                                                         \
       "Trilith does not implement this call; use `trilith backup`")                                \
     X(ETCD_USE_VERIFY, GRPC_UNIMPLEMENTED,                                                         \
-      "Trilith does not implement this call; use `trilith log verify --cluster`")                  \
+      "Trilith does not implement this call; use `trilith log verify --all`")                      \
     X(ETCD_USE_TRANSFER, GRPC_UNIMPLEMENTED,                                                       \
       "Trilith does not implement this call; use `trilith leader transfer`")                       \
     X(ETCD_USE_MEMBERS, GRPC_UNIMPLEMENTED,                                                        \

@@ -242,7 +242,7 @@ struct failure {
       "name must have 1 to 400 printable ASCII characters, and is required for an archive")        \
     X(REFUSAL_SCHEDULES_FULL, 409, "too_many_schedules",                                           \
       "the cluster has 16 schedules of backups and archives; remove a destination with "           \
-      "`trilith schedule forget`")                                                                 \
+      "`trilith archive forget`")                                                                  \
     X(REFUSAL_NO_SUCH_SCHEDULE, 404, "not_found",                                                  \
       "there is no such schedule; `trilith status` shows the names")                               \
     X(REFUSAL_ARCHIVE_RUNNING, 412, "backup_running", "another holder is archiving the log")       \
