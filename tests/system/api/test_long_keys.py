@@ -141,7 +141,7 @@ def check_backup(cluster, *options):
         check_reads(other.nodes[0])
         assert write(other, "DELETE", "/v1/kv?all=1")["deleted"] == len(KEYS)
         with open(path + ".lines", "wb") as file:
-            file.write(run_trilith(cluster.nodes, "export", "--backup", path).stdout)
+            file.write(run_trilith(cluster.nodes, "export", path, "-").stdout)
         expect(0, "", other.nodes, "import", file.name)
         check_reads(other.nodes[0])
 

@@ -1,7 +1,5 @@
-"""Tests trilith-backup with destinations that are full, refuse operations, or have misleading
-files."""
+"""Tests the archive at destinations that are full, refuse operations, or have misleading files."""
 
-import re
 import shutil
 import subprocess
 import time
@@ -28,7 +26,7 @@ pytestmark = [
     pytest.mark.slow,
 ]
 
-WARNING = "trilith-backup: warning: "
+WARNING = ": warning: "
 UNPROTECTED = {"BACKUP_RECIPIENTS": "none", "BACKUP_SIGNING_KEY": "none"}
 FAILED_BACKUP = [("zstd", "-q", "false")]
 # These replacements of C functions are the faults of a directory. Permissions would not stop root.
@@ -54,7 +52,7 @@ def preloading(site, function):
 
 
 def listed_names(site):
-    return finish(site.start("list")).decode().split()[::2]
+    return finish(site.start("archive", "list")).decode().split()[::2]
 
 
 def wait_next_second():
@@ -68,8 +66,8 @@ def back_up_value(site, value, **options):
 
 
 def restored_value(site, *words, **settings):
-    backup = finish(site.start("cat", *words, **settings))
-    return rows_of_export(site.trilith("export", "--backup", "-", input=backup))["stone"]
+    backup = finish(site.start("backup", "--archive", *words, "-", **settings))
+    return rows_of_export(site.trilith("export", "-", "-", input=backup))["stone"]
 
 
 def test_a_lower_retention_frees_a_full_destination(site):
@@ -101,7 +99,9 @@ def test_locked_files_do_not_stop_a_backup(site, is_remote):
 def test_a_destination_may_refuse_listings_and_flushes(site):
     """Checks that a backup needs neither a listing nor a flush of the directory."""
     site.control_clock().stop()  # Backups of the same time must not replace each other.
-    finish(site.start("run", **preloading(site, NO_LISTINGS)), 1, "may be less protected")
+    finish(
+        site.start("archive", "run", **preloading(site, NO_LISTINGS)), 1, "may be less protected"
+    )
     back_up_value(site, "first", **UNPROTECTED, **preloading(site, NO_LISTINGS))
     back_up_value(site, "directory", message=WARNING, **preloading(site, NO_LISTINGS))
     assert restored_value(site) == "directory"
@@ -132,7 +132,7 @@ def test_append_only_mode_neither_renames_nor_deletes(site):
         before = site.files()
         finish(site.start_scheduled(faults=[fault, *WRITE_ONCE], **site.remote), 1)
         [left] = [name for name in site.files() - before if name.endswith(".zst")]
-        finish(site.start("list"), 0, f"{left} is incomplete")
+        finish(site.start("archive", "list"), 0, f"{left} is incomplete")
         assert listed_names(site) == list(map(site.name_of, paths))
         assert restored_value(site) == "complete"
     assert not (site.dir / "refused").exists()
@@ -151,8 +151,8 @@ def test_two_destinations_are_independent(site):
     (far := site.dir / "far").mkdir()
     site.back_up()
     site.schedule("claim", "near")
-    assert b"Stored" in finish(site.start("run", BACKUP_DESTINATION=far))
-    assert b"Stored" not in finish(site.start("run", BACKUP_DESTINATION=far))
+    assert b"Stored" in finish(site.start("archive", "run", BACKUP_DESTINATION=far))
+    assert b"Stored" not in finish(site.start("archive", "run", BACKUP_DESTINATION=far))
     site.schedule("release", "near")
     expect_alert(site.node.metrics(), False)
 
@@ -163,7 +163,7 @@ def test_two_destinations_are_independent(site):
     site.back_up()
     wait_for(lambda: overdue() == [str(far)], 20, "two intervals to pass")
     expect_alert(site.node.metrics(), True)
-    site.trilith("schedule", "forget", far)
+    site.trilith("archive", "forget", far)
     expect_alert(site.node.metrics(), False)
 
 
@@ -195,17 +195,23 @@ def test_forged_backups_are_refused(site):
         (renamed, old_manifest.replace(old.name.encode(), renamed.name.encode())),
     ):
         with replaced(files(path, read(old), manifest)):
-            for words in ([], [site.name_of(path)]):
-                assert not finish(site.start("cat", *words, **public), 1, path.name)
+            for words in ([], ["--at", site.name_of(path)]):
+                assert not finish(
+                    site.start("backup", "--archive", *words, "-", **public), 1, path.name
+                )
     with replaced(files(new, read(old), None)):
-        assert not finish(site.start("cat", site.name_of(new), **public), 1, "is not signed")
-        finish(site.start("cat", **public), 0, f"{new.name} is incomplete")
+        assert not finish(
+            site.start("backup", "--archive", "--at", site.name_of(new), "-", **public),
+            1,
+            "is not signed",
+        )
+        finish(site.start("backup", "--archive", "-", **public), 0, f"{new.name} is incomplete")
     for settings in ({"BACKUP_SIGNING_KEY": "none"}, intruder):
         planted = back_up_value(site, "planted", **settings)
-        for words, keys in (([], public), ([], signing), ([site.name_of(planted)], public)):
-            assert not finish(site.start("cat", *words, **keys), 1, "sign")
+        for words, keys in (([], public), ([], signing), (["--at", site.name_of(planted)], public)):
+            assert not finish(site.start("backup", "--archive", *words, "-", **keys), 1, "sign")
     finish(site.start_scheduled(faults=FAILED_BACKUP, **KEEP_NOTHING, **signing), 1)
-    assert restored_value(site, site.name_of(new), **public) == "new"
+    assert restored_value(site, "--at", site.name_of(new), **public) == "new"
     (site.dir / "both.pub").write_bytes(
         read(site.dir / "signing.pub") + read(site.dir / "intruder.pub")
     )
@@ -213,25 +219,12 @@ def test_forged_backups_are_refused(site):
     assert restored_value(site, BACKUP_PUBLIC_KEYS="both.pub") == "second key"
 
 
-def test_a_verb_of_trilith_backup_is_not_a_file_name(site):
-    verbs = re.findall(r"^  ([a-z]+) ", finish(site.start("--help")).decode(), re.MULTILINE)
-    assert "run" in verbs
-    program = shutil.which("trilith", path=site.programs)
-    command = [program, "-e", site.cluster.view, "--secret-file", site.cluster.keys.secret_file]
-    for verb in verbs:
-        done = subprocess.run([*command, "backup", verb], cwd=site.store, capture_output=True)
-        assert done.returncode == 2 and f"`trilith-backup {verb}`" in done.stderr.decode(), done
-    assert not site.files()
-    subprocess.run([*command, "backup", "./run"], cwd=site.store, check=True)
-    assert site.files() == {"run"}
-
-
 def test_new_settings_do_not_lose_the_protection_silently(site, new_cluster):
     """Replaces a cluster and its backup.conf, as after the loss of all machines."""
     signing = site.create_signing_key("signing")
     encryption = {"BACKUP_RECIPIENTS": site.create_identity("age.key")}
     old = site.back_up(**signing, **encryption)
-    finish(checked := site.start("verify", "--identity", "age.key", **signing))
+    finish(checked := site.start("verify", "--archive", "--identity", "age.key", **signing))
     assert WARNING not in checked.errors
     with site.new_node() as (_, restore):
         finish(restore("--identity", "age.key"), 0, "no signature is checked")
@@ -239,13 +232,13 @@ def test_new_settings_do_not_lose_the_protection_silently(site, new_cluster):
     new = Site(new_cluster(1, secured=True))
     new.settings["BACKUP_DESTINATION"] = site.store
     with unchanged(site):
-        finish(new.start("run"), 1, "BACKUP_RECIPIENTS is not set")
-        finish(new.start("run", **encryption), 1, "BACKUP_SIGNING_KEY is not set")
+        finish(new.start("archive", "run"), 1, "BACKUP_RECIPIENTS is not set")
+        finish(new.start("archive", "run", **encryption), 1, "BACKUP_SIGNING_KEY is not set")
     new.back_up(**UNPROTECTED)
-    finish(second := new.start("run", "--force"))
+    finish(second := new.start("archive", "run", "--force"))
     assert WARNING not in second.errors
 
     # After the loss of the files, only the cluster's record shows the protection.
     shutil.rmtree(old.parents[1])
-    finish(site.start("run", "--force"), 1, "BACKUP_RECIPIENTS is not set")
+    finish(site.start("archive", "run", "--force"), 1, "BACKUP_RECIPIENTS is not set")
     site.back_up(f"lacks the last recorded backup, {old}", **signing, **encryption)

@@ -237,7 +237,7 @@ def failing_run(manual, what, *settings):
     """Starts the backup service on db1 with additional settings. After the `with` block, checks
     that the backup has failed cleanly."""
     first, second, _ = manual.cluster
-    backups = second.run("sudo trilith-backup list")
+    backups = second.run("sudo trilith archive list")
     wait_for(lambda: is_overdue(metrics_of(first)), 20, "a backup to be due")
     first.run(f"sudo cp -p {CONFIG_FILE} saved.conf")
     configure(first, *settings)
@@ -245,9 +245,9 @@ def failing_run(manual, what, *settings):
     yield
     first.wait("systemctl is-failed trilith-backup", 120)
     first.run(f"sudo mv saved.conf {CONFIG_FILE}; sudo systemctl reset-failed trilith-backup")
-    assert second.run("sudo trilith-backup list") == backups
+    assert second.run("sudo trilith archive list") == backups
     expect_alert(metrics_of(first), True)
-    assert "\ntrilith-backup:" in log_of(first), f"no message reports {what}"
+    assert "\ntrilith: archive:" in log_of(first), f"no message reports {what}"
 
 
 def pause_upload(machine):
@@ -289,13 +289,13 @@ def check_takeover(manual):
     """Checks that a running backup renews the lock that excludes other backups, and that another
     machine takes over when the lock's holder dies."""
     first, second, third = manual.cluster
-    backups = first.run("sudo trilith-backup list")
+    backups = first.run("sudo trilith archive list")
     third.run("sudo systemctl start --no-block trilith-backup")
     pause_upload(third)
     ticks = log_of(second).count("Finished")
     second.run("sudo systemctl start trilith-backup.timer")
     second.wait(f"test $(journalctl --unit trilith-backup | grep -c Finished) -ge {ticks + 9}", 90)
-    assert first.run("sudo trilith-backup list") == backups
+    assert first.run("sudo trilith archive list") == backups
     docker("kill", third.id)
     second.wait(f"journalctl --unit trilith-backup | grep 'Deleted .*{backups.split()[0]}'", 90)
     second.run("sudo systemctl stop trilith-backup.timer; sudo systemctl start trilith-backup")
@@ -405,7 +405,7 @@ def test_the_log_archive_restores_a_destroyed_cluster(
     use_s3(manual, secret_key)
     with Bank(connect(manual, kind), 1) as bank:
         manual.sign_and_archive()
-        first.wait("sleep 1; trilith-backup list | grep ^Period")
+        first.wait("sleep 1; trilith archive list | grep ^Period")
         if kind is SHARDED:
             first.run("sudo systemd-run --unit reshard --remain-after-exit trilith reshard 3")
         kill_archiver(manual)
@@ -427,7 +427,7 @@ def test_the_log_archive_restores_a_destroyed_cluster(
         manual.cluster,
     )
     start_empty(manual, kind)
-    listing = first.run("sudo trilith-backup list")
+    listing = first.run("sudo trilith archive list")
     assert "Gap" not in listing, listing
     manifests = first.run(
         f"{RCLONE} cat --include '*.segment.*.manifest' store:backups/trilith | grep '^{{'"
@@ -445,10 +445,7 @@ def test_the_log_archive_restores_a_destroyed_cluster(
     recovered = next(max(begin, recovered) for begin, end in periods if end > recovered)
     for moment in (round(chooser.uniform(*chooser.choice(periods)), 3) for _ in range(20)):
         check(
-            first.run(
-                f"sudo trilith-backup cat --identity backup.key --until @{moment} | "
-                "trilith export --backup -"
-            ),
+            first.run(f"sudo trilith export --archive --identity backup.key --until @{moment} -"),
             moment,
         )
     manual.follow("backup.md", "Restoring a point in time", settings=f"moment=@{recovered:.3f}\n")

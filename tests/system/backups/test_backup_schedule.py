@@ -1,4 +1,4 @@
-"""Tests trilith-backup on a secured cluster, with a directory and with an rclone remote on the
+"""Tests scheduled backups of a secured cluster, with a directory and with an rclone remote on the
 local disk.
 
 Faults come from scripts that replace one call of a program. test_backup_s3.py tests the timer, a
@@ -61,7 +61,7 @@ def site(new_cluster):
 
 @contextlib.contextmanager
 def paused_run(site, **settings):
-    """Starts trilith-backup and yields its process. The upload is paused midway until the `with`
+    """Starts a backup and yields its process. The upload is paused midway until the `with`
     block ends."""
     process = site.start_scheduled(faults=[PAUSE], **KEEP_NOTHING, **settings)
     wait_for((site.dir / "paused").exists, 30, "the upload to begin")
@@ -93,23 +93,31 @@ def test_wrong_settings_are_reported_early(site):
             ("SEGMENT_INTERVAL", "0s"),
         ):
             for value in values:
-                finish(site.start("run", **{f"BACKUP_{name}": value}), 2, f"BACKUP_{name} ")
-        finish(site.start("run", "--config", "quoted.conf"), 2, "line 1")
-        finish(site.start("list", "--force"), 2, "does not take --force")
-        finish(site.start("archive"))
-        finish(site.start("cat", "--until", "some day"), 2, "--until")
-        finish(site.start("cat"), 1, "has no backup")
-        finish(site.start("run", BACKUP_DESTINATION=site.dir / "missing"), 1, "does not exist")
-        site.trilith("schedule", "forget", site.dir / "missing")
-        finish(site.start("run", LIBMOUNT_FSTAB="fstab"), 1, "is not mounted")
-        finish(site.start("run", BACKUP_RECIPIENTS="age1short"), 1, "malformed recipient")
-        finish(site.start("run", BACKUP_TOKEN_FILE="wrong.token"), 1, "unauthenticated")
+                finish(
+                    site.start("archive", "run", **{f"BACKUP_{name}": value}), 2, f"BACKUP_{name} "
+                )
+        finish(site.start("archive", "run", "--backup-config", "quoted.conf"), 2, "line 1")
+        finish(site.start("archive", "list", "--force"), 2, "does not take --force")
+        finish(site.start("archive", "follow"))
+        finish(site.start("backup", "--archive", "--until", "some day", "-"), 2, "--until")
+        finish(site.start("backup", "--archive", "-"), 1, "has no backup")
+        finish(
+            site.start("archive", "run", BACKUP_DESTINATION=site.dir / "missing"),
+            1,
+            "does not exist",
+        )
+        site.trilith("archive", "forget", site.dir / "missing")
+        finish(site.start("archive", "run", LIBMOUNT_FSTAB="fstab"), 1, "is not mounted")
+        finish(
+            site.start("archive", "run", BACKUP_RECIPIENTS="age1short"), 1, "malformed recipient"
+        )
+        finish(site.start("archive", "run", BACKUP_TOKEN_FILE="wrong.token"), 1, "unauthenticated")
     assert site.node.metrics()["trilith_backup_snapshots_total"] == 0
 
 
 def test_only_one_of_several_runs_stores_a_backup(site):
-    processes = [site.start("run") for _ in range(3)]
-    outputs = [*map(finish, processes), finish(site.start("run"))]
+    processes = [site.start("archive", "run") for _ in range(3)]
+    outputs = [*map(finish, processes), finish(site.start("archive", "run"))]
     assert b"".join(outputs).count(b"Stored") == 1, outputs
     assert site.files() == with_manifests(Path(site.last_backup()[0]))
     expect_alert(site.node.metrics(), False)
@@ -191,7 +199,7 @@ def test_a_failed_backup_changes_nothing(site):
             site.schedule("claim", "rival")
         finish(process, 1, "another run has taken over")
         site.schedule("release", "rival")
-    assert not list(site.dir.glob("trilith-backup.*"))
+    assert not list(site.dir.glob("trilith*"))
     wait_for(lambda: is_overdue(site.node.metrics()), 20, "two intervals to pass")
     expect_alert(site.node.metrics(), True)
 
@@ -208,7 +216,7 @@ def test_another_run_takes_over_from_a_killed_run(site):
     finish(process, -signal.SIGKILL)
     [left] = site.files() - before
     assert left.endswith(".backup.zst")
-    finish(site.start("run", "--force"), 4, "has not granted the claim")
+    finish(site.start("archive", "run", "--force"), 4, "has not granted the claim")
     clock.set(CLAIM_S)
     assert with_manifests(site.back_up(is_scheduled=True, **KEEP_NOTHING)) == site.files()
 
@@ -224,7 +232,7 @@ def test_a_backup_that_advances_without_output_is_not_a_stall(site):
     site.cluster.options += ["--request-timeout", "1s"]  # Each response then shows progress.
     start_with_shims(site.cluster)
     site.node.shim.set("table_delay_us", 9_000_000)
-    process = site.start("run", BACKUP_STALL_TIMEOUT="5s")
+    process = site.start("archive", "run", BACKUP_STALL_TIMEOUT="5s")
     with pytest.raises(subprocess.TimeoutExpired):
         process.wait(8)
     site.node.shim.set("table_delay_us", 0)
@@ -236,25 +244,31 @@ def test_only_intact_backups_are_restored(site):
     plain = site.back_up()
     assert site.node.put("stone", "granite").status == 201
     newest = site.back_up(BACKUP_RECIPIENTS=" ".join(recipients), **site.remote)
-    assert finish(site.start("list")).decode().endswith(f"{newest.name} {newest.stat().st_size}\n")
-    content = finish(site.start("cat", "--identity", "first.key"))
+    assert (
+        finish(site.start("archive", "list"))
+        .decode()
+        .endswith(f"{newest.name} {newest.stat().st_size}\n")
+    )
+    content = finish(site.start("backup", "--archive", "--identity", "first.key", "-"))
     assert b"granite" in content
 
     with site.new_node() as (node, restore):
         finish(restore(), 2, "is encrypted")
         finish(restore("--identity", "wrong.key"), 1, "decoding")
-        finish(restore("../token"), 1, "has no backup")
+        finish(restore("--at", "../token"), 1, "has no backup")
         # A damaged backup must be rejected before any data is restored, because a partly restored
         # cluster refuses every other backup.
         name = site.name_of(plain)
         plain.write_bytes(
-            subprocess.check_output(["zstd"], input=finish(site.start("cat", name))[:-1])
+            subprocess.check_output(
+                ["zstd"], input=finish(site.start("backup", "--archive", "--at", name, "-"))[:-1]
+            )
         )
-        finish(restore(name), 1, "is damaged")
+        finish(restore("--at", name), 1, "is damaged")
         os.unlink(f"{plain}.manifest")
-        finish(restore(name), 1, "trilith: restore")
+        finish(restore("--at", name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)
-        finish(restore(name), 1, "decoding")
+        finish(restore("--at", name), 1, "decoding")
         foreign = shutil.copytree(site.store / cluster_of(newest), site.store / OTHER_CLUSTER)
         finish(restore(), 2, f"--cluster {cluster_of(newest)}")
         shutil.rmtree(foreign)

@@ -384,7 +384,7 @@ def test_a_restore_resolves_open_intents(new_cluster):
     assert [group["intents"] for group in verify(path)["groups"][1:5]] == [1, 1, 0, 0]
     after = {paid: "7", unpaid: "10", payee: "13", untouched: "10"}
     *rows, _ = map(
-        json.loads, expect(1, "Exported 4 keys", [], "export", "--backup", path).stdout.splitlines()
+        json.loads, expect(1, "Exported 4 keys", [], "export", path, "-").stdout.splitlines()
     )
     assert {row["key"]: row["value"] for row in rows} == after
     for options, source in (([], path), (["--shards", "1"], "-")):

@@ -60,7 +60,7 @@ def check_bank(site, settings, seed):
             site.schedule("release", archiver.holder, archive=True)
             archiver = Archiver(site)
             site.wait_due()
-            finish(site.start("run", "--force"))
+            finish(site.start("archive", "run", "--force"))
             wait_points()
     bank.check_state(site.wait_archived()[0], time.time(), time.time())
     assert not site.listed("Gap")
@@ -71,7 +71,7 @@ def check_bank(site, settings, seed):
         if any(begin < moment < end for begin, end in uncovered):
             # Only a pause of more than two intervals and a second excuses a refusal.
             assert points[points.index(last) + 1] > last + 3, (moment, points)
-            target = [name for name in site.refused(*target) if ".segment" in name][:1]
+            target = [f"--at={name}" for name in site.refused(*target) if ".segment" in name][:1]
         rows, point = site.restored(*target)
         assert point == last, (moment, point, points)
         # The archiver obtains each restore point after it has read the time of the previous restore
@@ -85,9 +85,9 @@ def check_undelete(site):
     assert not any(key.startswith("bank/account/") for key in site.write("later")[0])
     changes = site.changes("bank/account/", "--since", f"@{began}")
     moment = min(after for after, _, _, kind, _ in changes if kind == "deleted")
-    backup = finish(site.start("cat", *until(moment)))
+    backup = finish(site.start("backup", "--archive", *until(moment), "-"))
     export = expect(
-        0, "Exported", [], "export", "--backup", "-", "--prefix", "bank/account/", input=backup
+        0, "Exported", [], "export", "-", "-", "--prefix", "bank/account/", input=backup
     ).stdout
     site.trilith("import", "--if-absent", "-", input=export)
     assert site.rows() == {**before, "later": "value"}
@@ -121,7 +121,11 @@ def check_revisions(site):
     rows, _ = site.wait_archived()
     for number, revision in enumerate(revisions):
         assert site.restored("--until-revision", str(revision))[0] == {**rows, "exact": str(number)}
-    finish(site.start("cat", "--until-revision", str(revisions[-1] + 1000)), 1, "revision")
+    finish(
+        site.start("backup", "--archive", "--until-revision", str(revisions[-1] + 1000), "-"),
+        1,
+        "revision",
+    )
 
 
 def test_any_moment_is_restored_without_shards(settings, seed):
@@ -136,7 +140,7 @@ def test_any_moment_is_restored_with_shards(settings, seed):
     with new_site(4, *SHARDS) as site:
         site.settings |= site.create_signing_key("signing")
         check_bank(site, settings, seed)
-        finish(site.start("cat", "--until-revision", "1"), 1, "shards")
+        finish(site.start("backup", "--archive", "--until-revision", "1", "-"), 1, "shards")
         check_undelete(site)
         check_restore(site, "--shards", "1")
 
@@ -206,7 +210,7 @@ def test_speed_of_archiving_and_replay(settings, options):
                 assert not site.listed("Gap"), "the archiver has not kept up"
                 kill_all(site.cluster)
                 began = time.monotonic()
-                finish(site.start("cat"))
+                finish(site.start("backup", "--archive", "-"))
                 # The load has a second of warm-up.
                 speedups.append((seconds + 1) / (time.monotonic() - began))
     without, archived, speedup = map(statistics.median, (rates[False], rates[True], speedups))

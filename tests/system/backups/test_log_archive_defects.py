@@ -61,7 +61,7 @@ def test_a_defective_segment_ends_the_restorable_period(site):
             assert site.restored() == states[2]
         [own] = site.store.iterdir()
         shutil.copytree(other.store, site.store, dirs_exist_ok=True)
-        finish(site.start("cat"), 2, "--cluster")
+        finish(site.start("backup", "--archive", "-"), 2, "--cluster")
         assert site.restored("--cluster", own.name) == states[2]
 
 
@@ -72,7 +72,7 @@ def test_an_unsigned_segment_is_refused(site):
     archiver.stop()
     Archiver(site, BACKUP_SIGNING_KEY="none")
     site.write("unsigned")
-    finish(site.start("cat", **signing), 1, "sign")
+    finish(site.start("backup", "--archive", "-", **signing), 1, "sign")
     assert site.restored(*until(signed[1]), **signing) == signed
 
 
@@ -86,7 +86,7 @@ def check_gap(site, before):
     [gap] = site.listed("Gap")
     assert before[1] <= gap[0] < moment < gap[1]
     assert len(site.listed("Period")) == 2
-    finish(process := site.start("cat", *until(moment)), 1)
+    finish(process := site.start("backup", "--archive", *until(moment), "-"), 1)
     assert set(gap) <= set(times_in(process.errors)), (gap, process.errors)
     assert site.restored(*until(before[1])) == before
 
@@ -106,7 +106,7 @@ def test_a_short_log_causes_a_gap(site):
     archiver = Archiver(site)
     before = site.write("before")
     archiver.stop()
-    site.trilith("schedule", "forget", site.store, "--archive")
+    site.trilith("archive", "forget", site.store, "--log")
     restart("--log-retain", "0")
     needed = log()["last"] + 1
     wait_for(

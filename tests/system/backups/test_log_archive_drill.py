@@ -57,7 +57,7 @@ def test_an_idle_original_notices_a_drill():
         )
         stack.callback(copy.kill)
         run_in_copy("put", "drill", "value")
-        run_in_copy("schedule", "forget", site.store, "--archive")  # This ends the copied claim.
+        run_in_copy("archive", "forget", site.store, "--log")  # This ends the copied claim.
         drill = Archiver(site, wrapper=network.inside(0))
 
         original.wait_output("the history has forked")

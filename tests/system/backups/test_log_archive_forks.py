@@ -69,7 +69,9 @@ def test_two_archivers_continue_the_same_segment(site):
     def check_branches():
         # After a long suspension, the archiver begins a timeline at once.
         code = 1 if len(list(site.store.glob("*/*"))) == 1 else 2
-        states = [site.restored(name)[0] for name in site.refused(reason="has forked", code=code)]
+        states = [
+            site.restored("--at", name)[0] for name in site.refused(reason="has forked", code=code)
+        ]
         assert production in states and drill in states
 
     site.back_up()
@@ -111,7 +113,7 @@ def test_the_backups_of_a_copy_displace_no_others(site, can_list):
         offered = site.refused(reason="has forked", code=1 if options else 2)
         for name, path in newest.items():
             assert site.name_of(path) in offered
-            assert site.restored(site.name_of(path))[0] == {"owner": name}
+            assert site.restored("--at", site.name_of(path))[0] == {"owner": name}
     if can_list:
         assert site.files() == with_manifests(*newest.values())
 
@@ -139,7 +141,7 @@ def test_two_spellings_of_a_destination_are_no_fork(site):
 def test_a_stalled_backup_is_no_fork(site):
     clock = site.control_clock()
     stall = ("rclone", "cat*.backup.zst", f"real; [ -e once ] || {{ touch once; {WAIT}; }}")
-    stalled = site.start("run", faults=[stall], **site.remote)
+    stalled = site.start("archive", "run", faults=[stall], **site.remote)
     wait_for((site.dir / "paused").exists, 60, "the stall")
     stalled.send_signal(signal.SIGSTOP)
     try:
@@ -162,8 +164,10 @@ def test_a_restore_that_would_fail_is_reported_as_overdue(site):
     name = f"29990101T000000.000Z-9999-9999-{'f' * 12}-{'e' * 12}.backup.zst"
     planted = site.back_up().with_name(name)
     with replaced({planted: b"data", f"{planted}.manifest": b"data"}):
-        finish(site.start("run", "--force"), 1, "a restore of the newest state would fail")
-        assert b"Nothing to do" in finish(site.start("run"))
+        finish(
+            site.start("archive", "run", "--force"), 1, "a restore of the newest state would fail"
+        )
+        assert b"Nothing to do" in finish(site.start("archive", "run"))
         Archiver(site).wait_output("would fail", 2)
         site.wait_point()
         wait_for(lambda: is_overdue("backups"), 20, "the backup to be overdue")

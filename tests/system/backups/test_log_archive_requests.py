@@ -1,4 +1,4 @@
-"""Counts the S3 requests of trilith-backup when the destination has 30 days of segments."""
+"""Counts the S3 requests of the archive's verbs when the destination has 30 days of segments."""
 
 import contextlib
 import hashlib
@@ -100,7 +100,7 @@ def test_the_requests_do_not_grow_with_the_archive():
         for _ in range(HOURS + 10):
             assert site.node.put("filler", "value").status in (200, 201)
         began = time.time()
-        finish(site.start("run"))
+        finish(site.start("archive", "run"))
         archive("first")
         server.add(old_files(site.node.request("GET", "/v1/cluster").json()["cluster_id"], began))
 
@@ -112,6 +112,6 @@ def test_the_requests_do_not_grow_with_the_archive():
         with counted(server, "a restore of a time"):
             assert site.restored(*until(moment))[0] == rows
         with counted(server, "a backup"):
-            run = site.start("run", BACKUP_INTERVAL="1s", BACKUP_KEEP_WEEKLY="0")
+            run = site.start("archive", "run", BACKUP_INTERVAL="1s", BACKUP_KEEP_WEEKLY="0")
             assert b"Deleted" in finish(run), run.errors
         assert any(method == "DELETE" and ".segment." in key for method, key in server.requests)

@@ -1,4 +1,4 @@
-"""Tests that trilith-backup follows its settings and keys, and never drops a protection."""
+"""Tests that the archiver follows its settings and keys, and never drops a protection."""
 
 import pytest
 
@@ -109,7 +109,7 @@ def test_a_machine_without_a_key_adds_no_file(site, name):
     message, lacking = f"{name} is not set", {name: ""}
     with unchanged(site):
         for options in ({}, {"faults": [("rclone", "lsf*", "false")], **site.remote}):
-            finish(site.start("run", "--force", **options, **lacking), 1, message)
+            finish(site.start("archive", "run", "--force", **options, **lacking), 1, message)
         Archiver(site, awaited=message, **lacking)
 
     # The machine does not keep the claim from a machine that has the key.

@@ -38,14 +38,14 @@ def test_only_the_times_within_the_archive_are_restored(site):
     assert site.restored(*until(idle))[0] == first
     assert site.offered(*until(began), reason="does not reach back") == [{}]
     assert site.offered(*until(time.time()), reason="after the end") == [last]
-    assert site.offered("--until", "10 minutes", reason="in the future") == [last]
+    assert site.offered(*until(time.time() + 600), reason="in the future") == [last]
 
 
 def test_the_time_of_a_slow_backup_is_that_of_its_data(site):
     slow = ("rclone", BACKUP_UPLOAD, f"cat >buffer; {WAIT}; real <buffer")
     assert site.node.put("before", "value").status == 201
     began = time.time()
-    process = site.start("run", faults=[slow], **site.remote)
+    process = site.start("archive", "run", faults=[slow], **site.remote)
     wait_for((site.dir / "paused").exists, 30, "the upload")
     assert site.node.put("during", "value").status == 201
     written = time.time()
@@ -53,7 +53,7 @@ def test_the_time_of_a_slow_backup_is_that_of_its_data(site):
     finish(process)
 
     [name] = site.refused(*until(time.time()))
-    rows, moment = site.restored(name)
+    rows, moment = site.restored("--at", name)
     assert rows == {"before": "value"}
     assert began < moment <= manifest_of(site.store / name)["time_ms"] / 1000 < written
 
@@ -102,7 +102,7 @@ def test_a_clock_that_is_days_ahead_expires_nothing(site):
 
 def test_points_and_changes_lead_to_the_state_before_a_deletion(site):
     def points(*words):
-        lines = finish(site.start("list", "--points", *words)).decode().splitlines()
+        lines = finish(site.start("archive", "list", "--points", *words)).decode().splitlines()
         return [(*times_in(line), *line.split()[2:]) for line in lines]
 
     site.back_up()
@@ -132,7 +132,7 @@ def test_points_and_changes_lead_to_the_state_before_a_deletion(site):
     assert [each[0] for each in points()] == site.points()
     [(*fields, name)] = points("--since", f"@{point}", *until(point))
     assert fields == [point, earliest, str(revisions[2])]
-    assert site.restored(name) == (before, point)
+    assert site.restored("--at", name) == (before, point)
 
 
 def test_verify_replays_without_a_cluster(site):
@@ -145,15 +145,15 @@ def test_verify_replays_without_a_cluster(site):
     archiver.stop()
     site.node.kill()
 
-    report = finish(site.start("verify"))
-    assert b"has 3 keys" in report and b"from the downloaded backup" in report
-    assert b"has 2 keys" in finish(site.start("verify", *until(point)))
+    report = finish(site.start("verify", "--archive"))
+    assert b"has 3 keys" in report and b"from the archive" in report
+    assert b"has 2 keys" in finish(site.start("verify", "--archive", *until(point)))
     for path, code in ((site.segments()[-1], 1), (backup, 0)):
         with replaced({path: flip(path.read_bytes(), 50)}):
-            finish(site.start("verify"), 1, f"{path.name} is damaged")
+            finish(site.start("verify", "--archive"), 1, f"{path.name} is damaged")
             # A restore can begin at the earlier backup.
-            finish(site.start("cat"), code)
-    assert not list(site.dir.glob("trilith-backup.*"))
+            finish(site.start("backup", "--archive", "-"), code)
+    assert not list(site.dir.glob("trilith*"))
 
 
 def test_restore_checks_its_cluster_before_it_downloads(site):
@@ -161,7 +161,7 @@ def test_restore_checks_its_cluster_before_it_downloads(site):
     site.back_up()
     options = {"faults": [("rclone", "*", "touch requested; real")], **site.remote}
     for token, message in ((site.cluster.keys.token_file, "not_empty"), ("token", "forbidden")):
-        finish(site.start("restore", TRILITH_TOKEN_FILE=token, **options), 1, message)
+        finish(site.start("restore", "--archive", TRILITH_TOKEN_FILE=token, **options), 1, message)
     assert not (site.dir / "requested").exists()
     with site.new_node() as (node, restore):
         finish(restore(**options))

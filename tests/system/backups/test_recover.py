@@ -1,4 +1,4 @@
-"""Tests the refusals, the further files and the interruptions of `trilith-backup recover`.
+"""Tests the refusals, the further files and the interruptions of `trilith recover`.
 test_disaster_recovery.py follows its procedure."""
 
 import os
@@ -39,7 +39,7 @@ def lost_site():
         site.cluster.wait_equal()
         first.kill()
         assert second.put("archived", "1").status == 201
-        finish(site.start("run", "--force"))
+        finish(site.start("archive", "run", "--force"))
         assert second.put("last", "1").status == 201
         site.cluster.wait_equal()
         kill_all(site.cluster)
@@ -114,7 +114,7 @@ def test_a_refusal_changes_nothing(site, new_cluster):
 
 def recover_without_settings(node, *words):
     """Recovers a node on a machine that has no backup.conf."""
-    command = [program("trilith-backup"), "recover", "--yes", f"--dir={node.dir}", *words]
+    command = [program("trilith"), "recover", "--yes", f"--dir={node.dir}", *words]
     return subprocess.Popen(command, env={}, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
 
@@ -190,12 +190,12 @@ def test_a_further_file_is_used_and_a_repetition_changes_nothing(site):
 @pytest.mark.needs("root", "mount")
 def test_the_space_is_checked_and_the_files_keep_their_owner(site):
     script = f"""mount -t tmpfs -o size=250m,mode=755 volume "$0"; cd "$0"
-        cp {program("trilithd")} {program("trilith-backup")} .
+        cp {program("trilithd")} {program("trilith")} .
         cp -a {site.node.dir} data; chown -R 4242:4343 data
         install -m 600 {back_up_directory(site.cluster.nodes[1])} file
-        ./trilith-backup recover --dir data --yes --no-archive file 2>&1 | grep 'B of free space'
+        ./trilith recover --dir data --yes --no-archive file 2>&1 | grep 'B of free space'
         mount -o remount,size=2g "$0"
-        ./trilith-backup recover --dir data --yes --no-archive file | grep 'Start it'
+        ./trilith recover --dir data --yes --no-archive file | grep 'Start it'
         test -z "$(find data ! -uid 4242 -o ! -gid 4343)"
     """
     with tempfile.TemporaryDirectory(dir="/tmp") as volume:
@@ -207,7 +207,7 @@ def check_start(site):
     node = site.node
     if not start_and_listen(node):
         node.wait_exit(EXIT_DIR)
-        assert "repeat `trilith-backup recover`" in node.log_text().splitlines()[-1]
+        assert "repeat `trilith recover`" in node.log_text().splitlines()[-1]
         return "refused"
     is_old = len(node.members()[0]) == 3
     node.kill()

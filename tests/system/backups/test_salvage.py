@@ -369,9 +369,9 @@ def test_a_damaged_value_loses_only_its_key(source):
     expect(1, "--salvage", [], "backup", "--dir", saved.directory, saved.path + ".plain")
     expect(1, "LOST in group 1: key 'quiet'", [], "inspect", saved.directory)
     expect(0, "Skipped in group 1: key 'quiet'", [], "verify", saved.path)
-    expect(1, '"missing_tablets":[1]', [], "export", "--backup", saved.path, "--prefix", "q")
+    expect(1, '"missing_tablets":[1]', [], "export", saved.path, "-", "--prefix", "q")
     for bound in ["--end", "quiet"], ["--start", "quiet!"]:
-        expect(0, "Exported", [], "export", "--backup", saved.path, *bound)
+        expect(0, "Exported", [], "export", saved.path, "-", *bound)
 
 
 def test_a_damaged_key_loses_the_range_between_its_neighbors(source):

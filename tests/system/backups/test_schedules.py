@@ -1,4 +1,4 @@
-"""Tests /v1/schedule and `trilith schedule`: each destination and each log archive has its own
+"""Tests /v1/schedule and its verbs: each destination and each log archive has its own
 claim, record and alert."""
 
 import json
@@ -26,7 +26,7 @@ def node(cluster):
 
 
 def schedule(node, *words, code=0, text=""):
-    return expect(code, text, [node], "schedule", *words).stdout
+    return expect(code, text, [node], "archive", *words).stdout
 
 
 def post(node, action, body):
@@ -75,7 +75,7 @@ def test_invalid_requests_create_no_schedule(node):
     assert post(node, "forget", []).status == 400
     for words in (
         ("record", "a", "--bytes", "1", "--name", ""),
-        ("forget", "--archive"),
+        ("forget", "--log"),
         ("forget", ""),
     ):
         schedule(node, *words, code=USAGE)
@@ -158,8 +158,8 @@ def check_restart_and_restore(node):
 
 def check_forget(node):
     send(node, "archived", time_ms=1, name="near")
-    schedule(node, "forget", FAR, "--archive")
-    schedule(node, "forget", FAR, "--archive", code=NOT_FOUND)
+    schedule(node, "forget", FAR, "--log")
+    schedule(node, "forget", FAR, "--log", code=NOT_FOUND)
     schedule(node, "forget", "near")
     assert (overdue(node), overdue(node, "archives")) == ({FAR: False}, {})
     schedule(node, "forget", FAR)
@@ -188,7 +188,7 @@ def test_concurrent_claims_respect_the_limit(node):
         statuses = [sorted(each) for each in zip(*pool.map(claim_all, node.cluster.nodes))]
     assert statuses == [[200, 412, 412]] * SCHEDULES_MAX + [[409] * 3]
     schedule(
-        node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="schedule forget"
+        node, "record", "/more/1", "--name", "more", "--bytes", "1", code=1, text="archive forget"
     )
     send(node, "claim", 409, "too_many_schedules", holder="a", name="more")
     send(node, "claim", holder="a")

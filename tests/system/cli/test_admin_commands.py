@@ -144,7 +144,7 @@ def test_commands_match_endpoints_to_members_by_id(cluster):
         proxies, ["status"], 0, *names.values(), "Can lose 1 more node.", absent=["unreachable"]
     )
     wait_output(proxies, ["members", "can-stop", "node1.invalid:8080"], 0)
-    wait_output(proxies, ["log", "verify", "--cluster"], 0, "are intact and agree")
+    wait_output(proxies, ["log", "verify", "--all"], 0, "are intact and agree")
     wait_output(
         proxies,
         ["leader", "transfer", "--group", "0", "node1.invalid:8080"],
@@ -323,7 +323,7 @@ def test_endpoints_of_different_clusters_are_refused(new_cluster):
         ["leader", "transfer"],
         ["export", "-"],
         ["import", "-"],
-        ["log", "verify", "--cluster"],
+        ["log", "verify", "--all"],
         ["bench"],
         ["shell"],
     ):

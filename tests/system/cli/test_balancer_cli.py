@@ -57,7 +57,7 @@ def check_each_member_is_served_once(cluster, balancer):
         assert sorted(r["address"] for r in results) == addresses, results
     assert jobs(cluster) == [(scrubs + 1, rewrites + 1) for scrubs, rewrites in before]
     assert "the chains of 3 nodes are intact" in trilith(
-        cluster, balancer, "-o", "table", "log", "verify", "--cluster"
+        cluster, balancer, "-o", "table", "log", "verify", "--all"
     )
     status = trilith(cluster, balancer, "-o", "table", "status")
     assert "cannot be reached" not in status and all(
@@ -159,7 +159,7 @@ def test_missing_member_is_reported(hidden, gateway):
     )
     assert f"{missing.address}: failed" in trilith(hidden, gateway, "-o", "table", "defrag", code=1)
     assert f"{missing.address} does not respond" in trilith(
-        hidden, gateway, "-o", "table", "log", "verify", "--cluster", code=5
+        hidden, gateway, "-o", "table", "log", "verify", "--all", code=5
     )
     assert jobs(hidden) == [(s + 1, r + 1) for s, r in before[:2]] + before[2:]
 

@@ -55,7 +55,7 @@ def run(name, *words, **more):
     )
 
 
-@pytest.mark.parametrize("name", ["trilith", "trilithd", "trilith-backup", "trilith-bench"])
+@pytest.mark.parametrize("name", ["trilith", "trilithd", "trilith-bench"])
 def test_h_prints_the_help(name):
     done = run(name, "-h", check=True)
     assert done.stdout.startswith("Usage: ") and done.stdout == run(name, "--help").stdout

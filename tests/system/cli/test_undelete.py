@@ -1,4 +1,4 @@
-"""Tests trilith history, export --at and export --backup, and follows docs/operations/undelete.md
+"""Tests trilith history, export --at and the export of a backup, and follows docs/operations/undelete.md
 with and without shards."""
 
 import base64
@@ -138,7 +138,7 @@ def test_export_reads_only_an_intact_backup(cluster):
     data = read(path)
     for words, count in ([], 10), (["--prefix", "k"], 6), (["--start", "kind", "--end", "k{b}"], 3):
         live = exported(nodes, "-", *words)
-        saved = exported([], "--backup", "-", *words, input=data)
+        saved = exported([], "-", "-", *words, input=data)
         assert all(
             abs(row.pop("ttl", 0) - saved[key].pop("ttl", 0)) < 900 for key, row in live.items()
         )
@@ -155,12 +155,12 @@ def test_export_reads_only_an_intact_backup(cluster):
         flip(data, len(data) - 1),
         flip(data, data.index(b"leased")),
     ):
-        done = expect(1, "standard input: ", [], "export", "--backup", "-", input=damaged)
+        done = expect(1, "standard input: ", [], "export", "-", "-", input=damaged)
         assert b'{"keys"' not in done.stdout
-        expect(1, "standard input: ", [], "export", "--backup", "-", output, input=damaged)
+        expect(1, "standard input: ", [], "export", "-", output, input=damaged)
         assert not os.path.exists(output)
-    expect(1, "TMPDIR", [], "export", "--backup", path, env={**os.environ, "TMPDIR": "/nowhere"})
-    expect(1, "No space", [], "export", "--backup", path, "/dev/full")
+    expect(1, "TMPDIR", [], "export", path, "-", env={**os.environ, "TMPDIR": "/nowhere"})
+    expect(1, "No space", [], "export", path, "/dev/full")
     for content, text in (
         (data, "is a backup"),
         (flip(data, 20), "is a backup"),
@@ -170,12 +170,12 @@ def test_export_reads_only_an_intact_backup(cluster):
     ):
         with open(path + ".other", "wb") as other:
             other.write(content)
-        expect(2, text, [], "export", "--backup", path, other.name)
+        expect(2, text, [], "export", path, other.name)
         expect(2, text, nodes, "export", other.name)
         assert read(other.name) == content
-    expect(2, "at most 4096", [], "export", "--backup", path, "--prefix", "k" * 4097)
-    expect(2, "excludes --at", [], "export", "--backup", path, "--at", "1")
-    expect(2, "too many arguments", nodes, "export", path, output)
+    expect(2, "at most 4096", [], "export", path, "-", "--prefix", "k" * 4097)
+    expect(2, "excludes --at", [], "export", path, "-", "--at", "1")
+    expect(2, "too many arguments", nodes, "export", path, output, output)
 
 
 def test_large_deletion_is_found_among_others(new_cluster, settings):

@@ -165,7 +165,7 @@ def test_a_refused_call_names_its_replacement(nodes, tmp_path):
     ctl = Etcdctl(nodes[:1])
     ctl.fails("`trilith backup`", "snapshot", "save", str(tmp_path / "snapshot"))
     ctl.fails("`trilith members`", "member", "remove", "1")
-    ctl.fails("`trilith log verify --cluster`", "endpoint", "hashkv")
+    ctl.fails("`trilith log verify --all`", "endpoint", "hashkv")
     for name, advice in (
         ("maintenance/snapshot", "`trilith backup`"),
         ("maintenance/transfer-leadership", "`trilith leader transfer`"),

@@ -61,7 +61,7 @@ def restore(cluster, path):
 
 def exported(path):
     return subprocess.check_output(
-        [program("trilith"), "export", "--backup", path], stderr=subprocess.DEVNULL
+        [program("trilith"), "export", path, "-"], stderr=subprocess.DEVNULL
     )
 
 

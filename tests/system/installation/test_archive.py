@@ -22,7 +22,6 @@ GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 SESSION = """
 PATH=$1:$PATH
 export TRILITH_ENDPOINTS=127.0.0.1:$2 TRILITH_TOKEN_FILE=keys/root.token
-trilith-backup --help >/dev/null
 trilith init keys >/dev/null
 trilith init other >/dev/null
 trilithd --address "$TRILITH_ENDPOINTS" --view "$TRILITH_ENDPOINTS" --data-dir data --secret-file keys/secret 2>log &
@@ -40,10 +39,10 @@ trilith --ca keys/ca.pem get stone
 BACKUP = """
 mkdir backups
 touch empty.conf
-ln -s "$1/trilith-backup" link
-PATH=${PATH#*:} TRILITH_CA=keys/ca.pem BACKUP_DESTINATION=$PWD/backups ./link run --config empty.conf >&2
+ln -s "$1/trilith" link
+PATH=${PATH#*:} TRILITH_CA=keys/ca.pem BACKUP_DESTINATION=$PWD/backups ./link archive run --backup-config empty.conf >&2
 zstd -dc backups/*/1/*.backup.zst | trilith verify - >&2
-test -f "$1/../share/man/man1/trilith-backup.1"
+test -f "$1/../share/man/man1/trilith.1"
 """
 
 

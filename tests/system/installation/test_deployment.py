@@ -263,8 +263,9 @@ def test_the_backup_pod_is_restricted_and_has_valid_settings(tmp_path):
     )["TRILITH_ALIAS"].split(",")
     run(
         program(container["command"][0]),
+        "archive",
         "list",
-        "--config",
+        "--backup-config",
         write(tmp_path, "backup.conf", ""),
         env={**variables, "BACKUP_DESTINATION": tmp_path},
     )
@@ -286,7 +287,7 @@ def test_the_archiver_pod_matches_the_backup_pod():
     del job["restartPolicy"]
     container.update(
         name="archive",
-        command=["trilith-backup", "archive"],
+        command=["trilith", "archive", "follow"],
         env=[{"name": "BACKUP_CONTINUOUS", "value": "yes"}, *container["env"]],
     )
     assert pod == job
@@ -367,9 +368,9 @@ def test_the_backup_and_archive_units_are_valid(tmp_path):
         )
         assert "trilith-backup" not in output, output
     config = "/etc/trilith/backup-%i.conf"
-    for verb, template in zip(("run", "archive"), templates):
+    for verb, template in zip(("run", "follow"), templates):
         assert {
             f"ConditionPathExists={config}",
-            f"ExecStart=/usr/bin/trilith-backup {verb} --config {config}",
+            f"ExecStart=/usr/bin/trilith archive {verb} --backup-config {config}",
         } <= set(template.splitlines())
     assert "Wants=trilith-archive@%i.service" in templates[0].splitlines()

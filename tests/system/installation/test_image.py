@@ -72,7 +72,7 @@ def instructions(name):
 def files_of_build():
     """Returns the files of the sources from which the makefile and the programs are made."""
     command = ["make", "-s", "-C", BUILD, "--dry-run", "--debug=v"]
-    command += ["trilithd", "trilith", "trilith-backup"]
+    command += ["trilithd", "trilith"]
     trace = subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True)
     names = set(re.findall(r"Considering target file '(.+)'", trace))
     names |= {"Makefile.am", "configure.ac", "scripts/version"}
@@ -130,10 +130,10 @@ def test_the_health_check_ignores_proxies(new_cluster):
 
 
 def test_the_image_has_the_tools_for_backups():
-    source = "".join(map(read, glob.glob("src/trilith-backup/*.c", root_dir=ROOT)))
-    needed = set(re.findall(r'\.words = {"(\w+)"', source)) - {"date"}  # Debian always has date.
+    source = "".join(map(read, glob.glob("src/trilith/*/*.c", root_dir=ROOT)))
+    needed = set(re.findall(r'\.words = {"(\w+)"', source))
     assert needed and needed <= set(" ".join(instructions("RUN")).split()), needed
-    assert any(re.search(r"/out/bin .*\btrilith-backup", each) for each in instructions("RUN"))
+    assert any(re.search(r"/out/bin .*\btrilith\b", each) for each in instructions("RUN"))
 
 
 def test_the_compose_files_name_the_image():

@@ -42,7 +42,6 @@ FILES = (
     "/usr/share/trilith/alerts.yml",
     "/usr/share/bash-completion/completions/trilith",
     "/usr/share/bash-completion/completions/trilithd",
-    "/usr/share/man/man1/trilith-backup.1.gz",
     "/usr/share/doc/trilith/docs/grafana.json",
     "/usr/share/doc/trilith/docs/operations/install.md",
 )

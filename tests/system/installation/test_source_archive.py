@@ -36,7 +36,7 @@ def test_the_archive_has_all_files_of_the_repository(tmp_path):
 
 def test_uninstall_removes_what_was_installed(tmp_path):
     make("install", f"DESTDIR={tmp_path}")
-    for name in ("trilithd", "trilith", "trilith-backup", "trilith-bench"):
+    for name in ("trilithd", "trilith", "trilith-bench"):
         [path] = tmp_path.glob(f"**/bin/{name}")
         subprocess.run([path, "--version"], check=True)
 

@@ -90,7 +90,7 @@ def test_all_nodes_agree_during_writes(cluster):
     with ThreadPoolExecutor() as pool:
         writer, began = pool.submit(write), time.monotonic()
         try:
-            code, out, err = trilith(*on(cluster), "-o", "json", "log", "verify", "--cluster")
+            code, out, err = trilith(*on(cluster), "-o", "json", "log", "verify", "--all")
             spent = time.monotonic() - began
         finally:
             stop.set()
@@ -99,7 +99,7 @@ def test_all_nodes_agree_during_writes(cluster):
     assert code == 0 and result["agree"], (out, err)
     counts = [node["result"]["count"] for node in result["nodes"]]
     at_most("verification of the chain on three nodes", spent, 30, " s")
-    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
+    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--all")
     assert code == 0 and "are intact and agree up to index" in out, out
     latencies.sort()
     print(
@@ -127,9 +127,7 @@ def test_the_command_line_shows_entries(cluster):
     assert trilith(*on(cluster), "log", "nonsense")[0] == 2
     assert trilith(*on(cluster), "log", "show", "--group", "9")[0] == 3
     assert trilith(*on(cluster), "log", "verify", "--group", "9")[0] == 3
-    code, out, _ = trilith(
-        *on(cluster), "-o", "table", "log", "verify", "--cluster", "--group", "9"
-    )
+    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--all", "--group", "9")
     assert code == 3 and out.count("has no group 9.") == 3 and "does not respond" not in out, out
 
 
@@ -143,7 +141,7 @@ def test_keys_with_control_characters_are_shown(cluster):
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1")
     assert code == 0 and json.loads(out)["blocks"][0]["operation"]["value"] == "a\0b", out
     cluster.wait_equal()
-    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
+    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--all")
     assert code == 0 and "are intact and agree up to index" in out, out
 
 
@@ -213,12 +211,12 @@ def test_the_index_of_a_flipped_byte_is_reported(cluster):
     if group["table"]["index"] < index:
         victim.wait_exit(EXIT_STORAGE)
     victim.kill()
-    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
+    code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--all")
     assert code == 5 and f"{victim.address} does not respond" in out, out
 
 
 def test_a_diverging_node_is_reported(request):
-    """Checks that `log verify --cluster` names a node whose log diverges, and the index. The nodes
+    """Checks that `log verify --all` names a node whose log diverges, and the index. The nodes
     are fakes, because real logs do not diverge."""
     first, last, differs_from = 1000, 9000, 4321
 
@@ -251,10 +249,10 @@ def test_a_diverging_node_is_reported(request):
     for number, node in enumerate(nodes):
         request.addfinalizer(node.close)
         node.is_wrong, node.extra, node.delay = number == 1, number, 0
-    code, out, _ = trilith("-e", addresses[0], "-o", "table", "log", "verify", "--cluster")
+    code, out, _ = trilith("-e", addresses[0], "-o", "table", "log", "verify", "--all")
     assert code == 1, out
     assert f"{addresses[1]} differs from the others from index {differs_from} on." in out, out
-    result = json.loads(trilith("-e", addresses[0], "-o", "json", "log", "verify", "--cluster")[1])
+    result = json.loads(trilith("-e", addresses[0], "-o", "json", "log", "verify", "--all")[1])
     assert [n["differs_from"] for n in result["nodes"]] == [None, differs_from, None], result
     assert not result["agree"], result
     assert (result["common_first"], result["common_last"]) == (first, last), result

@@ -294,7 +294,7 @@ def check_restore(path, is_sharded):
         wait_for(
             lambda: "restor" in status_text(c.nodes), 30, "a node that waits for a restore", node
         )
-        expect(0, '{"key":"old","value":"3"', c.nodes, "export", "--backup", path)
+        expect(0, '{"key":"old","value":"3"', c.nodes, "export", path, "-")
         expect(0, "Restored 2 keys.", c.nodes, "restore", path)
         assert (node.get("once").body, node.get("old").body) == (b"1", b"3")
         assert increment(node, "once", "s", 1).json()["value"] == 2
@@ -450,10 +450,21 @@ def test_the_old_version_restores_the_backups_of_an_unfinished_upgrade(old, new_
         assert target.nodes[0].get("n").body == b"1"
 
 
+def old_command(*words):
+    """Returns the command with which the previous version does the work of these words."""
+    verbs = {
+        ("archive", "follow"): "archive",
+        ("archive", "list"): "list",
+        ("backup", "--archive", "-"): "cat",
+    }
+    return ["trilith-backup", "--config", "backup.conf", verbs[words]]
+
+
 @pytest.mark.needs("zstd")
 def test_each_version_continues_and_restores_the_archive_of_the_other(old):
     with new_site(server=os.path.join(old, "trilithd")) as site:
-        new, site.programs = site.programs, old
+        new, site.programs, new_command = site.programs, old, site.command
+        site.command = lambda *words: (old_command if site.programs == old else new_command)(*words)
         site.begin().stop()
         for number, programs in enumerate((new, old, new)):
             archiver = Archiver(site)

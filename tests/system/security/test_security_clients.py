@@ -292,7 +292,7 @@ def test_commands_use_their_credentials_for_discovered_members(cluster, keys, tm
     )
     for verb in (
         ["log", "verify"],
-        ["log", "verify", "--cluster"],
+        ["log", "verify", "--all"],
         ["log", "show"],
         ["scrub"],
         ["defrag"],

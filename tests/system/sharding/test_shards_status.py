@@ -191,10 +191,10 @@ def check_groups(nodes, shard):
         if all(g["group"] != group for g in n.request("GET", "/v1/status").json()["groups"])
     )
     verified = json.loads(
-        trilith(other, "-o", "json", "log", "verify", "--cluster", "--group", str(group))
+        trilith(other, "-o", "json", "log", "verify", "--all", "--group", str(group))
     )
     assert len(verified["nodes"]) == 3 and verified["agree"], verified
-    error = trilith(other, "log", "verify", "--cluster", "--group", "25", code=3)
+    error = trilith(other, "log", "verify", "--all", "--group", "25", code=3)
     assert "no node has a replica" in error
     wait_for(
         lambda: run_trilith([other], "leader", "transfer", to, "--group", str(group)).returncode

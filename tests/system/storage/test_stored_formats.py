@@ -334,7 +334,7 @@ def test_data_that_is_too_old_is_refused_and_unchanged(tmp_path):
             ["backup", "--dir", data, output],
             ["backup", "--dir", data, "--salvage", output],
             ["verify", backup],
-            ["export", "--backup", backup],
+            ["export", backup, "-"],
             ["restore", backup],
         ):
             done = run_trilith(empty.nodes, *words, text=True)
