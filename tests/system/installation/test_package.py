@@ -23,6 +23,7 @@ from lib.package import (
     SESSION_TOOLS,
     Manual,
     build_machine_image,
+    build_packages,
     debian_release,
     field,
     find_package,
@@ -45,10 +46,13 @@ FILES = (
     "/usr/share/doc/trilith/docs/grafana.json",
     "/usr/share/doc/trilith/docs/operations/install.md",
 )
+# A commit whose package has the program trilith-backup, which its units run.
+OLD_REVISION = "d03f39e1"
 
 
 class Settings:
     packages = ""  # a directory with packages of the release, which are then not built
+    old_packages = ""  # the same for the packages of OLD_REVISION
     output = ""  # a directory to which the packages are copied if no test fails
 
 
@@ -445,6 +449,91 @@ def test_the_unit_restarts_after_failures_and_signals(machine):
 
 def test_the_unit_waits_for_late_files_and_stops_after_mistakes(machine):
     package_unit.check_late_files_and_mistakes(machine)
+
+
+# This script starts a node with two destinations, whose timers make a backup every five seconds.
+# While /srv/pause exists, the backups of the first destination stop in the middle of their upload.
+TWO_DESTINATIONS = r"""
+put() { sudo install -D -g trilith -m "$1" /dev/stdin "$2"; }
+trilith init keys; put 640 /etc/trilith/secret <keys/secret
+printf 'address = db1:8080\nview = db1:8080\n' | sudo tee -a /etc/trilith/trilith.conf
+sudo systemctl enable --now trilith
+until sudo trilith put stone granite; do sleep 1; done
+
+put 755 /usr/local/bin/zstd <<'END'
+#!/bin/sh
+while [ "$*" = -q ] && [ -e /srv/pause ] && grep -q trilith-backup.service /proc/self/cgroup; do
+    touch /srv/backup/paused; sleep 0.1
+done
+exec /usr/bin/zstd "$@"
+END
+for name in backup backup-far; do
+    sudo install -d -o trilith /srv/$name
+    printf 'BACKUP_%s\n' DESTINATION=/srv/$name CONTINUOUS=yes APPEND_ONLY=yes INTERVAL=1s \
+        SEGMENT_INTERVAL=1s | put 640 /etc/trilith/$name.conf
+    printf '[Timer]\nOnCalendar=*:*:0/5\nRandomizedDelaySec=0\n' |
+        put 644 /etc/systemd/system/trilith-${name/-/@}.timer.d/fast.conf
+done
+sudo systemctl daemon-reload
+sudo systemctl restart trilith-backup.timer
+sudo systemctl enable --now trilith-backup@far.timer
+"""
+
+
+def test_an_upgrade_keeps_the_backups_and_the_archive_running(
+    new_machine, packages, settings, tmp_path
+):
+    """Upgrades the package of OLD_REVISION while its archivers run and a backup is in progress."""
+    commands = f"git checkout -q {OLD_REVISION}\n{Manual().build_commands}"
+    old = find_package(settings.old_packages or build_packages(commands, tmp_path), "trilith")
+    machine = new_machine("db1", old)
+    Manual().follow("install.md", "Install", each=[machine])
+    machine.run(TWO_DESTINATIONS)
+    configs = {"": "/etc/trilith/backup.conf", "@far": "/etc/trilith/backup-far.conf"}
+    names = {}
+    for instance, config in configs.items():
+        machine.wait(f"trilith-backup list --config {config} | grep ^Period")
+        names[instance] = machine.run(f"sudo trilith-backup list --config {config}").split()[0]
+
+    def show(unit, name):
+        return machine.run(f"systemctl show --value --property {name} {unit}")
+
+    machine.run("sudo touch /srv/pause")
+    machine.wait("test -e /srv/backup/paused")
+    paused = show("trilith-backup", "MainPID")
+    machine.receive(packages[0])
+    Manual().follow("install.md", "Install the newer package", each=[machine])
+    machine.run("test ! -e /usr/bin/trilith-backup; sudo trilith put stone basalt")
+    assert show("trilith-backup", "MainPID") == paused
+    machine.run("sudo rm /srv/pause")
+
+    def wait_stored(instance, match):
+        machine.wait(f"journalctl --unit trilith-backup{instance} | grep '{match}.*Stored'", 60)
+
+    wait_stored("", rf" trilith-backup\[{paused}\]: ")
+    for instance, config in configs.items():
+        wait_stored(instance, r" trilith\[[0-9]*\]: ")
+        assert show(f"trilith-backup{instance}.timer", "UnitFileState") == "enabled"
+        archiver = show(f"trilith-archive{instance}", "MainPID")
+        assert machine.run(f"sudo readlink /proc/{archiver}/exe") == "/usr/bin/trilith"
+
+        # With the timer stopped, only the archiver can store the next write.
+        machine.run(f"sudo systemctl stop trilith-backup{instance}.{{timer,service}}")
+        machine.run(f"sudo trilith put last 'for {config}'")
+        archive = f"--backup-config {config}"
+        machine.wait(f"trilith export --archive {archive} - | grep 'for {config}'", 60)
+        assert "Gap" not in machine.run(f"sudo trilith archive list {archive}")
+        assert "granite" in machine.run(
+            f"sudo trilith export --archive {archive} --at {names[instance]} -"
+        )
+
+    secret = "--secret-file /etc/trilith/secret"
+    machine.run(
+        "sudo systemd-run trilithd --address db1:9090 --view db1:9090 --data-dir /srv/new "
+        f"{secret} --await-restore"
+    )
+    machine.run(f"sudo trilith -e db1:9090 {secret} restore --archive --at {names['']}")
+    assert machine.run(f"sudo trilith -e db1:9090 {secret} get stone") == "granite"
 
 
 def test_the_examples_in_c_build_with_the_library(machine, packages):
