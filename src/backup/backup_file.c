@@ -158,6 +158,7 @@ static void summary_clear(struct backup_summary *summary)
 {
     backup_losses_clear(&summary->losses);
     for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) buf_release(summary->journals[i]);
+    buf_release(summary->conf);
 }
 
 bool backup_parse_hex(struct bytes text, uint8_t *out_bytes, size_t count)
@@ -290,6 +291,10 @@ static enum tl_err accept_chunk(struct stream *stream, struct bytes source,
     reason = is_last ? check_group(&position) : NULL;
     if (reason != NULL) return fail_chunk(stream, TL_ERR_INVALID, reason);
 
+    if (position.group == 0 && position.next == 1) {
+        buf_release(stream->summary.conf); /* The group begins again after a rewind. */
+        stream->summary.conf = buf_copy(bytes_make(position.info.conf, position.info.conf_bytes));
+    }
     stream->summary.states[position.group] = position.info.state;
     stream->summary.group_bytes[position.group] = position.info.bytes;
     stream->position = position;

@@ -59,6 +59,7 @@ struct backup_summary {
     struct buf *journals[BACKUP_GROUPS_MAX];      /* each group's encoded journal, or NULL */
     struct group_state states[BACKUP_GROUPS_MAX]; /* each group's state; zero until it begins */
     uint64_t group_bytes[BACKUP_GROUPS_MAX];      /* each group's size according to its chunk 0 */
+    struct buf *conf; /* the configuration of group 0; NULL until that group begins */
     uint64_t bytes;
     char reason[256];
 };

@@ -316,6 +316,18 @@ static bool check_complete(const struct backup_head *head, const char *name)
                         name);
 }
 
+/* Adds the first members of a cluster. Until they change, a backup has no placement, and the
+ * configuration of group 0 is the genesis. */
+static void add_first_members(struct recover *recover, const struct backup_summary *summary)
+{
+    static struct genesis genesis;
+    static struct placement placement;
+    if (summary->conf == NULL || genesis_decode(buf_bytes(summary->conf), &genesis) != TL_OK)
+        return;
+    placement_from_genesis(&placement, &genesis);
+    add_others(recover, &placement);
+}
+
 static bool describe_source(struct recover *recover, struct source *source)
 {
     const char *name = source->name;
@@ -325,10 +337,13 @@ static bool describe_source(struct recover *recover, struct source *source)
                    check_complete(&backup_reader_summary(input.reader)->head, name);
     if (is_read) {
         const struct backup_summary *summary = backup_reader_summary(input.reader);
+        add_first_members(recover, summary);
+
+        uint64_t keys_count = backup_keys_count(summary);
         char time[BACKUP_TIME_TEXT_BYTES];
         backup_format_time(summary->states[1].time_us, time);
-        report_line("From %s: %" PRIu64 " keys, last entry at %s.", name,
-                    backup_keys_count(summary), time);
+        report_line("From %s: %" PRIu64 " key%s, last entry at %s.", name, keys_count,
+                    keys_count == 1 ? "" : "s", time);
     }
     backup_input_close(&input);
     return is_read;
