@@ -436,10 +436,10 @@ static void check_clock(const struct restore *restore, uint64_t time_us)
 {
     uint64_t behind_s = (restore->time_us - TL_MIN(time_us, restore->time_us)) / 1000000;
     if (behind_s == 0) return;
-    (void)fprintf(stderr,
-                  "trilith: restore: warning: the new cluster's clock is %" PRIu64 " s behind the "
-                  "last entry of the backup; check the clocks of its machines\n",
-                  behind_s);
+    report_warning("the new cluster's log time is %" PRIu64 " s behind the last entry of the "
+                   "backup. That is harmless if all its nodes were stopped for so long; otherwise "
+                   "check the clocks of its machines",
+                   behind_s);
 }
 
 static bool seal_and_end(struct restore *restore, struct trilith_client *client)
