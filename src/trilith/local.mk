@@ -52,6 +52,9 @@ libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/
     src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
     src/trilith/export/import_input.c src/trilith/export/import_input.h src/trilith/export/import_row.c \
     src/trilith/export/import_row.h
+libcli_a_SOURCES += src/trilith/export/export_etcd.c src/trilith/export/export_etcd.h \
+    src/trilith/export/bolt_file.c src/trilith/export/bolt_file.h src/trilith/export/disk_sort.c \
+    src/trilith/export/disk_sort.h
 # An import reads its rows with the JSON reader of the server.
 libcli_a_SOURCES += src/http/syntax/json.c src/http/syntax/json_reader.c src/http/syntax/parse.c
 # Only the command line uses gRPC, so this file is not in libtrilith.

@@ -20,6 +20,11 @@ bool backup_check_outside(const struct source *source, const char *path);
 
 /* ---- restore.c ---- */
 
+/* A seal adds the microseconds since the backup to the revision, which are too few if a clock is
+ * wrong. So every restore adds those of a day too. The margin is added to the revision instead of
+ * being subtracted from the time, because a clock may be behind by more than a day. */
+#define RESTORE_REVISION_MARGIN (UINT64_C(86400) * 1000000)
+
 /* Restores the sources into the cluster of `cli`, prints the result, and returns an exit code. */
 int restore_sources(struct cli *cli, struct sources *sources);
 

@@ -22,10 +22,6 @@
 #define REQUESTS_MAX 8u
 #define READY_REQUEST_MS 1000u
 #define PATH_BYTES 64u
-/* A seal adds the microseconds since the backup to the revision, which are too few if a clock is
- * wrong. So every restore adds those of a day too. The margin is added to the revision instead of
- * being subtracted from the time, because a clock may be behind by more than a day. */
-#define REVISION_MARGIN (UINT64_C(86400) * 1000000)
 _Static_assert(SOURCES_MAX <= BACKUP_INPUTS_MAX, "each source can be an input");
 
 /* The body of one request that sends rows. */
@@ -453,7 +449,7 @@ static bool seal_and_end(struct restore *restore, struct trilith_client *client)
         (void)snprintf(body, sizeof body,
                        "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64
                        ",\"time_us\":%" PRIu64 "}",
-                       target->rows_count, digest, restore->revision + REVISION_MARGIN,
+                       target->rows_count, digest, restore->revision + RESTORE_REVISION_MARGIN,
                        revision_time_us(restore));
 
         json_t *sealed = post_json(restore, client, path, body, &sealed_us);

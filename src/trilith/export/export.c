@@ -16,6 +16,7 @@
 #include "../backup/backup.h"
 #include "../common/retry.h"
 #include "export_backup.h"
+#include "export_etcd.h"
 #include "export_file.h"
 #include "trilith/backup/backup_file.h"
 #include "trilith/base/progress.h"
@@ -278,8 +279,9 @@ int cli_export(struct cli *cli)
     struct source *source = &sources.all[0];
     if (!check_output(source, path)) return TRILITH_USAGE;
 
-    int code = source->kind == SOURCE_CLUSTER ? export_cluster(cli, path)
-                                              : export_backup(cli, source, path);
+    int code = cli->options->exports_etcd       ? export_etcd(cli, source, path)
+               : source->kind == SOURCE_CLUSTER ? export_cluster(cli, path)
+                                                : export_backup(cli, source, path);
     sources_clear(&sources);
     return code;
 }
