@@ -1,5 +1,4 @@
-"""Moves data from a real etcd with `trilith backup --etcd`, and back with the commands of
-docs/etcd.md."""
+"""Moves data from a real etcd with `trilith backup --etcd`."""
 
 import base64
 import contextlib
@@ -13,27 +12,22 @@ import socket
 import socketserver
 import subprocess
 import threading
-import time
 
 import pytest
 
-from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
-from lib.etcd_api import EXHAUSTED, OUT_OF_RANGE, EtcdGateway, Grpc, expect_error, prefix, put_all
+from lib.backups import expect
+from lib.cluster import Cluster, free_ports, program, run_trilith, wait_for
+from lib.etcd_api import OUT_OF_RANGE, EtcdGateway, Grpc, expect_error, prefix, put_all
 from lib.etcd_server import running_etcd
 from lib.etcdctl import Etcdctl, client_environment
 from lib.secured import MIB, TIMEOUT, Certificate
 
-pytestmark = pytest.mark.needs("etcd", "etcdctl", "jq", "openssl", "py:hpack")
+pytestmark = pytest.mark.needs("etcd", "etcdctl", "openssl", "py:hpack")
 
 ALL = {"key": b"\0", "range_end": b"\0"}
-KEYS = [b"key/%04d" % number for number in range(1100)]  # more than one page of make-mirror
+KEYS = [b"key/%04d" % number for number in range(1100)]
 VALUE_BYTES_MAX = 2 * MIB
 KEY_BYTES_MAX = 4096
-
-
-def text_of(path):
-    with open(os.path.join(ROOT, path)) as file:
-        return file.read()
 
 
 def backup(url, path, *options, code=0, **variables):
@@ -224,6 +218,8 @@ def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
         assert re.search("warning: the users .* needs the role root", messages), messages
         assert exported(path) == wanted and "etcdctl" not in messages
         assert "Authentication is enabled" in backup(url, path, "--ca", ca.file, *root)
+        words = "export", "--format", "etcd", "--etcd", url, "--ca", ca.file, *root, "-"
+        expect(0, f"Exported {len(KEYS)} keys", [], *words)
         assert exported(path) == wanted
         assert json.loads(backup(plain, path, "-o", "json", ETCDCTL_USER="root:a:b"))["auth"][
             "enabled"
@@ -339,43 +335,11 @@ def test_the_listed_commands_create_the_users_and_roles(new_cluster):
         assert refused_in(after["roles"][-1]["permissions"], "key") == ["key/0128"]
 
 
-def test_the_manual_moves_data_back_to_etcd(new_cluster):
-    """Runs the manual's commands on a store that exceeds the response of a transaction."""
-    script = re.search(
-        r"^## Moving back to etcd$.*?^```sh\n(.*?)^```",
-        text_of("docs/etcd.md"),
-        re.DOTALL | re.MULTILINE,
-    )[1]
-    cluster = new_cluster(1)
-    node = cluster.leader()
-    with running_etcd(cluster) as etcd, Grpc(node) as old, Grpc(etcd) as new:
-        put_all(old, [b"\0", b"\xff", *KEYS], b"\0small")
-        for number in range(129):
-            assert node.put(f"large/{number:03}", bytes([number]) * MIB).status == 201
-        expect_error(old.call("txn", success=[{"request_range": ALL}]), EXHAUSTED, "128 MiB")
-        began = time.monotonic()
-        old.must("put", key=b"-leased key", value=b"v", lease=old.must("grant", TTL=1000)["ID"])
-        path = os.path.dirname(program("trilith")) + os.pathsep + os.environ["PATH"]
-        subprocess.run(
-            ["timeout", str(5 * TIMEOUT), "bash", "-c", script],
-            cwd=cluster.dir,
-            check=True,
-            env={**client_environment(), "PATH": path, "OLD": node.address, "NEW": etcd.address},
-        )
-        assert "kvs" not in old.must("range", key=b"mirror-marker")
-        leased = new.must("range", key=b"-leased key")["kvs"][0]
-        ttl = new.must("timetolive", ID=leased["lease"])["grantedTTL"]
-        assert leased["value"] == b"v", (leased, ttl)
-        assert 1000 - (time.monotonic() - began) <= ttl <= 1000, leased
-        rows = new.must("range", **prefix(b"key/"))["kvs"]
-        assert {row["key"]: row["value"] for row in rows} == dict.fromkeys(KEYS, b"\0small")
-        for number in range(129):
-            assert (
-                new.must("range", key=b"large/%03d" % number)["kvs"][0]["value"]
-                == bytes([number]) * MIB
-            ), number
-        assert new.must("range", **ALL, count_only=True)["count"] == len(KEYS) + 132
-        # This backup meets 36 large values after many small ones, so it must shrink its pages.
-        new.must("delete", key=b"large/036", range_end=b"large0")
+def test_a_backup_shrinks_its_pages_for_large_values(new_cluster):
+    cluster = new_cluster(1, start=False)
+    with running_etcd(cluster) as etcd, EtcdGateway(etcd) as old:
+        put_all(old, KEYS, b"small")
+        for number in range(36):
+            old.must("put", key=b"large/%03d" % number, value=bytes([number]) * MIB)
         messages = backup(etcd.address, os.path.join(cluster.dir, "backup"))
-        assert f"Saved {len(KEYS) + 39} keys" in messages
+        assert f"Saved {len(KEYS) + 36} keys" in messages

@@ -13,7 +13,8 @@ from urllib.parse import quote
 
 import pytest
 
-from lib.cluster import run_trilith
+from lib.backups import kill_all
+from lib.cluster import run_trilith, wait_for
 from lib.etcd_api import Grpc, prefix
 from lib.etcd_server import running_etcd
 from lib.kubernetes import CONTROLLERS, CORE, TOKEN, Churn, ControlPlane, Writers, paced, versions
@@ -285,55 +286,88 @@ def test_the_control_plane_survives_failures_and_a_restore(new_cluster, is_secur
         plane.check_running()
 
 
-def test_a_running_control_plane_moves_from_etcd(new_cluster):
-    """Follows the steps of docs/etcd.md, and restarts only the API server."""
+# Without compaction by the API server, only a move can end an old watch.
+MOVING = (
+    "--watch-cache-sizes=secrets#0",
+    "--etcd-compaction-interval=0",
+    f"--event-ttl={3 * EVENT_TTL_S}s",
+)
+
+
+def move(plane, name, copy_data, pods_count):
+    """Moves the control plane to another store, and restarts only the API server. `copy_data`
+    returns the nodes of that store."""
 
     def objects():
         return {kind: versions(plane.get(f"{CORE}/{kind}")["items"]) for kind in KINDS}
 
-    # Without compaction by the API server, only the restore can end an old watch.
-    options = (
-        "--watch-cache-sizes=secrets#0",
-        "--etcd-compaction-interval=0",
-        f"--event-ttl={3 * EVENT_TTL_S}s",
-    )
-    cluster = new_cluster(3, ["--await-restore"], start=False)
-    with running_etcd(cluster) as etcd, ControlPlane(cluster.dir) as plane:
-        for node in cluster.nodes:
-            wait_live(node.start())
-        plane.start_api_server([f"http://{etcd.address}"], *options)
-        # Without leader election the controllers outlast the pause with their caches, as kubelets
-        # do.
-        plane.start_controllers("--leader-elect=false")
-        check_deployment(plane)
-        for kind in KINDS:
-            plane.create(f"{CORE}/{kind}", "before")
-        plane.wait_status(f"{CORE}/configmaps/kube-root-ca.crt", 200)
-        wanted, began = objects(), time.monotonic()
-        moved = plane.create(f"{CORE}/events", "moved", involvedObject={"namespace": "default"})
-        revision = moved["metadata"]["resourceVersion"]
+    for kind in KINDS:
+        plane.create(f"{CORE}/{kind}", name)
+    wanted, began = objects(), time.monotonic()
+    moved = plane.create(f"{CORE}/events", name, involvedObject={"namespace": "default"})
+    revision = int(moved["metadata"]["resourceVersion"])
 
-        plane.kill("kube-apiserver")
+    plane.kill("kube-apiserver")
+    nodes = copy_data()
+    with Grpc(nodes[0]) as client:
+        [event] = client.must("range", key=f"/registry/events/default/{name}".encode())["kvs"]
+    assert event["mod_revision"] == revision and event["lease"]
+    plane.start_api_server([f"http://{node.address}" for node in nodes], *MOVING)
+
+    assert objects() == wanted
+    for kind in KINDS:
+        # This watch has not seen the event's revision.
+        event = plane.get(
+            f"{CORE}/{kind}?watch=1&resourceVersion={revision - 1}&timeoutSeconds={TIMEOUT}"
+        )
+        assert (event["type"], event["object"]["code"]) == ("ERROR", 410), event
+    plane.wait_status(f"{CORE}/events/{name}", 404)
+    assert time.monotonic() - began >= 3 * EVENT_TTL_S, "the event expired early"
+    later = int(plane.create("/api/v1/namespaces", name)["metadata"]["resourceVersion"])
+    assert later > revision
+    plane.wait_status(f"/api/v1/namespaces/{name}/serviceaccounts/default", 200)
+    scale(plane, pods_count)
+    print(f"kubernetes: the move {name} raised the revision from {revision} to {later}")
+
+
+@pytest.mark.needs("etcdctl", "py:hpack")
+def test_a_running_control_plane_moves_from_etcd_and_back(new_cluster):
+    """Follows the steps of docs/etcd.md. The controllers keep running throughout."""
+    cluster = new_cluster(3, ["--await-restore"], start=False)
+
+    def copy_to_trilith():
         path = os.path.join(cluster.dir, "etcd.backup")
         for words in (["backup", "--etcd", f"http://{etcd.address}", path], ["restore", path]):
             done = run_trilith(cluster.nodes, *words)
             assert done.returncode == 0, done
         etcd.kill()
-        expect(cluster.leader().get(quote("/registry/events/default/moved", safe="")), 200)
-        plane.start_api_server([f"http://{node.address}" for node in cluster.nodes], *options)
+        return cluster.nodes
 
-        assert objects() == wanted
-        for kind in KINDS:
-            event = plane.get(
-                f"{CORE}/{kind}?watch=1&resourceVersion={revision}&timeoutSeconds={TIMEOUT}"
-            )
-            assert (event["type"], event["object"]["code"]) == ("ERROR", 410), event
-        plane.wait_status(f"{CORE}/events/moved", 404)
-        assert time.monotonic() - began >= 3 * EVENT_TTL_S, "the event expired early"
-        later = plane.create("/api/v1/namespaces", "later")["metadata"]["resourceVersion"]
-        plane.wait_status("/api/v1/namespaces/later/serviceaccounts/default", 200)
-        scale(plane, 30)
-        print(f"kubernetes: the move raised the revision from {revision} to {later}")
+    def copy_to_etcd():
+        def is_exported():
+            words = "export", "--format", "etcd", "etcd.snapshot"
+            done = run_trilith(cluster.nodes, *words, cwd=cluster.dir)
+            assert done.returncode == 0 or b"have expired during the export" in done.stderr, done
+            return done.returncode == 0
+
+        wait_for(is_exported, TIMEOUT, "an export during which no lease expires")
+        kill_all(cluster)
+        return [stack.enter_context(running_etcd(cluster, is_restored=True))]
+
+    with contextlib.ExitStack() as stack, ControlPlane(cluster.dir) as plane:
+        etcd = stack.enter_context(running_etcd(cluster))
+        for node in cluster.nodes:
+            wait_live(node.start())
+        plane.start_api_server([f"http://{etcd.address}"], *MOVING)
+        # Without leader election the controllers outlast the pauses with their caches, as kubelets
+        # do.
+        plane.start_controllers("--leader-elect=false")
+        check_deployment(plane)
+        plane.wait_status(f"{CORE}/configmaps/kube-root-ca.crt", 200)
+
+        move(plane, "to-trilith", copy_to_trilith, 30)
+        move(plane, "to-etcd", copy_to_etcd, 40)
+        plane.check_running()
 
 
 # ---- many large objects ----
