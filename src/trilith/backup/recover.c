@@ -305,10 +305,11 @@ static bool examine_item(void *context, const struct backup_item *item)
 }
 
 /* Refuses shards, and the file of a damaged node, whose missing part may be newer than all other
- * sources. */
-static bool check_complete(const struct backup_head *head, const char *name)
+ * sources. Beside a survivor, a file with shards is of another cluster, as the restore reports. */
+static bool check_complete(const struct recover *recover, const struct backup_head *head,
+                           const char *name)
 {
-    if (head->data_groups_count > 1) return report_error(SHARDS_MESSAGE);
+    if (!recover->has_data && head->data_groups_count > 1) return report_error(SHARDS_MESSAGE);
     bool has_keys = (head->groups & ~UINT32_C(1)) != 0;
     if (has_keys && !head->is_partial) return true;
     return report_error("%s lacks data that its node may have had; " DAMAGE_HINT
@@ -334,7 +335,7 @@ static bool describe_source(struct recover *recover, struct source *source)
     struct backup_input input;
     bool is_read = source_open(recover->cli, source, &input) == TRILITH_OK &&
                    backup_input_read(&input, "verify", examine_item, recover) &&
-                   check_complete(&backup_reader_summary(input.reader)->head, name);
+                   check_complete(recover, &backup_reader_summary(input.reader)->head, name);
     if (is_read) {
         const struct backup_summary *summary = backup_reader_summary(input.reader);
         add_first_members(recover, summary);
