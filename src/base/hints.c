@@ -11,11 +11,11 @@ static const struct {
     const char *text;
 } hints[] = {
     {"trilith", "snapshot", "use `backup FILE`, `verify FILE` or `restore FILE`"},
-    {"trilith", "schedule", "the actions of `archive` make and monitor the scheduled backups"},
+    {"trilith", "schedule", "the verb archive makes scheduled backups; see `help archive`"},
     {"trilith", "cat dump",
-     "`backup --archive FILE` saves the archive's newest state, and `export` writes keys as JSON"},
+     "`backup --archive FILE` saves the archive's newest state, and `export -` prints the keys"},
     {"trilith", "run follow changes forget",
-     "this is an action of `archive`; see `trilith help archive`"},
+     "this is an action of the verb archive; see `help archive`"},
     {"archive", "verify restore recover cat export",
      "the archive is a source of other verbs, as in `verify --archive` and `restore --archive`"},
     {"export", "--backup", "the source comes first: `export BACKUP FILE`"},

@@ -59,9 +59,9 @@ static const char restore_notes[] =
     "the newest state is restored. `trilith recover` needs no running cluster.";
 
 static const char archive_notes[] =
-    "The archive is a directory or an rclone remote that keeps scheduled backups and,\n"
-    "optionally, the log. Its settings are in /etc/trilith/backup.conf or in the\n"
-    "environment; trilith(1) lists all of them:\n"
+    "The archive is a directory or an rclone remote that keeps scheduled backups\n"
+    "and, optionally, the log. Its settings are in /etc/trilith/backup.conf or in\n"
+    "the environment; trilith(1) lists all of them:\n"
     "\n"
     "    BACKUP_DESTINATION=/mnt/backups/trilith\n"
     "    BACKUP_CONTINUOUS=yes\n"
