@@ -13,7 +13,6 @@
 #include "trilith/store/table_sums.h"
 #include "trilith/wire/formats.h"
 
-#define MAGIC "TRILITHB"
 #define MAGIC_BYTES 8u
 #define AT_FORMAT 8u
 #define AT_DATA_GROUPS_COUNT 12u
@@ -117,7 +116,7 @@ static bool head_is_valid(const struct backup_head *head)
 
 static void head_encode(const struct backup_head *head, uint8_t at[BACKUP_HEAD_BYTES])
 {
-    memcpy(at, MAGIC, MAGIC_BYTES);
+    memcpy(at, BACKUP_MAGIC, MAGIC_BYTES);
     put_u32(at + AT_FORMAT,
             1 + (head->is_partial ? PART_LOSSES : 0) + (head->has_journals ? PART_JOURNALS : 0));
     put_u32(at + AT_DATA_GROUPS_COUNT, head->data_groups_count);
@@ -551,7 +550,7 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
      * a truncated backup. */
     uint8_t at[BACKUP_HEAD_BYTES] = {0};
     enum tl_err err = read_hashed(stream, at, sizeof at);
-    if (err != TL_ERR_IO && memcmp(at, MAGIC, MAGIC_BYTES) != 0) {
+    if (err != TL_ERR_IO && memcmp(at, BACKUP_MAGIC, MAGIC_BYTES) != 0) {
         return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
                     stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
     }
@@ -757,7 +756,7 @@ const char *backup_file_recognize(const char *path)
         const char *magic;
         const char *description;
     } kinds[] = {
-        {MAGIC, "a backup"},
+        {BACKUP_MAGIC, "a backup"},
         {"\x28\xb5\x2f\xfd", "compressed with zstd, and may be a backup"},
         {"age-encryption.org/", "encrypted with age, and may be a backup"},
         {"-----BEGIN AGE ENCRYPTED FILE-----", "encrypted with age, and may be a backup"},

@@ -766,6 +766,7 @@ enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_
         return TL_ERR_DENIED;
     }
     enum tl_err err = open_locked(dir, address, allow_any_fs, out_fault);
+    if (err == TL_OK) err = data_dir_check_recovered(dir, out_fault);
     if (err != TL_OK) {
         data_dir_close(dir);
         return err;

@@ -18,6 +18,7 @@
 #include "trilith/store/data_dir.h"
 
 #define NAME_DIVERGED "diverged"
+#define NAME_RECOVERING "recovering"
 #define NAME_REFUSED "refused"
 #define NAME_SCRUBBED "scrubbed"
 #define NAME_STOPPED "stopped"
@@ -127,6 +128,31 @@ enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fa
 {
     char path[PATH_MAX];
     return find_marker(dir, NAME_REFUSED, path, out_fault);
+}
+
+enum tl_err data_dir_mark_recovering(const struct data_dir *dir, struct tl_fault *out_fault)
+{
+    int error = add_marker(dir, NAME_RECOVERING, "repeat `trilith recover --without-data`\n");
+    if (error == 0) return TL_OK;
+    return lmdb_env_fail(error, "marking the directory", data_dir_path(dir), UINT32_MAX, out_fault);
+}
+
+void data_dir_unmark_recovering(const struct data_dir *dir)
+{
+    char path[PATH_MAX];
+    if (marker_path(dir, NAME_RECOVERING, path) == TL_OK && unlink(path) == 0)
+        (void)flush_directory(data_dir_path(dir));
+}
+
+enum tl_err data_dir_check_recovered(const struct data_dir *dir, struct tl_fault *out_fault)
+{
+    char path[PATH_MAX];
+    enum tl_err err = find_marker(dir, NAME_RECOVERING, path, out_fault);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    tl_fault_set(out_fault, data_dir_path(dir), UINT32_MAX, 0,
+                 "a recovery was interrupted; repeat `trilith recover --without-data`, or empty "
+                 "the directory if another machine was recovered instead");
+    return TL_ERR_FOREIGN;
 }
 
 enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,

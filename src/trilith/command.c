@@ -115,7 +115,7 @@ const struct argp_option command_options[] = {
      "continue although some groups or ranges of keys are unavailable", 0},
     {"allow-torn", OPTION_ALLOW_TORN, NULL, 0,
      "continue although the data is not known to be consistent", 0},
-    {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups (1d)", 0},
+    {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups of your script (1d)", 0},
     {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
     {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},
     {"name", OPTION_NAME, "NAME", 0, "the name of the destination's schedule", 0},
@@ -809,7 +809,11 @@ bool command_check(struct cli_command *command)
     const struct value since = {command, "since", command->options.watch.since};
     if (since.text != NULL && command->verb->run != cli_watch)
         command->options.archive.since_ms = parse_time_ms(&since);
-    return command->error[0] == '\0' && command_check_sources(command);
+    if (command->error[0] != '\0') return false;
+    const struct cli_archive *archive = &command->options.archive;
+    if (archive->until_ms != 0 && archive->since_ms > archive->until_ms)
+        return command_refuse(command, "--since is later than --until");
+    return command_check_sources(command);
 }
 
 bool command_has_arguments(const struct cli_command *command)

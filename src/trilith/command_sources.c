@@ -94,9 +94,9 @@ static bool check_recover(struct cli_command *command)
         return false;
     }
 
+    options->recover.names_sources = cli->args_count > 0 || options->sources.has_archive;
     if (options->recover.has_no_data) {
-        return cli->args_count > 0 || options->sources.has_archive ||
-               options->sources.etcd_url != NULL ||
+        return options->recover.names_sources || options->sources.etcd_url != NULL ||
                command_refuse(command, "--without-data needs a source: --archive, or backup files");
     }
 

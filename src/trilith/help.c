@@ -69,7 +69,8 @@ static const struct {
      "read the state at this position of checkpoint, history or watch; with --archive, a name from "
      "`archive list`",
      NULL},
-    {"recover", OPTION_DIR, "the node's data directory (default: that of its configuration)", NULL},
+    {"recover", OPTION_DIR,
+     "the data directory to recover, whose store is replaced (default: the configured one)", NULL},
     {"recover", OPTION_YES, "do not ask for confirmation", NULL},
     {"recover", OPTION_TEMP_DIR, "the directory for temporary copies (default: the data directory)",
      NULL},
@@ -210,6 +211,8 @@ static void print_sources(const struct verb *verb)
     };
     (void)puts("\nA SOURCE is one of these:");
     for (enum source_kind kind = 0; kind < SOURCE_KINDS_COUNT; kind++) {
+        /* For recover, --dir names the node that is recovered. */
+        if (verb->run == cli_recover && kind == SOURCE_DIR) continue;
         if ((verb->sources & SOURCE_BIT(kind)) != 0)
             print_description(printf("   %s", kinds[kind].syntax), kinds[kind].text);
     }

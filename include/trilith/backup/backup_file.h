@@ -19,6 +19,7 @@
 #include "trilith/wire/snapshot_chunk.h"
 #include "trilith/wire/tablet.h"
 
+#define BACKUP_MAGIC "TRILITHB"
 #define BACKUP_FORMAT_NEWEST 4u
 #define BACKUP_HEAD_BYTES 64u
 #define BACKUP_HASH_BYTES 32u

@@ -32,7 +32,7 @@ struct data_dir;
  *
  * TL_ERR_IN_USE        another process holds the lock.
  * TL_ERR_FOREIGN       not empty and without an identity file, created for another address, or in
- *                      an interrupted data_dir_exchange().
+ *                      an interrupted recovery.
  * TL_ERR_NEWER_FORMAT  written by a newer version.
  * TL_ERR_OLDER_FORMAT  has a format below FORMATS_OLDEST; no file has been changed.
  * TL_ERR_CORRUPT       the identity fails its checksum.
@@ -143,6 +143,15 @@ TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
 /* Returns TL_OK if the directory is marked as refused, and TL_ERR_NOT_FOUND if it is not. After any
  * other error the state is unknown. */
 TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
+
+/* These functions create and delete the marker file `recovering`, with which data_dir_open()
+ * refuses a store that only waits for data_dir_exchange(). The marker leaves with that store. */
+TL_MUST_CHECK enum tl_err data_dir_mark_recovering(const struct data_dir *dir,
+                                                   struct tl_fault *out_fault);
+void data_dir_unmark_recovering(const struct data_dir *dir);
+/* Returns TL_OK unless the directory has that marker, or cannot be checked. */
+TL_MUST_CHECK enum tl_err data_dir_check_recovered(const struct data_dir *dir,
+                                                   struct tl_fault *out_fault);
 
 /* These functions check and create the marker file `secured`, which records that the directory was
  * used with a cluster secret. The marker stays when the store is set aside. The caller of

@@ -17,6 +17,9 @@ static bool copy_identity(struct cli_archive *options)
 {
     static char copy_path[32];
     const char *path = options->identity;
+    if (strstr(path, "AGE-SECRET-KEY-") != NULL) /* A message must not repeat the key. */
+        return report_error("--identity takes the name of a file, not the key itself");
+
     int input = strcmp(path, "-") == 0 ? dup(STDIN_FILENO) : open(path, O_RDONLY);
     int copy = input >= 0 ? memfd_create("identity", 0) : -1;
     if (copy < 0 || !stage_copy(input, copy, NULL, NULL)) return report_errno(path);

@@ -165,6 +165,18 @@ static bool list_history(struct archive_reader *reader, const struct history *hi
     return true;
 }
 
+static void print_heading(const struct archive_reader *reader)
+{
+    const char *base = reader->destination.base;
+    if (reader->histories_count == 0) {
+        report_line("There is no backup in %s.", base);
+    } else if (reader->options->shows_points) {
+        report_line("Restore points in %s (time, current until, revision, name):", base);
+    } else {
+        report_line("Backups in %s (name, bytes):", base);
+    }
+}
+
 static bool list_archive(struct archive_reader *reader)
 {
     if (reader->cli->format == CLI_FORMAT_JSON) {
@@ -174,6 +186,7 @@ static bool list_archive(struct archive_reader *reader)
     }
 
     bool is_ok = reader_find_histories(reader);
+    if (is_ok && reader->cli->format == CLI_FORMAT_TABLE) print_heading(reader);
     for (size_t i = 0; i < reader->histories_count && is_ok; i++) {
         const struct history *history = &reader->histories[i];
         if (i > 0 && strcmp(history[-1].cluster, history->cluster) == 0)

@@ -2,11 +2,13 @@
 
 #include "backup.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
 #include <libgen.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "trilith/base/size.h"
@@ -49,21 +51,39 @@ static bool is_inside(const char *path, const char *directory, const char *name)
     return strncmp(parent, base, count) == 0 && (parent[count] == '/' || parent[count] == '\0');
 }
 
-bool backup_check_outside(const struct source *source, const char *path)
+static bool check_outside(const struct source *source, const char *path)
 {
-    return source->kind != SOURCE_DIR || strcmp(path, "-") == 0 ||
-           !is_inside(path, source->name, ".") ||
+    return source->kind != SOURCE_DIR || !is_inside(path, source->name, ".") ||
            is_inside(path, source->name, DATA_DIR_RECOVERY) ||
            report_error("%s: the file must be outside the data directory, or in its "
                         "folder " DATA_DIR_RECOVERY,
                         path);
 }
 
+bool backup_check_output(const struct source *source, const char *path, const char *kind,
+                         struct bytes magic, size_t magic_offset)
+{
+    struct stat status;
+    if (strcmp(path, "-") == 0) return true;
+    if (!check_outside(source, path)) return false;
+    if (stat(path, &status) != 0 || !S_ISREG(status.st_mode) || status.st_size == 0) return true;
+
+    uint8_t found[16];
+    TL_ASSERT(magic.count <= sizeof found);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) return report_errno(path);
+    ssize_t count = pread(fd, found, magic.count, (off_t)magic_offset);
+    (void)close(fd); /* The file was only read. */
+    return (count > 0 && bytes_equal(bytes_make(found, (size_t)count), magic)) ||
+           report_error("%s exists, and is not %s; name another file, or delete it first", path,
+                        kind);
+}
+
 static bool check_output(const struct source *source, const char *path)
 {
     if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0)
         return report_error("standard output is a terminal; expected a file or a pipe");
-    return backup_check_outside(source, path);
+    return backup_check_output(source, path, "a plain backup", bytes_of(BACKUP_MAGIC), 0);
 }
 
 static int save(struct cli *cli, struct source *source, const char *path)

@@ -15,8 +15,11 @@
 /* Writes a backup of the running cluster to standard output, and returns an exit code. Any thread
  * may call on_progress. */
 int backup_save_cluster(struct cli *cli, void (*on_progress)(void));
-/* Checks that a file which is made from the source would not lie among the files of a store. */
-bool backup_check_outside(const struct source *source, const char *path);
+/* Checks the path of a verb's output, or "-". The file must not lie among those of the source's
+ * store. It may replace only an empty file or one of its own kind, which has the magic bytes at an
+ * offset, because any other file may be a key, a store or a part of the archive. */
+bool backup_check_output(const struct source *source, const char *path, const char *kind,
+                         struct bytes magic, size_t magic_offset);
 
 /* ---- restore.c ---- */
 

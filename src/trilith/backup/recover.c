@@ -142,9 +142,14 @@ static bool read_new_node(struct recover *recover)
     if (has_store && !read_group_0(recover, &result)) return false;
     if (result.has_genesis || result.has_replica) {
         return report_error("%s has the data of a cluster. If it is recovered already, start the "
-                            "node; to recover from this data, leave out --without-data",
+                            "node. To recover from this data, leave out --without-data; to start "
+                            "over, move it away",
                             dir);
     }
+
+    /* After a crash of this command, the node must not start as if nothing had been planned. */
+    if (data_dir_mark_recovering(recover->dir, &result.fault) != TL_OK)
+        return fail_fault(&result.fault);
 
     const struct strbuf *seeds[] = {&recover->config.view, &recover->config.join};
     for (size_t i = 0; i < TL_COUNT_OF(seeds); i++) {
@@ -624,7 +629,13 @@ static bool name_node(struct recover *recover)
     const struct node_config *config = &recover->config;
     if (recover->has_data) {
         (void)snprintf(self->address, sizeof self->address, "%s", data_dir_address(recover->dir));
-        return true;
+        return config->address.count == 0 ||
+               strcmp((const char *)config->address.data, self->address) == 0 ||
+               report_error("%s belongs to %s, but %s has the address %s. To use the data of "
+                            "another address, "
+                            "save it with `trilith backup --dir`, and pass that file",
+                            data_dir_path(recover->dir), self->address, config->path,
+                            (const char *)config->address.data);
     }
 
     char seed[2 * ADDRESS_BYTES_MAX];
@@ -643,11 +654,9 @@ static void start_responder(struct recover *recover)
     const struct node_config *config = &recover->config;
     struct address address, listener;
     if (address_parse(bytes_of(recover->self->address), &address) != TL_OK) return;
-    bool is_own = config->address.count == 0 ||
-                  strcmp((const char *)config->address.data, recover->self->address) == 0;
-    if (is_own && address_parse(strbuf_bytes(&config->listen), &listener) == TL_OK) {
+    if (address_parse(strbuf_bytes(&config->listen), &listener) == TL_OK) {
         address = listener;
-    } else if (is_own && config->listen.count > 0) { /* an IP address without a port */
+    } else if (config->listen.count > 0) { /* an IP address without a port */
         (void)snprintf(address.host, sizeof address.host, "%s", (const char *)config->listen.data);
     }
 
@@ -662,15 +671,15 @@ static void start_responder(struct recover *recover)
 static void print_result(const struct recover *recover, bool is_recovered)
 {
     const struct path seed = seed_of(recover->self);
-    report_line("New nodes whose view lacks this node would form an empty cluster. Give them "
-                "`join = %s` instead.",
-                seed.text);
     if (!is_recovered) {
         report_line("Nothing is left to recover, so no backup, archive or old member was checked.");
     } else if (recover->has_data) {
         report_line("The old store is in %s/" DATA_DIR_RECOVERY ".", data_dir_path(recover->dir));
     }
-    report_line("%s is a cluster of one node. Start it.", recover->self->address);
+    report_line("%s is a cluster of one node. Start it.\n"
+                "Then start the other nodes with empty data directories. Unless their view lists "
+                "this node, replace it by `join = %s`; they would otherwise form an empty cluster.",
+                recover->self->address, seed.text);
 
     if (recover->cli->format != CLI_FORMAT_JSON) return;
     json_t *root = json_pack("{s:s,s:s,s:b}", "address", recover->self->address, "join", seed.text,
@@ -693,10 +702,11 @@ static bool recover_locked(struct recover *recover)
     responder_stop(&recover->responder);
 
     if (err != TL_OK) return report_error("%s: %s; repeat this command", fault.file, fault.reason);
-    if (code == EXIT_ALONE && recover->cli->args_count > 0) {
-        return report_error("the node is already a cluster of one, so the files were not read. If "
-                            "an earlier recovery has used them, start the node; otherwise see "
-                            "\"After a lost majority\" in the manual");
+    if (code == EXIT_ALONE && recover->cli->options->recover.names_sources) {
+        return report_error(
+            "the node is already a cluster of one, so the sources were not read. If "
+            "an earlier recovery has used them, start the node; otherwise see "
+            "\"After a lost majority\" in the manual");
     }
     if (code == TRILITH_OK || code == EXIT_ALONE) {
         print_result(recover, code == TRILITH_OK);
@@ -706,6 +716,7 @@ static bool recover_locked(struct recover *recover)
     if (recover->has_data)
         return report_error("the node was not recovered; keep %s, whose data is unchanged", dir);
     (void)rmdir(path_of(dir, DATA_DIR_RECOVERY).text);
+    data_dir_unmark_recovering(recover->dir);
     data_dir_discard(recover->dir);
     return report_error("the node was not recovered");
 }

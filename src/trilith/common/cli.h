@@ -92,6 +92,7 @@ struct cli_options {
     /* Each of these belongs to one verb. */
     struct {
         bool has_no_data, omits_archive;
+        bool names_sources; /* true with files or --archive, which must not be passed over */
     } recover;
     struct cli_schedule schedule;
     const struct load_settings *bench; /* without targets and family */

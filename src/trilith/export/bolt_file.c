@@ -15,7 +15,6 @@
 #include "trilith/base/codec.h"
 #include "trilith/base/strbuf.h"
 
-#define BOLT_MAGIC 0xED0CDAEDu
 #define BOLT_VERSION 2u
 #define PAGE_BYTES 4096u
 #define PAGE_HEAD_BYTES 16u

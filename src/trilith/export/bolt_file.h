@@ -10,6 +10,9 @@
 
 #include "trilith/base/buf.h"
 
+#define BOLT_MAGIC 0xED0CDAEDu
+#define BOLT_MAGIC_OFFSET 16u /* after the header of the first page */
+
 #define BOLT_KEY_BYTES_MAX 32u
 
 struct bolt_file;

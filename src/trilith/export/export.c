@@ -15,6 +15,7 @@
 
 #include "../backup/backup.h"
 #include "../common/retry.h"
+#include "bolt_file.h"
 #include "export_backup.h"
 #include "export_etcd.h"
 #include "export_file.h"
@@ -261,14 +262,22 @@ static int export_cluster(struct cli *cli, const char *path)
     return code;
 }
 
-static bool check_output(const struct source *source, const char *path)
+static bool check_output(const struct cli *cli, const struct source *source, const char *path)
 {
     /* A pattern such as *.backup, or a forgotten name, makes a backup the output. */
     const char *kind = strcmp(path, "-") != 0 ? backup_file_recognize(path) : NULL;
-    if (kind == NULL) return backup_check_outside(source, path);
-    return report_error("%s is %s; expected a name for the export as the last argument, or - for "
-                        "standard output",
-                        path, kind);
+    if (kind != NULL) {
+        return report_error("%s is %s; expected a name for the export as the last argument, or - "
+                            "for standard output",
+                            path, kind);
+    }
+    if (!cli->options->exports_etcd)
+        return backup_check_output(source, path, "an export", bytes_of("{\"key"), 0);
+
+    uint8_t magic[sizeof(uint32_t)];
+    put_u32(magic, BOLT_MAGIC);
+    return backup_check_output(source, path, "a snapshot of etcd", bytes_make(magic, sizeof magic),
+                               BOLT_MAGIC_OFFSET);
 }
 
 int cli_export(struct cli *cli)
@@ -277,7 +286,7 @@ int cli_export(struct cli *cli)
     struct sources sources;
     (void)sources_collect(cli, cli->args_count - 1, &sources);
     struct source *source = &sources.all[0];
-    if (!check_output(source, path)) return TRILITH_USAGE;
+    if (!check_output(cli, source, path)) return TRILITH_USAGE;
 
     int code = cli->options->exports_etcd       ? export_etcd(cli, source, path)
                : source->kind == SOURCE_CLUSTER ? export_cluster(cli, path)

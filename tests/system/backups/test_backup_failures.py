@@ -133,3 +133,18 @@ def test_a_backup_into_a_pipe_cannot_restart(source):
     with with_fault(source, kill_and_write) as proxies:
         data = expect(5, "a pipe cannot be rewound", proxies, "backup", "-").stdout
     expect(1, "truncated", [], "verify", "-", input=data)
+
+
+def test_an_output_replaces_only_a_file_of_its_own_kind(new_cluster):
+    cluster = new_cluster(1)
+    [node] = cluster.nodes
+    verbs = [("backup",), ("export",), ("export", "--format=etcd")]
+    paths = [os.path.join(cluster.dir, f"output{number}") for number in range(len(verbs))]
+    for words, path in zip(verbs * 2, paths * 2):
+        expect(0, "", [node], *words, path)
+
+    for words, own in zip(verbs, paths):
+        for path in {*paths, os.path.join(node.dir, "identity")} - {own}:
+            before = read(path)
+            expect(2, path, [node], *words, path)
+            assert read(path) == before

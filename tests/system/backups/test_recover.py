@@ -173,7 +173,8 @@ def test_a_member_that_returns_during_the_command_is_noticed(site):
 def test_a_further_file_is_used_and_a_repetition_changes_nothing(site):
     assert f"`join = {site.node.address}/{site.node.port + 10000}`" in recover(site, "--yes")
     words = "--yes", "--temp-dir=.", back_up_directory(site.cluster.nodes[1])
-    recover(site, *words, code=1, message="the files were not read")
+    recover(site, *words, code=1, message="the sources were not read")
+    recover(site, "--yes", "--archive", code=1, message="the sources were not read")
 
     # The old store can be put back for another attempt.
     next(Path(site.node.dir, "recovery").iterdir()).rename(site.dir / "old")

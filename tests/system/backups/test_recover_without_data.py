@@ -17,6 +17,7 @@ from lib.backup_site import finish
 from lib.backups import expect, kill_all
 from lib.cluster import program, wait_for
 from lib.log_archive import new_site, until
+from lib.server_process import EXIT_DIR
 from lib.shim import ALLOW_PRELOAD
 
 pytestmark = pytest.mark.needs("zstd")
@@ -85,6 +86,8 @@ def test_one_machine_is_recovered_and_the_others_join_it(site, machines):
     assert f"address {first.address}" in output and "only one machine" in output
     assert all(node.address in output for node in [*others, *site.cluster.nodes])
     recover(site, first, "--archive", code=1, message="has the data of a cluster")
+    elsewhere = "recover", "--yes", "--config", others[0].config, "--dir", first.dir
+    finish(site.start(*elsewhere), 1, f"belongs to {first.address}")
 
     assert keys_after_start(first) == {"early", "late"}
     first.cluster.wait_ready([node.start() for node in others])
@@ -180,6 +183,15 @@ def test_several_clusters_need_a_choice_and_shards_a_restore(site, machines, new
 
 def test_a_killed_recovery_is_repeated(site, machines, seed):
     node = machines[0]
+    process = start_until_question(site, node)
+    os.killpg(process.pid, signal.SIGKILL)
+    process.communicate()
+    node.start().wait_exit(EXIT_DIR)
+    assert "repeat `trilith recover --without-data`" in node.log_text()
+    recover(site, node, "--archive")
+    assert keys_after_start(node) == {"early", "late"}
+    node.kill()
+
     shim = {"LD_PRELOAD": program("tests/system/kill_shim.so"), **ALLOW_PRELOAD}
 
     def run(step, code):
