@@ -56,7 +56,6 @@ nav:
       - Older APIs: older-apis.md
       - trilith(1): trilith.1.md
       - trilithd(8): trilithd.8.md
-      - trilith-backup(1): trilith-backup.1.md
       - Limits: limits.md
       - Compatibility: compatibility.md
       - Glossary: operations.md

@@ -26,6 +26,15 @@ spec:
       env:
         - name: BACKUP_DESTINATION
           value: REMOTE:PATH
+        # After a total loss, the volume knows neither the node's address nor its peers.
+        - name: NAMESPACE
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: DOMAIN
+          value: trilith-nodes.$(NAMESPACE).svc
+        - name: TRILITH_ADDRESS
+          value: trilith-NUMBER.$(DOMAIN):8080
+        - name: TRILITH_VIEW
+          value: trilith-0.$(DOMAIN):8080,trilith-1.$(DOMAIN):8080,trilith-2.$(DOMAIN):8080
         - name: TRILITH_DATA_DIR
           value: /var/lib/trilith/data
       resources:
