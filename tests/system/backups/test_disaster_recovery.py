@@ -7,11 +7,9 @@ import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from lib import transcripts
 from lib.backup_site import finish
 from lib.backups import (
     back_up_directory,
@@ -22,11 +20,10 @@ from lib.backups import (
     torn_keys,
     verify,
 )
-from lib.cluster import ROOT, wait_for
+from lib.cluster import wait_for
 from lib.damage import NO_RESPONSE, put_all
-from lib.engine import blocks_of
 from lib.log_archive import Archiver, new_site
-from lib.manual_machine import PAGE, Machine
+from lib.manual_machine import Machine, transcript_of
 from lib.transactions import Bank, Worker, Workers, increments, keys_on_two_nodes
 
 pytestmark = [
@@ -94,7 +91,7 @@ def test_a_survivor_of_another_history_is_refused():
         put_all(site.cluster, {f"production{number}": "1" for number in range(10)})
         site.wait_archived()
         archiver.kill()
-        archive.write_bytes(finish(site.start("cat", "--all-entries")))
+        archive.write_bytes(finish(site.start("backup", "--archive", "--all-entries", "-")))
         node.kill()
 
         for count in (1, 20):
@@ -116,9 +113,10 @@ def test_a_regular_backup_of_a_drill_does_not_win_by_its_term():
         site.cluster.wait_ready([node.start()])
         put_all(site.cluster, {f"production{number}": "1" for number in range(20)})
         name = site.name_of(site.back_up())
-        regular.write_bytes(finish(site.start("cat")))
-        archive.write_bytes(finish(site.start("cat", "--all-entries")))
-        assert finish(site.start("cat", "--all-entries", name)) == archive.read_bytes()
+        regular.write_bytes(finish(site.start("backup", "--archive", "-")))
+        archive.write_bytes(finish(site.start("backup", "--archive", "--all-entries", "-")))
+        named = site.start("backup", "--archive", "--all-entries", "--at", name, "-")
+        assert finish(named) == archive.read_bytes()
         node.kill()
 
         shutil.rmtree(node.dir)
@@ -158,8 +156,8 @@ def wait_entry(site, key, *words):
 
     def has_key():
         time.sleep(0.3)
-        cat = site.start("cat", "--all-entries", "--identity=backup.key", *words)
-        (site.dir / "probe").write_bytes(finish(cat))
+        source = "--archive", "--all-entries", "--identity=backup.key", *words
+        (site.dir / "probe").write_bytes(finish(site.start("backup", *source, "-")))
         return any(row[0] == key.encode() for row in rows_of_file(site.dir / "probe"))
 
     wait_for(has_key, 60, f"{key} to be archived")
@@ -171,7 +169,8 @@ def cluster_id(node):
 
 def check_backup(machine):
     output = machine.follow("Check a backup")
-    assert re.search(f"Verifying .*/{cluster_id(machine.node)}/.*age", output), output
+    assert re.search(f"from {cluster_id(machine.node)}/.*age", output), output
+    assert "is intact" in output, output
 
 
 def test_a_survivor_serves_again_and_new_machines_join_it():
@@ -190,7 +189,7 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
             node.kill()
         machine.systemctl("start")
 
-        assert "--identity" in machine.run("systemctl stop; trilith-backup recover", 1)
+        assert "--identity" in machine.run("systemctl stop; trilith recover", 1)
         machine.systemctl("start")
         output = machine.follow("After a lost majority")
         assert "From the archive: 2 keys" in output and "will be lost" in output, output
@@ -221,28 +220,103 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
         assert values(lost[0]) == {**rows, "new": "1"}
 
 
-def test_the_kept_files_suffice_after_everything_is_lost():
+def test_a_survivor_takes_the_files_of_another_node_and_of_the_archive():
+    """Gives the survivor and the two files different ages, and makes the archive unreachable."""
+    with new_site(3) as site:
+        cluster = site.cluster
+        lost, other, survivor = cluster.nodes
+        archiver, machine = begin_archive(site), Machine(survivor)
+        survivor.kill()
+        assert lost.put("archived", LARGE).status == 201
+        wait_entry(site, "archived")
+        archiver.kill()
+        assert lost.put("late", "1").status == 201
+        kill_all(cluster)
+
+        [(save, _)], [(archive, _)] = map(transcript_of, ("Save the nodes", "Save the archive"))
+        assert "Saved 2 keys" in machine.fetch(save, Machine(other), "db2.backup")
+        assert "Saved 1 key" in machine.run_on_volume(archive)
+        shutil.rmtree(site.store)
+        machine.run_on_volume("trilith recover --no-archive db2.backup archive.backup")
+        machine.systemctl("start")
+        cluster.wait_ready([survivor])
+        assert values(survivor) == {"archived": LARGE, "late": "1"}
+
+
+def lose_everything(site, machine):
+    """Keeps a machine's copy of /etc/trilith, and then deletes all data and that directory. Returns
+    the command that brings the copy to the new machine."""
+    machine.follow("What to keep elsewhere", page="backup.md", settings=f"cd {site.dir}\n")
+    kill_all(site.cluster)
+    for node in site.cluster.nodes:
+        node.empty()
+    shutil.rmtree(machine.config)
+    return f"cp {site.dir}/etc-trilith.tar .\n"
+
+
+def test_three_commands_recover_from_a_total_loss():
+    with new_site(3) as site:
+        cluster = site.cluster
+        first, *others = cluster.nodes
+        archiver, machine = begin_archive(site), Machine(first)
+        assert first.put("large", LARGE).status == 201
+        site.wait_point()
+        archiver.kill()
+        old_id = cluster_id(first)
+
+        output = machine.follow("After a total loss", settings=lose_everything(site, machine))
+        assert f"join = {first.address}" in output, output
+        cluster.wait_ready([first])
+        assert values(first) == {"large": LARGE} and cluster_id(first) != old_id
+        check_backup(machine)
+
+        cluster.wait_ready([node.start() for node in others])
+        cluster.wait_members(cluster.nodes)
+        assert values(others[0]) == {"large": LARGE}
+
+
+def test_the_kept_files_suffice_for_a_restore():
     with new_site() as site:
         node, archiver, machine = site.node, begin_archive(site), Machine(site.node)
         assert node.put("large", LARGE).status == 201
         wait_entry(site, "large")
         archiver.kill()
-        [keep] = blocks_of("backup.md")["What to keep elsewhere"]
-        machine.run(f"{keep}mv etc-trilith.tar {site.dir}")
-        node.kill()
-        node.empty()
-        shutil.rmtree(machine.config)
 
-        machine.run(f"sudo tar -x -C /etc < {site.dir}/etc-trilith.tar")
-        machine.follow("Restoring a backup", 1, 2, page="backup.md")
+        machine.run(lose_everything(site, machine) + "sudo tar -x -C /etc < etc-trilith.tar")
+        machine.follow("Start a new cluster", page="backup.md")
         assert "warning" not in machine.follow("Restoring a scheduled backup", page="backup.md")
         assert values(node) == {"large": LARGE}
         check_backup(machine)
 
         # The data of a used machine stays on its volume.
-        machine.follow("Restoring a backup", 1, 2, page="backup.md")
+        machine.follow("Prepare the machines", "Start a new cluster", page="backup.md")
         assert node.get("large", repeats=False).status == 503
         assert "Saved 1 key" in machine.run_on_volume("trilith backup --dir old-*/log/.. file")
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["Recovering a point in time without shards"],
+        ["Start a new cluster", "Restoring a point in time"],
+    ],
+    ids=["recover", "restore"],
+)
+def test_a_used_machine_returns_to_a_point_in_time(steps):
+    with new_site() as site:
+        node, archiver, machine = site.node, begin_archive(site), Machine(site.node)
+        assert node.put("large", LARGE).status == 201
+        site.wait_point()
+        moment = f"moment=@{site.points()[-1]:.3f}\n"
+        assert node.put("large", "a mistake").status == 200
+        site.wait_point()
+        archiver.kill()
+
+        steps = "Choose the time", "Prepare the machines", *steps
+        machine.follow(*steps, page="backup.md", settings=moment)
+        site.cluster.wait_ready()
+        assert values(node) == {"large": LARGE}
+        check_backup(machine)
 
 
 class Triples(Worker):
@@ -287,10 +361,7 @@ def check_transfers(listed, surviving_keys, bank, archive_end):
 
 
 def test_a_lost_shard_lists_the_torn_transfers(seed):
-    section = Path(ROOT, "docs/operations", PAGE).read_text().split("## After a lost shard\n")[1]
-    stop, save, cat, refused, newest, single = (
-        part for part in transcripts.parse(section.split("\n## ")[0]) if not isinstance(part, str)
-    )
+    stop, save, refused, newest, single = transcript_of("After a lost shard")
     with new_site(6, "--shards", "2") as site:
         cluster = site.cluster
         _, (lost_key, writer) = keys_on_two_nodes(cluster)
@@ -323,28 +394,34 @@ def test_a_lost_shard_lists_the_torn_transfers(seed):
         first, *others = machines = [Machine(node) for node in survivors]
         for machine in machines:
             machine.run_on_volume(stop[0])
-        surviving_keys = set()
-        for machine, name in zip(machines, ("db1.backup", "db2.backup", "db3.backup")):
-            machine.run_on_volume(save[0].replace("db1.backup", name))
-            surviving_keys |= {row[0].decode() for row in rows_of_file(machine.work / name)}
-        first.collect(*others)
-        first.run_on_volume(cat[0])
+        for machine, name in zip(others, ("db2.backup", "db3.backup")):
+            first.fetch(save[0], machine, name)
+        files = [back_up_directory(first.node), *first.work.glob("*.backup")]
+        surviving_keys = {row[0].decode() for file in files for row in rows_of_file(file)}
+        first.follow("Prepare the machines", page="backup.md")
 
-        # The refusal must leave the cluster open for another restore.
-        with site.new_node("--shards", "1") as (node, _):
+        def shell_on(node):
+            """Copies the files of the first machine to a new node, and returns a function that runs
+            commands there."""
             machine = configure(site, node)
             machine.collect(first)
             shutil.copy(site.dir / "backup.key", node.cluster.dir)
-            assert machine.run_on_volume(refused[0], 1).splitlines()[-2:] == refused[1][-2:]
-            report = json.loads(machine.run_on_volume(f"{refused[0]} -o json 2>/dev/null", 1))
+            return lambda command, code=0: machine.run_on_volume(
+                f"old=$(echo old-*); {command}", code
+            )
+
+        # The refusal must leave the cluster open for another restore.
+        with site.new_node("--shards", "1") as (node, _):
+            shell = shell_on(node)
+            assert shell(refused[0], 1).splitlines()[-2:] == refused[1][-2:]
+            report = json.loads(shell(f"{refused[0]} -o json 2>/dev/null", 1))
             assert (report["one_moment"], report["unchecked_groups"]) == (False, [])
-            machine.run_on_volume(single[0])
+            shell(single[0])
             bank.check_state(values(node), began, archive_end)
             assert lost_key not in values(node)
 
         with site.new_node("--shards", "1") as (node, _):
-            Machine(node).collect(first)
-            output = Machine(node).run_on_volume(f"{newest[0]}; cat restore.txt")
+            output = shell_on(node)(f"{newest[0]}; cat restore.txt")
             rows = values(node)
         listed = set(re.findall("May be torn .* key '(.*)'", output))
         assert listed == torn_keys(report) and lost_key in rows
@@ -359,7 +436,7 @@ def test_data_of_one_moment_needs_no_option(seed):
         archiver, archive = site.begin(), site.dir / "archive.backup"
         site.write("archived")
         archiver.kill()
-        archive.write_bytes(finish(site.start("cat", "--all-entries")))
+        archive.write_bytes(finish(site.start("backup", "--archive", "--all-entries", "-")))
         clients = [Triples(site.cluster, number, seed) for number in range(4)]
         with Workers(clients) as workers:
             workers.wait_progress(20)

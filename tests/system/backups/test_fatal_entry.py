@@ -11,9 +11,9 @@ import pytest
 
 from lib import transcripts
 from lib.backups import expect, flush, restore_target
-from lib.cluster import BUILD, ROOT, Cluster, program, wait_for
+from lib.cluster import BUILD, Cluster, program, wait_for
 from lib.damage import NO_RESPONSE, put_all
-from lib.manual_machine import Machine
+from lib.manual_machine import Machine, transcript_of
 from lib.server_process import ABORTED, EXIT_STORAGE
 from lib.transactions import increments, tablet_of
 
@@ -23,13 +23,6 @@ POISONED = f"{BUILD}/tests/system/poisoned"
 JSON = {"Content-Type": "application/json"}
 PREPARE, DECIDE, FINISH = 18, 19, 20  # enum command_type
 ROWS = {f"key/{n}": str(n) for n in range(100)}
-
-
-def documented_commands():
-    """Returns each command of the procedure with its documented output."""
-    with open(f"{ROOT}/docs/operations/disaster-recovery.md") as page:
-        section = page.read().split("## After an entry that ends every node")[1].split("\n## ")[0]
-    return [part for part in transcripts.parse(section) if not isinstance(part, str)]
 
 
 def shell(node, command, code=0):
@@ -69,7 +62,7 @@ def end_all(cluster, *request):
 def follow_manual(cluster, rows, *options):
     """Follows the procedure, checks that the new cluster has exactly `rows`, and returns the group
     and the index."""
-    find, stop, save, restore = documented_commands()
+    find, stop, save, restore = transcript_of("After an entry that ends every node")
     outputs = "".join(shell(node, find[0]) for node in cluster.nodes)
     ((group, index),) = set(
         re.findall(r"event=apply_failed node=\S+ group=(\d+) index=(\d+)\n", outputs)
@@ -154,7 +147,7 @@ def check_options(node, index):
 def test_the_data_survives_a_fatal_entry_in_group_0():
     with poisoned(1) as cluster:
         (node,) = cluster.nodes
-        shell(node, "trilith --timeout 2s schedule record poison:assertion --bytes 1", None)
+        shell(node, "trilith --timeout 2s archive record poison:assertion --bytes 1", None)
         assert node.wait(120) != 0
         assert follow_manual(cluster, ROWS)[0] == 0
 

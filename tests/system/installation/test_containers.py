@@ -230,7 +230,8 @@ def check_secured(private):
 
 
 def check_recovery(place):
-    """Follows the recovery while the first node lags, and again when only the second has data."""
+    """Follows the recovery while the first node lags, when only the second has data, and when none
+    has."""
     choice, save, restart = blocks_of("containers.md")["After a lost majority"]
 
     def paste(commands):
@@ -238,12 +239,15 @@ def check_recovery(place):
         variables = {**os.environ, "COMPOSE_PROJECT_NAME": PROJECT}
         return subprocess.run(["bash", "-c", commands], cwd=place, env=variables, timeout=600)
 
-    def check_keys(survivor):
-        assert "old-" in docker("exec", survivor, "ls", "/var/lib/trilith/recovery")
+    def check_values():
         for node in ("node1", "node2", "node3"):
             for key, value in (("shop/stone", "granite"), ("shop/late", "slate")):
                 found = docker("exec", node, "trilith", "-e", f"{node}:8080", "get", key)
                 assert found.strip() == value
+
+    def check_keys(survivor):
+        assert "old-" in docker("exec", survivor, "ls", "/var/lib/trilith/recovery")
+        check_values()
 
     docker("stop", "node1")
     docker("exec", "node2", "trilith", "--timeout", "60s", "put", "shop/late", "slate")
@@ -258,6 +262,15 @@ def check_recovery(place):
     choice = "remaining=(node2) lost=(node1 node3) survivor=node2\n"
     assert paste(choice + save + restart).returncode == 0
     check_keys("node2")
+
+    [total_loss] = blocks_of("containers.md")["After a total loss"]
+    assert paste("docker exec node1 trilith backup - > private/last.backup").returncode == 0
+    docker("exec", "node1", "trilith", "put", "shop/late", "lost")
+    # The procedure must neither replace a living cluster, nor the data of a stopped one.
+    assert paste(total_loss).returncode != 0
+    assert paste("docker compose stop\n" + total_loss).returncode != 0
+    assert paste("docker compose down -v\n" + total_loss).returncode == 0
+    check_values()
 
 
 def test_the_documented_secured_cluster_works(image):

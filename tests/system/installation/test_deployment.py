@@ -301,7 +301,14 @@ def test_the_recovery_pod_sees_the_data_as_a_node_does():
     assert pod["securityContext"] == model["securityContext"]
     assert container["securityContext"] == node["securityContext"]
     assert container["volumeMounts"][0] == node["volumeMounts"][0]
-    assert container["env"][-1] in node["env"]
+    variables, wanted = (
+        environment_of(each, "trilith-NUMBER", "shop", {}) for each in (container, node)
+    )
+    for name in ("TRILITH_ADDRESS", "TRILITH_VIEW", "TRILITH_DATA_DIR"):
+        assert variables[name] == wanted[name]
+
+    claim = yaml.safe_load(read("deploy/kubernetes-claim.yml"))
+    assert claim["spec"] == nodes["spec"]["volumeClaimTemplates"][0]["spec"]
 
 
 def rate_unit(directory, name, text):

@@ -6,6 +6,7 @@ from the committed HEAD. The test keeps the images trilith-test-minimal and tril
 which have nothing of Trilith.
 """
 
+import json
 import os
 import re
 import shutil
@@ -48,6 +49,10 @@ FILES = (
 )
 # A commit whose package has the program trilith-backup, which its units run.
 OLD_REVISION = "d03f39e1"
+# This shell code confirms the question of `trilith recover`.
+YES = (
+    'sudo() { if [ "$2" = recover ]; then command sudo "$@" <<<yes; else command sudo "$@"; fi; }\n'
+)
 
 
 class Settings:
@@ -218,6 +223,11 @@ def replace_the_secret(manual):
     )
 
 
+def start_a_new_cluster(manual):
+    manual.follow("backup.md", "Prepare the machines")
+    manual.follow("backup.md", "Start a new cluster")
+
+
 def back_up_on_schedule(manual):
     """Follows the manual's steps for scheduled backups, with a local directory as the rclone
     remote. test_backup_s3.py tests the timers and S3."""
@@ -240,10 +250,11 @@ def back_up_on_schedule(manual):
     manual.trilith("put shop/stone slate")
     first.run(
         r"printf '[store]\ntype = alias\nremote = /mnt\n' | sudo tee /etc/trilith/rclone.conf; "
-        "sudo trilith-backup run --force"
+        "sudo trilith archive run --force"
     )
-    manual.follow("backup.md", "Restoring a backup", 1, 2)
-    assert ".backup.zst.age" in manual.follow("backup.md", "Restoring a scheduled backup")
+    start_a_new_cluster(manual)
+    output = manual.follow("backup.md", "Restoring a scheduled backup", settings="exec 2>&1\n")
+    assert ".backup.zst.age" in output, output
     assert manual.trilith("get shop/stone") == "slate"
 
 
@@ -256,24 +267,37 @@ def restore_a_point_in_time(manual):
         "sudo sed -i /RECIPIENTS/d /etc/trilith/backup.conf"
     )
     manual.sign_and_archive([first])
-    first.wait("trilith-backup list | grep ^Period")
+    first.wait("trilith archive list | grep ^Period")
     manual.trilith("put shop/stone shale")
-    first.wait("trilith-backup cat | trilith export --backup - | grep shale")
+    first.wait("trilith export --archive - | grep shale")
     moment = f"moment={first.run('date +@%s.%3N')}\n"
     manual.trilith("delete --prefix shop/")
-    first.wait("trilith-backup cat | trilith export --backup - --prefix shop/ | grep '\"keys\":0'")
+    first.wait("trilith export --archive --prefix shop/ - | grep '\"keys\":0'")
     changes = manual.follow("undelete.md", "From the log archive", 1).splitlines()
     deleted = next(line.split()[0] for line in changes if "deleted 'shop/stone'" in line)
     manual.follow("undelete.md", "From the log archive", 2, settings=f"moment={deleted}\n")
     assert manual.trilith("get shop/stone") == "shale"
     first.run("sudo systemctl stop trilith-archive")
-    manual.follow("backup.md", "Restoring a backup", 1, 2)
+    assert "is intact" in manual.follow("backup.md", "Choose the time", settings=moment)
+    start_a_new_cluster(manual)
     manual.follow("backup.md", "Restoring a point in time", settings=moment)
     assert manual.trilith("get shop/stone") == "shale"
 
+    manual.follow("backup.md", "Prepare the machines")
+    manual.follow("backup.md", "Recovering a point in time without shards", settings=YES + moment)
+    assert manual.trilith("get shop/stone") == "shale"
+    add_the_other_machines(manual)
+
+
+def add_the_other_machines(manual):
+    """Starts the empty nodes, whose view names the recovered node."""
+    for machine in manual.cluster[1:]:
+        machine.run("sudo systemctl enable --now trilith")
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8080")
+
 
 def recover_a_survivor(manual):
-    """Continues with the settings of restore_a_point_in_time(), and then ends the backups."""
+    """Continues with the settings of restore_a_point_in_time()."""
     first, *lost = manual.cluster
     manual.follow("disaster-recovery.md", "Check a backup")
     manual.trilith("put shop/stone marble")
@@ -284,17 +308,36 @@ def recover_a_survivor(manual):
     for machine in lost:
         machine.run("sudo systemctl stop trilith; sudo find /var/lib/trilith -mindepth 1 -delete")
     first.run("sudo rm -r /var/lib/trilith/recovery")
-    replies = 'sudo() { command sudo "$@" <<<yes; }\n'
-    manual.follow("disaster-recovery.md", "After a lost majority", settings=replies)
+    manual.follow("disaster-recovery.md", "After a lost majority", settings=YES)
     assert first.run("sudo find /var/lib/trilith ! -user trilith") == ""
     assert "is intact" in manual.follow("disaster-recovery.md", "Check a backup")
     assert manual.trilith("get shop/stone") == "marble"
-    for machine in lost:
-        machine.run("sudo systemctl start trilith")
-    manual.wait_voters("db1:8080", "db2:8080", "db3:8080")
+    add_the_other_machines(manual)
 
     shell = manual.use_block("disaster-recovery.md", "Work on the data volume", 1)
     first.run(f"sudo bash -ec '{shell}trilith backup --dir old-* db1.backup'")
+
+
+def recover_from_a_total_loss(manual):
+    """Continues with the settings of recover_a_survivor(), and then ends the backups."""
+    first = manual.cluster[0]
+    manual.follow("backup.md", "What to keep elsewhere")
+    cluster = json.loads(manual.trilith("-o json verify --archive"))["cluster_id"][:16]
+    first.run(
+        f"sudo find /mnt/backups/trilith -mindepth 1 -maxdepth 1 ! -name {cluster} -exec rm -r {{}} +"
+    )
+    for machine in manual.cluster:
+        machine.run(
+            "sudo systemctl disable --now trilith; sudo find /var/lib/trilith -mindepth 1 -delete"
+        )
+    # On a new machine, systemd has not yet given the data directory to the node's user.
+    first.run("sudo rm -r /etc/trilith; sudo chown root: /var/lib/trilith")
+
+    manual.follow("disaster-recovery.md", "After a total loss", settings=YES)
+    assert "is intact" in manual.follow("disaster-recovery.md", "Check a backup")
+    assert first.run("sudo find /var/lib/trilith ! -user trilith") == ""
+    assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "marble"
+    add_the_other_machines(manual)
     for machine in manual.cluster:
         machine.run("sudo rm /etc/trilith/{backup.conf,rclone.conf,signing.key}")
 
@@ -305,10 +348,11 @@ def back_up_and_restore(manual):
     back_up_on_schedule(manual)
     restore_a_point_in_time(manual)
     manual.trilith("put shop/stone basalt")
-    manual.follow("backup.md", "Restoring a backup")
+    start_a_new_cluster(manual)
+    manual.follow("backup.md", "Restore the file")
     assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
-    manual.follow("backup.md", "What to keep elsewhere")
     recover_a_survivor(manual)
+    recover_from_a_total_loss(manual)
 
 
 def change_members(manual):

@@ -385,6 +385,21 @@ def check_recovery(page):
     recover("remaining=(1) lost=(0 2) survivor=1\n" + save.replace("--yes", "--yes --no-archive"))
 
 
+def check_total_loss(page):
+    """Recovers from the backup of check_backup(), which is older than the key shop/late."""
+    page.run(
+        """kubectl -n trilith delete statefulset trilith
+        kubectl -n trilith wait --for=delete pod -l app.kubernetes.io/name=trilith --timeout=2m
+        kubectl -n trilith delete pvc --all"""
+    )
+    volumes = len(page.kubelet.volumes)
+    page.follow("After a total loss")
+    page.wait_pods(3)
+    assert len(page.kubelet.volumes) == volumes + 3
+    page.check_cluster(3)
+    assert page.client("scan", "--keys-only", "shop/") == "shop/stone"
+
+
 def check_backup(page):
     page.run(r"printf '[store]\ntype = alias\nremote = /remote\n' >rclone.conf")
     page.follow("Backups")
@@ -466,6 +481,7 @@ def check_page(page):
     page.check_cluster(3)
 
     check_recovery(page)
+    check_total_loss(page)
     check_growth(page)
     check_zones(page)
     assert not page.blocks, f"commands that were not run: {list(page.blocks)}"

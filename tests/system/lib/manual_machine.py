@@ -5,11 +5,13 @@ space. The caller needs the marker `private_network`.
 """
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
-from lib.cluster import BUILD, wait_for
+from lib import transcripts
+from lib.cluster import BUILD, ROOT, wait_for
 from lib.engine import blocks_of
 
 PAGE = "disaster-recovery.md"
@@ -27,8 +29,15 @@ cd /var/lib/home
 sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }
 systemctl() { echo "systemctl $1"; read -r; }
 journalctl() { cat "$LOG"; }
-trilith-backup() { command trilith-backup "$@" <<<yes; }
+trilith() { if [ "$1" = recover ]; then command trilith "$@" <<<yes; else command trilith "$@"; fi; }
 """
+
+
+def transcript_of(heading):
+    """Returns each command that the page shows under a heading, with its documented output."""
+    text = Path(ROOT, "docs", "operations", PAGE).read_text()
+    section = text.split(f"# {heading}\n")[1].split("\n#")[0]
+    return [part for part in transcripts.parse(section) if not isinstance(part, str)]
 
 
 class Machine:
@@ -86,16 +95,27 @@ class Machine:
         assert code in (None, shell.returncode), (commands, shell.returncode, output)
         return output
 
-    def follow(self, heading, *numbers, page=PAGE):
-        """Runs the blocks with these numbers under a heading, or the first block."""
-        return self.run("".join(blocks_of(page)[heading][n - 1] for n in numbers or [1]))
+    def follow(self, *headings, page=PAGE, settings=""):
+        """Runs the blocks under these headings in one shell, after the commands `settings`."""
+        blocks = blocks_of(page)
+        return self.run(settings + "".join(block for name in headings for block in blocks[name]))
 
     def run_on_volume(self, commands, code=0):
         return self.run(blocks_of(PAGE)["Work on the data volume"][0] + commands, code)
 
+    def fetch(self, command, machine, name):
+        """Runs the page's ssh command for another machine, and names the resulting file `name`."""
+        remote = re.fullmatch(r"ssh admin@db2 (.*) > db2\.backup", command)[1]
+        self.run_on_volume("")
+        output = machine.run(f"{remote} > /dev/fd/5/{name}")
+        shutil.move(Path(machine.node.cluster.dir, name), self.work)
+        return output
+
     def collect(self, *machines):
-        """Copies the files that other machines have saved."""
+        """Copies the files that other machines have saved, and the data that they have moved."""
         self.run_on_volume("")
         for machine in machines:
             for path in machine.work.glob("*.backup"):
                 shutil.copy(path, self.work)
+            for path in machine.work.glob("old-*"):
+                shutil.copytree(path, self.work / path.name)
