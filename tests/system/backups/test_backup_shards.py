@@ -214,8 +214,17 @@ def test_a_backup_may_omit_a_shard_without_quorum(new_cluster):
     for victim in victims:
         victim.kill()
     await_lost_quorum(set(old.nodes) - victims, missing)
-    expect(5, "--allow-missing saves", [node], "--timeout", "2s", "backup", partial)
-    expect(2, "exclude each other", [], "backup", "--allow-missing", "--dir", node.dir, partial)
+    expect(5, "--allow-missing` saves", [node], "--timeout", "2s", "backup", partial)
+    expect(
+        2,
+        "only to the running cluster",
+        [],
+        "backup",
+        "--allow-missing",
+        "--dir",
+        node.dir,
+        partial,
+    )
     expect(
         1, "does not replace a file", [node], "--timeout", "2s", "backup", "--allow-missing", whole
     )

@@ -99,7 +99,7 @@ def test_a_refusal_changes_nothing(site, new_cluster):
     output = recover(site, code=1, message="expected the reply yes")
     assert second.address in output and third.address in output
     recover(site, "--yes", code=1, message="--no-archive", BACKUP_DESTINATION="/absent")
-    recover(site, "--yes", "backup.conf", code=1, message="file 1 (backup.conf)")
+    recover(site, "--yes", "backup.conf", code=1, message="recover: backup.conf: ")
     assert start_and_listen(third)
     recover(site, "--yes", code=1, message=f"{third.address} responds")
     recover(site, "--yes", f"--dir={third.dir}", code=1, message="stop the node first")

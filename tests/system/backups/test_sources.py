@@ -29,9 +29,9 @@ from lib.log_archive import new_site, times_in
 pytestmark = [pytest.mark.needs("etcd", "zstd"), pytest.mark.slow]
 
 # The sources in the order in which they were saved from one cluster, and then the two that run.
-STORED = ("file", "directory", "stored backup", "moment", "revision", "archive")
+STORED = ("file", "directory", "name", "moment", "revision", "archive")
 SOURCES = (*STORED, "etcd", "cluster")
-POINTS = ("stored backup", "moment", "revision")
+POINTS = ("name", "moment", "revision")
 
 
 def rows_in(source):
@@ -56,7 +56,7 @@ def site():
         shutil.copytree(site.node.dir, site.dir / "stopped")
         site.cluster.wait_ready([site.node.start()])
 
-        write("stored backup")
+        write("name")
         name = site.name_of(site.back_up())
         archiver = site.begin()
         write("moment")
@@ -72,7 +72,7 @@ def site():
         site.sources = {
             "file": ["first.backup"],
             "directory": ["--dir", "stopped"],
-            "stored backup": ["--archive", "--at", name],
+            "name": ["--archive", "--at", name],
             "moment": ["--archive", "--until", f"@{moment:.3f}"],
             "revision": ["--archive", "--until-revision", str(revision)],
             "archive": ["--archive"],
@@ -103,7 +103,7 @@ def rows_of(node):
 def refuse(site, *words, takes, **settings):
     """Checks that a verb refuses its source, and that its message has the words `takes`."""
     process = site.start(*map(str, words), options={"stdin": subprocess.DEVNULL}, **settings)
-    assert not finish(process, 2, f"trilith: {words[0]}: ")
+    assert not finish(process, 2, f"trilith {words[0]} --help")
     assert all(word in process.errors for word in takes), process.errors
 
 
@@ -171,8 +171,9 @@ def test_restore_combines_its_sources(site, newest):
 @pytest.mark.parametrize("verb", ["backup", "verify", "export"])
 def test_the_other_verbs_take_one_source(site, verb):
     output = [] if verb == "verify" else ["-"]
-    for one, other in (("directory", "archive"), ("archive", "etcd"), ("file", "directory")):
-        refuse(site, verb, *site.sources[one], *site.sources[other], *output, takes=["source"])
+    for one, other in (("directory", "archive"), ("archive", "etcd"), ("etcd", "directory")):
+        words = *site.sources[one], *site.sources[other], *output
+        refuse(site, verb, *words, takes=["reads one source"])
 
 
 @pytest.fixture(scope="module")
@@ -222,12 +223,13 @@ def test_recover(lost_site, survivor, words, newest):
 
 def test_recover_refuses_earlier_points_and_running_sources(site, lost_site, survivor):
     files = files_of(survivor.dir)
-    for words in (
-        *(site.sources[source] for source in (*POINTS, "etcd")),
-        ["--cluster", "0123456789abcdef"],
-        ["-e", site.cluster.view],
+    for words, hint in (
+        *((site.sources[point], "--without-data") for point in POINTS),
+        (["--cluster", "0123456789abcdef"], "--without-data"),
+        (site.sources["etcd"], "--archive"),
+        (["-e", site.cluster.view], "--archive"),
     ):
-        refuse(lost_site, "recover", "--dir", survivor.dir, "--yes", *words, takes=["archive"])
+        refuse(lost_site, "recover", "--dir", survivor.dir, "--yes", *words, takes=[hint])
     assert files_of(survivor.dir) == files
 
 
@@ -285,7 +287,7 @@ def test_a_verb_is_not_taken_for_the_name_of_a_backup(site, tmp_path):
     variables = {"TRILITH_ENDPOINTS": site.cluster.view, **credentials(site)}
     meant = {verb: f"archive {verb}" for verb in ("run", "follow", "list", "changes")}
     meant |= {verb: verb for verb in ("archive", "verify", "restore", "recover")}
-    for word, verb in (meant | {"cat": "backup --archive"}).items():
+    for word, verb in meant.items():
         done = type_in(tmp_path, "backup", word, **variables)
         assert done.returncode == 2 and f"`trilith {verb}" in done.stderr, done
     assert not os.listdir(tmp_path)
@@ -297,7 +299,7 @@ def test_a_verb_is_not_taken_for_the_name_of_a_backup(site, tmp_path):
 
 
 def test_the_archive_is_listed_as_json(site):
-    name, moment = site.sources["stored backup"][-1], site.sources["moment"][-1]
+    name, moment = site.sources["name"][-1], site.sources["moment"][-1]
     listing = json.loads(run(site, "archive", "list", "-o", "json"))
     [backup], [period] = listing["backups"], listing["periods"]
     assert (backup["name"], backup["bytes"]) == (name, (site.store / name).stat().st_size)
@@ -322,7 +324,8 @@ def test_stored_files_are_reported_as_json():
 
     with new_site() as site:
         assert check(run(site, "archive", "run", "-o", "json")) == site.last_backup()[0]
-        assert not run(site, "archive", "run", "-o", "json", message="Nothing to do")
+        output = run(site, "archive", "run", "-o", "json", message="Nothing to do")
+        assert json.loads(output) == {"stored": None}
         archiver = site.start("archive", "follow", "-o", "json")
         try:
             assert ".segment" in check(archiver.stdout.readline())

@@ -39,11 +39,11 @@ def test_help_lists_the_verbs_and_their_own_options():
         assert max(map(len, (short + text + own).splitlines())) < 80, own
     assert options_of(offline("get", "--help")) == {"--consistency", "--at"}
     assert offline("--help", "put", "k") == offline("put", "--help")
-    assert options_of(offline("log", "--help")) == {"--group", "--from", "--limit", "--cluster"}
+    assert options_of(offline("log", "--help")) == {"--group", "--from", "--limit", "--all"}
     assert (
         options_of(offline("log", "verify", "--help"))
         == options_of(offline("help", "log", "verify"))
-        == {"--group", "--cluster"}
+        == {"--group", "--all"}
     )
     assert offline("version") == offline("--version") == offline("-V")
     assert "show N events" in offline("events", "-h")
@@ -67,11 +67,11 @@ def examples_of(text):
 
 
 def assert_is_parsed(words, directory):
-    """The invalid endpoint and TMPDIR stop a command after it has been parsed."""
+    """The invalid endpoint and TMPDIR stop a command after it has been parsed. recover takes no
+    endpoint, so a missing file stops it."""
+    obstacle = ["--config", "/nowhere"] if words[0] == "recover" else ["-e", "ftp://a:1"]
     at = words.index("--") if "--" in words else len(words)
-    words = (
-        [re.sub("^http:", "ftp:", word) for word in words[:at]] + ["-e", "ftp://a:1"] + words[at:]
-    )
+    words = [re.sub("^http:", "ftp:", word) for word in words[:at]] + obstacle + words[at:]
     done = run("trilith", *words, cwd=directory, env={**os.environ, "TMPDIR": "/nowhere"})
     assert done.returncode >= 0 and "--help'" not in done.stderr, done
 

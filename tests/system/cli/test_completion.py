@@ -45,6 +45,9 @@ SUGGESTIONS = {
     "trilith lease re": "renew revoke",
     "trilith lease grant --ta": "--tag",
     "trilith backup --et": "--etcd",
+    "trilith archive ": "run follow list changes record forget",
+    "trilith export --format ": "json etcd",
+    "trilith recover --with": "--without-data",
     "trilith backup --allow-m": "--allow-missing",
     "trilith watch --pre": "--prefix --previous",
     "trilith lock k -- ls --t": "",
@@ -87,6 +90,13 @@ COMMANDS = [
     "backup /nowhere/f",
     "verify /nowhere",
     "restore /nowhere",
+    "recover",
+    "archive run",
+    "archive follow",
+    "archive list",
+    "archive changes",
+    "archive record d",
+    "archive forget",
     "inspect /nowhere",
     "shell",
     "demo",
@@ -125,7 +135,8 @@ COMMON_OPTIONS = "--timeout --config --token-file --ca --secret-file --client-ce
 COMMON_OPTIONS += "--client-key --endpoints --output --usage --help --version".split()
 # Valid values for the options that do not accept 1.
 VALUES = {"--consistency": "local", "--mode": "get", "--stop-before": "1:2", "--idempotency": "key"}
-VALUES |= {"--prefix": "a", "--start": "a", "--end": "z"}
+VALUES |= {"--prefix": "a", "--start": "a", "--end": "z", "--format": "json"}
+VALUES |= {"--until": "now", "--cluster": "0123456789abcdef", "--backup-config": "/nowhere"}
 
 # The arguments are the completion script, the path of its program, and the words of the line.
 DRIVER = """
@@ -169,7 +180,7 @@ def options():
         for name, has_value in re.findall(r"(--[a-z0-9-]+)(=?)", usage)
         if name not in COMMON_OPTIONS
     }
-    assert len(found) == 62
+    assert len(found) == 75
     return found
 
 
@@ -202,5 +213,7 @@ def test_verb_gets_exactly_its_own_options(command, options, cluster, monkeypatc
     refused = refused_options("-e", cluster.view, "shell", input=lines)
     for name in options.keys() - refused:
         refused |= refused_options("-e", "nowhere", *command.split(), options[name])
+    if verb in ("restore", "recover"):
+        refused.add("--etcd")  # This refusal lists the verb's sources; see test_sources.py.
 
     assert suggested == options.keys() - refused

@@ -174,7 +174,7 @@ def test_export_reads_only_an_intact_backup(cluster):
         expect(2, text, nodes, "export", other.name)
         assert read(other.name) == content
     expect(2, "at most 4096", [], "export", path, "-", "--prefix", "k" * 4097)
-    expect(2, "excludes --at", [], "export", path, "-", "--at", "1")
+    expect(2, "--at needs --archive", [], "export", path, "-", "--at", "1")
     expect(2, "too many arguments", nodes, "export", path, output, output)
 
 
@@ -206,7 +206,7 @@ def test_large_deletion_is_found_among_others(new_cluster, settings):
         for node in nodes:
             node.kill()
         expect(0, "of groups", [], "backup", "--dir", nodes[0].dir, f"{cluster.dir}/node.backup")
-        expect(1, "12 of 24 tablets", [], "export", "--backup", f"{cluster.dir}/node.backup")
+        expect(1, "12 of 24 tablets", [], "export", f"{cluster.dir}/node.backup", "-")
         for node in nodes:
             node.start()
         cluster.wait_ready()

@@ -314,7 +314,7 @@ def test_the_recovery_pod_sees_the_data_as_a_node_does():
 def rate_unit(directory, name, text):
     """Verifies a systemd unit and returns its security rating. The program is replaced by
     /bin/true, because `systemd-analyze verify` requires it to exist."""
-    unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S+", "=/bin/true", text))
+    unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S*", "=/bin/true", text))
     output = run("systemd-analyze", "verify", "--man=no", unit)
     assert name not in output, output
     return re.search(
