@@ -19,7 +19,7 @@ static const struct {
     {"archive", "verify restore recover cat export",
      "the archive is a source of other verbs, as in `verify --archive` and `restore --archive`"},
     {"get scan ls", "--until --archive",
-     "`history KEY` lists recent versions, and `export --until TIME -` reads the archive"},
+     "`history KEY` lists recent versions, and `export --until 14:30 -` reads the archive"},
     {"export", "--backup", "the source comes first: `export BACKUP FILE`"},
     {"log", "--cluster", "use `log verify --all`"},
     {"trilith", "endpoint alarm health", "`status` shows the health of all nodes"},

@@ -4,6 +4,8 @@
 #include "command.h"
 #include "source/source.h"
 
+#include "trilith/base/hints.h"
+
 #define OPTIONS_IMPLYING (BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION) | BIT(OPTION_ALL_ENTRIES))
 #define OPTIONS_OF_ARCHIVE (OPTIONS_HISTORY | BIT(OPTION_IDENTITY))
 #define OPTIONS_OF_DIR (BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE))
@@ -157,22 +159,17 @@ static bool check_source_options(struct cli_command *command, uint32_t sources_c
     return options->recover.omits_archive || check_absent(command, of_archive, "needs --archive");
 }
 
-/* Refuses a name of the output that is an action of `archive`. The user has mistaken the verb, and
- * would get all keys in an unencrypted file. */
+/* Refuses a name of the output that is another verb or an action of `archive`. The user has
+ * mistaken the verb, and would get all keys in an unencrypted file. */
 static bool check_not_action(struct cli_command *command)
 {
-    const char *word = command->cli->args[0];
-    const char *meant = NULL;
-    if (verb_find("archive", word) != NULL) meant = "archive ";
-    if (strcmp(word, "verify") == 0 || strcmp(word, "restore") == 0 ||
-        strcmp(word, "recover") == 0 || strcmp(word, "archive") == 0) {
-        meant = "";
-    }
-    return meant == NULL ||
-           command_refuse(command,
+    const char *word = command->cli->args[command->cli->args_count - 1];
+    bool is_action = verb_find("archive", word) != NULL;
+    if (!is_action && !hint_is_listed("archive verify restore recover", word)) return true;
+    return command_refuse(command,
                           "did you mean `trilith %s%s`? To save all keys unencrypted in a file of "
                           "that name, write ./%s",
-                          meant, word, word);
+                          is_action ? "archive " : "", word, word);
 }
 
 bool command_check_sources(struct cli_command *command)
