@@ -44,10 +44,11 @@ static void print_plan(const struct archive_reader *reader)
     if (target->revision != 0)
         (void)snprintf(point.text, sizeof point.text, "revision %" PRIu64, target->revision);
     const char *host = last->manifest != NULL ? last->manifest->host : "";
-    (void)fprintf(stderr, "%s: %s%s%s, from %s%s and %zu segment%s\n",
+    (void)fprintf(stderr, "%s: %s%s%s, from %s and %zu segment%s in %s\n",
                   last->name.kind == FILE_PART ? "End of the archive" : "Restore point", point.text,
-                  host[0] != '\0' ? ", stored by " : "", host, reader->destination.base,
-                  plan->backup->path, plan->segments.count, plan->segments.count == 1 ? "" : "s");
+                  host[0] != '\0' ? ", stored by " : "", host, plan->backup->path,
+                  plan->segments.count, plan->segments.count == 1 ? "" : "s",
+                  reader->destination.base);
 
     if (target->time_ms > plan->current_ms) {
         (void)fprintf(stderr, "It may lack the writes of the last %.3f s before the target.\n",
