@@ -254,8 +254,8 @@ static bool visit_command(struct taint *taint, const struct command *command,
         return visit_range(taint, command->key, command->value, is_skipped);
     case COMMAND_GRANT:
         if (command->lease != 0) return visit_lease(taint, command->lease, is_skipped);
-        return visit_lease(taint, lease_id_make((uint32_t)command->by, entry_hash(entry).low),
-                           is_skipped);
+        return visit_lease(
+            taint, lease_id_make((uint32_t)command->tag_tablet, entry_hash(entry).low), is_skipped);
     case COMMAND_RENEW:
         return visit_renewed(taint, command, is_skipped);
     case COMMAND_REVOKE:

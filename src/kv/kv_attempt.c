@@ -224,7 +224,7 @@ static enum tl_err vote(struct kv_apply *apply, const struct command *command,
         /* The next run replaces the entry's results, so the vote needs a reference of its own. */
         if (planned.results_buf != NULL) results[branch] = buf_acquire(planned.results_buf);
         votes[branch] = (struct vote){.status = planned.status,
-                                      .position = (uint32_t)planned.number,
+                                      .position = (uint32_t)planned.failed_position,
                                       .effect_bytes = (uint32_t)run.effect_bytes,
                                       .results = planned.results};
     }
@@ -334,10 +334,11 @@ static enum tl_err run_branch(struct kv_apply *apply, const struct command *comm
 
     /* Report the failure that comes first in the client's transaction. For that, the position
      * within the home's part is converted to a position within the whole branch. */
-    if (result->status != KV_TXN) result->number = verdict->positions.data[result->number];
-    if (run.is_dry && (result->status == KV_TXN || verdict->position < result->number)) {
+    if (result->status != KV_TXN)
+        result->failed_position = verdict->positions.data[result->failed_position];
+    if (run.is_dry && (result->status == KV_TXN || verdict->position < result->failed_position)) {
         result->status = verdict->status;
-        result->number = verdict->position;
+        result->failed_position = verdict->position;
         result->results = bytes_make(NULL, 0);
         result->results_buf = NULL;
     }
@@ -356,7 +357,7 @@ static enum tl_err decide(struct kv_apply *apply, const struct command *command,
     if (step.id.start_us < apply->group.fence_us || /* A2 */
         find_attempt(apply->attempts, ENV_KEY_COMMIT, step.id) != NULL) {
         result->status = KV_FENCED;
-        result->number = (int64_t)apply->group.fence_us;
+        result->fence_us = apply->group.fence_us;
         return TL_OK;
     }
 
@@ -393,7 +394,7 @@ static void resolve(struct kv_apply *apply, const struct command *command, struc
     }
     apply->group.fence_us = TL_MAX(apply->group.fence_us, step.id.start_us + 1); /* A2 */
     result->status = KV_FENCED;
-    result->number = (int64_t)apply->group.fence_us;
+    result->fence_us = apply->group.fence_us;
 }
 
 static void forget(struct kv_apply *apply, const struct command *command, struct kv_result *result)
@@ -406,7 +407,7 @@ static void forget(struct kv_apply *apply, const struct command *command, struct
         uint8_t value[ATTEMPT_ITEM_HEAD_BYTES];
         attempt_item_encode(&record->item, value);
         delete_item(apply, record, bytes_make(value, sizeof value));
-        result->number++;
+        result->deleted_count++;
     }
 }
 
@@ -430,14 +431,14 @@ enum tl_err kv_attempt_do(struct kv_apply *apply, const struct command *command,
         forget(apply, command, result);
         return TL_OK;
     case COMMAND_HOLD:
-        group->hold_id = (uint64_t)command->by;
+        group->hold_id = command->checkpoint_id;
         result->status = KV_CREATED;
-        result->number = (int64_t)group->intents_count;
+        result->intents_count = group->intents_count;
         return TL_OK;
     default:
         TL_ASSERT(command->type == COMMAND_RELEASE);
-        result->status = group->hold_id == (uint64_t)command->by ? KV_DELETED : KV_NOT_FOUND;
-        result->number = (int64_t)group->intents_count;
+        result->status = group->hold_id == command->checkpoint_id ? KV_DELETED : KV_NOT_FOUND;
+        result->intents_count = group->intents_count;
         if (result->status == KV_DELETED) group->hold_id = 0;
         return TL_OK;
     }

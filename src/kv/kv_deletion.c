@@ -105,7 +105,7 @@ enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *comman
                                                .end_hash = hash_checksum(range.end)};
 
     result->status = KV_DELETED;
-    result->number = deletion->count;
+    result->deleted_count = deletion->count;
     result->revision = apply->group.revision;
     free(deletion);
     return err;

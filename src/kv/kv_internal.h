@@ -83,7 +83,7 @@ TL_MUST_CHECK enum tl_err kv_records_write(struct kv_apply *apply, const struct 
 /* Restarts the age of an existing record that has a nonce. */
 TL_MUST_CHECK enum tl_err kv_records_renew(struct kv_apply *apply, const struct kv_record *old);
 
-/* Returns whether the `number` in the result of a retry is the entry time of the original. */
+/* Returns whether the result of a retry has an original_time_us. */
 static inline bool kv_retry_gets_time(const struct command *command)
 {
     return command->type == COMMAND_PUT || command->type == COMMAND_DELETE;
@@ -105,7 +105,11 @@ struct kv_value {
     struct bytes parts[KV_VALUE_PARTS_MAX];
     uint32_t parts_count;
     char number_text[KV_INTEGER_TEXT_BYTES_MAX];
-    int64_t number;       /* the new length after an append, or the new value after an increment */
+    union { /* the number for the result, as in struct kv_result */
+        int64_t new_value;
+        uint64_t new_length;
+        uint64_t raw_number;
+    };
     struct expiry expiry; /* set by kv_row_new_value() */
 };
 

@@ -180,7 +180,7 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
                          struct kv_result *result)
 {
     struct kv_lease old;
-    uint64_t id = lease_id_make((uint32_t)command->by, apply->group.chain_hash.low);
+    uint64_t id = lease_id_make((uint32_t)command->tag_tablet, apply->group.chain_hash.low);
     if (command->lease != 0) id = command->lease;
 
     /* If a generated id is in use, the next one is tried. If the client has chosen the id, the
@@ -201,7 +201,7 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
     };
     kv_lease_write(apply, &old, &lease);
     result->status = KV_CREATED;
-    result->number = (int64_t)id;
+    result->lease_id = id;
     return TL_OK;
 }
 
@@ -210,7 +210,7 @@ static void renew(struct kv_apply *apply, const struct kv_lease *old, struct kv_
     struct lease lease = old->lease;
     lease.deadline_us = deadline_of_ttl(apply->group.lease_time_us, lease.ttl_s);
     kv_lease_write(apply, old, &lease);
-    result->number = (int64_t)lease.ttl_s;
+    result->ttl_s = lease.ttl_s;
 }
 
 /* Renews each lease of a list that exists and that the caller may use. */
@@ -227,8 +227,7 @@ static enum tl_err renew_list(struct kv_apply *apply, const struct command *comm
         enum tl_err err = use_lease(apply, &single, &old, &renewed.status);
         if (err != TL_OK) return err;
         if (renewed.status == KV_REPLACED) renew(apply, &old, &renewed);
-        if (renewed.status == KV_NOT_OWNER) renewed.number = RENEW_NOT_OWNER;
-        write_u64(ttls, (uint64_t)renewed.number);
+        write_u64(ttls, renewed.status == KV_NOT_OWNER ? (uint64_t)RENEW_NOT_OWNER : renewed.ttl_s);
     }
     result->results = buf_bytes(ttls);
     return TL_OK;
@@ -249,7 +248,7 @@ static enum tl_err revoke(struct kv_apply *apply, const struct kv_lease *old,
     if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
     if (err == TL_OK) end_lease(apply, old, is_whole, true);
     result->status = KV_DELETED;
-    result->number = deletion->count;
+    result->deleted_count = deletion->count;
     result->revision = apply->group.revision;
     free(deletion);
     return err;
@@ -387,7 +386,7 @@ enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result)
     enum tl_err err = find_due(apply, tick);
     if (err == TL_OK) err = expire_due(apply, tick, deletion);
     result->status = KV_DELETED;
-    result->number = deletion->count;
+    result->deleted_count = deletion->count;
     free(deletion);
     free(tick);
     return err;

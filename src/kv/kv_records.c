@@ -208,7 +208,7 @@ enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *comma
     uint64_t since_us = TL_MAX(last.item.time_us, apply->group.records_restored_us);
     uint64_t free_us = since_us + RECORD_KEEP_MIN_US + 1;
     result->status = KV_TOO_MANY_RECORDS;
-    result->number = (int64_t)(free_us - TL_MIN(apply->time_us, free_us));
+    result->retry_after_us = free_us - TL_MIN(apply->time_us, free_us);
     return TL_OK;
 }
 
@@ -261,11 +261,11 @@ enum tl_err kv_records_write(struct kv_apply *apply, const struct command *comma
         .result_flags = result->flags & KV_RESULT_ELSE,
         .revision = result->revision,
         .version = result->version,
-        .number = result->number,
+        .raw_number = result->raw_number,
     };
 
     /* The time of a record with a nonce may change (kv_records_renew()). */
-    if (record.nonce != 0 && kv_retry_gets_time(command)) record.number = (int64_t)apply->time_us;
+    if (record.nonce != 0 && kv_retry_gets_time(command)) record.original_time_us = apply->time_us;
 
     /* There are many records, and each is kept for minutes, so large results are not stored. But
      * a repeated range deletion would end early without the key at which it continues. */

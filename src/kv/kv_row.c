@@ -112,7 +112,7 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
 
     result->revision = header.revision;
     result->version = header.version;
-    result->number = value->number;
+    result->raw_number = value->raw_number;
     kv_apply_check(apply);
 }
 

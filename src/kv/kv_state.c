@@ -160,7 +160,7 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
         kv_restore_seal(apply, command, result);
         return TL_OK;
     case COMMAND_COMPACT:
-        compact(apply, (uint64_t)command->by, result);
+        compact(apply, command->compact_revision, result);
         return TL_OK;
     case COMMAND_TICK:
         return kv_lease_tick(apply, result);
@@ -202,8 +202,11 @@ static void result_from_record(const struct command *command, const struct recor
     result->flags = (uint8_t)(record->result_flags | KV_RESULT_REPLAYED);
     result->revision = record->revision;
     result->version = record->version;
-    bool has_number = !kv_retry_gets_time(command) || record->nonce != 0;
-    result->number = has_number ? record->number : (int64_t)record->time_us;
+    if (kv_retry_gets_time(command)) {
+        result->original_time_us = record->nonce != 0 ? record->original_time_us : record->time_us;
+    } else {
+        result->raw_number = record->raw_number;
+    }
     result->results = record->results;
 }
 

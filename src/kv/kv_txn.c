@@ -58,7 +58,7 @@ struct command kv_txn_op_command(const struct command *command, const struct txn
     return (struct command){
         .type = op->type,
         .value_is_json = op->value_is_json,
-        .by = op->by,
+        .increment = op->increment,
         .origin = command->origin,
         .value_bytes_max = command->value_bytes_max,
         .key = op->key,
@@ -163,7 +163,7 @@ static enum tl_err choose_steps(struct plan *plan, const struct txn *txn,
         enum txn_branch nested = TXN_THEN;
         err = choose_steps(plan, step->op->nested, &nested);
         if (err != TL_OK || has_compared_too_much(plan)) return err;
-        step->result = (struct txn_result){.status = KV_TXN, .number = nested};
+        step->result = (struct txn_result){.status = KV_TXN, .branch = nested};
     }
     return TL_OK;
 }
@@ -265,7 +265,7 @@ static enum tl_err plan_delete_range(struct plan *plan, struct step *step)
     step->deleted_first = deletion->count;
     step->result.status = KV_DELETED;
     enum tl_err err = add_deleted_span(plan, step);
-    step->result.number = deletion->count - step->deleted_first;
+    step->result.deleted_count = deletion->count - step->deleted_first;
     for (uint32_t i = step->deleted_first; i < deletion->count; i++) {
         plan->effect_bytes += EVENT_HEAD_BYTES + deletion->rows[i].key.count;
     }
@@ -318,8 +318,8 @@ static bool step_succeeds(const struct step *step)
 }
 
 /* Plans all steps. Sets result->status to KV_TXN if all operations succeed. Otherwise sets it to
- * the status of the first failed operation, and result->number to the number of operations before
- * it, not counting nested transactions. */
+ * the status of the first failed operation, and result->failed_position to the number of operations
+ * before it, not counting nested transactions. */
 static enum tl_err plan_steps(struct plan *plan, struct kv_result *result)
 {
     uint32_t position = 0;
@@ -331,7 +331,7 @@ static enum tl_err plan_steps(struct plan *plan, struct kv_result *result)
             return err;
         }
 
-        result->number = position++;
+        result->failed_position = position++;
         result->status = step->result.status;
         if (!step_succeeds(step)) {
             return TL_OK;
@@ -343,7 +343,7 @@ static enum tl_err plan_steps(struct plan *plan, struct kv_result *result)
     }
 
     TL_ASSERT(plan->effect_bytes <= TXN_EFFECT_BYTES_MAX); /* X2 */
-    result->number = 0;
+    result->failed_position = 0;
     result->status = KV_TXN;
     return TL_OK;
 }
@@ -358,7 +358,7 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
     TL_ASSERT(step_succeeds(step)); /* X1 */
     if (op->type == COMMAND_DELETE_RANGE) {
         return kv_deletion_execute_part(apply, plan->deletion, step->deleted_first,
-                                        (uint32_t)step->result.number);
+                                        (uint32_t)step->result.deleted_count);
     }
 
     const struct command single = kv_txn_op_command(plan->command, op);
@@ -376,7 +376,7 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
     step->result.status = result.status;
     step->result.revision = result.revision;
     step->result.version = result.version;
-    step->result.number = result.number;
+    step->result.raw_number = result.raw_number;
     return err;
 }
 
@@ -387,7 +387,7 @@ static void predict_step(struct step *step)
         step->result.status = step->old.exists ? KV_DELETED : KV_NOT_FOUND;
     } else if (step->op->type != COMMAND_GET) {
         step->result.version = step->old.header.version + 1;
-        step->result.number = step->value.number;
+        step->result.raw_number = step->value.raw_number;
     }
 }
 
@@ -411,7 +411,7 @@ static enum tl_err execute(struct plan *plan, struct kv_result *result)
     struct kv_apply *apply = plan->apply;
     if (has_compared_too_much(plan)) {
         result->status = KV_TXN_TOO_LARGE;
-        result->number = TXN_FAILED_IN_CONDITIONS;
+        result->failed_position = TXN_FAILED_IN_CONDITIONS;
         return TL_OK;
     }
 

@@ -184,7 +184,7 @@ enum kv_status kv_value_put(const struct command *command, const struct kv_prese
 
 /* ---- appends ---- */
 
-/* Checks the size of an appended value, and sets its `number` to that size. The limit is that of
+/* Checks the size of an appended value, and stores it in new_length. The limit is that of
  * the node that received the command, but at most what a row can hold. */
 static enum kv_status finish_append(const struct command *command, enum kv_status status,
                                     struct kv_value *value)
@@ -195,7 +195,7 @@ static enum kv_status finish_append(const struct command *command, enum kv_statu
     if (bytes > TL_MIN(command->value_bytes_max, VALUE_BYTES_MAX)) {
         return KV_TOO_LARGE;
     }
-    value->number = (int64_t)bytes;
+    value->new_length = bytes;
     return status;
 }
 
@@ -325,10 +325,10 @@ enum kv_status kv_value_increment(const struct command *command, const struct kv
         out_value->content_type = present->content_type;
     }
 
-    if (__builtin_add_overflow(number, command->by, &number)) {
+    if (__builtin_add_overflow(number, command->increment, &number)) {
         return KV_OVERFLOW;
     }
-    out_value->number = number;
+    out_value->new_value = number;
     add_part(out_value, integer_format(number, out_value->number_text));
     return present->exists ? KV_REPLACED : KV_CREATED;
 }

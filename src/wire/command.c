@@ -224,7 +224,7 @@ static bool body_is_valid(const struct command *command)
 {
     enum command_class class = command_row(command->type)->class;
     if (class == CMD_CLASS_ATTEMPT) return attempt_command_is_valid(command);
-    if (class == CMD_CLASS_CHECKPOINT) return command->by != 0;
+    if (class == CMD_CLASS_CHECKPOINT) return command->checkpoint_id != 0;
 
     struct seal seal;
     struct load_traits traits;
@@ -232,11 +232,12 @@ static bool body_is_valid(const struct command *command)
     case COMMAND_TXN:
         return txn_is_valid(command);
     case COMMAND_GRANT:
-        return (uint64_t)command->by <= (command->is_extended ? 0 : TABLETS_COUNT);
+        return command->tag_tablet <= (command->is_extended ? 0 : TABLETS_COUNT);
     case COMMAND_RENEW:
         return leases_ascend(command);
     case COMMAND_MARK:
-        return command->by >= FORMATS_OLDEST && command->by <= FORMATS_NEWEST;
+        return command->format_version >= FORMATS_OLDEST &&
+               command->format_version <= FORMATS_NEWEST;
     case COMMAND_LOAD:
         return load_check_items(command->value, &traits) == NULL &&
                traits.is_timed == command->is_timed && traits.has_records == command->has_records;
@@ -315,7 +316,7 @@ struct buf *command_encode(const struct command *command)
     write_u32(entry, command->records_max);
     write_u32(entry, 0);
     write_u64(entry, command->condition_revision);
-    write_u64(entry, (uint64_t)command->by);
+    write_u64(entry, command->raw_operand);
     write_u64(entry, command->origin);
     write_u64(entry, command->causal_token_us);
 
@@ -373,7 +374,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.records_max = read_u32(&reader);
     uint32_t zero = read_u32(&reader);
     command.condition_revision = read_u64(&reader);
-    command.by = (int64_t)read_u64(&reader);
+    command.raw_operand = read_u64(&reader);
     command.origin = read_u64(&reader);
     command.causal_token_us = read_u64(&reader);
     if (reader.failed || format != COMMAND_FORMAT || zero != 0) {
@@ -448,7 +449,7 @@ struct hash128 command_fingerprint(const struct command *command)
     put_u32(head + 4, (uint32_t)command->content_type.count);
     put_u64(head + 8, command->value.count);
     put_u64(head + 16, command->condition_revision);
-    put_u64(head + 24, (uint64_t)command->by);
+    put_u64(head + 24, command->raw_operand);
     put_u64(head + 32, command->ttl_s);
     put_u64(head + 40, command->lease);
 
@@ -472,7 +473,7 @@ void kv_result_encode(const struct kv_result *result, struct buf *buf)
     write_u32(buf, (uint32_t)result->results.count);
     write_u64(buf, result->revision);
     write_u64(buf, result->version);
-    write_u64(buf, (uint64_t)result->number);
+    write_u64(buf, result->raw_number);
     write_u64(buf, result->time_us);
     write_u64(buf, result->group_revision);
     write_u64(buf, result->index);
@@ -502,7 +503,7 @@ enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result
     struct kv_result result = {.status = (enum kv_status)status, .flags = flags};
     result.revision = read_u64(reader);
     result.version = read_u64(reader);
-    result.number = (int64_t)read_u64(reader);
+    result.raw_number = read_u64(reader);
     result.time_us = read_u64(reader);
     result.group_revision = read_u64(reader);
     result.index = read_u64(reader);

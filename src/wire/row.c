@@ -287,7 +287,7 @@ void record_encode(const struct record *record, uint8_t *out_bytes)
     put_u64(out_bytes + RECORD_AT_TIME, record->time_us);
     put_u64(out_bytes + RECORD_AT_REVISION, record->revision);
     put_u64(out_bytes + RECORD_AT_VERSION, record->version);
-    put_u64(out_bytes + RECORD_AT_NUMBER, (uint64_t)record->number);
+    put_u64(out_bytes + RECORD_AT_NUMBER, record->raw_number);
     put_u32(out_bytes + RECORD_AT_RESULTS_BYTES, (uint32_t)record->results.count);
     put_u64(out_bytes + AT_KEY_CHECKSUM, record->key_checksum);
 
@@ -331,7 +331,7 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
         .result_flags = at[RECORD_AT_RESULT_FLAGS],
         .revision = get_u64(at + RECORD_AT_REVISION),
         .version = get_u64(at + RECORD_AT_VERSION),
-        .number = (int64_t)get_u64(at + RECORD_AT_NUMBER),
+        .raw_number = get_u64(at + RECORD_AT_NUMBER),
         .results = results,
     };
     return TL_OK;

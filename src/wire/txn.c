@@ -258,7 +258,8 @@ static bool op_is_valid(const struct txn_op *op)
         bool has_valid_lengths = op->type == COMMAND_TXN
                                      ? op->key.count == 0
                                      : key_is_valid(op->key) && op->value.count <= KEY_BYTES_MAX;
-        return has_valid_lengths && flags_of(op) == 0 && op->content_type.count == 0 && op->by == 0;
+        return has_valid_lengths && flags_of(op) == 0 && op->content_type.count == 0 &&
+               op->increment == 0;
     }
 
     if (!keeping_is_valid(op)) return false;
@@ -274,7 +275,7 @@ static bool op_is_valid(const struct txn_op *op)
     return is_known && key_is_valid(op->key) && op->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
            (has_value ||
             (op->value.count == 0 && op->content_type.count == 0 && !op->value_is_json)) &&
-           (command_has_flag(op->type, CMD_HAS_OPERAND) || op->by == 0);
+           (command_has_flag(op->type, CMD_HAS_OPERAND) || op->increment == 0);
 }
 
 /* ---- encoding ---- */
@@ -329,7 +330,7 @@ static void encode_op(const struct txn_op *op, struct buf *buf)
     write_u16(buf, (uint16_t)op->content_type.count);
     write_u16(buf, 0);
     write_u32(buf, (uint32_t)value_bytes_of(op));
-    write_u64(buf, (uint64_t)op->by);
+    write_u64(buf, (uint64_t)op->increment);
     if (is_timed(op)) write_u64(buf, op->ttl_s | op->lease);
 
     write_bytes(buf, op->key);
@@ -394,7 +395,7 @@ static bool decode_op(struct reader *reader, struct txn_op *out_op)
     uint16_t content_type_bytes = read_u16(reader);
     uint16_t zero_6 = read_u16(reader);
     uint32_t value_bytes = read_u32(reader);
-    out_op->by = (int64_t)read_u64(reader);
+    out_op->increment = (int64_t)read_u64(reader);
     if ((flags & FLAG_TTL) != 0) out_op->ttl_s = read_u64(reader);
     if ((flags & FLAG_LEASE) != 0) out_op->lease = read_u64(reader);
     out_op->key = read_bytes(reader, key_bytes);
@@ -538,7 +539,7 @@ void txn_result_encode(const struct txn_result *result, struct buf *buf)
     write_u32(buf, (uint32_t)result->value.count);
     write_u64(buf, result->revision);
     write_u64(buf, result->version);
-    write_u64(buf, (uint64_t)result->number);
+    write_u64(buf, result->raw_number);
     write_bytes(buf, result->content_type);
     write_bytes(buf, result->value);
 }
@@ -557,7 +558,7 @@ enum tl_err txn_result_decode(struct reader *reader, struct txn_result *out_resu
     uint32_t value_bytes = read_u32(reader);
     result.revision = read_u64(reader);
     result.version = read_u64(reader);
-    result.number = (int64_t)read_u64(reader);
+    result.raw_number = read_u64(reader);
     result.content_type = read_bytes(reader, content_type_bytes);
     result.value = read_bytes(reader, value_bytes);
     if (reader->failed || zero_1 != 0 || content_type_bytes > CONTENT_TYPE_BYTES_MAX ||

@@ -46,7 +46,7 @@ static void compare_result(const struct replica *replica, const struct kv_result
     SAME(result->flags, expected->flags);
     SAME(result->revision, expected->revision);
     SAME(result->version, expected->version);
-    SAME(result->number, expected->number);
+    SAME(result->raw_number, expected->raw_number);
     HOLDS(bytes_equal(result->results, expected->results));
 }
 

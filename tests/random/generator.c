@@ -154,7 +154,7 @@ static struct txn_op make_op(struct generator *gen, enum command_type type)
 {
     struct txn_op op = {.type = type, .key = next_key(gen)};
     if (type == COMMAND_DELETE_RANGE) op.value = range_end(gen);
-    if (command_has_flag(type, CMD_HAS_OPERAND)) op.by = (int64_t)any_number(0, UINT64_MAX);
+    if (command_has_flag(type, CMD_HAS_OPERAND)) op.increment = (int64_t)any_number(0, UINT64_MAX);
     if (command_has_flag(type, CMD_HAS_VALUE)) choose_value(gen, &op);
     if (command_has_flag(type, CMD_SETS_EXPIRY) || type == COMMAND_TOUCH) {
         op.ttl_s = gen->burst.ttl_s;
@@ -172,7 +172,7 @@ static void fill_single(struct generator *gen, struct command *command)
     command->value = op.value;
     command->content_type = op.content_type;
     command->value_is_json = op.value_is_json;
-    command->by = op.by;
+    command->increment = op.increment;
     command->ttl_s = op.ttl_s;
     command->lease = op.lease;
     command->is_timed = op.ttl_s != 0 || op.lease != 0;
@@ -406,7 +406,7 @@ static void fill_lease(struct generator *gen, struct command *command)
         command->ttl_s = gen->burst.ttl_s != 0
                              ? gen->burst.ttl_s
                              : any_ttl(command->is_extended ? LEASE_TTL_S_MAX : TTL_S_MAX);
-        if (!command->is_extended) command->by = (int64_t)any_number(0, TABLETS_COUNT);
+        if (!command->is_extended) command->tag_tablet = any_number(0, TABLETS_COUNT);
         if (command->is_extended && deviates(gen))
             command->lease = one_in(2) ? any_lease(gen) : any_number(1, UINT64_MAX);
     } else if (command->type == COMMAND_RENEW && one_in(4)) {
@@ -517,7 +517,7 @@ static void fill_command(struct generator *gen, struct command *command)
         txn_destroy(fill_txn(gen, command, one_in(3) ? DIALECT_PLAIN : DIALECT_EXTENDED));
         break;
     case COMMAND_MARK:
-        command->by = (int64_t)any_number(FORMATS_OLDEST, FORMATS_NEWEST);
+        command->format_version = any_number(FORMATS_OLDEST, FORMATS_NEWEST);
         break;
     case COMMAND_LOAD:
         fill_load(gen, command);
@@ -533,7 +533,7 @@ static void fill_command(struct generator *gen, struct command *command)
         break;
     case COMMAND_COMPACT:
         command->is_extended = true;
-        command->by = (int64_t)any_number(0, one_in(2) ? model->revision : UINT64_MAX);
+        command->compact_revision = any_number(0, one_in(2) ? model->revision : UINT64_MAX);
         break;
     case COMMAND_PREPARE:
     case COMMAND_DECIDE:
@@ -546,8 +546,8 @@ static void fill_command(struct generator *gen, struct command *command)
         break;
     case COMMAND_HOLD:
     case COMMAND_RELEASE:
-        command->by = (int64_t)(model->hold_id == 0 || deviates(gen) ? any_number(1, UINT64_MAX)
-                                                                     : model->hold_id);
+        command->checkpoint_id =
+            model->hold_id == 0 || deviates(gen) ? any_number(1, UINT64_MAX) : model->hold_id;
         break;
     }
 }

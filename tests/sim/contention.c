@@ -42,7 +42,7 @@ struct txn *contention_draw(struct sim *sim, struct client *client,
             is_bystander || (client->number != READER && i == sim->options.seed % tablets_count);
         txn->ops[TXN_THEN][i] = (struct txn_op){
             .type = is_write ? COMMAND_INCR : COMMAND_GET,
-            .by = is_write,
+            .increment = is_write,
             .key = bytes_make(keys[i], workload_key(sim, 2 * i + is_bystander, keys[i]))};
     }
     return txn;

@@ -222,7 +222,7 @@ static void change_make(const struct model *model, struct change *change)
     if (lease_is_usable(model, change->command, &change->result.status)) return;
     buf_release(TL_TAKE(&change->value));
     change->is_change = false;
-    change->result.number = 0;
+    change->result.raw_number = 0;
 }
 
 /* Sets when a written key expires. Without a TTL or lease, a put makes the key permanent, and other
@@ -424,7 +424,7 @@ static bool is_blocked(const struct model *model, const struct command *command)
 struct deletion {
     raft_index index;
     uint64_t revision;
-    int64_t count;
+    uint64_t count;
     size_t bytes;
     bool is_trial; /* true if the keys are only counted */
     bool has_locked_key;
@@ -455,7 +455,7 @@ static bool deletion_add(struct model *model, struct deletion *deletion,
 static struct kv_result deletion_end(const struct model *model, const struct deletion *deletion)
 {
     return (struct kv_result){
-        .status = KV_DELETED, .revision = model->revision, .number = deletion->count};
+        .status = KV_DELETED, .revision = model->revision, .deleted_count = deletion->count};
 }
 
 static bool key_exists_in(const struct model_key *key, struct bytes start, struct bytes end)
@@ -522,9 +522,9 @@ static struct kv_result run_grant(struct model *model, const struct command *com
 {
     struct model_lease lease = {.ttl_s = command->ttl_s};
     lease.id = (1ull << 52) + model->entry_hash.low % (1ull << 51);
-    if (command->by != 0) {
+    if (command->tag_tablet != 0) {
         lease.id =
-            (3ull << 51) + ((uint64_t)command->by << 46) + model->entry_hash.low % (1ull << 45);
+            (3ull << 51) + (command->tag_tablet << 46) + model->entry_hash.low % (1ull << 45);
     }
     if (command->lease != 0) lease.id = command->lease;
     for (; lease_find(model, lease.id, model->steps_count) != NULL; lease.id++) {
@@ -532,7 +532,7 @@ static struct kv_result run_grant(struct model *model, const struct command *com
     }
     if (command->caller.count > 0) memcpy(lease.owner, command->caller.data, command->caller.count);
     begin_lease(model, lease);
-    return (struct kv_result){.status = KV_CREATED, .number = (int64_t)lease.id};
+    return (struct kv_result){.status = KV_CREATED, .lease_id = lease.id};
 }
 
 static struct kv_result run_renew_or_revoke(struct model *model, const struct command *command)
@@ -548,7 +548,7 @@ static struct kv_result run_renew_or_revoke(struct model *model, const struct co
         (void)end_lease(model, &deletion, lease);
         return deletion_end(model, &deletion);
     }
-    result.number = (int64_t)lease.ttl_s;
+    result.ttl_s = lease.ttl_s;
     begin_lease(model, lease);
     return result;
 }
@@ -562,7 +562,7 @@ static struct kv_result run_renew_list(struct model *model, const struct command
         single.lease = renew_lease(command, i);
         struct kv_result result = run_renew_or_revoke(model, &single);
         write_u64(step->results,
-                  (uint64_t)(result.status == KV_NOT_OWNER ? RENEW_NOT_OWNER : result.number));
+                  result.status == KV_NOT_OWNER ? (uint64_t)RENEW_NOT_OWNER : result.ttl_s);
     }
     return (struct kv_result){.status = KV_REPLACED, .results = buf_bytes(step->results)};
 }
@@ -643,18 +643,18 @@ static struct kv_result run_tick(struct model *model)
             add_expiry(model, (struct model_expiry){false, version.ttl_index, version.ttl_s});
         }
     }
-    return (struct kv_result){.status = KV_DELETED, .number = deletion.count};
+    return (struct kv_result){.status = KV_DELETED, .deleted_count = deletion.count};
 }
 
 static struct kv_result run_mark(struct model *model, const struct command *command)
 {
-    model->formats = TL_MAX(model->formats, (uint64_t)command->by);
+    model->formats = TL_MAX(model->formats, command->format_version);
     return (struct kv_result){.status = KV_CREATED};
 }
 
 static struct kv_result run_compact(struct model *model, const struct command *command)
 {
-    uint64_t revision = (uint64_t)command->by;
+    uint64_t revision = command->compact_revision;
     bool is_repeated = model->compacted_revision != 0 && revision <= model->compacted_revision;
     if (is_repeated || revision > model->revision)
         return (struct kv_result){.status = KV_CONDITION_FAILED};
@@ -753,7 +753,7 @@ static struct change op_change(const struct model *model, const struct txn_op *o
     single->value = op->value;
     single->content_type = op->content_type;
     single->value_is_json = op->value_is_json;
-    single->by = op->by;
+    single->increment = op->increment;
     single->ttl_s = op->ttl_s;
     single->lease = op->lease;
     struct change change = {
@@ -775,7 +775,7 @@ static void encode_op_result(const struct change *change, struct buf **results)
         .status = change->result.status,
         .revision = change->result.revision,
         .version = change->result.version,
-        .number = change->result.number,
+        .raw_number = change->result.raw_number,
     };
     if (result.status == KV_FOUND) {
         result.value = buf_bytes(change->old->value);
@@ -826,10 +826,11 @@ static struct kv_result try_path(struct model *model, struct command single,
             if (change.value != NULL) bytes += change.value->count;
             buf_release(change.value);
             if (change.result.status > KV_NOT_FOUND && change.result.status != KV_FOUND)
-                return (struct kv_result){.status = change.result.status, .number = position};
+                return (struct kv_result){.status = change.result.status,
+                                          .failed_position = position};
         }
         if (bytes > TXN_EFFECT_BYTES_MAX)
-            return (struct kv_result){.status = KV_TXN_TOO_LARGE, .number = position};
+            return (struct kv_result){.status = KV_TXN_TOO_LARGE, .failed_position = position};
     }
     return (struct kv_result){.status = KV_TXN};
 }
@@ -841,11 +842,13 @@ static void keep_path(struct model *model, struct command single, const struct p
     uint64_t revision = model->revision + 1;
     for (uint32_t i = 0; i < path->count; i++) {
         const struct txn_op *op = path->ops[i];
-        struct change change = {.result = {.status = KV_TXN, .number = path->branches[i]}};
+        /* The raw number is copied to the txn_result, in which it is the branch. */
+        struct change change = {.result = {.status = KV_TXN, .raw_number = path->branches[i]}};
         if (op->type == COMMAND_DELETE_RANGE) {
             struct deletion deletion = {.index = index, .revision = revision};
             deletion_add_range(model, &deletion, op->key, op->value);
-            change.result = (struct kv_result){.status = KV_DELETED, .number = deletion.count};
+            change.result =
+                (struct kv_result){.status = KV_DELETED, .deleted_count = deletion.count};
         } else if (op->type != COMMAND_TXN) {
             change = op_change(model, op, &single, index);
             if (change.is_change) change_keep(model, &change, index, step->time_us, revision);
@@ -866,7 +869,8 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
     if (command->is_compound && (path.compared.ranges_count > TXN_COMPARED_RANGES_MAX ||
                                  path.compared.rows_count > TXN_COMPARED_ROWS_MAX ||
                                  path.compared.bytes > TXN_COMPARED_BYTES_MAX)) {
-        result = (struct kv_result){.status = KV_TXN_TOO_LARGE, .number = TXN_FAILED_IN_CONDITIONS};
+        result = (struct kv_result){.status = KV_TXN_TOO_LARGE,
+                                    .failed_position = TXN_FAILED_IN_CONDITIONS};
         branch = TXN_THEN;
     }
     if (result.status == KV_TXN) {
@@ -960,7 +964,7 @@ static struct kv_result run_decide(struct model *model, const struct command *co
     const struct attempt_step decide = attempt_step_of(command);
     if (decide.id.start_us < model->fence_us ||
         find_attempt(model->commits, model->commits_count, decide.id) != NULL) {
-        return (struct kv_result){.status = KV_FENCED, .number = (int64_t)model->fence_us};
+        return (struct kv_result){.status = KV_FENCED, .fence_us = model->fence_us};
     }
     if (model->commits_count == KV_COMMITS_MAX)
         return (struct kv_result){.status = KV_TOO_MANY_ATTEMPTS};
@@ -974,9 +978,12 @@ static struct kv_result run_decide(struct model *model, const struct command *co
     const struct path *path = path_of_branch(part, branch);
     struct kv_result result = try_path(model, *command, path, index,
                                        verdict->status == KV_TXN ? verdict->effect_bytes : 0);
-    if (result.status != KV_TXN) result.number = verdict->positions.data[result.number];
-    if (verdict->status != KV_TXN && (result.status == KV_TXN || verdict->position < result.number))
-        result = (struct kv_result){.status = verdict->status, .number = verdict->position};
+    if (result.status != KV_TXN)
+        result.failed_position = verdict->positions.data[result.failed_position];
+    if (verdict->status != KV_TXN &&
+        (result.status == KV_TXN || verdict->position < result.failed_position))
+        result =
+            (struct kv_result){.status = verdict->status, .failed_position = verdict->position};
     if (result.status == KV_TXN) {
         keep_path(model, *command, path, index, step);
         result.results = buf_bytes(step->results);
@@ -998,7 +1005,7 @@ static struct kv_result run_resolve(struct model *model, const struct command *c
     const struct model_attempt *record = find_attempt(model->commits, model->commits_count, id);
     if (record != NULL) return (struct kv_result){.status = KV_TXN, .flags = record->flags};
     model->fence_us = TL_MAX(model->fence_us, id.start_us + 1);
-    return (struct kv_result){.status = KV_FENCED, .number = (int64_t)model->fence_us};
+    return (struct kv_result){.status = KV_FENCED, .fence_us = model->fence_us};
 }
 
 static struct kv_result run_forget(struct model *model, const struct command *command)
@@ -1009,16 +1016,15 @@ static struct kv_result run_forget(struct model *model, const struct command *co
                                                     attempt_id_get(command->value.data + at));
         if (record != NULL) *record = model->commits[--model->commits_count];
     }
-    return (struct kv_result){.status = KV_DELETED,
-                              .number = (int64_t)(count - model->commits_count)};
+    return (struct kv_result){.status = KV_DELETED, .deleted_count = count - model->commits_count};
 }
 
 static struct kv_result run_release(struct model *model, const struct command *command)
 {
-    bool is_held = model->hold_id == (uint64_t)command->by;
+    bool is_held = model->hold_id == command->checkpoint_id;
     if (is_held) model->hold_id = 0;
     return (struct kv_result){.status = is_held ? KV_DELETED : KV_NOT_FOUND,
-                              .number = (int64_t)model->intents_count};
+                              .intents_count = model->intents_count};
 }
 
 /* Returns the log index at which a transaction across tablets sees the key. */
@@ -1054,7 +1060,7 @@ void model_predict(const struct model *models, raft_group home, const struct com
             change.result.version = change.value != NULL ? change.result.version + 1 : 0;
         } else if (change.result.status != KV_NOT_FOUND && change.result.status != KV_FOUND) {
             result.status = change.result.status;
-            result.number = i;
+            result.failed_position = i;
             while (count > 0) buf_release(writes[--count].value);
             break;
         }
@@ -1103,8 +1109,8 @@ struct kv_result model_run(struct model *model, const struct command *command, r
     case COMMAND_FORGET:
         return run_forget(model, command);
     case COMMAND_HOLD:
-        model->hold_id = (uint64_t)command->by;
-        return (struct kv_result){.status = KV_CREATED, .number = (int64_t)model->intents_count};
+        model->hold_id = command->checkpoint_id;
+        return (struct kv_result){.status = KV_CREATED, .intents_count = model->intents_count};
     case COMMAND_RELEASE:
         return run_release(model, command);
     default:

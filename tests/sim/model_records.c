@@ -108,7 +108,7 @@ static void write_record(struct model *model, struct model_record *old,
         .result = *result,
     };
     if (command->nonce != 0 && (command->type == COMMAND_PUT || command->type == COMMAND_DELETE))
-        record.result.number = (int64_t)time_us;
+        record.result.original_time_us = time_us;
     record.result.flags &= KV_RESULT_ELSE;
     record.result.results = buf_bytes(results);
     store_record(model, old, record);
@@ -136,7 +136,7 @@ static struct kv_result repeat(struct model *model, const struct command *comman
     struct kv_result result = record->result;
     result.flags |= KV_RESULT_REPLAYED;
     if (record->nonce == 0 && (command->type == COMMAND_PUT || command->type == COMMAND_DELETE)) {
-        result.number = (int64_t)record->time_us;
+        result.original_time_us = record->time_us;
     }
     return result;
 }
@@ -159,7 +159,7 @@ struct kv_result model_run_keyed(struct model *model, const struct command *comm
         uint64_t free_us =
             since_us(model, record_from(model, oldest + count - 1)) + RECORD_KEEP_MIN_US + 1;
         uint64_t wait_us = free_us > time_us ? free_us - time_us : 0;
-        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
+        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .retry_after_us = wait_us};
     }
     struct kv_result result = model_run(model, command, index, step);
     if (result.status == KV_NOT_OWNER && command->is_first_try) return result;
@@ -182,7 +182,7 @@ void model_load_record(struct model *model, struct bytes env_key, struct bytes v
                    .flags = loaded.result_flags,
                    .revision = loaded.revision,
                    .version = loaded.version,
-                   .number = loaded.number,
+                   .raw_number = loaded.raw_number,
                    .results = loaded.results},
     };
     if (record_find(model, record.key) == NULL) store_record(model, NULL, record);

@@ -33,7 +33,7 @@ void model_increment(struct change *change)
         change->result.status = KV_NOT_INTEGER;
         return;
     }
-    if (__builtin_add_overflow(number, change->command->by, &number)) {
+    if (__builtin_add_overflow(number, change->command->increment, &number)) {
         change->result.status = KV_OVERFLOW;
         return;
     }
@@ -41,7 +41,7 @@ void model_increment(struct change *change)
     int count = snprintf(text, sizeof text, "%" PRId64, number);
     change->value = buf_copy(bytes_make(text, (size_t)count));
     if (change->old == NULL) change->content_type = bytes_of("text/plain");
-    change->result.number = number;
+    change->result.new_value = number;
     change->is_change = true;
 }
 
@@ -83,7 +83,7 @@ static void join(struct change *change, struct bytes old, const char *before, co
     write_bytes(change->value, bytes_of(before));
     write_bytes(change->value, command->value);
     write_bytes(change->value, bytes_of(after));
-    change->result.number = (int64_t)bytes;
+    change->result.new_length = bytes;
     change->is_change = true;
 }
 

@@ -827,7 +827,7 @@ void oracle_judge(struct sim *sim, const struct judgement *judgement)
 static bool result_equals(const struct kv_result *a, const struct kv_result *b)
 {
     return a->status == b->status && a->flags == b->flags && a->revision == b->revision &&
-           a->version == b->version && a->number == b->number && a->time_us == b->time_us &&
+           a->version == b->version && a->raw_number == b->raw_number && a->time_us == b->time_us &&
            a->group_revision == b->group_revision && a->index == b->index &&
            bytes_equal(a->results, b->results);
 }
@@ -856,11 +856,11 @@ static void judge_write(struct sim *sim, const struct judgement *judgement)
     if (!result_equals(result, &step->result)) {
         sim_fail(sim,
                  "[13] attempt %" PRIu64 " at %" PRIu64 " has returned status %d revision %" PRIu64
-                 " version %" PRIu64 " number %" PRIi64 " flags %d; the model says %d %" PRIu64
-                 " %" PRIu64 " %" PRIi64 " %d",
+                 " version %" PRIu64 " number %" PRIu64 " flags %d; the model says %d %" PRIu64
+                 " %" PRIu64 " %" PRIu64 " %d",
                  judgement->attempt, index, (int)result->status, result->revision, result->version,
-                 result->number, result->flags, (int)step->result.status, step->result.revision,
-                 step->result.version, step->result.number, step->result.flags);
+                 result->raw_number, result->flags, (int)step->result.status, step->result.revision,
+                 step->result.version, step->result.raw_number, step->result.flags);
     }
     if (index <= judgement->floor) {
         sim_fail(sim,

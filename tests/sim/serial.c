@@ -107,7 +107,7 @@ static void check_once(struct sim *sim, raft_group group, const struct command *
                        const struct kv_result *result)
 {
     struct sim_serial *serial = &sim->serial;
-    struct executed_step step = {command->type, group, {.nonce = (uint64_t)command->by}};
+    struct executed_step step = {command->type, group, {.nonce = command->checkpoint_id}};
     if (command->type != COMMAND_HOLD) step.id = attempt_step_of(command).id;
     for (size_t i = 0; i < serial->steps_count; i++) {
         const struct executed_step *old = &serial->steps[i];
@@ -124,7 +124,7 @@ static void check_once(struct sim *sim, raft_group group, const struct command *
 
 static bool have_same_outcome(const struct kv_result *a, const struct kv_result *b)
 {
-    return a->status == b->status && a->number == b->number &&
+    return a->status == b->status && a->raw_number == b->raw_number &&
            ((a->flags ^ b->flags) & (KV_RESULT_ELSE | KV_RESULT_REPLAYED)) == 0;
 }
 
@@ -139,11 +139,11 @@ static void execute(struct sim *sim, struct decision *decision)
     decision->results = whole.results;
     if (!have_same_outcome(&whole.result, &decision->result)) {
         sim_fail(sim,
-                 "[105] attempt %" PRIu64 " is decided with status %d flags %d number %" PRIi64
-                 "; the whole transaction has %d %d %" PRIi64,
+                 "[105] attempt %" PRIu64 " is decided with status %d flags %d number %" PRIu64
+                 "; the whole transaction has %d %d %" PRIu64,
                  decision->origin, (int)decision->result.status, decision->result.flags,
-                 decision->result.number, (int)whole.result.status, whole.result.flags,
-                 whole.result.number);
+                 decision->result.raw_number, (int)whole.result.status, whole.result.flags,
+                 whole.result.raw_number);
     }
     for (uint32_t i = 0; i < whole.writes_count; i++) {
         const struct model_write *write = &whole.writes[i];
@@ -393,7 +393,7 @@ static bool has_results(struct sim *sim, const struct decision *decision, struct
             b.revision = find_revision(sim, decision, group);
         sim->result->counters.cross_without_revision += is_write && a.revision == 0;
         is_equal = a.status == b.status && a.revision == b.revision && a.version == b.version &&
-                   a.number == b.number && bytes_equal(a.value, b.value) &&
+                   a.raw_number == b.raw_number && bytes_equal(a.value, b.value) &&
                    bytes_equal(a.content_type, b.content_type);
     }
     txn_destroy(txn);
@@ -421,9 +421,9 @@ void serial_judge_txn(struct sim *sim, const struct judgement *judgement)
         if (decision->origin == judgement->attempt && is_response_to(sim, decision, result)) return;
     }
     sim_fail(sim,
-             "[105] attempt %" PRIu64 " gets status %d flags %d number %" PRIi64
+             "[105] attempt %" PRIu64 " gets status %d flags %d number %" PRIu64
              " and %zu bytes of results, which no DECIDE of it justifies",
-             judgement->attempt, (int)result->status, result->flags, result->number,
+             judgement->attempt, (int)result->status, result->flags, result->raw_number,
              result->results.count);
 }
 

@@ -53,7 +53,7 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (command.type == COMMAND_DELETE_RANGE) return;
     struct txn *txn = txn_of_command(&command);
     bool is_valid = command.key.count == 0 || is_of_group(command.key, group);
-    if (command.type == COMMAND_GRANT) is_valid = group == command.by;
+    if (command.type == COMMAND_GRANT) is_valid = group == command.tag_tablet;
     if (command.type == COMMAND_RENEW || command.type == COMMAND_REVOKE)
         is_valid = group == lease_id_tablet(command.lease);
     if (txn != NULL) {

@@ -35,7 +35,8 @@ void upgrade_on_event(struct sim *sim)
     struct node_write *write = &sim->upgrade.write;
     *write = (struct node_write){
         .group = 0,
-        .entry = command_encode(&(struct command){.type = COMMAND_MARK, .by = FORMATS_NEWEST}),
+        .entry = command_encode(
+            &(struct command){.type = COMMAND_MARK, .format_version = FORMATS_NEWEST}),
         .deadline_ns = host_node_time(node, sim->now_ns) + SIM_S,
         .on_done = on_done,
         .context = sim,

@@ -157,7 +157,7 @@ static void draw_type(struct sim *sim, struct client *client, uint32_t key)
         if (prng_chance(&sim->work_random, 300000)) draw_condition(sim, command, key);
     }
     if (command->type == COMMAND_INCR) {
-        command->by = 1 + (int64_t)prng_below(&sim->work_random, 5);
+        command->increment = 1 + (int64_t)prng_below(&sim->work_random, 5);
         return;
     }
     if (command->type == COMMAND_DELETE) return;
@@ -244,7 +244,7 @@ static void draw_timed(struct sim *sim, struct client *client, uint32_t key)
             command->ttl_s = draw_ttl_s(sim);
             bool has_tag = sim_is_sharded(sim) || key % 2 == 1;
             if (has_tag)
-                command->by =
+                command->tag_tablet =
                     tablet_of_key(bytes_make(client->key, workload_key(sim, key, client->key)));
         } else {
             command->lease = draw_lease(sim, key);
@@ -285,7 +285,7 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
         struct txn_op *op = &out_ops[i];
         *op = (struct txn_op){.type = drawn.command.type};
         op->key = bytes_make(keys[key], workload_key(sim, key, keys[key]));
-        if (command_has_flag(op->type, CMD_HAS_OPERAND)) op->by = drawn.command.by;
+        if (command_has_flag(op->type, CMD_HAS_OPERAND)) op->increment = drawn.command.increment;
         if (command_has_flag(op->type, CMD_HAS_VALUE)) {
             op->value = bytes_make(client->value, drawn.command.value.count);
         }
@@ -469,7 +469,7 @@ static void draw_extended(struct sim *sim, struct client *client, uint32_t key)
         client->command.type = COMMAND_COMPACT;
         client->command.is_extended = true;
         client->command.key = bytes_make(NULL, 0);
-        client->command.by = (int64_t)(sim->last_revision[key] + prng_below(draw.prng, 20));
+        client->command.compact_revision = sim->last_revision[key] + prng_below(draw.prng, 20);
         return;
     }
     draw.value = bytes_make(client->value, make_value(sim, client));
@@ -751,7 +751,7 @@ static void finish(struct request *request, enum tl_err err, bool has_response)
         reply->time_us = judgement->result.time_us;
         reply->revision = judgement->result.revision;
         if (request->type == COMMAND_GRANT && judgement->result.status == KV_CREATED) {
-            reply->lease = (uint64_t)judgement->result.number;
+            reply->lease = judgement->result.lease_id;
         }
         oracle_judge(sim, judgement);
         memset(request->judgement.values, 0, sizeof request->judgement.values);

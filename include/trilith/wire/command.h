@@ -43,9 +43,15 @@ struct command {
     uint64_t nonce;
     /* command_fingerprint(); set by command_encode(), except for a COMMAND_DECIDE */
     struct hash128 fingerprint;
-    /* the increment (INCR), format version (MARK), revision (COMPACT), tablet (GRANT) or id of the
-     * checkpoint (HOLD, RELEASE) */
-    int64_t by;
+    /* The operand, which depends on the type. It is 0 for the types that are not named here. */
+    union {
+        int64_t increment;         /* INCR: the amount to add */
+        uint64_t format_version;   /* MARK */
+        uint64_t compact_revision; /* COMPACT */
+        uint64_t tag_tablet;       /* GRANT: the tablet of the lease's tag, or 0 without a tag */
+        uint64_t checkpoint_id;    /* HOLD, RELEASE */
+        uint64_t raw_operand;      /* any of these, for code that only encodes or compares it */
+    };
     uint64_t origin;          /* raft_id of the node that received the request */
     uint64_t causal_token_us; /* the latest entry time that the client has seen; 0 if none */
     uint32_t value_bytes_max; /* the receiving node's size limit for a value after an append */
@@ -122,7 +128,7 @@ bool command_is_enabled(const struct command *command, uint64_t formats);
 uint32_t command_formats(struct bytes payload);
 
 /* Returns the hash of what the request asks for: type, condition, key, content type, value,
- * `by`, TTL and lease. The hash does not depend on the node that received the request, or on the
+ * operand, TTL and lease. The hash does not depend on the node that received the request, or on the
  * time. */
 struct hash128 command_fingerprint(const struct command *command);
 
@@ -143,8 +149,8 @@ enum kv_status {
     KV_KEY_REUSED = 10,
     KV_TOO_MANY_RECORDS = 11, /* HTTP 429: too many idempotency records; not recorded */
     /* A transaction was executed, and `results` has the result of each operation. If an operation
-     * makes the transaction fail, the transaction has that operation's status instead, and `number`
-     * is the operation's position in the branch. */
+     * makes the transaction fail, the transaction has that operation's status instead, and
+     * failed_position is the operation's position in the branch. */
     KV_TXN = 12,
     KV_TXN_TOO_LARGE = 13,  /* HTTP 413: a transaction would write and return too many bytes */
     KV_FOUND = 14,          /* only for a get within a transaction */
@@ -193,17 +199,22 @@ struct kv_result {
      * the group's revision. */
     uint64_t revision;
     uint64_t version;
-    /* A number whose meaning depends on the command or status:
-     * - INCR: the new value
-     * - APPEND, LIST_APPEND: the new length in bytes
-     * - KV_TOO_MANY_RECORDS: microseconds of log time until a record may be evicted
-     * - a retried PUT or DELETE: the entry time of the original
-     * - GRANT: the lease id
-     * - RENEW: the TTL
-     * - KV_FENCED: the fence
-     * - HOLD, RELEASE: the number of intents
-     * - REVOKE, TICK, DELETE_RANGE: the number of deleted keys */
-    int64_t number;
+    /* One number, which depends on the command and on the status. */
+    union {
+        int64_t new_value;         /* INCR */
+        uint64_t new_length;       /* APPEND, LIST_APPEND: the length of the value in bytes */
+        uint64_t original_time_us; /* a retried PUT or DELETE: the entry time of the original */
+        uint64_t lease_id;         /* GRANT */
+        uint64_t ttl_s;            /* RENEW of one lease */
+        uint64_t deleted_count;    /* REVOKE, TICK, DELETE_RANGE: keys; FORGET: commit records */
+        uint64_t intents_count;    /* HOLD, RELEASE */
+        /* A failed transaction: the position in its branch of the operation that has failed, or
+         * TXN_FAILED_IN_CONDITIONS. */
+        int64_t failed_position;
+        uint64_t retry_after_us; /* KV_TOO_MANY_RECORDS: log time until a record may be evicted */
+        uint64_t fence_us;       /* KV_FENCED */
+        uint64_t raw_number; /* any of these, for code that only encodes, copies or compares it */
+    };
     uint64_t time_us;        /* time of the log entry, which is the client's causal token */
     uint64_t group_revision; /* the group's revision after the entry */
     raft_index index;

@@ -21,7 +21,7 @@ enum command_class {
     CMD_CLASS_LEASE,      /* one or more leases */
     CMD_CLASS_GROUP,      /* the whole group; such a command is safe to repeat */
     CMD_CLASS_ATTEMPT,    /* a transaction across tablets (attempt.h) */
-    CMD_CLASS_CHECKPOINT, /* the checkpoint with the id `by`, which is not 0 */
+    CMD_CLASS_CHECKPOINT, /* the checkpoint with checkpoint_id, which is not 0 */
 };
 
 enum command_flag {
@@ -29,7 +29,7 @@ enum command_flag {
     CMD_KEYED = 1 << 0,       /* It may have an idempotency key. */
     CMD_IN_TXN = 1 << 1,      /* It may be an operation of a transaction. */
     CMD_HAS_VALUE = 1 << 2,   /* `value` is data for the key or the group. */
-    CMD_HAS_OPERAND = 1 << 3, /* `by` is an operand, and the result has the key's new integer. */
+    CMD_HAS_OPERAND = 1 << 3, /* It has an increment, and its result has a new_value. */
     CMD_HAS_TXN = 1 << 4,     /* `value` contains a transaction; see txn_of_command(). */
     CMD_HAS_STEP = 1 << 5,    /* `value` is a struct attempt_step. */
     CMD_SETS_EXPIRY = 1 << 6, /* It writes a value, and may have either ttl_s or `lease`. */
@@ -65,7 +65,7 @@ enum command_flag {
     X(COMMAND_APPEND, 3, "append", CMD_CLASS_KEY, 7,                                               \
       CMD_KEYED | CMD_IN_TXN | CMD_HAS_VALUE | CMD_SETS_EXPIRY)                                    \
                                                                                                    \
-    /* Adds `by` to the integer in the key. */                                                     \
+    /* Adds `increment` to the integer in the key. */                                              \
     X(COMMAND_INCR, 4, "incr", CMD_CLASS_KEY, 7,                                                   \
       CMD_KEYED | CMD_IN_TXN | CMD_HAS_OPERAND | CMD_SETS_EXPIRY)                                  \
                                                                                                    \
@@ -79,7 +79,7 @@ enum command_flag {
     /* Reads a key within a transaction. */                                                        \
     X(COMMAND_GET, 7, "get", CMD_CLASS_NONE, 7, CMD_IN_TXN | CMD_SHARES_LOCK | CMD_PASSES_FULL)    \
                                                                                                    \
-    /* Raises the group's format version to `by` (formats.h). */                                   \
+    /* Raises the group's format version to format_version (formats.h). */                         \
     X(COMMAND_MARK, 8, "mark", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL | CMD_PASSES_HOLD)              \
                                                                                                    \
     /* These two commands restore a backup (restore.h). They change nothing unless the group has   \
@@ -91,8 +91,8 @@ enum command_flag {
     X(COMMAND_TOUCH, 11, "touch", CMD_CLASS_KEY, 7,                                                \
       CMD_KEYED | CMD_SHARES_LOCK | CMD_RENEWAL | CMD_PASSES_FULL)                                 \
                                                                                                    \
-    /* Creates a lease with ttl_s. If is_extended, `lease` may give its id. Otherwise `by` may be  \
-     * the tablet of the lease's tag. */                                                           \
+    /* Creates a lease with ttl_s. If is_extended, `lease` may give its id. Otherwise tag_tablet   \
+     * may be the tablet of the lease's tag. */                                                    \
     X(COMMAND_GRANT, 12, "grant", CMD_CLASS_LEASE, 7, CMD_KEYED)                                   \
                                                                                                    \
     /* Restarts the time to live of `lease`. If that is 0, `value` has the ascending ids of up to  \
@@ -112,7 +112,7 @@ enum command_flag {
     X(COMMAND_DELETE_RANGE, 16, "delete_range", CMD_CLASS_RANGE, 7,                                \
       CMD_KEYED | CMD_IN_TXN | CMD_READS_RANGE | CMD_PASSES_FULL)                                  \
                                                                                                    \
-    /* Raises the group's compacted_revision to `by`. is_extended is always set. */                \
+    /* Raises the group's compacted_revision to compact_revision. is_extended is always set. */    \
     X(COMMAND_COMPACT, 17, "compact", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL)                         \
                                                                                                    \
     /* The four steps of two-phase commit. A PREPARE or DECIDE must not be repeated, unless the    \

@@ -138,7 +138,10 @@ struct record {
     uint8_t result_flags;  /* struct kv_result.flags */
     uint64_t revision;
     uint64_t version;
-    int64_t number;
+    union {
+        uint64_t raw_number;       /* struct kv_result.raw_number */
+        uint64_t original_time_us; /* a PUT or DELETE with a nonce: the entry time of the request */
+    };
     /* a transaction's results, or the key at which a range deletion continues; borrowed */
     struct bytes results;
 };

@@ -31,7 +31,7 @@
 #define TXN_COMPARED_RANGES_MAX 32u
 #define TXN_COMPARED_ROWS_MAX 1024u
 #define TXN_COMPARED_BYTES_MAX (4u * 1024u * 1024u)
-/* The `number` of the result KV_TXN_TOO_LARGE if the conditions have exceeded these limits. */
+/* The failed_position of the result KV_TXN_TOO_LARGE if the conditions exceed these limits. */
 #define TXN_FAILED_IN_CONDITIONS (-1)
 
 /* These numbers are stored, and must not change. */
@@ -81,8 +81,8 @@ struct txn_op {
      * KV_CONDITION_FAILED if the key is absent. */
     bool keeps_value; /* true to keep the row's value and content type */
     bool keeps_expiry;
-    int64_t by;
-    uint64_t ttl_s; /* TTL in seconds, or 0; at most one of ttl_s and lease is set */
+    int64_t increment; /* the amount that an INCR adds */
+    uint64_t ttl_s;    /* TTL in seconds, or 0; at most one of ttl_s and lease is set */
     uint64_t lease;
     struct bytes key;
     struct bytes content_type;
@@ -144,14 +144,19 @@ TL_MUST_CHECK enum tl_err txn_decode(struct bytes source, struct txn **out_txn);
  * command. The caller calls txn_destroy(). */
 struct txn *txn_of_command(const struct command *command);
 
-/* The result of one operation. A DELETE_RANGE yields KV_DELETED with the number of keys. A nested
- * TXN yields KV_TXN with the enum txn_branch as its number, followed by the results of that
- * branch. */
+/* The result of one operation. A DELETE_RANGE yields KV_DELETED. A nested TXN yields KV_TXN,
+ * followed by the results of the branch that was executed. */
 struct txn_result {
     enum kv_status status; /* CREATED, REPLACED, DELETED, FOUND, NOT_FOUND (get and delete) */
     uint64_t revision;     /* the key's revision after the transaction */
     uint64_t version;
-    int64_t number; /* the new value of an INCR or the new length of an APPEND, as in kv_result */
+    union {
+        int64_t new_value;      /* INCR */
+        uint64_t new_length;    /* APPEND: the length of the value in bytes */
+        uint64_t deleted_count; /* DELETE_RANGE: the number of keys */
+        uint64_t branch;        /* TXN: the enum txn_branch that was executed */
+        uint64_t raw_number; /* any of these, for code that only encodes, copies or compares it */
+    };
     struct bytes content_type; /* the row's content type, for KV_FOUND */
     struct bytes value;        /* the row's value, for KV_FOUND */
 };

@@ -65,7 +65,7 @@ static void on_members_read(struct exchange *exchange, enum tl_err err, struct v
         }
     }
 
-    struct command command = {.type = COMMAND_MARK, .by = FORMATS_NEWEST};
+    struct command command = {.type = COMMAND_MARK, .format_version = FORMATS_NEWEST};
     exchange_write_group(exchange, 0, &command, on_marked);
 }
 

@@ -102,7 +102,7 @@ static void add_txn_op(struct text *text, const struct txn_op *op)
     if (op->keeps_value) {
         text_add_string(text, ",\"keeps_value\":true");
     } else if (command_has_flag(op->type, CMD_HAS_OPERAND)) {
-        text_printf(text, ",\"by\":%lld", (long long)op->by);
+        text_printf(text, ",\"by\":%lld", (long long)op->increment);
     } else if (command_has_flag(op->type, CMD_HAS_VALUE)) {
         add_value(text, op->value, op->content_type);
     }
@@ -152,19 +152,19 @@ static void add_command(struct text *text, struct bytes payload)
     if (command.type == COMMAND_TXN) {
         add_command_txn(text, &command);
     } else if (command.type == COMMAND_MARK) {
-        item_add_number(text, ",\"format_version\":", (uint64_t)command.by);
+        item_add_number(text, ",\"format_version\":", command.format_version);
     } else if (command.key.count == 0 && command_has_flag(command.type, CMD_HAS_VALUE)) {
         item_add_number(text, ",\"value_bytes\":", command.value.count);
     } else if (command.type == COMMAND_DELETE_RANGE) {
         add_range(text, command.key, command.value);
     } else if (command.type == COMMAND_COMPACT) {
-        item_add_number(text, ",\"revision\":", (uint64_t)command.by);
+        item_add_number(text, ",\"revision\":", command.compact_revision);
     } else if (command.key.count > 0) {
         text_add_string(text, ",");
         item_add_key(text, command.key);
         add_condition(text, &command);
         if (command_has_flag(command.type, CMD_HAS_OPERAND)) {
-            text_printf(text, ",\"by\":%lld", (long long)command.by);
+            text_printf(text, ",\"by\":%lld", (long long)command.increment);
         } else if (command_has_flag(command.type, CMD_HAS_VALUE)) {
             add_value(text, command.value, command.content_type);
         }

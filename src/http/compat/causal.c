@@ -13,7 +13,7 @@ bool causal_parse_time(struct bytes text, uint64_t *out_time_us)
 uint64_t causal_time_of(const struct kv_result *result)
 {
     bool is_repeated = (result->flags & KV_RESULT_REPLAYED) != 0;
-    return is_repeated && result->number > 0 ? (uint64_t)result->number : result->time_us;
+    return is_repeated && result->original_time_us > 0 ? result->original_time_us : result->time_us;
 }
 
 const struct failure *causal_parse_request(struct exchange *exchange, struct bytes key)

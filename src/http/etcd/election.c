@@ -294,7 +294,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
 
 static void on_lease_granted(struct etcd_call *call, const struct kv_result *result)
 {
-    put_key(call, result->number);
+    put_key(call, (int64_t)result->lease_id);
 }
 
 static void on_lease_checked(struct exchange *exchange, enum tl_err err)

@@ -178,7 +178,7 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     struct deletion *deletion = call->state;
     struct key_range deleted = deletion->rest;
     deletion->response.header = call_header(call, result->group_revision);
-    deletion->response.deleted += result->number;
+    deletion->response.deleted += (int64_t)result->deleted_count;
 
     /* A step that has not finished the range returns the key at which to continue. */
     deletion->is_last = result->results.count == 0;
@@ -188,7 +188,7 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
             key_copy_set(next, call->exchange->pool, result->results);
     }
 
-    if (!request->prev_kv || result->number == 0) {
+    if (!request->prev_kv || result->deleted_count == 0) {
         start_step(call, 0);
         return;
     }
@@ -246,7 +246,8 @@ void serve_compact(struct etcd_call *call)
         call_fail(call, ETCD_COMPACTED);
         return;
     }
-    struct command command = {
-        .type = COMMAND_COMPACT, .is_extended = true, .by = request->revision};
+    struct command command = {.type = COMMAND_COMPACT,
+                              .is_extended = true,
+                              .compact_revision = (uint64_t)request->revision};
     call_write(call, &command, on_compacted);
 }

@@ -20,7 +20,7 @@ static void on_granted(struct etcd_call *call, const struct kv_result *result)
     }
     Etcd__LeaseResponse response = ETCD__LEASE_RESPONSE__INIT;
     response.header = call_header(call, result->group_revision);
-    response.id = result->number;
+    response.id = (int64_t)result->lease_id;
     response.ttl = TL_MAX(request->ttl, TTL_S_MIN);
     call_respond(call, &response);
 }
@@ -136,7 +136,7 @@ static void await_last_key(struct exchange *exchange)
 
 static void on_revoked(struct etcd_call *call, const struct kv_result *result)
 {
-    if (result->number == 0) {
+    if (result->deleted_count == 0) {
         respond_revoked(call, result->group_revision);
         return;
     }
@@ -240,7 +240,7 @@ static int64_t ttl_in(const struct kv_result *result, uint32_t place)
     if (result->results.count > 0)
         return (int64_t)get_u64(result->results.data + place * sizeof(uint64_t));
     if (result->status == KV_NOT_OWNER) return RENEW_NOT_OWNER;
-    return result->status == KV_REPLACED ? result->number : 0;
+    return result->status == KV_REPLACED ? (int64_t)result->ttl_s : 0;
 }
 
 static void proceed(struct etcd_call *call);
@@ -440,7 +440,7 @@ static void on_renewed_once(struct exchange *exchange, enum tl_err err,
         call_fail(call, err != TL_OK ? ETCD_NOT_EXECUTED : ETCD_DENIED);
     } else {
         respond_renewed(call, result->group_revision,
-                        result->status == KV_REPLACED ? result->number : 0);
+                        result->status == KV_REPLACED ? (int64_t)result->ttl_s : 0);
     }
 }
 

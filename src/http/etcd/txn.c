@@ -282,7 +282,7 @@ static enum etcd_status encode(const struct txn *txn, struct buf **out_encoded)
 static uint32_t events_of(const struct txn_result *result)
 {
     if (result->status == KV_TXN || result->status == KV_NOT_FOUND) return 0;
-    return result->status == KV_DELETED ? (uint32_t)result->number : 1;
+    return result->status == KV_DELETED ? (uint32_t)result->deleted_count : 1;
 }
 
 /* Builds a response from the results of the command, or from the decisions. */
@@ -306,7 +306,7 @@ static struct txn_result next_result(struct builder *builder)
 /* Returns whether the comparisons of the next nested transaction that is executed hold. */
 static bool next_outcome(struct builder *builder, const Etcd__TxnRequest *nested)
 {
-    if (builder->decision == NULL) return next_result(builder).number == TXN_THEN;
+    if (builder->decision == NULL) return next_result(builder).branch == TXN_THEN;
     while (builder->decision->request != nested) builder->decision = builder->decision->next;
     return builder->decision->holds;
 }
@@ -348,8 +348,8 @@ static void build_write(struct builder *builder, const Etcd__RequestOp *op,
     out_op->is_case = ETCD__RESPONSE_OP__IS_RESPONSE_DELETE_RANGE;
     out_op->response_delete_range = call_new(call, &etcd__delete_response__descriptor);
     out_op->response_delete_range->header = inner_header(builder);
-    out_op->response_delete_range->deleted = result.number;
-    if (!op->request_delete_range->prev_kv || result.number == 0) return;
+    out_op->response_delete_range->deleted = (int64_t)result.deleted_count;
+    if (!op->request_delete_range->prev_kv || result.deleted_count == 0) return;
     reads_add_previous(call, range_of(call, op), events_before,
                        &out_op->response_delete_range->base);
 }
@@ -401,7 +401,8 @@ static void on_read(struct etcd_call *call, uint64_t revision)
 static enum etcd_status failure_of(const struct kv_result *result)
 {
     if (result->status == KV_CONDITION_FAILED) return ETCD_KEY_NOT_FOUND;
-    return result->number == TXN_FAILED_IN_CONDITIONS ? ETCD_COMPARED_LARGE : ETCD_TXN_EFFECT;
+    return result->failed_position == TXN_FAILED_IN_CONDITIONS ? ETCD_COMPARED_LARGE
+                                                               : ETCD_TXN_EFFECT;
 }
 
 static void on_written(struct etcd_call *call, const struct kv_result *result)

@@ -44,7 +44,7 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
         if (write->group == NODE_DATA_GROUP) *written_us = TL_MAX(*written_us, result->time_us);
     }
     if (err == TL_OK && result->status == KV_TOO_MANY_RECORDS) {
-        exchange->retry_after_s = node_log_time_seconds((uint64_t)TL_MAX(result->number, 0));
+        exchange->retry_after_s = node_log_time_seconds(result->retry_after_us);
         exchange->server->counters.records_refusals_count++;
     }
     respond_write_headers(exchange, result);

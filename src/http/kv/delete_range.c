@@ -46,7 +46,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         return;
     }
 
-    deletion->deleted_count += (uint64_t)result->number;
+    deletion->deleted_count += result->deleted_count;
     bool is_sharded = http_is_sharded(exchange->server);
     if (result->status == KV_DELETED && result->results.count > 0) {
         deletion->start = key_copy_set(&deletion->next, exchange->pool, result->results);

@@ -24,14 +24,14 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
     enum command_type type = exchange->command_type;
     if (command_has_flag(type, CMD_HAS_OPERAND)) {
         text_add_string(text, ",\"value\":");
-        text_add_i64(text, result->number);
+        text_add_i64(text, result->new_value);
     }
     if (!command_has_flag(type, CMD_HAS_VALUE)) {
         text_add_string(text, "}");
         return;
     }
 
-    if (type == COMMAND_APPEND) item_add_number(text, ",\"length\":", (uint64_t)result->number);
+    if (type == COMMAND_APPEND) item_add_number(text, ",\"length\":", result->new_length);
     text_add_string(text,
                     result->status == KV_REPLACED ? ",\"replaced\":true}" : ",\"replaced\":false}");
 }
@@ -239,8 +239,8 @@ static enum refusal parse_op(const struct exchange *exchange, const struct param
     const struct query_param *by = &params->all[PARAM_BY];
     if (text_is(op, "incr")) {
         command->type = COMMAND_INCR;
-        command->by = 1;
-        if (by->is_present && !parse_i64(by->value, &command->by)) return REFUSAL_OP;
+        command->increment = 1;
+        if (by->is_present && !parse_i64(by->value, &command->increment)) return REFUSAL_OP;
     } else if (text_is(op, "append") && !by->is_present) {
         command->type = COMMAND_APPEND;
         return REFUSAL_NONE;
@@ -256,7 +256,7 @@ static enum refusal parse_op(const struct exchange *exchange, const struct param
 static void serve_post(struct exchange *exchange)
 {
     struct params params;
-    struct command command = {.by = 0};
+    struct command command = {.increment = 0};
     if (!parse_request(exchange, &params, &command)) return;
     enum refusal refusal = parse_op(exchange, &params, &command);
     if (refusal != REFUSAL_NONE) {

@@ -37,10 +37,12 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     }
     const struct lease_request *lease = lease_of(exchange);
     bool is_grant = exchange->command_type == COMMAND_GRANT;
-    uint64_t number = (uint64_t)result->number;
-    struct text text = begin_response(exchange, is_grant ? number : lease->id);
-    item_add_number(&text, exchange->command_type == COMMAND_REVOKE ? ",\"deleted\":" : ",\"ttl\":",
-                    is_grant ? lease->ttl_s : number);
+    struct text text = begin_response(exchange, is_grant ? result->lease_id : lease->id);
+    if (exchange->command_type == COMMAND_REVOKE) {
+        item_add_number(&text, ",\"deleted\":", result->deleted_count);
+    } else {
+        item_add_number(&text, ",\"ttl\":", is_grant ? lease->ttl_s : result->ttl_s);
+    }
     text_add_string(&text, "}");
     respond_json(exchange, is_grant ? 201 : 200, &text);
 }
@@ -56,7 +58,7 @@ static void start_write(struct exchange *exchange, enum command_type type, raft_
 {
     struct command command = {.type = type,
                               .is_timed = true,
-                              .by = type == COMMAND_GRANT ? tablet : 0,
+                              .tag_tablet = type == COMMAND_GRANT ? tablet : 0,
                               .ttl_s = lease_of(exchange)->ttl_s,
                               .lease = lease_of(exchange)->id};
     exchange_set_tablet(exchange, tablet, true);

@@ -53,9 +53,9 @@ static void add_result_end(struct txn_response *response)
                         result->status == KV_DELETED ? ",\"deleted\":true" : ",\"deleted\":false");
     } else if (command_has_flag(type, CMD_HAS_OPERAND)) {
         text_add_string(text, ",\"value\":");
-        text_add_i64(text, result->number);
+        text_add_i64(text, result->new_value);
     } else if (type == COMMAND_APPEND) {
-        item_add_number(text, ",\"length\":", (uint64_t)result->number);
+        item_add_number(text, ",\"length\":", result->new_length);
     }
 
     if (result->revision != 0) {
@@ -228,7 +228,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         enum kv_status status =
             result->status == KV_CONDITION_FAILED ? KV_NOT_FOUND : result->status;
         respond_operation_failed(exchange, failure_of_outcome(status), is_else ? "else" : "then",
-                                 (uint64_t)result->number);
+                                 (uint64_t)result->failed_position);
         return;
     }
     begin_response(exchange, result);

@@ -275,9 +275,9 @@ static bool parse_operands(struct parse *parse, const struct object *object, str
 {
     if (command_has_flag(op->type, CMD_HAS_VALUE)) return parse_value(parse, object, op);
     if (!command_has_flag(op->type, CMD_HAS_OPERAND)) return true;
-    op->by = 1;
+    op->increment = 1;
     return (object->present & BIT(FIELD_BY)) == 0 ||
-           parse_i64(object->numbers[FIELD_BY], &op->by) ||
+           parse_i64(object->numbers[FIELD_BY], &op->increment) ||
            refuse(parse, "by must be a 64-bit integer");
 }
 

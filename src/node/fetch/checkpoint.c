@@ -59,7 +59,7 @@ static void on_held(struct node_write *write, enum tl_err err, const struct kv_r
 {
     struct held_tablet *tablet = TL_CONTAINER_OF(write, struct held_tablet, write);
     tablet->may_be_held = err == TL_OK || err == TL_ERR_UNKNOWN;
-    if (err == TL_OK && result->number > 0) {
+    if (err == TL_OK && result->intents_count > 0) {
         tablet->fetch = (struct node_fetch){.query = {.kind = FETCH_COUNT, .group = write->group},
                                             .deadline_ns = write->deadline_ns,
                                             .on_done = on_drained};
@@ -88,7 +88,7 @@ static void send_command(struct checkpoint_run *run, raft_group group, enum comm
     tablet->run = run;
     tablet->write = (struct node_write){
         .group = group,
-        .entry = command_encode(&(struct command){.type = type, .by = (int64_t)run->id}),
+        .entry = command_encode(&(struct command){.type = type, .checkpoint_id = run->id}),
         /* After the limit, the tablets' leaders end the holds by themselves. */
         .deadline_ns = node->now_ns + TL_MAX(run->limit_ns, is_hold ? 0 : RELEASE_TIMEOUT_NS),
         .may_resend = !is_hold, /* P1 */
@@ -108,7 +108,7 @@ static uint64_t id_of(const struct node_write *request)
     struct command command;
     enum tl_err err = command_decode(entry_payload(request->entry), &command);
     TL_ASSERT(err == TL_OK); /* the leader has decoded the command before */
-    return (uint64_t)command.by;
+    return command.checkpoint_id;
 }
 
 /* Begins a checkpoint for the waiting requests. At most one of them may name its id. */
@@ -228,7 +228,7 @@ enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_
     enum tl_err err = check_tablets(node);
     if (err != TL_OK) return err;
     write->group = 0;
-    write->entry = command_encode(&(struct command){.type = COMMAND_HOLD, .by = (int64_t)id});
+    write->entry = command_encode(&(struct command){.type = COMMAND_HOLD, .checkpoint_id = id});
     write->may_resend = id == CHECKPOINT_ANY; /* P1 */
     err = node_write(node, write);
     if (err != TL_OK) buf_release(TL_TAKE(&write->entry));

@@ -23,8 +23,8 @@ uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer
 bool node_group_propose_mark(struct node_group *group)
 {
     struct node *node = group->node;
-    struct buf *entry =
-        command_encode(&(struct command){.type = COMMAND_MARK, .by = node_formats(node)});
+    struct buf *entry = command_encode(
+        &(struct command){.type = COMMAND_MARK, .format_version = node_formats(node)});
     uint64_t time_us = node_group_time_us(group, node_clock_us(node));
     raft_index index;
     raft_term term;

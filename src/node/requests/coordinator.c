@@ -195,7 +195,7 @@ static void respond_result(struct coordinator *coordinator)
     if (coordinator->request == NULL) return;
     struct kv_result result = {.status = coordinator->result.status,
                                .flags = coordinator->result.flags & (uint8_t)~KV_RESULT_COMMITTED,
-                               .number = coordinator->result.number,
+                               .raw_number = coordinator->result.raw_number,
                                .time_us = coordinator->result.time_us};
     if (result.status == KV_TXN) {
         bool is_else = (result.flags & KV_RESULT_ELSE) != 0;
@@ -461,7 +461,7 @@ static void record_decision(struct part *home, const struct kv_result *result)
     }
     if (result->status == KV_FENCED) {
         uint64_t *fence_us = &coordinator->node->attempts.fences_us[home->write.group];
-        *fence_us = TL_MAX(*fence_us, (uint64_t)result->number);
+        *fence_us = TL_MAX(*fence_us, result->fence_us);
     }
     coordinator->result = *result;
     coordinator->has_all_results = (result->flags & KV_RESULT_REPLAYED) != 0;

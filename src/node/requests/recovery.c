@@ -174,7 +174,7 @@ static void check_hold(struct node_group *group, bool may_recover)
     if (id != hold->id) *hold = (struct group_hold){.id = id, .release_ns = release_ns};
     if (id == 0 || !may_recover || node->now_ns < hold->release_ns) return;
     hold->release_ns = release_ns;
-    send_command(node, group->id, &(struct command){.type = COMMAND_RELEASE, .by = (int64_t)id});
+    send_command(node, group->id, &(struct command){.type = COMMAND_RELEASE, .checkpoint_id = id});
 }
 
 static bool has_work(const struct node_group *group)

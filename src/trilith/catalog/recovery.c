@@ -120,7 +120,7 @@ static uint64_t released_by(const struct buf *entry)
     bool is_release = entry_type_of(entry) == ENTRY_COMMAND &&
                       command_decode(entry_payload(entry), &command) == TL_OK &&
                       command.type == COMMAND_RELEASE;
-    return is_release ? (uint64_t)command.by : 0;
+    return is_release ? command.checkpoint_id : 0;
 }
 
 static void report_change(void *context, const struct event *event)

@@ -417,7 +417,7 @@ enum tl_err node_write(struct node *node, struct node_write *write)
 
 enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_t id)
 {
-    write->entry = command_encode(&(struct command){.type = COMMAND_HOLD, .by = (int64_t)id});
+    write->entry = command_encode(&(struct command){.type = COMMAND_HOLD, .checkpoint_id = id});
     enum tl_err err = node_write(node, write);
     if (err != TL_OK) buf_release(TL_TAKE(&write->entry));
     return err;

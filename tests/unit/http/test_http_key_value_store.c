@@ -312,7 +312,7 @@ Test(http_key_value_store, conditions_and_idempotency_keys_work)
     cr_assert_eq(fake.command.condition_revision, 7);
     cr_assert(fake.write_was_keyed);
     fake.result.flags = KV_RESULT_REPLAYED;
-    fake.result.number = 1900;
+    fake.result.original_time_us = 1900;
     response =
         expect_json("PUT", KEY, "{\"value\":1}", 201,
                     "{\"message\":\"Added successfully\",\"replaced\":false,\"version\":\"1900\","

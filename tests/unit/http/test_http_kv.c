@@ -127,7 +127,7 @@ Test(http_kv, delete_returns_deleted)
 
 Test(http_kv, append_returns_the_new_length)
 {
-    fake.result.number = 7;
+    fake.result.new_length = 7;
     struct response *response = request("POST", "/v1/kv/log?op=append", "", "one");
     cr_assert_eq(response->status, 201);
     cr_assert_not_null(strstr(body_of(response), "\"length\":7,"));
@@ -138,15 +138,15 @@ Test(http_kv, append_returns_the_new_length)
 
 Test(http_kv, incr_returns_the_value_with_200_also_when_it_creates)
 {
-    fake.result.number = -5;
+    fake.result.new_value = -5;
     struct response *response =
         request("POST", "/v1/kv/n?op=incr&by=-9223372036854775808", "", NULL);
     cr_assert_eq(response->status, 200);
     cr_assert_not_null(strstr(body_of(response), "\"value\":-5}"), "%s", body_of(response));
     cr_assert_eq(fake.command.type, COMMAND_INCR);
-    cr_assert_eq(fake.command.by, INT64_MIN);
+    cr_assert_eq(fake.command.increment, INT64_MIN);
     (void)request("POST", "/v1/kv/n?op=incr", "", "");
-    cr_assert_eq(fake.command.by, 1);
+    cr_assert_eq(fake.command.increment, 1);
 }
 
 Test(http_kv, json_is_checked_and_kept_byte_for_byte)
@@ -406,7 +406,7 @@ Test(http_kv, token_is_judged_by_the_node_and_not_by_a_clock)
 Test(http_kv, full_table_of_idempotency_records_gives_retry_after)
 {
     fake.result.status = KV_TOO_MANY_RECORDS;
-    fake.result.number = 42000000;
+    fake.result.retry_after_us = 42000000;
     struct response *response = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
     cr_assert_str_eq(header(response, "Retry-After"), "49");
     assert_failure(response, 429, "too_many_idempotency_keys", "not_executed");

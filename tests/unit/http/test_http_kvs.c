@@ -101,7 +101,7 @@ Test(http_kvs, content_headers_say_nothing_and_conditions_count)
 Test(http_kvs, repeated_put_has_the_time_of_the_original)
 {
     fake.result.flags = KV_RESULT_REPLAYED;
-    fake.result.number = 1256953732000417;
+    fake.result.original_time_us = 1256953732000417;
     fake.result.time_us = 1256953999000000;
     struct response *response = expect_json("PUT", "/kvs", "key=k&value=v", 201,
                                             "{\"msg\":\"success\"" POSITION ",\"replaced\":0}");

@@ -32,7 +32,8 @@ static struct buf *txn_entry(void)
         .type = TXN_IF_VALUE, .key = bytes_of("owner"), .value = bytes_of("alice")};
     txn.ops[TXN_THEN][0] =
         (struct txn_op){.type = COMMAND_PUT, .key = bytes_of("lock"), .value = bytes_of("me")};
-    txn.ops[TXN_THEN][1] = (struct txn_op){.type = COMMAND_INCR, .key = bytes_of("n"), .by = 2};
+    txn.ops[TXN_THEN][1] =
+        (struct txn_op){.type = COMMAND_INCR, .key = bytes_of("n"), .increment = 2};
     txn.ops[TXN_ELSE][0] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("lock")};
     struct buf *encoded = txn_encode(&txn);
     const struct command command = {.type = COMMAND_TXN, .value = buf_bytes(encoded)};
@@ -53,7 +54,7 @@ static void log_begin(void)
                           .value = bytes_of("granite")};
     seal(0, command_encode(&put), 2);
     seal(1, entry_create(ENTRY_NOOP, 0), 3);
-    struct command incr = {.type = COMMAND_INCR, .by = -3, .key = bytes_make("\xff", 1)};
+    struct command incr = {.type = COMMAND_INCR, .increment = -3, .key = bytes_make("\xff", 1)};
     seal(2, command_encode(&incr), 3);
     static uint8_t large[300];
     struct command append = {

@@ -94,8 +94,8 @@ Test(http_txn, every_kind_of_condition_and_operation_reaches_the_node)
     cr_assert_eq(txn->ops[TXN_THEN][1].type, COMMAND_GET);
     cr_assert_eq(txn->ops[TXN_THEN][2].type, COMMAND_APPEND);
     cr_assert_eq(txn->ops_count[TXN_ELSE], 3);
-    cr_assert_eq(txn->ops[TXN_ELSE][0].by, 1);
-    cr_assert_eq(txn->ops[TXN_ELSE][1].by, -7);
+    cr_assert_eq(txn->ops[TXN_ELSE][0].increment, 1);
+    cr_assert_eq(txn->ops[TXN_ELSE][1].increment, -7);
     cr_assert_eq(txn->ops[TXN_ELSE][2].type, COMMAND_DELETE);
     cr_assert(bytes_equal(txn->ops[TXN_ELSE][2].key, bytes_make("", 1)));
 }
@@ -104,9 +104,9 @@ Test(http_txn, results_are_listed_by_operation)
 {
     add_result(&(struct txn_result){.status = KV_CREATED, .revision = 12, .version = 1});
     add_result(
-        &(struct txn_result){.status = KV_REPLACED, .revision = 12, .version = 4, .number = 9});
+        &(struct txn_result){.status = KV_REPLACED, .revision = 12, .version = 4, .new_length = 9});
     add_result(
-        &(struct txn_result){.status = KV_REPLACED, .revision = 12, .version = 2, .number = -3});
+        &(struct txn_result){.status = KV_REPLACED, .revision = 12, .version = 2, .new_value = -3});
     add_result(&(struct txn_result){.status = KV_DELETED, .revision = 12});
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
     struct response *response =
@@ -161,7 +161,7 @@ Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
 Test(http_txn, an_operation_that_does_not_go_names_itself)
 {
     fake.result.status = KV_NOT_INTEGER;
-    fake.result.number = 1;
+    fake.result.failed_position = 1;
     struct response *response = post("{\"then\":[]}");
     cr_assert_eq(response->status, 409);
     cr_assert_not_null(strstr(body_of(response), "\"code\":\"not_integer\""));

@@ -184,8 +184,8 @@ static bool may_compare(enum txn_condition_type type, enum txn_comparison compar
     add(TXN_ELSE, COMMAND_PUT, "a", "");
     struct kv_result result = run_txn();
     cr_assert_eq(fixture.state.group.revision, before + (result.status == KV_TXN));
-    cr_assert(result.status == KV_TXN ||
-              (result.status == KV_TXN_TOO_LARGE && result.number == TXN_FAILED_IN_CONDITIONS));
+    cr_assert(result.status == KV_TXN || (result.status == KV_TXN_TOO_LARGE &&
+                                          result.failed_position == TXN_FAILED_IN_CONDITIONS));
     return result.status == KV_TXN;
 }
 
@@ -245,9 +245,9 @@ Test(kv_extended, overlapping_ranges_delete_each_key_once)
     add(TXN_THEN, COMMAND_DELETE_RANGE, "c", "");
     add(TXN_THEN, COMMAND_DELETE_RANGE, "b", "c");
     struct kv_result result = run_txn();
-    cr_assert_eq(result_at(&result, 0).number, 2);
-    cr_assert_eq(result_at(&result, 2).number, 2);
-    cr_assert_eq(result_at(&result, 3).number, 0);
+    cr_assert_eq(result_at(&result, 0).deleted_count, 2);
+    cr_assert_eq(result_at(&result, 2).deleted_count, 2);
+    cr_assert_eq(result_at(&result, 3).deleted_count, 0);
     cr_assert_eq(kv_fake_count(fixture.table, ENV_KEY_ROW), 1);
 }
 
@@ -297,7 +297,7 @@ Test(kv_extended, the_results_of_nested_transactions_name_their_branches)
     nest(TXN_THEN);
     struct kv_result result = run_txn();
     cr_assert_eq(result.flags & KV_RESULT_ELSE, 0);
-    cr_assert(result_at(&result, 0).status == KV_TXN && result_at(&result, 0).number == TXN_ELSE);
+    cr_assert(result_at(&result, 0).status == KV_TXN && result_at(&result, 0).branch == TXN_ELSE);
     cr_assert_eq(result_at(&result, 1).status, KV_CREATED);
     assert_value(&fixture, "a", "", "else");
 }
@@ -331,21 +331,22 @@ Test(kv_extended, an_extended_transaction_needs_the_flag)
 
 Test(kv_extended, a_lease_id_is_granted_once)
 {
-    cr_assert_eq(grant(7).number, 7);
+    cr_assert_eq(grant(7).lease_id, 7);
     cr_assert_eq(grant(7).status, KV_CONDITION_FAILED);
     cr_assert_eq(fixture.state.group.leases_count, 1);
 }
 
-static bool compacts(int64_t revision)
+static bool compacts(uint64_t revision)
 {
-    return run((struct command){.type = COMMAND_COMPACT, .by = revision}).status == KV_REPLACED;
+    return run((struct command){.type = COMMAND_COMPACT, .compact_revision = revision}).status ==
+           KV_REPLACED;
 }
 
 Test(kv_extended, the_compacted_revision_only_rises_and_is_not_in_the_future)
 {
     put("a", "1", 0);
     put("a", "2", 0);
-    int64_t revision = (int64_t)fixture.state.group.revision;
+    uint64_t revision = fixture.state.group.revision;
     cr_assert_not(compacts(revision + 1));
     cr_assert(compacts(revision - 1));
     cr_assert_not(compacts(revision - 1));

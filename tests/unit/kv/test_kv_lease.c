@@ -59,14 +59,14 @@ static void put_many(const char *prefix, uint32_t count, uint64_t ttl_s, uint64_
     }
 }
 
-static int64_t tick(uint64_t stamp_us)
+static uint64_t tick(uint64_t stamp_us)
 {
-    return run((struct command){.type = COMMAND_TICK, .stamp_us = stamp_us}).number;
+    return run((struct command){.type = COMMAND_TICK, .stamp_us = stamp_us}).deleted_count;
 }
 
 static uint64_t grant(uint64_t ttl_s)
 {
-    return (uint64_t)run((struct command){.type = COMMAND_GRANT, .ttl_s = ttl_s}).number;
+    return run((struct command){.type = COMMAND_GRANT, .ttl_s = ttl_s}).lease_id;
 }
 
 static struct row_header header_of(const char *key)
@@ -90,14 +90,14 @@ Test(kv_lease, the_id_of_a_lease_with_a_tag_names_its_tablet)
 {
     for (uint32_t tablet = 0; tablet <= TABLETS_COUNT + 1; tablet++) {
         const struct command command = {
-            .type = COMMAND_GRANT, .is_timed = true, .ttl_s = 1, .by = tablet};
+            .type = COMMAND_GRANT, .is_timed = true, .ttl_s = 1, .tag_tablet = tablet};
         struct buf *entry = command_encode(&command);
         struct command decoded;
         enum tl_err err = command_decode(entry_payload(entry), &decoded);
         buf_release(entry);
         cr_assert_eq(err == TL_OK, tablet <= TABLETS_COUNT);
         if (err != TL_OK) continue;
-        const uint64_t ids[] = {(uint64_t)run(command).number, lease_id_make(tablet, 0),
+        const uint64_t ids[] = {run(command).lease_id, lease_id_make(tablet, 0),
                                 lease_id_make(tablet, UINT64_MAX) + UINT32_MAX};
         for (size_t i = 0; i < TL_COUNT_OF(ids); i++) {
             cr_assert(lease_id_is_generated(ids[i]));
@@ -125,7 +125,7 @@ Test(kv_lease, only_a_tick_at_or_after_the_deadline_deletes_a_key)
 Test(kv_lease, a_put_removes_the_deadline_and_other_writes_keep_it)
 {
     put("a", 10, 0);
-    run((struct command){.type = COMMAND_INCR, .key = bytes_of("a"), .by = 1});
+    run((struct command){.type = COMMAND_INCR, .key = bytes_of("a"), .increment = 1});
     run((struct command){.type = COMMAND_APPEND, .key = bytes_of("a"), .value = bytes_of("0")});
     cr_assert_eq(header_of("a").expiry.deadline_us, 10 * SECOND_US);
     put("a", 0, 0);
@@ -159,7 +159,7 @@ Test(kv_lease, the_keys_of_a_lease_expire_together_unless_it_is_renewed)
     put("c", 0, id);
     put("c", 0, 0);
     const struct command renew = {.type = COMMAND_RENEW, .lease = id, .stamp_us = SECOND_US};
-    cr_assert_eq(run(renew).number, 2);
+    cr_assert_eq(run(renew).ttl_s, 2);
     cr_assert_eq(tick(3 * SECOND_US - 1), 0);
     cr_assert_eq(tick(3 * SECOND_US), 2);
     cr_assert_eq(fixture.state.group.revision, 6);
@@ -215,7 +215,7 @@ Test(kv_lease, a_list_of_leases_must_ascend)
 Test(kv_lease, a_lease_belongs_to_the_token_that_granted_it)
 {
     struct command command = {.type = COMMAND_GRANT, .ttl_s = 9, .caller = bytes_of("shop")};
-    uint64_t id = (uint64_t)run(command).number;
+    uint64_t id = run(command).lease_id;
     cr_assert_eq(put("a", 0, id).status, KV_NOT_OWNER);
     command = (struct command){.type = COMMAND_RENEW, .lease = id, .caller = bytes_of("shop")};
     cr_assert_eq(run(command).status, KV_REPLACED);
@@ -280,7 +280,7 @@ Test(kv_lease, ticks_delete_the_rest_of_a_large_lease)
 {
     uint64_t id = grant(100);
     put_many("k", KV_DELETION_KEYS_MAX + 5, 0, id);
-    cr_assert_eq(run((struct command){.type = COMMAND_REVOKE, .lease = id}).number,
+    cr_assert_eq(run((struct command){.type = COMMAND_REVOKE, .lease = id}).deleted_count,
                  KV_DELETION_KEYS_MAX);
     cr_assert_eq(run((struct command){.type = COMMAND_RENEW, .lease = id}).status, KV_NO_LEASE);
     cr_assert_eq(fixture.state.first_deadline_us, 0);
@@ -304,7 +304,7 @@ Test(kv_lease, a_deletion_of_a_range_stops_at_its_limits_and_names_the_next_key)
     struct command range = {
         .type = COMMAND_DELETE_RANGE, .key = bytes_of("k"), .value = bytes_of("l")};
     struct kv_result result = run(range);
-    cr_assert_eq(result.number, KV_DELETION_KEYS_MAX);
+    cr_assert_eq(result.deleted_count, KV_DELETION_KEYS_MAX);
     cr_assert(bytes_equal(result.results, bytes_of("k1024")));
     uint8_t *large = calloc(1, VALUE_BYTES_MAX);
     for (const char *key = "lmn"; *key != '\0'; key++) {
@@ -314,7 +314,7 @@ Test(kv_lease, a_deletion_of_a_range_stops_at_its_limits_and_names_the_next_key)
     }
     free(large);
     result = run(range);
-    cr_assert(result.number == 1 && result.results.count == 0);
+    cr_assert(result.deleted_count == 1 && result.results.count == 0);
     range.value = bytes_make(NULL, 0);
     cr_assert(bytes_equal(run(range).results, bytes_of("n")));
     cr_assert_eq(fixture.state.group.rows_count, 2);

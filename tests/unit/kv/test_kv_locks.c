@@ -7,8 +7,8 @@
 /* One second of a TTL in microseconds. TTLs are extended by 1/64 in case a clock runs fast. */
 #define SECOND_US UINT64_C(1015625)
 #define OP(kind, name, ...) ((struct txn_op){.type = (kind), .key = bytes_of(name), __VA_ARGS__})
-#define GET(name) OP(COMMAND_GET, name, .by = 0)
-#define INCR(name) OP(COMMAND_INCR, name, .by = 1)
+#define GET(name) OP(COMMAND_GET, name, .increment = 0)
+#define INCR(name) OP(COMMAND_INCR, name, .increment = 1)
 #define WRITER (UINT32_C(1) << 3)
 
 static struct kv_fixture fixture;
@@ -57,11 +57,11 @@ static bool exists(const char *key)
     return kv_fixture_row(&fixture, key, &header, &content_type, &value);
 }
 
-static int64_t tick(uint64_t seconds)
+static uint64_t tick(uint64_t seconds)
 {
     return run((struct command){
                    .type = COMMAND_TICK, .is_timed = true, .stamp_us = seconds * SECOND_US})
-        .number;
+        .deleted_count;
 }
 
 static struct buf *encode(struct txn_op op)
@@ -148,7 +148,7 @@ Test(kv_locks, a_part_is_executed_by_its_first_committing_finish)
     struct reader reader = reader_make(votes[TXN_THEN].results);
     struct txn_result planned;
     cr_assert_eq(txn_result_decode(&reader, &planned), TL_OK);
-    cr_assert(planned.number == 2 && planned.revision == 0);
+    cr_assert(planned.new_value == 2 && planned.revision == 0);
     assert_value(&fixture, "a", "", "1");
     cr_assert_eq(finish(1, ATTEMPT_THEN), KV_DELETED);
     uint64_t revision = fixture.state.group.revision;
@@ -207,13 +207,13 @@ Test(kv_locks, a_refusal_by_a_lock_is_not_recorded)
 {
     const struct command keyed = {.type = COMMAND_INCR,
                                   .key = bytes_of("a"),
-                                  .by = 1,
+                                  .increment = 1,
                                   .has_idempotency_key = true,
                                   .idempotency_key = {1, 1}};
     (void)prepare(1, INCR("a"));
     cr_assert_eq(run(keyed).status, KV_LOCKED);
     (void)finish(1, ATTEMPT_THEN);
-    cr_assert_eq(run(keyed).number, 2);
+    cr_assert_eq(run(keyed).new_value, 2);
 }
 
 Test(kv_locks, the_number_of_intents_is_bounded)
@@ -254,7 +254,7 @@ Test(kv_locks, a_tick_skips_a_locked_key_and_deletes_it_after_the_finish)
 
 Test(kv_locks, a_lease_with_a_locked_key_keeps_all_its_keys)
 {
-    uint64_t lease = (uint64_t)run((struct command){.type = COMMAND_GRANT, .ttl_s = 1}).number;
+    uint64_t lease = run((struct command){.type = COMMAND_GRANT, .ttl_s = 1}).lease_id;
     (void)put("a", 0, lease);
     (void)put("b", 0, lease);
     (void)prepare(1, GET("b"));
@@ -282,15 +282,15 @@ Test(kv_locks, a_commit_record_lasts_until_it_is_forgotten)
     uint8_t id[ATTEMPT_ID_BYTES];
     attempt_id_put(id, (struct attempt_id){.start_us = 5});
     const struct command forget = {.type = COMMAND_FORGET, .value = bytes_make(id, sizeof id)};
-    cr_assert_eq(run(forget).number, 1);
-    cr_assert_eq(run(forget).number, 0);
+    cr_assert_eq(run(forget).deleted_count, 1);
+    cr_assert_eq(run(forget).deleted_count, 0);
     cr_assert_eq(resolve(5).status, KV_FENCED);
 }
 
 Test(kv_locks, the_fence_never_falls_and_refuses_every_earlier_attempt)
 {
-    cr_assert_eq(resolve(9).number, 10);
-    cr_assert_eq(resolve(2).number, 10);
+    cr_assert_eq(resolve(9).fence_us, 10);
+    cr_assert_eq(resolve(2).fence_us, 10);
     cr_assert_eq(decide(9, INCR("a"), 1).status, KV_FENCED);
     cr_assert_eq(decide_with(9, GET("a"), (struct verdict){.status = KV_TXN}, 0).status, KV_FENCED);
     cr_assert_not(exists("a"));
@@ -313,10 +313,11 @@ Test(kv_locks, the_first_failing_operation_of_any_tablet_is_reported)
         const struct verdict failing = {
             .status = KV_OVERFLOW, .position = position, .writers = WRITER};
         struct kv_result result = decide_with(1, INCR("a"), failing, 0);
-        cr_assert(result.status == KV_OVERFLOW && result.number == position && result.flags == 0);
+        cr_assert(result.status == KV_OVERFLOW && result.failed_position == position &&
+                  result.flags == 0);
         result = decide_with(1, INCR("t"), failing, 0);
         cr_assert_eq(result.status, position == 0 ? KV_OVERFLOW : KV_NOT_INTEGER);
-        cr_assert_eq(result.number, position == 0 ? 0 : 1);
+        cr_assert_eq(result.failed_position, position == 0 ? 0 : 1);
     }
     cr_assert(!exists("a") && fixture.state.group.commits_count == 0);
 }
@@ -327,16 +328,18 @@ Test(kv_locks, a_held_tablet_only_finishes_until_the_release_with_its_id)
 {
     (void)put("expiring", 1, 0);
     (void)prepare(1, INCR("a"));
-    cr_assert_eq(run((struct command){.type = COMMAND_HOLD, .by = 7}).number, 1);
+    cr_assert_eq(run((struct command){.type = COMMAND_HOLD, .checkpoint_id = 7}).intents_count, 1);
     restart();
-    cr_assert_eq(run((struct command){.type = COMMAND_HOLD, .by = 8}).status, KV_LOCKED);
-    cr_assert_eq(run((struct command){.type = COMMAND_RELEASE, .by = 8}).status, KV_NOT_FOUND);
+    cr_assert_eq(run((struct command){.type = COMMAND_HOLD, .checkpoint_id = 8}).status, KV_LOCKED);
+    cr_assert_eq(run((struct command){.type = COMMAND_RELEASE, .checkpoint_id = 8}).status,
+                 KV_NOT_FOUND);
     cr_assert_eq(put("b", 0, 0), KV_LOCKED);
     cr_assert_eq(prepare(2, GET("b")).status, KV_LOCKED);
     cr_assert_eq(decide(3, INCR("b"), 0).status, KV_LOCKED);
     cr_assert_eq(tick(2), 0);
     cr_assert_eq(resolve(4).status, KV_FENCED);
     cr_assert_eq(finish(1, ATTEMPT_THEN), KV_DELETED);
-    cr_assert_eq(run((struct command){.type = COMMAND_RELEASE, .by = 7}).status, KV_DELETED);
+    cr_assert_eq(run((struct command){.type = COMMAND_RELEASE, .checkpoint_id = 7}).status,
+                 KV_DELETED);
     cr_assert_eq(tick(2), 1);
 }

@@ -165,10 +165,11 @@ static enum kv_status model_increment(const struct model_row *row, const struct 
     } else {
         out_row->content_type = "text/plain";
     }
-    if (command->by > 0 ? number > INT64_MAX - command->by : number < INT64_MIN - command->by) {
+    if (command->increment > 0 ? number > INT64_MAX - command->increment
+                               : number < INT64_MIN - command->increment) {
         return KV_OVERFLOW;
     }
-    *out_number = number + command->by;
+    *out_number = number + command->increment;
     (void)snprintf(out_row->value, MODEL_VALUE_BYTES_MAX, "%lld", (long long)*out_number);
     return row->is_there ? KV_REPLACED : KV_CREATED;
 }
@@ -238,7 +239,7 @@ static struct kv_result model_request(struct model *model, size_t key_at,
         *row = next;
         result.revision = next.revision;
         result.version = next.version;
-        result.number = number;
+        result.raw_number = (uint64_t)number; /* the new value or the new length */
     }
     return result;
 }
@@ -284,7 +285,7 @@ static struct txn_result model_txn_op(const struct model *before, struct model *
     struct command single = *command;
     single.type = op->type;
     single.value_is_json = op->value_is_json;
-    single.by = op->by;
+    single.increment = op->increment;
     single.content_type = op->content_type;
     single.value = op->value;
     struct model scratch = {.revision = before->revision};
@@ -296,7 +297,7 @@ static struct txn_result model_txn_op(const struct model *before, struct model *
     return (struct txn_result){.status = result.status,
                                .revision = is_absent ? 0 : result.revision,
                                .version = result.version,
-                               .number = result.number};
+                               .raw_number = result.raw_number};
 }
 
 static struct kv_result model_txn(struct model *model, const struct command *command)
@@ -316,7 +317,7 @@ static struct kv_result model_txn(struct model *model, const struct command *com
         struct txn_result one = model_txn_op(model, after, command, &txn->txn->ops[branch][i]);
         if (one.status > KV_NOT_FOUND && one.status != KV_FOUND) {
             result.status = one.status;
-            result.number = i;
+            result.failed_position = i;
         }
         txn_result_encode(&one, results);
     }
@@ -334,7 +335,7 @@ static struct kv_result model_txn(struct model *model, const struct command *com
 static bool is_same_request(const struct command *a, const struct command *b)
 {
     return a->type == b->type && a->condition == b->condition &&
-           a->condition_revision == b->condition_revision && a->by == b->by &&
+           a->condition_revision == b->condition_revision && a->raw_operand == b->raw_operand &&
            bytes_equal(a->key, b->key) && bytes_equal(a->content_type, b->content_type) &&
            bytes_equal(a->value, b->value);
 }
@@ -375,7 +376,7 @@ static struct kv_result model_apply(struct model *model, size_t key_at,
         struct kv_result result = record->result;
         result.flags |= KV_RESULT_REPLAYED;
         if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
-            result.number = (int64_t)record->time_us;
+            result.original_time_us = record->time_us;
         }
         return result;
     }
@@ -385,7 +386,7 @@ static struct kv_result model_apply(struct model *model, size_t key_at,
     if (model->records_next - model->records_first >= plain_max) {
         uint64_t age_us = now_us - model->records[model->records_next - plain_max].time_us;
         uint64_t wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
-        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
+        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .retry_after_us = wait_us};
     }
     struct model_record record = {.key = command->idempotency_key.low, .time_us = now_us};
     record.command = *command;
@@ -435,7 +436,7 @@ static struct command random_command(struct prng *prng, const struct model *mode
 {
     struct command command = {
         .type = (enum command_type)prng_between(prng, COMMAND_PUT, COMMAND_LIST_APPEND),
-        .by = (int64_t)prng_below(prng, 20) - 10,
+        .increment = (int64_t)prng_below(prng, 20) - 10,
         .origin = prng_below(prng, 3),
         .value_bytes_max = prng_chance(prng, 200000) ? 8 : 60,
         .records_max = prng_chance(prng, 300000) ? 3 : 8,
@@ -443,7 +444,7 @@ static struct command random_command(struct prng *prng, const struct model *mode
         .content_type = bytes_of(pick(prng, content_types, TL_COUNT_OF(content_types))),
     };
     if (prng_chance(prng, 200000)) {
-        command.by = prng_chance(prng, 500000) ? INT64_MAX : INT64_MIN;
+        command.increment = prng_chance(prng, 500000) ? INT64_MAX : INT64_MIN;
     }
     const char *value = command.type == COMMAND_APPEND || command.type == COMMAND_LIST_APPEND
                             ? pick(prng, elements, TL_COUNT_OF(elements))
@@ -497,7 +498,7 @@ static uint32_t random_branch(struct prng *prng, const struct model *model, uint
         struct command command = random_command(prng, model, (first + i) % KEYS_COUNT);
         if (command.type == COMMAND_LIST_APPEND) command.type = COMMAND_PUT;
         struct txn_op op = {.type = command.type, .key = command.key};
-        if (command.type == COMMAND_INCR) op.by = command.by;
+        if (command.type == COMMAND_INCR) op.increment = command.increment;
         if (command.type == COMMAND_PUT || command.type == COMMAND_APPEND) {
             op.content_type = command.content_type;
             op.value = command.value;
@@ -533,7 +534,7 @@ static void make_txn(struct prng *prng, struct model *model, struct command *com
     command->type = COMMAND_TXN;
     command->condition = CONDITION_NONE;
     command->condition_revision = 0;
-    command->by = 0;
+    command->increment = 0;
     command->value_is_json = false;
     command->key = bytes_make(NULL, 0);
     command->content_type = bytes_make(NULL, 0);
@@ -592,7 +593,7 @@ static void restart(struct kv_fixture *fixture)
 static bool is_same_result(const struct kv_result *a, const struct kv_result *b)
 {
     return a->status == b->status && a->flags == b->flags && a->revision == b->revision &&
-           a->version == b->version && a->number == b->number && a->time_us == b->time_us &&
+           a->version == b->version && a->raw_number == b->raw_number && a->time_us == b->time_us &&
            a->group_revision == b->group_revision && a->index == b->index &&
            bytes_equal(a->results, b->results);
 }
@@ -608,7 +609,8 @@ static void assert_result_is(const struct kv_result *expected, const struct kv_r
     cr_assert_eq(actual->revision, expected->revision, "seed %lu step %u", (unsigned long)seed,
                  step);
     cr_assert_eq(actual->version, expected->version, "seed %lu step %u", (unsigned long)seed, step);
-    cr_assert_eq(actual->number, expected->number, "seed %lu step %u", (unsigned long)seed, step);
+    cr_assert_eq(actual->raw_number, expected->raw_number, "seed %lu step %u", (unsigned long)seed,
+                 step);
 }
 
 static void run(uint64_t seed)

@@ -92,7 +92,7 @@ Test(kv_records, a_repeat_gets_the_recorded_outcome_as_of_now_and_changes_nothin
     cr_assert_eq(again.revision, first.revision);
     cr_assert_eq(again.version, first.version);
     cr_assert_gt(again.time_us, first.time_us);
-    cr_assert_eq((uint64_t)again.number, first.time_us);
+    cr_assert_eq(again.original_time_us, first.time_us);
     cr_assert_gt(again.index, first.index);
     cr_assert_eq(again.group_revision, revision);
     cr_assert_eq(fixture.state.group.revision, revision);
@@ -103,10 +103,10 @@ Test(kv_records, a_repeated_increment_counts_once)
 {
     struct command command = keyed(1, 0);
     command.type = COMMAND_INCR;
-    command.by = 5;
-    cr_assert_eq(kv_fixture_do(&fixture, &command).number, 5);
+    command.increment = 5;
+    cr_assert_eq(kv_fixture_do(&fixture, &command).new_value, 5);
     struct kv_result again = kv_fixture_do(&fixture, &command);
-    cr_assert_eq(again.number, 5);
+    cr_assert_eq(again.new_value, 5);
     cr_assert_eq(again.flags, KV_RESULT_REPLAYED);
 }
 
@@ -239,18 +239,17 @@ Test(kv_records, a_refusal_gives_exactly_how_far_log_time_has_to_rise)
     do_keyed(1, 2);
     do_keyed(2, 2);
     fixture.time_us += 20 * SECOND_US;
-    int64_t wait_us = do_keyed(3, 2).number;
-    cr_assert_geq(wait_us, 40 * (int64_t)SECOND_US - 10);
-    cr_assert_leq(wait_us, 40 * (int64_t)SECOND_US);
+    uint64_t wait_us = do_keyed(3, 2).retry_after_us;
+    cr_assert_geq(wait_us, 40 * SECOND_US - 10);
+    cr_assert_leq(wait_us, 40 * SECOND_US);
     uint64_t refused_us = fixture.state.group.time_us;
-    while (fixture.state.group.time_us + 2 < refused_us + (uint64_t)wait_us) {
-        fixture.time_us = TL_MAX(fixture.time_us, refused_us + (uint64_t)wait_us - 3);
+    while (fixture.state.group.time_us + 2 < refused_us + wait_us) {
+        fixture.time_us = TL_MAX(fixture.time_us, refused_us + wait_us - 3);
         struct kv_result result = do_keyed(3, 2);
         cr_assert_eq(result.status, KV_TOO_MANY_RECORDS);
-        cr_assert_eq(fixture.state.group.time_us + (uint64_t)result.number,
-                     refused_us + (uint64_t)wait_us);
+        cr_assert_eq(fixture.state.group.time_us + result.retry_after_us, refused_us + wait_us);
     }
-    fixture.time_us = TL_MAX(fixture.time_us, refused_us + (uint64_t)wait_us);
+    fixture.time_us = TL_MAX(fixture.time_us, refused_us + wait_us);
     cr_assert_eq(do_keyed(3, 2).status, KV_CREATED);
 }
 
@@ -296,20 +295,20 @@ static struct kv_result do_in_session(uint64_t n, uint64_t sequence, int64_t by)
     struct command command = keyed(n, RECORDS_MAX);
     command.type = COMMAND_INCR;
     command.sequence = sequence;
-    command.by = by;
+    command.increment = by;
     return kv_fixture_do(&fixture, &command);
 }
 
 Test(kv_records, a_session_executes_higher_sequences_and_repeats_only_the_latest)
 {
-    cr_assert_eq(do_in_session(1, 1, 1).number, 1);
-    cr_assert_eq(do_in_session(1, 5, 1).number, 2, "an equal request, and a gap");
+    cr_assert_eq(do_in_session(1, 1, 1).new_value, 1);
+    cr_assert_eq(do_in_session(1, 5, 1).new_value, 2, "an equal request, and a gap");
     struct kv_result again = do_in_session(1, 5, 1);
-    cr_assert(again.number == 2 && again.flags == KV_RESULT_REPLAYED);
+    cr_assert(again.new_value == 2 && again.flags == KV_RESULT_REPLAYED);
     cr_assert_eq(do_in_session(1, 5, 7).status, KV_KEY_REUSED);
     cr_assert_eq(do_in_session(1, 1, 1).status, KV_STALE_SEQUENCE);
     cr_assert_eq(do_in_session(1, 4, 1).status, KV_STALE_SEQUENCE, "it was never executed");
-    cr_assert_eq(do_in_session(1, SEQUENCE_MAX, 1).number, 3);
+    cr_assert_eq(do_in_session(1, SEQUENCE_MAX, 1).new_value, 3);
     cr_assert(records_count() == 1 && fixture.state.group.sessions_count == 1);
 }
 
@@ -347,7 +346,7 @@ Test(kv_records, a_delayed_attempt_of_a_refused_copy_is_refused_too)
         do_keyed(n, 0); /* evicts old records */
         cr_assert_eq(put_with_nonce(1, 8, "1").status, KV_SESSION_COPIED);
     }
-    cr_assert_eq((uint64_t)put_with_nonce(1, 7, "1").number, time_us);
+    cr_assert_eq(put_with_nonce(1, 7, "1").original_time_us, time_us);
 }
 
 Test(kv_records, a_key_is_either_plain_or_a_session)
@@ -380,8 +379,8 @@ Test(kv_records, the_age_of_a_session_counts_from_its_last_write)
     cr_assert_null(stored_record(RECORDS_MAX - 1), "the idle session, after seven holes");
     struct kv_result refused = do_in_session(101, 1, 1);
     cr_assert_eq(refused.status, KV_TOO_MANY_RECORDS);
-    cr_assert_geq(refused.number, 9 * (int64_t)SECOND_US);
-    fixture.time_us += (uint64_t)refused.number;
+    cr_assert_geq(refused.retry_after_us, 9 * SECOND_US);
+    fixture.time_us += refused.retry_after_us;
     cr_assert_eq(do_in_session(101, 1, 1).status, KV_CREATED);
 }
 
@@ -443,7 +442,7 @@ Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
     fixture.time_us += RECORD_KEEP_US - SECOND_US;
     do_keyed(2, 0);
     struct kv_result again = do_in_session(1, 9, 4);
-    cr_assert(again.number == 4 && again.flags == KV_RESULT_REPLAYED);
+    cr_assert(again.new_value == 4 && again.flags == KV_RESULT_REPLAYED);
     fixture.time_us += 2 * SECOND_US;
     do_keyed(3, 0);
     cr_assert_null(stored_record(1));

@@ -65,7 +65,7 @@ static struct kv_result list_append(const char *value)
 static struct kv_result increment(int64_t by)
 {
     struct command command = command_of(COMMAND_INCR, "", "");
-    command.by = by;
+    command.increment = by;
     return kv_fixture_do(&fixture, &command);
 }
 
@@ -259,7 +259,7 @@ Test(kv_state, append_to_an_absent_key_creates_it)
 {
     struct kv_result result = append("text/html", "cat", false);
     cr_assert_eq(result.status, KV_CREATED);
-    cr_assert_eq(result.number, 3);
+    cr_assert_eq(result.new_length, 3);
     assert_value(&fixture, "k", "text/html", "cat");
 }
 
@@ -268,7 +268,7 @@ Test(kv_state, append_of_bytes_keeps_the_content_type)
     put("text/plain", "cat");
     struct kv_result result = append("application/json", "[1]", true);
     cr_assert_eq(result.status, KV_REPLACED);
-    cr_assert_eq(result.number, 6);
+    cr_assert_eq(result.new_length, 6);
     cr_assert_eq(result.version, 2);
     assert_value(&fixture, "k", "text/plain", "cat[1]");
 }
@@ -289,7 +289,7 @@ Test(kv_state, append_to_a_json_array_adds_an_element)
         put("application/json", cases[i].before);
         struct kv_result result = append("application/json", cases[i].element, true);
         cr_assert_eq(result.status, KV_REPLACED);
-        cr_assert_eq((size_t)result.number, strlen(cases[i].after));
+        cr_assert_eq(result.new_length, strlen(cases[i].after));
         assert_value(&fixture, "k", "application/json", cases[i].after);
     }
 }
@@ -370,7 +370,7 @@ Test(kv_state, list_append_to_an_absent_or_empty_list_is_a_list_of_one)
 {
     struct kv_result result = list_append("\"c\"");
     cr_assert_eq(result.status, KV_CREATED);
-    cr_assert_eq(result.number, 5);
+    cr_assert_eq(result.new_length, 5);
     assert_value(&fixture, "k", "application/json", "[\"c\"]");
     put("application/json", " [ ] ");
     cr_assert_eq(list_append("\"c\"").status, KV_REPLACED);
@@ -397,7 +397,7 @@ Test(kv_state, list_append_adds_after_the_last)
         put("application/json;v=1", cases[i].before);
         struct kv_result result = list_append("\"c\"");
         cr_assert_eq(result.status, KV_REPLACED, "%s", cases[i].before);
-        cr_assert_eq((size_t)result.number, strlen(cases[i].after));
+        cr_assert_eq(result.new_length, strlen(cases[i].after));
         assert_value(&fixture, "k", "application/json;v=1", cases[i].after);
     }
 }
@@ -458,7 +458,7 @@ Test(kv_state, increment_of_an_absent_key_begins_at_zero)
 {
     struct kv_result result = increment(-7);
     cr_assert_eq(result.status, KV_CREATED);
-    cr_assert_eq(result.number, -7);
+    cr_assert_eq(result.new_value, -7);
     assert_value(&fixture, "k", "text/plain", "-7");
 }
 
@@ -483,7 +483,7 @@ Test(kv_state, increment_adds_and_keeps_the_content_type)
         put("application/x-counter", cases[i].before);
         struct kv_result result = increment(cases[i].by);
         cr_assert_eq(result.status, KV_REPLACED);
-        cr_assert_eq(result.number, strtoll(cases[i].after, NULL, 10));
+        cr_assert_eq(result.new_value, strtoll(cases[i].after, NULL, 10));
         assert_value(&fixture, "k", "application/x-counter", cases[i].after);
     }
 }

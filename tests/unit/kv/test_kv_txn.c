@@ -110,7 +110,7 @@ Test(kv_txn, all_writes_get_one_revision)
     put("gone", "x");
     add(TXN_THEN, COMMAND_PUT, "a", "1");
     add(TXN_THEN, COMMAND_APPEND, "b", "er");
-    add(TXN_THEN, COMMAND_INCR, "n", "")->by = 2;
+    add(TXN_THEN, COMMAND_INCR, "n", "")->increment = 2;
     add(TXN_THEN, COMMAND_DELETE, "gone", "");
     struct kv_result result = run();
     cr_assert_eq(result.status, KV_TXN);
@@ -130,9 +130,9 @@ Test(kv_txn, all_writes_get_one_revision)
     cr_assert_eq(results[0].revision, 5);
     cr_assert_eq(results[0].version, 1);
     cr_assert_eq(results[1].status, KV_REPLACED);
-    cr_assert_eq(results[1].number, 5);
+    cr_assert_eq(results[1].new_length, 5);
     cr_assert_eq(results[1].version, 2);
-    cr_assert_eq(results[2].number, 42);
+    cr_assert_eq(results[2].new_value, 42);
     cr_assert_eq(results[3].status, KV_DELETED);
 }
 
@@ -228,12 +228,12 @@ Test(kv_txn, an_operation_that_does_not_go_leaves_nothing_of_the_others)
     struct hash128 digest = fixture.state.group.rows_digest;
     add_condition(TXN_IF_EXISTS, "absent", 1, "");
     add(TXN_ELSE, COMMAND_PUT, "a", "v");
-    add(TXN_ELSE, COMMAND_INCR, "text", "")->by = 1;
+    add(TXN_ELSE, COMMAND_INCR, "text", "")->increment = 1;
     add(TXN_ELSE, COMMAND_DELETE, "b", "");
     struct kv_result result = run();
     cr_assert_eq(result.status, KV_NOT_INTEGER);
     cr_assert_eq(result.flags, KV_RESULT_ELSE);
-    cr_assert_eq(result.number, 1, "its position");
+    cr_assert_eq(result.failed_position, 1, "its position");
     cr_assert_eq(result.results.count, 0);
     cr_assert_eq(result.revision, 2);
     cr_assert_eq(fixture.state.group.revision, 2);
@@ -268,7 +268,7 @@ Test(kv_txn, what_would_return_more_fails_as_a_whole)
     add(TXN_THEN, COMMAND_PUT, "a", "v");
     struct kv_result result = get_large_value(3);
     cr_assert_eq(result.status, KV_TXN_TOO_LARGE);
-    cr_assert_eq(result.number, 2, "the put's byte counts too");
+    cr_assert_eq(result.failed_position, 2, "the put's byte counts too");
     cr_assert_eq(fixture.state.group.rows_count, 1);
 }
 
@@ -292,18 +292,18 @@ Test(kv_txn, what_would_write_more_fails_as_a_whole)
 Test(kv_txn, a_repeat_returns_the_first_results_and_does_nothing)
 {
     put("n", "1");
-    add(TXN_THEN, COMMAND_INCR, "n", "")->by = 1;
+    add(TXN_THEN, COMMAND_INCR, "n", "")->increment = 1;
     struct kv_result first = run_keyed(7, 100);
     struct txn_result results[TXN_LIST_MAX];
     cr_assert_eq(results_of(&first, results), 1);
-    cr_assert_eq(results[0].number, 2);
+    cr_assert_eq(results[0].new_value, 2);
     put("n", "100");
     struct kv_result second = run_keyed(7, 100);
     cr_assert_eq(second.status, KV_TXN);
     cr_assert_eq(second.flags, KV_RESULT_REPLAYED);
     cr_assert_eq(second.revision, first.revision);
     cr_assert_eq(results_of(&second, results), 1);
-    cr_assert_eq(results[0].number, 2);
+    cr_assert_eq(results[0].new_value, 2);
     assert_value(&fixture, "n", "text/plain", "100");
 }
 
@@ -391,7 +391,7 @@ Test(kv_txn, replicas_are_equal_whether_a_request_waits_or_not)
         reset_txn();
         add(TXN_THEN, COMMAND_PUT, "a", "1");
         add(TXN_THEN, COMMAND_GET, "b", "");
-        add(TXN_THEN, COMMAND_INCR, "n", "")->by = 3;
+        add(TXN_THEN, COMMAND_INCR, "n", "")->increment = 3;
         cr_assert_eq(apply_unawaited(&fixture, key), TL_OK);
         struct kv_result unused;
         struct buf *body = txn_encode(txn);

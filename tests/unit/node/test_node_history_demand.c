@@ -125,7 +125,7 @@ static void delete_range(raft_group group, const char *start, const char *end_ke
 static void compact(uint64_t revision)
 {
     const struct command command = {
-        .type = COMMAND_COMPACT, .is_extended = true, .by = (int64_t)revision};
+        .type = COMMAND_COMPACT, .is_extended = true, .compact_revision = revision};
     cr_assert_eq(execute(NODE_DATA_GROUP, command).status, KV_REPLACED);
 }
 

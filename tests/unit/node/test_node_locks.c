@@ -107,8 +107,8 @@ Test(node_locks, a_keyed_transaction_does_not_wait_for_a_silent_leader)
         raft_id leader = leader_of(site, tablets[i]);
         for (uint32_t k = 0; k < CLUSTER_NODES; k++)
             cluster->sites[k].is_mute = cluster->sites[k].id == leader;
-        struct txn_op ops[] = {{.type = COMMAND_INCR, .key = bytes_of(KEY), .by = 1},
-                               {.type = COMMAND_INCR, .key = bytes_of(HOME_KEY), .by = 1}};
+        struct txn_op ops[] = {{.type = COMMAND_INCR, .key = bytes_of(KEY), .increment = 1},
+                               {.type = COMMAND_INCR, .key = bytes_of(HOME_KEY), .increment = 1}};
         struct buf *body = txn_encode(&(struct txn){.ops_count = {2, 0}, .ops = {ops, NULL}});
         struct write_op write_op;
         start(&write_op, site, NODE_ACROSS_TABLETS,
@@ -138,8 +138,7 @@ Test(node_locks, a_touch_that_has_waited_for_a_lock_precedes_the_tick)
 Test(node_locks, overlapping_readers_do_not_starve_a_revocation)
 {
     struct site *site = form(TABLET);
-    uint64_t lease =
-        (uint64_t)run(site, (struct command){.type = COMMAND_GRANT, .ttl_s = 60}).number;
+    uint64_t lease = run(site, (struct command){.type = COMMAND_GRANT, .ttl_s = 60}).lease_id;
     (void)run(site, (struct command){.type = COMMAND_PUT, .key = bytes_of(KEY), .lease = lease});
     cr_assert_eq(run_step(site, 1, COMMAND_GET), KV_PREPARED);
     struct write_op revocation, reader;
@@ -273,7 +272,7 @@ Test(node_locks, a_fetch_waits_only_for_exclusive_locks_on_its_keys)
 {
     struct site *site = form(TABLET);
     const struct command grant = {.type = COMMAND_GRANT, .ttl_s = 60};
-    uint64_t lease = (uint64_t)run(site, grant).number, other = (uint64_t)run(site, grant).number;
+    uint64_t lease = run(site, grant).lease_id, other = run(site, grant).lease_id;
     struct bytes key = bytes_of(KEY), before = bytes_of("s"), after = bytes_of("t");
     struct bytes folder = bytes_of("sto"), delimiter = bytes_of("o"), last = bytes_of("\xff");
     (void)run(site, (struct command){.type = COMMAND_PUT, .key = key, .lease = lease});

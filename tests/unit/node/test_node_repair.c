@@ -82,7 +82,7 @@ Test(node_formats, data_groups_copy_the_mark_of_group_0)
     struct site *leader = &cluster->sites[cluster_form(cluster)];
     put(leader, "old", "1");
     cr_assert_eq(status_of(leader).state.formats, FORMATS_OLDEST);
-    const struct command mark = {.type = COMMAND_MARK, .by = FORMATS_NEWEST};
+    const struct command mark = {.type = COMMAND_MARK, .format_version = FORMATS_NEWEST};
     struct write_op write_op;
     cr_assert_eq(write_op_start(&write_op, leader, command_encode(&mark), CLUSTER_S), TL_OK);
     node_write_cancel(leader->node, &write_op.write);

@@ -256,7 +256,7 @@ Test(node_rest, the_ticks_of_all_tablets_share_a_commit)
 
     for (uint32_t i = 1; i <= TABLETS_COUNT; i++) {
         const struct command command = {
-            .type = COMMAND_GRANT, .is_timed = true, .ttl_s = 86400, .by = i};
+            .type = COMMAND_GRANT, .is_timed = true, .ttl_s = 86400, .tag_tablet = i};
         ops[i].write = (struct node_write){.group = i,
                                            .entry = command_encode(&command),
                                            .deadline_ns = cluster->now_ns + TIMEOUT_NS,

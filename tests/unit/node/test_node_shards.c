@@ -787,7 +787,7 @@ Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
      * that the checkpoint must fail. */
     release.write = (struct node_write){
         .group = 1,
-        .entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .by = 7}),
+        .entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .checkpoint_id = 7}),
         .deadline_ns = cluster->now_ns + CLUSTER_S,
         .on_done = on_written,
         .context = &release,

@@ -70,11 +70,11 @@ static void step(raft_group group, enum command_type type, struct attempt_step s
     buf_release(value);
 }
 
-static void checkpoint(int64_t id)
+static void checkpoint(uint64_t id)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        execute(tablet, (struct command){.type = COMMAND_HOLD, .by = id});
-        execute(tablet, (struct command){.type = COMMAND_RELEASE, .by = id});
+        execute(tablet, (struct command){.type = COMMAND_HOLD, .checkpoint_id = id});
+        execute(tablet, (struct command){.type = COMMAND_RELEASE, .checkpoint_id = id});
     }
 }
 
@@ -88,7 +88,7 @@ static void form(uint32_t groups_count)
         cr_assert_eq(mkdir(path, 0700), 0);
         const struct snapshot_info info = {.group = group};
         cr_assert_eq(replay_open(path, &info, SIZE_MAX, &fault, &groups[group].table), TL_OK);
-        execute(group, (struct command){.type = COMMAND_MARK, .by = FORMATS_NEWEST});
+        execute(group, (struct command){.type = COMMAND_MARK, .format_version = FORMATS_NEWEST});
     }
 }
 
@@ -286,14 +286,14 @@ Test(recovery, the_whole_state_of_the_backup_is_used)
     step(1, COMMAND_PREPARE, (struct attempt_step){.id = id, .home = 24, .part = buf_bytes(part)});
     buf_release(part);
     step(2, COMMAND_RESOLVE, (struct attempt_step){.id = id});
-    execute(3, (struct command){.type = COMMAND_HOLD, .by = 8});
+    execute(3, (struct command){.type = COMMAND_HOLD, .checkpoint_id = 8});
     cr_assert_neq(replay_state(groups[2].table)->fence_us, 0);
     struct log_span backup = load_backup();
     step(1, COMMAND_FINISH, (struct attempt_step){.id = id, .outcome = ATTEMPT_THEN});
     put(3, "refused");
     cr_assert_eq(replay_state(groups[1].table)->rows_count, 1);
     cr_assert_eq(replay_state(groups[3].table)->rows_count, 0);
-    execute(3, (struct command){.type = COMMAND_RELEASE, .by = 8});
+    execute(3, (struct command){.type = COMMAND_RELEASE, .checkpoint_id = 8});
     checkpoint(9);
     recovery.target = present;
     cr_assert(apply(cut(&backup, &present)), "%s", recovery.error);
@@ -315,7 +315,7 @@ Test(recovery, a_restore_point_with_shards_must_be_one_checkpoint)
     form(BACKUP_GROUPS_MAX);
     struct log_span backup = load_backup();
     checkpoint(8);
-    execute(5, (struct command){.type = COMMAND_RELEASE, .by = 9});
+    execute(5, (struct command){.type = COMMAND_RELEASE, .checkpoint_id = 9});
     recovery.target = present;
     cr_assert(apply(cut(&backup, &present)));
     expect_no_result("not a checkpoint of group 5");

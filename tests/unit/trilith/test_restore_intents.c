@@ -74,7 +74,7 @@ static struct txn_op op(enum command_type type, const char *key)
     bool has_value = type == COMMAND_PUT || type == COMMAND_APPEND;
     return (struct txn_op){.type = type,
                            .key = bytes_of(key),
-                           .by = type == COMMAND_INCR ? 3 : 0,
+                           .increment = type == COMMAND_INCR ? 3 : 0,
                            .value = bytes_of(has_value ? "new" : "")};
 }
 

@@ -36,7 +36,8 @@ Test(command, encoding_is_the_documented_one)
 
 Test(command, a_type_without_a_row_is_refused_and_has_no_privilege)
 {
-    struct buf *entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .by = 1});
+    struct buf *entry =
+        command_encode(&(struct command){.type = COMMAND_RELEASE, .checkpoint_id = 1});
     cr_assert(accepts_command(entry_payload(entry)));
     for (uint32_t type = COMMAND_TYPES_COUNT + 1; type <= UINT8_MAX + 1; type++) {
         entry->data[ENTRY_HEADER_BYTES + 1] = (uint8_t)type;
@@ -74,7 +75,7 @@ Test(command, all_fields_are_read_back)
     cr_assert_eq(received.has_idempotency_key, sent->has_idempotency_key);
     cr_assert(hash_equal(received.idempotency_key, sent->idempotency_key));
     cr_assert(hash_equal(received.fingerprint, command_fingerprint(sent)));
-    cr_assert_eq(received.by, sent->by);
+    cr_assert_eq(received.raw_operand, sent->raw_operand);
     cr_assert_eq(received.origin, sent->origin);
     cr_assert_eq(received.causal_token_us, sent->causal_token_us);
     cr_assert_eq(received.value_bytes_max, sent->value_bytes_max);
@@ -202,7 +203,7 @@ Test(command, fingerprint_covers_what_is_asked)
     other.condition_revision++;
     cr_assert_not(same_fingerprint(&other));
     other = sample_command_value;
-    other.by++;
+    other.increment++;
     cr_assert_not(same_fingerprint(&other));
     other = sample_command_value;
     other.key = bytes_of("ston");
@@ -274,7 +275,7 @@ Test(kv_result, all_fields_are_read_back)
     cr_assert_eq(received.flags, sent->flags);
     cr_assert_eq(received.revision, sent->revision);
     cr_assert_eq(received.version, sent->version);
-    cr_assert_eq(received.number, sent->number);
+    cr_assert_eq(received.raw_number, sent->raw_number);
     cr_assert_eq(received.time_us, sent->time_us);
     cr_assert_eq(received.group_revision, sent->group_revision);
     cr_assert_eq(received.index, sent->index);

@@ -278,7 +278,7 @@ Test(forward_reply, is_the_documented_one_and_read_back)
     cr_assert_eq(reply.request_id, 12);
     cr_assert_eq(reply.err, TL_OK);
     cr_assert_eq(reply.result.status, sample_kv_result_value.status);
-    cr_assert_eq(reply.result.number, sample_kv_result_value.number);
+    cr_assert_eq(reply.result.raw_number, sample_kv_result_value.raw_number);
     cr_assert_eq(reply.result.index, sample_kv_result_value.index);
     assert_refuses_prefixes(payload_of(frame), accepts_forward_reply);
     assert_refuses_one_byte_more(payload_of(frame), accepts_forward_reply);

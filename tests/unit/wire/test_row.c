@@ -177,7 +177,7 @@ Test(record, all_fields_are_read_back)
         .result_flags = 6,
         .revision = 7,
         .version = 8,
-        .number = -9,
+        .raw_number = (uint64_t)-9,
         .results = bytes_of("results"),
     };
     uint8_t bytes[RECORD_BYTES + 7];
@@ -194,7 +194,7 @@ Test(record, all_fields_are_read_back)
     cr_assert_eq(received.result_flags, sent.result_flags);
     cr_assert_eq(received.revision, sent.revision);
     cr_assert_eq(received.version, sent.version);
-    cr_assert_eq(received.number, sent.number);
+    cr_assert_eq(received.raw_number, sent.raw_number);
 }
 
 Test(record, every_prefix_longer_source_and_flipped_bit_is_refused)

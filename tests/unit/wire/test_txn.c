@@ -38,7 +38,7 @@ static void assert_same_op(const struct txn_op *expected, const struct txn_op *a
 {
     cr_assert_eq(actual->type, expected->type);
     cr_assert_eq(actual->value_is_json, expected->value_is_json);
-    cr_assert_eq(actual->by, expected->by);
+    cr_assert_eq(actual->increment, expected->increment);
     cr_assert(bytes_equal(actual->key, expected->key));
     cr_assert(bytes_equal(actual->content_type, expected->content_type));
     cr_assert(bytes_equal(actual->value, expected->value));
@@ -338,7 +338,7 @@ Test(txn_result, is_the_documented_one_and_read_back)
     cr_assert_eq(received.status, sent->status);
     cr_assert_eq(received.revision, sent->revision);
     cr_assert_eq(received.version, sent->version);
-    cr_assert_eq(received.number, sent->number);
+    cr_assert_eq(received.raw_number, sent->raw_number);
     cr_assert(bytes_equal(received.content_type, sent->content_type));
     cr_assert(bytes_equal(received.value, sent->value));
     assert_refuses_prefixes(buf_bytes(buf), accepts_result);

@@ -19,7 +19,7 @@ const struct command sample_command_value = {
     .value_is_json = true,
     .has_idempotency_key = true,
     .idempotency_key = {0x1111111111111111u, 0x2222222222222222u},
-    .by = -1,
+    .increment = -1,
     .origin = 0x0807060504030201u,
     .causal_token_us = TIME_US - 1,
     .value_bytes_max = 1048576,
@@ -34,7 +34,7 @@ const struct kv_result sample_kv_result_value = {
     .flags = KV_RESULT_REPLAYED,
     .revision = 42,
     .version = 3,
-    .number = -5,
+    .new_value = -5,
     .time_us = TIME_US,
     .group_revision = 43,
     .index = 99,
@@ -65,7 +65,7 @@ const struct record sample_record_value = {
     .status = KV_REPLACED,
     .revision = 42,
     .version = 3,
-    .number = -5,
+    .raw_number = (uint64_t)-5,
 };
 
 const struct queue_item sample_queue_item_value = {
@@ -204,7 +204,7 @@ struct txn sample_txn_value(void)
                                            .content_type = bytes_of("application/json"),
                                            .value = bytes_of("[1]")};
     txn.ops[TXN_THEN][1] =
-        (struct txn_op){.type = COMMAND_INCR, .by = -2, .key = bytes_of("count")};
+        (struct txn_op){.type = COMMAND_INCR, .increment = -2, .key = bytes_of("count")};
     txn.ops[TXN_ELSE][0] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("a")};
     return txn;
 }
