@@ -1,41 +1,132 @@
 noinst_LIBRARIES += libhttp.a
 etcd_message_sources = src/http/etcd/message.c src/http/etcd/message.h src/http/etcd/message_json.c
 libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c $(etcd_message_sources)
-libhttp_a_SOURCES += src/http/admin/access_change.c src/http/admin/admin.h src/http/admin/arguments.c \
-    src/http/admin/faults.c src/http/admin/leader.c src/http/admin/log.c src/http/admin/maintenance.c \
-    src/http/admin/members.c src/http/admin/operation.c src/http/admin/restore.c src/http/admin/schedule.c \
-    src/http/admin/snapshots.c src/http/admin/tokens.c src/http/compat/causal.c src/http/compat/causal.h \
-    src/http/compat/compat.h src/http/compat/key_value_store.c src/http/compat/key_value_store.h \
-    src/http/compat/key_value_store_shard.c src/http/compat/key_value_store_view.c src/http/compat/keys.c \
-    src/http/compat/kvs.c src/http/etcd/auth.c src/http/etcd/call.c src/http/etcd/call.h src/http/etcd/cluster.c \
-    src/http/etcd/election.c src/http/etcd/errors.c src/http/etcd/etcd.h src/http/etcd/health.c src/http/etcd/keys.c \
-    src/http/etcd/kv.c src/http/etcd/lease.c src/http/etcd/list.c src/http/etcd/queue.c src/http/etcd/queue.h \
-    src/http/etcd/reads.c src/http/etcd/sorter.c src/http/etcd/sorter.h src/http/etcd/stream.c src/http/etcd/txn.c \
-    src/http/etcd/watch.c src/http/exchange/access.c src/http/exchange/audit.c src/http/exchange/control.c \
-    src/http/exchange/exchange.c src/http/exchange/exchange.h src/http/exchange/lease_check.c \
-    src/http/exchange/logins.c src/http/exchange/partners.c src/http/exchange/read.c src/http/exchange/renewal.c \
-    src/http/exchange/renewal.h src/http/exchange/request.c src/http/exchange/respond.c src/http/exchange/saturation.c \
-    src/http/exchange/saturation.h src/http/exchange/shared.c src/http/exchange/stream.c \
-    src/http/exchange/token_cache.c src/http/exchange/write.c src/http/kv/checkpoint.c src/http/kv/delete_range.c \
-    src/http/kv/kv.c src/http/kv/kv.h src/http/kv/leases.c src/http/kv/merge.c src/http/kv/merge.h \
-    src/http/kv/params.c src/http/kv/scan.c src/http/kv/txn.c src/http/kv/txn_parse.c src/http/kv/txn_parse.h \
-    src/http/kv/watch.c src/http/kv/watch_lines.c src/http/kv/watch_lines.h src/http/overview/cluster_events.c \
-    src/http/overview/cluster_events.h src/http/overview/event_file.c src/http/overview/event_file.h \
-    src/http/overview/inquirer.c src/http/overview/observer.c src/http/overview/overview.c \
-    src/http/overview/overview.h src/http/overview/recorder.c src/http/protocol/chunks.c src/http/protocol/chunks.h \
-    src/http/protocol/connection.c src/http/protocol/head.c src/http/protocol/head.h src/http/protocol/http1.c \
-    src/http/protocol/http2.c src/http/protocol/http2.h src/http/protocol/http2_head.c src/http/protocol/http2_head.h \
-    src/http/protocol/http2_memory.c src/http/protocol/http2_request.c src/http/protocol/http2_response.c \
-    src/http/protocol/http2_socket.c src/http/protocol/input.c src/http/protocol/preauth.c \
-    src/http/protocol/protocol.h src/http/protocol/socket.c src/http/protocol/tls.c src/http/protocol/transfer.c \
-    src/http/protocol/transfer.h src/http/router/browser.c src/http/router/router.c src/http/router/router.h \
-    src/http/status/cluster.c src/http/status/describe.c src/http/status/etcd_metrics.c src/http/status/health.c \
-    src/http/status/metrics.c src/http/status/metrics.h src/http/status/process_metrics.c \
-    src/http/status/shard_status.c src/http/status/shard_status.h src/http/status/shards.c src/http/status/shards.h \
-    src/http/status/status.c src/http/status/status.h src/http/status/ui.c src/http/syntax/failure.c \
-    src/http/syntax/failure.h src/http/syntax/items.c src/http/syntax/json.c src/http/syntax/json.h \
-    src/http/syntax/json_reader.c src/http/syntax/json_reader.h src/http/syntax/parse.c src/http/syntax/parse.h \
-    src/http/syntax/syntax.h src/http/syntax/text.c src/http/syntax/text.h
+
+libhttp_a_SOURCES += \
+    src/http/admin/access_change.c \
+    src/http/admin/admin.h \
+    src/http/admin/arguments.c \
+    src/http/admin/faults.c \
+    src/http/admin/leader.c \
+    src/http/admin/log.c \
+    src/http/admin/maintenance.c \
+    src/http/admin/members.c \
+    src/http/admin/operation.c \
+    src/http/admin/restore.c \
+    src/http/admin/schedule.c \
+    src/http/admin/snapshots.c \
+    src/http/admin/tokens.c
+
+libhttp_a_SOURCES += \
+    src/http/compat/causal.c src/http/compat/causal.h \
+    src/http/compat/compat.h \
+    src/http/compat/key_value_store.c src/http/compat/key_value_store.h \
+    src/http/compat/key_value_store_shard.c \
+    src/http/compat/key_value_store_view.c \
+    src/http/compat/keys.c \
+    src/http/compat/kvs.c
+
+libhttp_a_SOURCES += \
+    src/http/etcd/auth.c \
+    src/http/etcd/call.c src/http/etcd/call.h \
+    src/http/etcd/cluster.c \
+    src/http/etcd/election.c \
+    src/http/etcd/errors.c \
+    src/http/etcd/etcd.h \
+    src/http/etcd/health.c \
+    src/http/etcd/keys.c \
+    src/http/etcd/kv.c \
+    src/http/etcd/lease.c \
+    src/http/etcd/list.c \
+    src/http/etcd/queue.c src/http/etcd/queue.h \
+    src/http/etcd/reads.c \
+    src/http/etcd/sorter.c src/http/etcd/sorter.h \
+    src/http/etcd/stream.c \
+    src/http/etcd/txn.c \
+    src/http/etcd/watch.c
+
+libhttp_a_SOURCES += \
+    src/http/exchange/access.c \
+    src/http/exchange/audit.c \
+    src/http/exchange/control.c \
+    src/http/exchange/exchange.c src/http/exchange/exchange.h \
+    src/http/exchange/lease_check.c \
+    src/http/exchange/logins.c \
+    src/http/exchange/partners.c \
+    src/http/exchange/read.c \
+    src/http/exchange/renewal.c src/http/exchange/renewal.h \
+    src/http/exchange/request.c \
+    src/http/exchange/respond.c \
+    src/http/exchange/saturation.c src/http/exchange/saturation.h \
+    src/http/exchange/shared.c \
+    src/http/exchange/stream.c \
+    src/http/exchange/token_cache.c \
+    src/http/exchange/write.c
+
+libhttp_a_SOURCES += \
+    src/http/kv/checkpoint.c \
+    src/http/kv/delete_range.c \
+    src/http/kv/kv.c src/http/kv/kv.h \
+    src/http/kv/leases.c \
+    src/http/kv/merge.c src/http/kv/merge.h \
+    src/http/kv/params.c \
+    src/http/kv/scan.c \
+    src/http/kv/txn.c \
+    src/http/kv/txn_parse.c src/http/kv/txn_parse.h \
+    src/http/kv/watch.c \
+    src/http/kv/watch_lines.c src/http/kv/watch_lines.h
+
+libhttp_a_SOURCES += \
+    src/http/overview/cluster_events.c src/http/overview/cluster_events.h \
+    src/http/overview/event_file.c src/http/overview/event_file.h \
+    src/http/overview/inquirer.c \
+    src/http/overview/observer.c \
+    src/http/overview/overview.c src/http/overview/overview.h \
+    src/http/overview/recorder.c
+
+libhttp_a_SOURCES += \
+    src/http/protocol/chunks.c src/http/protocol/chunks.h \
+    src/http/protocol/connection.c \
+    src/http/protocol/head.c src/http/protocol/head.h \
+    src/http/protocol/http1.c \
+    src/http/protocol/http2.c src/http/protocol/http2.h \
+    src/http/protocol/http2_head.c src/http/protocol/http2_head.h \
+    src/http/protocol/http2_memory.c \
+    src/http/protocol/http2_request.c \
+    src/http/protocol/http2_response.c \
+    src/http/protocol/http2_socket.c \
+    src/http/protocol/input.c \
+    src/http/protocol/preauth.c \
+    src/http/protocol/protocol.h \
+    src/http/protocol/socket.c \
+    src/http/protocol/tls.c \
+    src/http/protocol/transfer.c src/http/protocol/transfer.h
+
+libhttp_a_SOURCES += \
+    src/http/router/browser.c \
+    src/http/router/router.c src/http/router/router.h
+
+libhttp_a_SOURCES += \
+    src/http/status/cluster.c \
+    src/http/status/describe.c \
+    src/http/status/etcd_metrics.c \
+    src/http/status/health.c \
+    src/http/status/metrics.c src/http/status/metrics.h \
+    src/http/status/process_metrics.c \
+    src/http/status/shard_status.c src/http/status/shard_status.h \
+    src/http/status/shards.c src/http/status/shards.h \
+    src/http/status/status.c src/http/status/status.h \
+    src/http/status/ui.c
+
+libhttp_a_SOURCES += \
+    src/http/syntax/failure.c src/http/syntax/failure.h \
+    src/http/syntax/items.c \
+    src/http/syntax/json.c src/http/syntax/json.h \
+    src/http/syntax/json_reader.c src/http/syntax/json_reader.h \
+    src/http/syntax/parse.c src/http/syntax/parse.h \
+    src/http/syntax/syntax.h \
+    src/http/syntax/text.c src/http/syntax/text.h
+
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
     $(PROTOBUF_C_CFLAGS)
 EXTRA_DIST += $(ui_files)

@@ -19,10 +19,18 @@ static void list_insert(struct admission_list *list, struct admission_link *next
                         struct admission_link *link)
 {
     TL_ASSERT(!link->is_linked);
-    struct admission_link **previous = next != NULL ? &next->previous : &list->last;
-    *link = (struct admission_link){.previous = *previous, .next = next, .is_linked = true};
-    *(*previous != NULL ? &(*previous)->next : &list->first) = link;
-    *previous = link;
+    struct admission_link *previous = next != NULL ? next->previous : list->last;
+    *link = (struct admission_link){.previous = previous, .next = next, .is_linked = true};
+    if (previous != NULL) {
+        previous->next = link;
+    } else {
+        list->first = link;
+    }
+    if (next != NULL) {
+        next->previous = link;
+    } else {
+        list->last = link;
+    }
 }
 
 static void list_append(struct admission_list *list, struct admission_link *link)
@@ -33,8 +41,16 @@ static void list_append(struct admission_list *list, struct admission_link *link
 static void list_remove(struct admission_list *list, struct admission_link *link)
 {
     if (!link->is_linked) return;
-    *(link->previous != NULL ? &link->previous->next : &list->first) = link->next;
-    *(link->next != NULL ? &link->next->previous : &list->last) = link->previous;
+    if (link->previous != NULL) {
+        link->previous->next = link->next;
+    } else {
+        list->first = link->next;
+    }
+    if (link->next != NULL) {
+        link->next->previous = link->previous;
+    } else {
+        list->last = link->previous;
+    }
     link->is_linked = false;
 }
 

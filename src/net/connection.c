@@ -79,7 +79,9 @@ struct peer_connection *connection_create(struct transport *transport,
     connection->users_count = 1;
 
     connection->next = transport->connections;
-    if (connection->next != NULL) connection->next->previous = connection;
+    if (connection->next != NULL) {
+        connection->next->previous = connection;
+    }
     transport->connections = connection;
     pump_hold(transport->pump);
     return connection;

@@ -139,9 +139,14 @@ static bool list_remove(struct peer_connection **list, struct peer_connection *c
 
 void transport_forget(struct transport *transport, struct peer_connection *connection)
 {
-    struct peer_connection *previous = connection->previous;
-    *(previous != NULL ? &previous->next : &transport->connections) = connection->next;
-    if (connection->next != NULL) connection->next->previous = previous;
+    if (connection->previous != NULL) {
+        connection->previous->next = connection->next;
+    } else {
+        transport->connections = connection->next;
+    }
+    if (connection->next != NULL) {
+        connection->next->previous = connection->previous;
+    }
     if (connection->is_dirty) {
         bool is_found = list_remove(&transport->dirty, connection) ||
                         list_remove(&transport->dirty_later, connection);

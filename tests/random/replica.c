@@ -322,7 +322,11 @@ static void copy_table(struct replica *source, const char *dir)
 void replica_install(struct replica *replica, struct replica *source)
 {
     if (views_base(source->views) < TL_MAX(views_base(replica->views), 1u)) return;
-    ++*(source == replica ? &replica->run->totals->defrags : &replica->run->totals->snapshots);
+    if (source == replica) {
+        replica->run->totals->defrags++;
+    } else {
+        replica->run->totals->snapshots++;
+    }
     replica->table_number++;
     copy_table(source, make_table_dir(replica));
 

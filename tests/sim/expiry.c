@@ -220,7 +220,11 @@ static void check_expiries(struct sim *sim, raft_group group, raft_term term, ui
         const struct model_expiry *expired = &model->expiries[i];
         uint64_t number = model_step(model, expired->ttl_index)->origin;
         uint64_t lived_ns = real_ns - TL_MIN(real_ns, sim->attempts[number - 1].begun_real_ns);
-        *(expired->is_lease ? &counters->leases_expired : &counters->keys_expired) += 1;
+        if (expired->is_lease) {
+            counters->leases_expired++;
+        } else {
+            counters->keys_expired++;
+        }
         counters->expiries_after_election +=
             sim->ghosts[group].entries[expired->ttl_index - 1].term != term;
         if (lived_ns >= expired->ttl_s * SIM_S) continue;

@@ -36,7 +36,11 @@ static bool has_headroom(const struct mem_disk *disk)
 static void fill_map(struct sim *sim, struct sim_node *node)
 {
     bool is_log = prng_chance(&sim->more_random, 300000) && has_headroom(node->disk);
-    *(is_log ? &node->disk->log_map_bytes : &node->disk->table_map_bytes) = SIM_MAP_BYTES;
+    if (is_log) {
+        node->disk->log_map_bytes = SIM_MAP_BYTES;
+    } else {
+        node->disk->table_map_bytes = SIM_MAP_BYTES;
+    }
     for (uint32_t i = 0; i < node->disk->tables_count; i++) {
         uint64_t bytes = mem_table_bytes(&node->disk->tables[i]);
         sim->full.table_bytes = TL_MAX(sim->full.table_bytes, bytes);

@@ -721,7 +721,11 @@ static void settle_writes(struct sim *sim, struct sim_node *node)
         for (struct node_log_batch *batch = lists[i]; batch != NULL; batch = batch->next) {
             is_kept = is_kept && prng_chance(&sim->disk_random, 500000);
             if (is_kept) commit_batch(sim, node, batch);
-            *(is_kept ? &counters->commits_kept : &counters->commits_lost) += 1;
+            if (is_kept) {
+                counters->commits_kept++;
+            } else {
+                counters->commits_lost++;
+            }
         }
     }
     if (node->flush == NULL || node->flush_is_durable) return;

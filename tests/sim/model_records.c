@@ -58,7 +58,11 @@ static void evict_records(struct model *model, uint64_t time_us, const struct co
         bool is_young = time_us <= since_us(model, oldest) + RECORD_KEEP_MIN_US;
         if (!is_old && (is_young || command == NULL || count_evictions(model, command) == 0)) break;
         model->records_first = (size_t)(oldest - model->records) + 1;
-        *(oldest->sequence != 0 ? &model->sessions_count : &model->plain_count) -= 1;
+        if (oldest->sequence != 0) {
+            model->sessions_count--;
+        } else {
+            model->plain_count--;
+        }
         model->evictions_count++;
         model->session_evictions_count += oldest->sequence != 0;
     }
@@ -75,7 +79,11 @@ static void store_record(struct model *model, struct model_record *old, struct m
     if (is_moved) {
         old->has_moved = true;
     } else {
-        *(record.sequence != 0 ? &model->sessions_count : &model->plain_count) += 1;
+        if (record.sequence != 0) {
+            model->sessions_count++;
+        } else {
+            model->plain_count++;
+        }
     }
     model->records = model_grow(model->records, model->records_count, &model->records_capacity,
                                 sizeof *model->records);

@@ -225,7 +225,11 @@ static bool check_lease_item(struct table_check *check, const struct mem_table_i
     uint64_t id;
     struct bytes key;
     if (!lease_key_parse(buf_bytes(item->key), &id, &key)) return false;
-    *(key.count > 0 ? &check->attachments_count : &check->leases_count) += 1;
+    if (key.count > 0) {
+        check->attachments_count++;
+    } else {
+        check->leases_count++;
+    }
     if (key.count > 0) return expiry_in_model(check, key).lease == id;
     if (item->is_damaged) return true;
     struct lease lease;

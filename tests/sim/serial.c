@@ -195,7 +195,11 @@ static void record_resolve(struct sim *sim, const struct command *command,
                            const struct kv_result *result)
 {
     struct sim_counters *counters = &sim->result->counters;
-    *(result->status == KV_TXN ? &counters->resolved_commits : &counters->resolved_aborts) += 1;
+    if (result->status == KV_TXN) {
+        counters->resolved_commits++;
+    } else {
+        counters->resolved_aborts++;
+    }
     if (sim->swarm.is_undisturbed && sim->now_ns > STARTED_NS)
         sim_fail(sim, "[110] an attempt needs a RESOLVE in a cluster without faults");
     struct attempt_id id = attempt_step_of(command).id;

@@ -10,7 +10,8 @@
 
 #define TL_LIST(list_struct, item_struct) \
     struct list_struct {                  \
-        struct item_struct *first, *last; \
+        struct item_struct *first;        \
+        struct item_struct *last;         \
     }
 
 /* Defines <list_struct>_push() and <list_struct>_remove() for a struct with the fields `first` and
@@ -20,7 +21,11 @@
     {                                                                                    \
         item->next = NULL;                                                               \
         item->previous = list->last;                                                     \
-        *(list->last != NULL ? &list->last->next : &list->first) = item;                 \
+        if (list->last != NULL) {                                                        \
+            list->last->next = item;                                                     \
+        } else {                                                                         \
+            list->first = item;                                                          \
+        }                                                                                \
         list->last = item;                                                               \
     }                                                                                    \
                                                                                          \
@@ -28,8 +33,16 @@
     {                                                                                    \
         TL_ASSERT(item->previous != NULL || list->first == item);                        \
         TL_ASSERT(item->next != NULL || list->last == item);                             \
-        *(item->previous != NULL ? &item->previous->next : &list->first) = item->next;   \
-        *(item->next != NULL ? &item->next->previous : &list->last) = item->previous;    \
+        if (item->previous != NULL) {                                                    \
+            item->previous->next = item->next;                                           \
+        } else {                                                                         \
+            list->first = item->next;                                                    \
+        }                                                                                \
+        if (item->next != NULL) {                                                        \
+            item->next->previous = item->previous;                                       \
+        } else {                                                                         \
+            list->last = item->previous;                                                 \
+        }                                                                                \
         item->next = NULL;                                                               \
         item->previous = NULL;                                                           \
     }                                                                                    \

@@ -6,9 +6,10 @@
  *             on time, a burst of TLS handshakes would delay heartbeats and cause an election.
  * Thread:     the loop thread.
  * Ownership:  an entry is a field of its connection. Zeroed structs are valid and empty.
- * Limits:     They get ADMISSION_TURN_NS of each turn. After a burst of ADMISSION_BURST_NS,
- *             they get ADMISSION_SHARE_PERCENT of the elapsed time. The time of a connection that
- *             authenticates is refunded, so the share does not limit legitimate clients.
+ * Limits:     Preauth connections get ADMISSION_TURN_NS of each turn. After a burst of
+ *             ADMISSION_BURST_NS, they get ADMISSION_SHARE_PERCENT of the elapsed time. The time of
+ *             a connection that authenticates is refunded, so the share does not limit legitimate
+ *             clients.
  */
 
 #ifndef TL_ADMISSION_H

@@ -375,8 +375,12 @@ static struct scan_range range_to_ask(struct scan *scan)
     struct scan_range range = scan->page.range;
     const struct merge *merge = scan->merge;
     if (!merge->is_cut) return range;
-    *(range.is_reverse ? &range.start : &range.end) =
-        key_copy_set(&scan->key, merge->pool, merge->last);
+    struct bytes last = key_copy_set(&scan->key, merge->pool, merge->last);
+    if (range.is_reverse) {
+        range.start = last;
+    } else {
+        range.end = last;
+    }
     return range;
 }
 

@@ -253,7 +253,8 @@ void http_preauth_admit(struct http_connection *connection);
  * REFUSAL_NONE, which an admitted connection always gets. */
 enum refusal http_preauth_identify(struct http_connection *connection,
                                    const struct http_request *request);
-/* Evicts the main port's oldest preauth connection of the busiest address. There must be one. */
+/* Evicts the main port's oldest preauth connection of the address that has the most. There must
+ * be one. */
 void http_preauth_evict_one(struct http_server *server);
 /* Returns whether the first bytes of a preauth connection may be read. Otherwise they begin a TLS
  * handshake for which there is no memory, and the connection is parked until there is. */

@@ -505,8 +505,16 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
         previous = previous->previous;
     write->previous = previous;
     write->next = previous != NULL ? previous->next : writes->locked.first;
-    *(previous != NULL ? &previous->next : &writes->locked.first) = write;
-    *(write->next != NULL ? &write->next->previous : &writes->locked.last) = write;
+    if (previous != NULL) {
+        previous->next = write;
+    } else {
+        writes->locked.first = write;
+    }
+    if (write->next != NULL) {
+        write->next->previous = write;
+    } else {
+        writes->locked.last = write;
+    }
     write_check(node, write);
 
     if (writes->locked_count++ == 0) writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;

@@ -46,7 +46,11 @@ static enum tl_err push(struct outbox *outbox, const struct outbox_entry *fields
         return TL_ERR_CORRUPT;
     }
 
-    *(outbox->last != NULL ? &outbox->last->next : &outbox->first) = entry;
+    if (outbox->last != NULL) {
+        outbox->last->next = entry;
+    } else {
+        outbox->first = entry;
+    }
     outbox->last = entry;
     outbox->count++;
     outbox->bytes += entry_bytes(buf->count);
@@ -123,7 +127,11 @@ void outbox_remove(struct outbox *outbox, uint64_t number)
         entry = entry->next;
     }
     TL_ASSERT(entry != NULL);
-    *(before != NULL ? &before->next : &outbox->first) = entry->next;
+    if (before != NULL) {
+        before->next = entry->next;
+    } else {
+        outbox->first = entry->next;
+    }
     if (outbox->last == entry) outbox->last = before;
     outbox->count--;
     outbox->bytes -= entry_bytes(entry->buf->count);

@@ -653,7 +653,11 @@ void node_count_request(struct node *node, raft_group tablet, bool is_write)
 {
     (void)node;
     struct node_tablet_status *status = &fake.tablets[tablet - 1];
-    *(is_write ? &status->writes_per_s : &status->reads_per_s) += 1;
+    if (is_write) {
+        status->writes_per_s++;
+    } else {
+        status->reads_per_s++;
+    }
 }
 
 bool node_defers_reads(const struct node *node, raft_group group, enum node_consistency consistency)

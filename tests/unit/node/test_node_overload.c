@@ -75,7 +75,11 @@ static struct tally write_for(uint32_t seconds)
             }
             cr_assert(client->err == TL_OK || client->err == TL_ERR_STALLED, "%s",
                       tl_err_name(client->err));
-            *(client->err == TL_OK ? &tally.puts_per_s : &tally.refused_count) += 1;
+            if (client->err == TL_OK) {
+                tally.puts_per_s++;
+            } else {
+                tally.refused_count++;
+            }
             char key[16];
             (void)snprintf(key, sizeof key, "k%07u", number++);
             struct buf *entry = write_op_entry(key, key, false, 0, 0);
