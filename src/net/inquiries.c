@@ -68,7 +68,7 @@ void inquiry_on_frame(struct peer_connection *connection, struct bytes payload)
         return;
     }
     if (!is_from_member(transport, &inquiry)) {
-        connection_reject(connection, NULL, "inquiry_of_stranger");
+        connection_reject(connection, NULL, "preauth_inquiry");
         return;
     }
 

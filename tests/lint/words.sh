@@ -3,8 +3,8 @@
 set -eu
 cd "${srcdir:-.}"
 terms='answer(s|ed|ing)?|births?|crowd(s|ed)?|newcomers?|strangers?|rooms?|is_right|carry_out|given_up'
-# Messages and metrics that may contain a banned word, because users' scripts may depend on their exact text.
-allowed='Socket address does not answer|(trilith_|")http_strangers|"inquiry_of_stranger"'
+# A message that may contain a banned word, because users' scripts may depend on its exact text.
+allowed='Socket address does not answer'
 
 search() { # Arguments: the options and the pattern for grep.
     find src include tests bench -type f ! -name words.sh ! -path '*/corpus/*' |

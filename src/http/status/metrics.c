@@ -884,15 +884,15 @@ static void add_http(struct text *text, const struct http_server *server)
     add_gauge(text, "http_connections", "Connections open.", server->connections_count);
     add_gauge(text, "logins_waiting", "Logins and new passwords that wait for a hash.",
               logins_count(server));
-    add_gauge(text, "http_strangers", "Connections that have not presented valid credentials.",
-              server->preauth_count);
-    add_gauge(text, "http_strangers_bytes", "Memory of these connections.", server->preauth_bytes);
-    add_counter(text, "http_strangers_evicted_total",
+    add_gauge(text, "http_preauth_connections",
+              "Connections that have not presented valid credentials.", server->preauth_count);
+    add_gauge(text, "http_preauth_bytes", "Memory of these connections.", server->preauth_bytes);
+    add_counter(text, "http_preauth_evicted_total",
                 "Connections without valid credentials that were closed at one of their limits.",
                 counters->preauth_evicted_count);
-    add_head(text, "http_strangers_seconds_total", "counter",
+    add_head(text, "http_preauth_seconds_total", "counter",
              "Time of the loop's thread for connections without valid credentials.");
-    text_printf(text, "trilith_http_strangers_seconds_total %.6f\n",
+    text_printf(text, "trilith_http_preauth_seconds_total %.6f\n",
                 (double)counters->preauth_ns * 1e-9);
 
     add_gauge(text, "http_waiting", "Requests that wait for the node.",

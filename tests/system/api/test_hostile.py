@@ -648,7 +648,7 @@ def test_2000_clients_with_tokens_connect_at_once(cluster, node):
         return [line for line, _ in results]
 
     wait_for(
-        lambda: node.metrics().get("trilith_http_strangers", 0) < 10,
+        lambda: node.metrics().get("trilith_http_preauth_connections", 0) < 10,
         60,
         "the outsiders of earlier attacks to be closed",
         node,

@@ -178,7 +178,7 @@ def test_the_api_with_tls_tokens_and_certificates(new_cluster):
         for _ in range(200):
             client.begin(fields_of("PUT", "/v1/kv/a"), bytes(10000), is_complete=False)
         client.sync()
-        assert MIB // 4 < node.metrics()["trilith_http_strangers_bytes"] < 3 * MIB // 4
+        assert MIB // 4 < node.metrics()["trilith_http_preauth_bytes"] < 3 * MIB // 4
 
     # A secured node closes a plaintext connection at the first request that is not a health check.
     with Client(node) as client:

@@ -239,7 +239,7 @@ def test_a_flood_of_one_port_displaces_no_client_of_the_other(new_cluster, secur
         for _ in range(files):
             with contextlib.suppress(ConnectionError):
                 stack.enter_context(connect(node.public)).sendall(head("GET", "/metrics"))
-        wait_metric(node, "trilith_http_strangers_evicted_total", files - SCRAPERS_MAX)
+        wait_metric(node, "trilith_http_preauth_evicted_total", files - SCRAPERS_MAX)
         expect(client.request("PUT", "/v1/kv/a"), 201)
 
         scraper = stack.enter_context(Session(node.public, None))

@@ -701,7 +701,7 @@ def test_unread_responses_do_not_block_a_client(new_cluster):
 
             def held_bytes():
                 metrics = monitor.request("GET", "/metrics").body
-                return int(re.search(rb"\ntrilith_http_strangers_bytes (\d+)", metrics)[1])
+                return int(re.search(rb"\ntrilith_http_preauth_bytes (\d+)", metrics)[1])
 
             wait_for(lambda: held_bytes() > 10 * MIB, 20, "the responses to fill the memory", node)
         began = time.monotonic()
@@ -709,7 +709,7 @@ def test_unread_responses_do_not_block_a_client(new_cluster):
             expect(session.request("GET", "/v1/status"), 200)
         seconds = time.monotonic() - began
         at_most("a new client's first request beside unread responses", seconds, 1, " s")
-        wait_metric(node, "trilith_http_strangers_evicted_total", 1)
+        wait_metric(node, "trilith_http_preauth_evicted_total", 1)
         stop(node)
 
 
