@@ -51,7 +51,7 @@ bool client_tls_describe_failure(const char *endpoint, CURLcode code, const char
                     strstr(error, "record layer failure") != NULL;
     if (code != CURLE_SSL_CONNECT_ERROR || !is_plain) return false;
     (void)snprintf(response->message, sizeof response->message,
-                   "%s: the node has no TLS; " CLIENT_ADVICE_PLAIN, endpoint);
+                   "%s: the node does not use TLS; " CLIENT_ADVICE_PLAIN, endpoint);
     return true;
 }
 

@@ -230,7 +230,8 @@ function describeLimit({isSharded, canLose, groups, shards}, isTroubled) {
         limiting[0].id === MEMBERS_GROUP && "the membership group (group 0)",
         ids.length > 0 && `${ids.length === 1 ? "shard" : "shards"} ${list(ids)}`,
     ];
-    return ["note", `The tolerance is limited by ${names.filter(Boolean).join(" and by ")}.`];
+    const limits = names.filter(Boolean).join(" and by ");
+    return ["note", `The number of nodes that may fail is limited by ${limits}.`];
 }
 
 function describeMustReturn({groups}) {
@@ -258,7 +259,7 @@ function describeZones({survivesZoneLoss}, isTroubled) {
     if (survivesZoneLoss === null || (survivesZoneLoss && isTroubled)) return null;
     return survivesZoneLoss
         ? ["note", "No group depends on a single zone."]
-        : ["warn", "There is a zone whose loss the cluster does not survive."];
+        : ["warn", "The cluster would not survive the loss of one of its zones."];
 }
 
 function describeBackup({name, last}) {

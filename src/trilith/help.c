@@ -17,20 +17,24 @@ static const char prologue[] =
     "Reads, writes and manages a cluster of Trilith, a key/value database.";
 
 static const char epilogue[] =
-    "`trilith VERB --help` shows the options of a verb. -- ends the options, so a\n"
-    "key or a value that begins with - can follow it. put, append and txn read\n"
-    "standard input if their last argument is - or is missing.\n"
+    "`trilith VERB --help` shows the options of a verb. If a key or a value begins\n"
+    "with -, write -- before it to end the options. The verbs put, append and txn\n"
+    "read standard input if their last argument is - or is missing.\n"
     "\n"
-    "A verb prints JSON only with -o json. In a pipe, it prints its bare value,\n"
-    "number or keys if it has such a result, and otherwise its table.\n"
+    "In a pipe, a verb whose result is a value, a number or a list of keys prints\n"
+    "only that result. Other verbs print their usual table. For JSON, use -o json.\n"
     "\n"
-    "Endpoints also come from TRILITH_ENDPOINTS, and credentials from\n"
+    "You can also set the endpoints with TRILITH_ENDPOINTS, and the credentials with\n"
+    ""
     "TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_SECRET_FILE, TRILITH_CLIENT_CERT and\n"
-    "TRILITH_CLIENT_KEY. With credentials, every endpoint uses TLS unless it\n"
-    "begins with http://. Without endpoints, the nodes and the credentials come\n"
-    "from " NODE_CONFIG_PATH " if it can be read and has an address, or\n"
-    "else from " NODE_CONFIG_INSTANCES ".\n"
-    "Otherwise the endpoint is 127.0.0.1:8081.\n"
+    "TRILITH_CLIENT_KEY. If you give credentials, every endpoint uses TLS unless it\n"
+    "begins with http://.\n"
+    "\n"
+    "If you give no endpoints, trilith uses the first of these that it finds:\n"
+    "  1. the node and the credentials in " NODE_CONFIG_PATH ", if that file\n"
+    "     is readable and sets an address\n"
+    "  2. the nodes and the credentials in " NODE_CONFIG_INSTANCES "\n"
+    "  3. the endpoint 127.0.0.1:8081\n"
     "\n"
     "A TIME is a whole number with a unit: 500ms, 30s, 5m, 2h or 7d. Without a unit\n"
     "it is in seconds, or in milliseconds for `fault`. For the archive, --until and\n"
@@ -61,7 +65,7 @@ static const struct {
     {"log", OPTION_LIMIT, "show N entries (20)", NULL},
     {"status", OPTION_GROUP, "show the replicas of this Raft group in detail", NULL},
     {"log", OPTION_GROUP, "the Raft group (1)", NULL},
-    {"lock", OPTION_TTL, "how long the lock outlasts a holder that has died (10s)", NULL},
+    {"lock", OPTION_TTL, "how long the lock stays held if its holder dies (10s)", NULL},
     {"log", OPTION_ALL, "verify the log of every member, and compare the logs", NULL},
     {"backup verify restore recover", OPTION_AT,
      "with --archive, the backup or restore point of this name in `archive list`", "NAME"},

@@ -32,8 +32,8 @@ static const struct {
     [SETTING_LISTEN] = {"listen",
                         "HOST:PORT|IP",
                         {NULL, NULL},
-                        "Where to listen for HTTP. A host name means all of its local "
-                        "addresses; an IP address without a port uses the port of "
+                        "Where to listen for HTTP. With a host name, the node listens on all local "
+                        "addresses of that name. An IP address without a port uses the port of "
                         "--address (default: --address)"},
     [SETTING_PEER_LISTEN] = {"peer-listen",
                              "HOST:PORT",
@@ -52,20 +52,22 @@ static const struct {
     [SETTING_SHARDS] = {"shards",
                         "N",
                         {"SHARD_COUNT", NULL},
-                        "Form a cluster with N shards, 1 to 24; with more than one, "
-                        "each shard needs two nodes. The cluster can be resharded "
-                        "later. Even with 1, it does not have etcd's API"},
-    [SETTING_REPLICAS] = {"replicas",
-                          "K",
-                          {"K", NULL},
-                          "Instead of --shards: form a cluster with shards of at most K "
-                          "nodes; the number of shards follows the number of nodes. "
-                          "Without --view and --join, the node waits to be added to a "
-                          "running cluster"},
-    [SETTING_JOIN] = {"join",
-                      "HOST:PORT[/PEERPORT]",
-                      {NULL, NULL},
-                      "Instead of --view: join the running cluster to which this member belongs"},
+                        "Form a cluster with N shards, from 1 to 24. With more than one shard, "
+                        "each needs two nodes. You can change the number later. Such a cluster "
+                        "does not serve etcd's API, even with one shard"},
+    [SETTING_REPLICAS] =
+        {"replicas",
+         "K",
+         {"K", NULL},
+         "Form a cluster whose shards have at most K nodes each, so that the number of shards "
+         "follows the number of nodes; use this instead of --shards. "
+         "Without --view and --join, the node waits to be added to a "
+         "running cluster"},
+    [SETTING_JOIN] =
+        {"join",
+         "HOST:PORT[/PEERPORT]",
+         {NULL, NULL},
+         "Join a running cluster through one of its members; use this instead of --view"},
     [SETTING_ZONE] = {"zone",
                       "NAME",
                       {NULL, NULL},
@@ -74,25 +76,27 @@ static const struct {
     [SETTING_NON_VOTING] = {"non-voting",
                             NULL,
                             {NULL, NULL},
-                            "Become a member that has all data but counts for no quorum, for local "
-                            "reads and watches at another site; not with shards"},
+                            "Keep a copy of all data without voting, for example to serve local "
+                            "reads and watches at another site. Not available with shards"},
     [SETTING_REPLACE_AFTER] =
         {"replace-after",
          "TIME",
          {NULL, NULL},
-         "With --shards: replace a member that has been down or unhealthy for so long. 0 never "
-         "does, and in any cluster keeps new nodes from getting the votes of dead ones (10m; 0 "
+         "In a cluster with shards, replace a member that has been down or unhealthy for this "
+         "long. 0 turns replacement off. In any cluster, 0 also stops new nodes from taking over "
+         "the votes of dead ones (10m; 0 "
          "with SOCKET_ADDRESS)"},
-    [SETTING_REMOVE_AFTER] = {"remove-after",
-                              "TIME",
-                              {NULL, NULL},
-                              "Remove a member that has been down for so long, at least "
-                              "--replace-after, and has no vote any more; 0 never does (0)"},
+    [SETTING_REMOVE_AFTER] =
+        {"remove-after",
+         "TIME",
+         {NULL, NULL},
+         "Remove a member that has lost its vote and has been down for this long. The time must be "
+         "at least --replace-after; 0 turns removal off (0)"},
     [SETTING_AWAIT_RESTORE] = {"await-restore",
                                NULL,
                                {NULL, NULL},
-                               "Serve no keys until `trilith restore` has filled the new cluster; "
-                               "no effect after that"},
+                               "Serve no keys until `trilith restore` has filled the new cluster. "
+                               "After that, the option has no effect"},
     [SETTING_SECRET_FILE] = {"secret-file",
                              "FILE",
                              {NULL, NULL},
@@ -114,8 +118,8 @@ static const struct {
         {"tls-client-ca",
          "FILE",
          {NULL, NULL},
-         "PEM certificates of the CAs whose client certificates are accepted instead of tokens; "
-         "a password over TLS then needs such a certificate"},
+         "PEM certificates of the CAs whose client certificates are accepted instead of tokens. A "
+         "client that logs in with a password over TLS must then present such a certificate too"},
     [SETTING_ALLOW_PLAIN_HTTP] =
         {"allow-plain-http",
          NULL,
@@ -159,34 +163,35 @@ static const struct {
                                   NULL,
                                   {NULL, NULL},
                                   "Do not read and verify the tables after the start"},
-    [SETTING_DEFRAG_AFTER] =
-        {"defrag-after",
+    [SETTING_DEFRAG_AFTER] = {"defrag-after",
+                              "TIME",
+                              {NULL, NULL},
+                              "Rewrite a table once most of its pages have been free for this "
+                              "long; 0 turns this off (10m)"},
+    [SETTING_REQUEST_TIMEOUT] =
+        {"request-timeout",
          "TIME",
          {NULL, NULL},
-         "Rewrite a table that has been mostly free pages for this time; 0 for never (10m)"},
-    [SETTING_REQUEST_TIMEOUT] = {"request-timeout",
-                                 "TIME",
-                                 {NULL, NULL},
-                                 "Maximum time until a request gets a response (5s)"},
+         "How long a request may take before the node responds with an error (5s)"},
     [SETTING_WATCH_PROGRESS_INTERVAL] = {"watch-progress-interval",
                                          "TIME",
                                          {NULL, NULL},
-                                         "Time between two notifications of an idle watch with "
-                                         "progress_notify in etcd's API (30s)"},
+                                         "How often an idle watch of etcd's API gets a "
+                                         "notification, if it has set progress_notify (30s)"},
     [SETTING_START_TIMEOUT] =
         {"start-timeout",
          "TIME",
          {NULL, NULL},
          "How long startup waits for the secret file, the node's name "
-         "and address, its ports and its data directory; also the "
-         "longest startup delay after repeated storage failures. 0s disables both "
+         "and address, its ports and its data directory. After repeated storage failures, the node "
+         "also delays its start by up to this time. 0s disables both "
          "the wait and the delay (60s)"},
-    [SETTING_ELECTION_TIMEOUT] = {"election-timeout",
-                                  "TIME",
-                                  {NULL, NULL},
-                                  "Time without a message from the leader after which followers "
-                                  "start an election, "
-                                  "from 300ms to 5s; raise it on slow networks (300ms)"},
+    [SETTING_ELECTION_TIMEOUT] =
+        {"election-timeout",
+         "TIME",
+         {NULL, NULL},
+         "How long followers wait to hear from the leader before they start an election, from "
+         "300ms to 5s. Raise it on slow networks (300ms)"},
     [SETTING_MAX_VALUE_SIZE] = {"max-value-size",
                                 "SIZE",
                                 {NULL, NULL},
@@ -199,25 +204,25 @@ static const struct {
     [SETTING_MAX_TXN_OPS] = {"max-txn-ops",
                              "N",
                              {NULL, NULL},
-                             "Maximum number of comparisons, and of operations in a branch, in a "
-                             "transaction of etcd's API, at most 1024 (128)"},
+                             "How many comparisons a transaction of etcd's API may contain, and "
+                             "how many operations in each branch; at most 1024 (128)"},
     [SETTING_CLIENT_MEMORY] = {"client-memory",
                                "SIZE",
                                {NULL, NULL},
                                "Memory limit for incomplete request bodies and unsent "
                                "responses (256MiB)"},
-    [SETTING_HISTORY] =
-        {"history",
-         "SIZE",
-         {NULL, NULL},
-         "Memory for the recent changes from which watches resume, at least 16MiB "
-         "(64MiB, and on demand up to ten minutes of changes and an eighth of the memory)"},
+    [SETTING_HISTORY] = {"history",
+                         "SIZE",
+                         {NULL, NULL},
+                         "Memory for the recent changes from which watches resume, at least 16MiB "
+                         "(64MiB; it grows on demand to hold up to ten minutes of changes, using "
+                         "at most an eighth of the memory)"},
     [SETTING_FLUSH_MEMORY] =
         {"flush-memory",
          "SIZE",
          {NULL, NULL},
-         "Memory for the pages that flushes of the tables write, from 16MiB "
-         "to 384MiB; large tables are faster with more (56MiB, and up to 256MiB "
+         "Memory for the changed pages of the tables while they are flushed to disk, from 16MiB to "
+         "384MiB. More memory speeds up large tables (56MiB, and up to 256MiB "
          "if the load needs it)"},
     [SETTING_IDEMPOTENCY_RECORDS] =
         {"idempotency-records",
@@ -404,20 +409,22 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "  trilithd --address 127.0.0.1:8081\n"
                "  trilithd --address a:8081 --view a:8081,b:8081,c:8081 --secret-file secret\v"
                "Defaults are in parentheses. Every option can also be set by an environment "
-               "variable (TRILITH_LOG_RETAIN for --log-retain) or in the --config file. The order "
-               "of precedence is: command line; TRILITH_ variables; the variables SOCKET_ADDRESS, "
-               "ip_port, VIEW, SHARD_COUNT and K, if a script for the older APIs starts the node; "
-               "the file.\n"
-               "Without --shards and --replicas a cluster is one Raft group: every node has every "
-               "key, and the cluster cannot be resharded.\n"
-               "With either option a cluster does not have etcd's API.\n"
-               "If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes is the "
-               "default; with SOCKET_ADDRESS on port 8080, so is --list-format string.\n"
+               "variable (TRILITH_LOG_RETAIN for --log-retain) or in the --config file. The "
+               "command line overrides the variables, and the variables override the file.\n\n"
+               "Without --shards or --replicas, a cluster is one Raft group: every node stores "
+               "every key, and you cannot reshard it later. With either option, the cluster does "
+               "not serve etcd's API.\n\n"
+               "Scripts for the older APIs may start a node with the variables SOCKET_ADDRESS, "
+               "ip_port, VIEW, SHARD_COUNT and K. These override the file, but not the TRILITH_ "
+               "variables. If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes "
+               "is on by default. If SOCKET_ADDRESS has port 8080, --list-format also defaults to "
+               "string.\n\n"
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"
-               "With less than 2GiB of memory, in the machine or in its cgroup, the defaults of "
-               "--client-memory, --flush-memory and --history are smaller.\n"
+               "If the machine or the node's cgroup has less than 2GiB of memory, the defaults of "
+               "--client-memory, --flush-memory and --history are smaller.\n\n"
                "Exit codes: 0 stopped, 1 failed to start, 2 wrong option, 3 data directory that "
-               "this node must not use, 4 storage failed. A restart cannot help after 2 and 3."};
+               "this node must not use, 4 storage failed. After 2 or 3, restarting the node does "
+               "not help."};
 
     argp_err_exit_status = 2;
     if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER | ARGP_NO_HELP, NULL, settings) != 0) {

@@ -62,11 +62,13 @@ bool client_uses_tls(const char *endpoint, const struct trilith_credentials *cre
 
 /* Advice that is appended to error messages about TLS and credentials. */
 #define CLIENT_ADVICE_CA "name the cluster's CA with --ca or --secret-file"
-#define CLIENT_ADVICE_NAME "use a name that the certificate has, or add this one to --alias there"
+#define CLIENT_ADVICE_NAME \
+    "use a name that the certificate lists, or add this name to the node's --alias"
 #define CLIENT_ADVICE_DATES "renew the certificate of the node, or check the clock of this machine"
 #define CLIENT_ADVICE_PLAIN \
     "begin the endpoint with http://, or omit --token-file, --ca and --secret-file"
-#define CLIENT_ADVICE_TLS "use --secret-file, or --ca and --token-file, and no http://"
+#define CLIENT_ADVICE_TLS \
+    "use --secret-file, or --ca and --token-file, and do not begin the endpoint with http://"
 #define CLIENT_ADVICE_TOKEN "name a token with --token-file or --secret-file"
 #define CLIENT_ADVICE_CERTIFICATE "a client certificate needs TLS, and --tls-client-ca on the node"
 

@@ -71,7 +71,7 @@ static const char *find_defect(const struct check *check, const struct cli_membe
 {
     const struct cli_member *member = cli_survey_find(&check->survey, address);
     if (member == NULL) return "it is not a member";
-    if (member->other != NULL) return "it has another store";
+    if (member->other != NULL) return "it runs with a different data directory";
     if (member->cluster == NULL) return "it does not respond";
     const json_t *entry = find_only(json_object_get(leader->cluster, "members"), address);
     if (strcmp(cli_json_text(entry, "store_id"), cli_json_text(member->entry, "store_id")) != 0) {

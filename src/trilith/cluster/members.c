@@ -84,7 +84,8 @@ static void print_members(const struct cli_survey *survey)
         cli_print_zones(survey);
     }
     if (is_sharded && has_non_voters) {
-        (void)printf("ROLE refers to the membership group. Non-voters vote in their tablets.\n");
+        (void)printf("ROLE is the role in the membership group. A non-voter there still votes in "
+                     "its own tablets.\n");
     }
     cli_print_zone_survival(cluster);
     cli_print_replacement(cluster);
@@ -134,7 +135,7 @@ static void explain_dead_joiners(struct wait *wait)
             !cli_lists(learners, address))
             continue;
         wait_explain(
-            wait, "%s has failed before it got its vote. Start it, remove it, or add another node.",
+            wait, "%s failed before it became a voter. Start it, remove it, or add another node.",
             address);
     }
 }

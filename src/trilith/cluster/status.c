@@ -46,11 +46,10 @@ static bool is_damaged(const json_t *group)
 static void note_digests(struct notes *notes, const char *address, const json_t *group)
 {
     if (is_diverged(group)) {
-        note(
-            notes,
-            "%s has diverged: from index %llu on its group %llu is not what most replicas have. It "
-            "does not serve;\nempty its data directory and restart it.\n",
-            address, cli_json_number(group, "differs_at"), cli_json_number(group, "group"));
+        note(notes,
+             "%s has diverged: starting at index %llu, its replica of group %llu differs from most "
+             "others.\nIt serves no requests. Empty its data directory and restart it.\n",
+             address, cli_json_number(group, "differs_at"), cli_json_number(group, "group"));
         return;
     }
 
@@ -58,7 +57,7 @@ static void note_digests(struct notes *notes, const char *address, const json_t 
     json_t *other;
     json_array_foreach(json_object_get(group, "differing"), i, other)
     {
-        note(notes, "%s says that group %llu of %s differs from its own, from index %llu on.\n",
+        note(notes, "%s says that group %llu of %s differs from its own, starting at index %llu.\n",
              address, cli_json_number(group, "group"),
              json_is_string(other) ? json_string_value(other) : "an unknown node",
              cli_json_number(group, "differs_at"));
@@ -114,8 +113,8 @@ static void note_tentative(struct notes *notes, const char *address, const json_
 {
     unsigned long long count = cli_json_number(json_object_get(root, "tentative"), "writes");
     if (count == 0) return;
-    note(notes, "%s keeps %llu tentative write%s until it has a quorum and has sent %s.\n", address,
-         count, count == 1 ? "" : "s", count == 1 ? "it" : "them");
+    note(notes, "%s holds %llu tentative write%s, and will send %s when it reaches a quorum.\n",
+         address, count, count == 1 ? "" : "s", count == 1 ? "it" : "them");
 }
 
 /* Adds notes with the reason why the node is not ready, and with its warning. */
@@ -150,7 +149,9 @@ static void note_health(struct notes *notes, const struct cli_member *member)
 
     bool is_demoted = json_is_true(json_object_get(member->entry, "demoted"));
     if (is_demoted && is_live) {
-        note(notes, "%s is demoted, and votes again when it is healthy and the zones allow it.\n",
+        note(notes,
+             "%s is demoted. It will vote again once it is healthy, if the spread over zones "
+             "allows it.\n",
              member->address);
     } else if (is_demoted) {
         note(notes, "%s is demoted. If it will not return, run `trilith members remove %s`.\n",
@@ -180,7 +181,8 @@ static void add_node_without_groups(struct cli_table *table, struct notes *notes
         cli_table_set(table, row, 2, "%s", cli_json_text(root, "stage"));
     } else if (json_is_true(json_object_get(member, "live"))) {
         cli_table_set(table, row, 2, "unreachable");
-        note(notes, "%s does not respond here, but the cluster counts it as up.\n", address);
+        note(notes, "%s does not respond to this command, but the cluster counts it as up.\n",
+             address);
     } else {
         cli_table_set(table, row, 2, "down");
     }
@@ -191,8 +193,10 @@ static void note_other_store(struct notes *notes, const struct cli_survey *surve
                              const struct cli_member *member)
 {
     if (member->other == NULL) return;
-    note(notes, "%s has the new store %s; the store %s is gone.\n", member->address,
-         cli_json_text(member->other, "store_id"), cli_json_text(member->entry, "store_id"));
+    note(notes,
+         "%s now runs with a new data directory (store %s); the old one (store %s) is gone.\n",
+         member->address, cli_json_text(member->other, "store_id"),
+         cli_json_text(member->entry, "store_id"));
     bool has_own_row = cli_survey_find(survey, member->address)->status != NULL;
     if (!has_own_row) note_readiness(notes, member->address, member->other);
 }
@@ -519,7 +523,8 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
                      recovery);
     }
     if (find_refusal(survey) == WRITES_REFUSED_BY_ENDPOINTS) {
-        (void)printf("The endpoints refuse writes that other members accept.\n");
+        (void)printf(
+            "The node that you asked is cut off, and refuses writes. Other nodes accept them.\n");
     }
 }
 
@@ -601,7 +606,7 @@ static void add_member(struct cli_table *table, struct notes *notes, const struc
     note_health(notes, member);
     note_other_store(notes, survey, member);
     if (member->denial != NULL) {
-        note(notes, "The credentials fail at %s: %s.\n", member->address,
+        note(notes, "Your credentials do not work for %s: %s.\n", member->address,
              json_string_value(member->denial));
     }
 }

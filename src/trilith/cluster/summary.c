@@ -168,7 +168,7 @@ void cli_print_zone_survival(const json_t *cluster)
     if (json_is_true(survives) && cli_json_integer(cluster, "can_lose") > 0) {
         (void)printf("The voters are spread so that no group depends on a single zone.\n");
     } else if (json_is_false(survives)) {
-        (void)printf("There is a zone whose loss the cluster does not survive, because it has half "
+        (void)printf("The cluster would not survive the loss of one of its zones, which holds half "
                      "or more of a group's voters.\n%s\n",
                      cli_is_sharded(cluster)
                          ? "Add nodes in other zones if necessary, and run `trilith reshard`."
@@ -179,7 +179,7 @@ void cli_print_zone_survival(const json_t *cluster)
 void cli_print_plan_zones(const json_t *report)
 {
     if (!json_is_false(json_object_get(report, "survives_zone_loss"))) return;
-    (void)printf("With this plan, there is a zone whose loss the cluster does not survive.\n");
+    (void)printf("With this plan, the cluster would not survive the loss of one of its zones.\n");
 }
 
 /* ---- shards ---- */
@@ -247,7 +247,7 @@ void cli_print_limiting_groups(const json_t *cluster)
         return;
     bool has_group_0 = cli_json_integer(cli_find_group(cluster, 0), "can_lose") == can_lose;
     if (count == 0 && !has_group_0) return; /* the reports are from different times */
-    (void)printf("The tolerance is limited");
+    (void)printf("The number of nodes that may fail is limited");
     if (has_group_0) (void)printf(" by the membership group (group 0)%s", count > 0 ? " and" : "");
     if (count > 0) (void)printf(" by shard%s ", count > 1 ? "s" : "");
     print_ranges(shards);

@@ -252,7 +252,8 @@ static int poll_until_over(struct wait *wait, const json_t *report, wait_judge j
     } while (retry_pause(&limit) || !cli->has_timeout);
 
     return fail(wait, TRILITH_UNAVAILABLE,
-                "still in progress, and continues in the background; repeat the command to wait");
+                "the change is still in progress, and continues in the background; repeat the "
+                "command to wait for it");
 }
 
 int wait_for_change(struct wait *wait, json_t *report, wait_judge judge, const char *sentence)

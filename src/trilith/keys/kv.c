@@ -306,7 +306,7 @@ int cli_delete_range(struct cli *cli)
     int code;
     json_t *root = cli_take_page(&response, status, "delete", &code);
     if (status == TRILITH_UNKNOWN) {
-        (void)fprintf(stderr, "trilith: delete: a part of the keys may be deleted; repeat the "
+        (void)fprintf(stderr, "trilith: delete: some of the keys may have been deleted; repeat the "
                               "command, with a longer --timeout if the range is large\n");
     }
     if (root == NULL) return code;

@@ -766,7 +766,7 @@ static void continue_handshake(struct connection *c, struct bytes received)
     }
     const char *reason = tls_failure(c->tls);
     if (received.count >= 5 && memcmp(received.data, "HTTP/", 5) == 0) {
-        deny(c, "the node has no TLS", reason, CLIENT_ADVICE_PLAIN);
+        deny(c, "the node does not use TLS", reason, CLIENT_ADVICE_PLAIN);
     } else if (tolerate_refusal(true)) {
         connect_again(c);
     } else {

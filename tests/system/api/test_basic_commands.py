@@ -291,7 +291,7 @@ def test_status_distinguishes_a_dead_node_from_an_unreachable_one():
     _, out, err = ask_fakes([node], "status")
     rows = [line.split() for line in out.splitlines()[1:3]]
     assert rows == [["127.0.0.1:1", "unreachable"], ["127.0.0.1:2", "down"]], err
-    assert "127.0.0.1:1 does not respond here, but the cluster counts it as up.\n" in out
+    assert "127.0.0.1:1 does not respond to this command, but the cluster counts it as up.\n" in out
 
 
 def test_no_quorum_is_reported_without_a_retry():

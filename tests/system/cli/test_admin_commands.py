@@ -102,7 +102,7 @@ def test_can_stop_accepts_a_quorum_in_both_halves():
 REFUSALS = {
     "it lags behind the leader": {"voters": (0, 1, 2), "peer": {"match": 3}},
     "it is not ready": {"voters": (0, 1, 2), "status": {"ready": False}},
-    "it has another store": {"voters": (0, 1, 2), "status": {"store_id": "new"}},
+    "it runs with a different data directory": {"voters": (0, 1, 2), "status": {"store_id": "new"}},
     "lose their quorum: 0 1": {"voters": (0, 2), "learners": (1,)},
     "does not reach it": {"voters": (0, 2, 3), "outgoing": (0, 1, 2), "peer": {"active": False}},
     "lose their last complete copy: 0 1": {"voters": (0,), "learners": (1,)},
@@ -187,7 +187,7 @@ def test_status_fails_if_the_endpoint_is_cut_off(unsharded):
         [alone],
         ["status"],
         5,
-        "The endpoints refuse writes",
+        "The node that you asked is cut off",
         f"{alone.address} is not ready: group 1",
     )
     wait_output(others, ["put", "missed", "value"], 0)

@@ -217,7 +217,7 @@ def test_endpoints_can_be_urls(node):
     assert online(node, "-e", f"http://127.0.0.1:1,HTTP://{node.address}", "get", "url") == "1"
     # An explicit CA file is given, because a container may have no system CAs.
     ca_file = Keys(os.path.join(node.cluster.dir, "keys")).ca_file
-    assert "the node has no TLS" in offline(
+    assert "the node does not use TLS" in offline(
         "-e", f"https://{node.address}", "--ca", ca_file, "get", "url", code=5
     )
 

@@ -349,11 +349,11 @@ def test_a_non_voter_does_not_count_as_a_voter(new_cluster):
     wait_for(lambda: get(added, "/v1/cluster")["can_lose"] == 1, 10, "three voters")
     members = via.request("POST", "/v3/cluster/member/list", "{}").json()["members"]
     assert [m["name"] for m in members if m.get("isLearner")] == [added.address]
-    assert "non-voter" in shown(via, "members") and "does not survive" in shown(via, "status")
+    assert "non-voter" in shown(via, "members") and "would not survive" in shown(via, "status")
     assert [added.address, "non-voter"] in [
         row.split()[:2] for row in shown(via, "status").splitlines()
     ]
-    assert "does not survive" in shown(via, "members", "remove", added.address, "--dry-run")
+    assert "would not survive" in shown(via, "members", "remove", added.address, "--dry-run")
     assert "Zone a must not be stopped" in shown(via, "members", "can-stop", "--zone", "a", code=4)
     shown(via, "members", "can-stop", "--zone", "d", code=3)
     added.kill()

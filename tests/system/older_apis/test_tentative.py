@@ -170,7 +170,7 @@ def test_isolated_node_accepts_writes(store):
     assert read(store.alone, "old") == 0
     assert store.alone.get("second").status == 503, "/v1 has no part in it"
     shown = run_trilith([store.alone], "-o", "table", "status", text=True).stdout
-    assert f"{store.alone.address} keeps 2 tentative writes" in shown, shown
+    assert f"{store.alone.address} holds 2 tentative writes" in shown, shown
     assert store.alone.get("second?consistency=local").status == 404
     store.await_leader()
     assert read(store.rest[0], "second") is None

@@ -208,7 +208,7 @@ def test_wrong_credentials_fail_at_once_with_advice(cluster, keys, other, tmp_pa
             (
                 (*at(*plain.nodes), *keys.root),
                 5,
-                "the node has no TLS; begin the endpoint with http://",
+                "the node does not use TLS; begin the endpoint with http://",
             ),
             (at(a), 1, "only over TLS; use --secret-file"),
             ((*at(a), "--ca", keys.ca), 1, "name a token with --token-file"),
@@ -226,7 +226,12 @@ def test_wrong_credentials_fail_at_once_with_advice(cluster, keys, other, tmp_pa
         expect(0, "The cluster is open", *at(*plain.nodes, scheme="http://"), *keys.root, "status")
         expect(1, "does not manage tokens", *at(*plain.nodes), "token", "list")
         expect(
-            1, "the node has no TLS", "-t", plain.nodes[0].address, *keys.root, name="trilith-bench"
+            1,
+            "the node does not use TLS",
+            "-t",
+            plain.nodes[0].address,
+            *keys.root,
+            name="trilith-bench",
         )
     expect(
         5, "certificate is not accepted", *at(a), "--token-file", keys.token, *NO_RETRY, "get", "k"
@@ -470,7 +475,7 @@ def test_a_certificate_must_have_the_name_of_the_endpoint(new_cluster):
     (node,) = cluster.nodes
     options = (*keys.root, "--ca", certificate)
     expect(0, "", *at(node), *options, "put", "k", "v")
-    by_name, advice = f"localhost:{node.port}", "add this one to --alias"
+    by_name, advice = f"localhost:{node.port}", "add this name to the node's --alias"
     expect(5, advice, "-e", by_name, *options, *NO_RETRY, "get", "k")
     expect(1, advice, "-t", by_name, *options, name="trilith-bench")
 
@@ -484,7 +489,7 @@ def test_members_are_reached_with_the_scheme_of_the_endpoints(new_cluster):
     token, ca = ("--token-file", keys.token), Keys().ca
     plain, mixed = at(a, scheme="http://"), ("-e", f"http://{a.address},{a.address}")
     expect(0, "Secrets of every node", *plain, *token, "status", env={"TRILITH_CA": ca})
-    expect(0, f"The credentials fail at {b.address}", *mixed, *token, "--ca", ca, "status")
+    expect(0, f"Your credentials do not work for {b.address}", *mixed, *token, "--ca", ca, "status")
     expect(0, "Secrets of every node", *at(a, scheme="https://"), *keys.root, "status")
 
 

@@ -98,7 +98,7 @@ def test_status_shows_a_failure_its_replacement_and_a_slow_disk(new_cluster):
     wait_status(
         asked,
         "Action needed: Repair the failed node, or add a node.",
-        "The tolerance is limited by the membership group (group 0) and by shard 1.",
+        "The number of nodes that may fail is limited by the membership group (group 0) and by shard 1.",
         absent=["cannot return"],
     )
 
