@@ -13,6 +13,7 @@ from lib.standalone import prepare
 
 FIRST_PORT = 8080  # The screenshots show the same ports that scripts/lab uses.
 LOAD_S = 25
+WARM_UP_S = 60
 
 
 class Lab(Cluster):
@@ -36,17 +37,15 @@ def start_load(nodes, *options):
 
 
 def capture_overview(browser):
-    """Takes a screenshot of the dashboard under load, some time after the leader was killed."""
-    with Lab(5) as cluster:
-        leader, followers = cluster.leader(), cluster.followers()
-        browser.open(f"http://{followers[0].address}/ui/")
-        with start_load(
-            followers, "-m", "mixed", "-c", "8", "-k", "20000", "-s", str(2 * LOAD_S + 15)
-        ):
-            time.sleep(LOAD_S + 10)
-            leader.kill()
-            time.sleep(LOAD_S)
-            browser.wait("#summary", "unreachable", "was elected")
+    """Takes a screenshot of the dashboard of a healthy cluster under load. Memory and disk grow until
+    the history and the log have reached their limits, so a heavier load comes first."""
+    with Lab(3) as cluster:
+        load = "-k", "20000", "-m", "mixed", "-c", "8"
+        start_load(cluster.nodes, "-k", "20000", "-m", "put", "-s", str(WARM_UP_S)).wait()
+        with start_load(cluster.nodes, *load, "-s", str(2 * LOAD_S + 20)):
+            browser.open(f"http://{cluster.nodes[0].address}/ui/")
+            time.sleep(2 * LOAD_S + 10)
+            browser.wait("#summary.good")
             save(browser, "dashboard.png", "#charts")
 
 

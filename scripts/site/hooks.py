@@ -26,8 +26,6 @@ ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", ".."))
 OTHER_PAGES = ("README.md", "CONTRIBUTING.md", "examples/README.md")
 RELATIVE_LINK = re.compile(r'(<(?:a|img) [^>]*?(?:href|src)=")([^":#]*)(?:#([^"]*))?"')
 COMMAND = re.compile(r"(trilith[-\w]*|curl|docker|etcdctl|export|make|pip|sudo|scripts/\S+)\s")
-CHART = re.compile(r"(?s)<!-- chart -->\s*<table>(.*?)</table>")
-RATIO = re.compile(r"<td>(([\d.]+)(?: to ([\d.]+))?)</td>\s*</tr>")
 
 log = logging.getLogger("mkdocs.hooks")
 anchors = {}  # the ids in each page, by the path of its source
@@ -54,20 +52,6 @@ def render_code(renderer, tokens, index, options, env):
     else:
         html = colored(code, language or ("sh" if COMMAND.match(code) else "text"))
     return f'<div class="highlight"><pre><code>{html}</code></pre></div>\n'
-
-
-def draw_bar(cell):
-    text, low, high = cell.groups()
-    classes = "bar loss" if float(low) < 1 else "bar"
-    style = f"--low: {low}; --high: {high or low}"
-    return f'<td><span class="{classes}" style="{style}"></span>{text}</td></tr>'
-
-
-def draw_chart(table):
-    """Adds bars to a table whose last column has ratios, or ranges such as "0.8 to 2.5"."""
-    largest = max(float(high or low) for _, low, high in RATIO.findall(table[1]))
-    rows = RATIO.sub(draw_bar, table[1])
-    return f'<table class="chart" style="--unit: {80 / largest:.1f}%">{rows}</table>'
 
 
 class CommonMark(Extension):
@@ -139,7 +123,7 @@ def on_page_markdown(markdown, page, **_):
 
 
 def on_page_content(html, page, files, **_):
-    """Draws the charts, and makes the relative links lead to the files of the site."""
+    """Makes the relative links lead to the files of the site."""
     source = page.file.abs_src_path
     places = {file.abs_src_path: file.dest_path for file in files}
     anchors[source] = set(re.findall(r' id="([^"]*)"', html))
@@ -156,7 +140,7 @@ def on_page_content(html, page, files, **_):
         url = os.path.relpath(place, os.path.dirname(page.file.dest_path) or ".")
         return f'{tag}{url}#{anchor}"' if anchor else f'{tag}{url}"'
 
-    return RELATIVE_LINK.sub(replace, CHART.sub(draw_chart, html))
+    return RELATIVE_LINK.sub(replace, html)
 
 
 def on_post_build(config):

@@ -66,14 +66,9 @@ def test_the_pages_are_rendered_and_load_nothing_from_other_servers(site):
 
 
 def test_the_chart_has_the_published_ratios(site):
-    bars = re.findall(r'class="(bar[^"]*)"[^>]*></span>([^<]*)', (site / "index.html").read_text())
-    assert {classes for classes, _ in bars} == {"bar", "bar loss"}
-    for _, ratio in bars:
-        is_in_readme = f"<td>{ratio}</td>" in (site / "source/index.html").read_text()
-        assert (
-            is_in_readme
-            or f" {ratio} of the puts of etcd" in (site / "performance.html").read_text()
-        )
+    drawn = subprocess.run([f"{ROOT}/bench/chart.py"], capture_output=True, check=True).stdout
+    assert (site / "speed.svg").read_bytes() == drawn, "run bench/chart.py > docs/speed.svg"
+    assert 'src="speed.svg"' in (site / "index.html").read_text()
 
 
 def test_broken_links_and_unlisted_pages_fail_the_build(tmp_path):
