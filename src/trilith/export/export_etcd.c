@@ -114,7 +114,7 @@ static bool can_keep_id(const struct snapshot *snapshot, uint64_t id)
  * options every renewal would then grant only that time. */
 static bool read_lease(struct snapshot *snapshot, const struct lease *lease)
 {
-    /* An ended lease still has keys to delete. It gets another id so that nobody can renew it. */
+    /* An ended lease still has keys to delete. It gets another id so that it cannot be renewed. */
     const bool has_ended = lease->deadline_us == 0;
     if (!has_ended && can_keep_id(snapshot, lease->id)) {
         return sort_lease(snapshot, lease->id, lease->ttl_s);
