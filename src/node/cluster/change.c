@@ -543,7 +543,8 @@ static enum placement_verdict plan_pause(struct node_change *change, struct plac
     return PLACEMENT_CHANGED;
 }
 
-/* Returns whether the member to be removed is up and has writes that no other node has. */
+/* Returns whether the member to be removed is up and has reported writes that no other node has.
+ * The report may be outdated, so the leaders check again before the member leaves (follow.c). */
 static bool has_tentative_writes(const struct node_change *change)
 {
     const struct node *node = change->node;

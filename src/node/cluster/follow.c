@@ -19,6 +19,10 @@
 #define MEMBER_PENDING_NS 100000000ull
 /* The time that a removed node has to respond to the requests that have waited for its removal. */
 #define MEMBER_EXIT_GRACE_NS 500000000ull
+/* The longest time for which a removal waits for the member to report that it has applied the
+ * removal. A member with a stalled disk never does so. One that has been silent for this long no
+ * longer counts as up (reports.c). */
+#define MEMBER_CONFIRM_NS 5000000000ull
 /* The longest time for which a leader delays the removal of replicas for the log archives. */
 #define ARCHIVE_MOVE_WAIT_S 300u
 /* The silence of a replica that ends this delay. A restart of its process takes less. */
@@ -203,20 +207,35 @@ static bool expects_demotion(struct node *node)
            node->now_ns < peer->observation.hidden_ns + MEMBER_SEAT_SILENT_NS;
 }
 
-/* Returns the members that are up and may have tentative writes, if they need the group to send
- * them. The node that has accepted a removal may not have known of these writes. */
+/* Returns whether a member that is being removed is up and may have tentative writes.
+ *
+ * A report of an empty outbox is final only if the member has applied its removal, because it
+ * accepts no tentative writes from then on. After any earlier report it may have been cut off and
+ * have accepted some, while it still counts as up. */
+static bool may_have_writes(const struct node *node, const struct node_peer *peer)
+{
+    if (peer->id == node->self) return node->outbox.entries.count > 0;
+    if (!node_peer_is_up(node, peer)) return false;
+    if (peer->tentative_count > 0) return true;
+    if (peer->is_report_awaited && peer->is_up[PEER_CLASS_RAFT]) return true;
+    return peer->placement_epoch < node->placement->epoch &&
+           node->now_ns < peer->leaving_since_ns + MEMBER_CONFIRM_NS;
+}
+
+/* Returns the members that are being removed, but may need the group to send tentative writes. The
+ * node that has accepted a removal may not have known of these writes. */
 static struct member_set find_sending(const struct node_group *group)
 {
-    const struct node *node = group->node;
+    struct node *node = group->node;
     struct member_set sending = {0};
     if (group->id == 0 && !node_is_sharded(node)) return sending;
 
-    for (uint32_t i = 0; i < node->peers_count; i++) {
-        const struct node_peer *peer = &node->peers[i];
-        bool is_unknown = peer->is_report_awaited && peer->is_up[PEER_CLASS_RAFT];
-        uint64_t count =
-            peer->id == node->self ? node->outbox.entries.count : peer->tentative_count;
-        if ((is_unknown || count > 0) && node_peer_is_up(node, peer)) member_set_add(&sending, i);
+    for (uint32_t i = 0; i < node->placement->members_count; i++) {
+        const struct placement_member *member = &node->placement->members[i];
+        if (member->role != MEMBER_LEAVING) continue;
+        const struct node_peer *peer =
+            node_find_peer(node, store_id_raft(&member->member.store_id));
+        if (peer != NULL && may_have_writes(node, peer)) member_set_add(&sending, i);
     }
     return sending;
 }

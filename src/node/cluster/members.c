@@ -58,6 +58,8 @@ static void refresh_peers(struct node *node)
                                .space = {.free_bytes = UINT64_MAX, .map_free_bytes = UINT64_MAX}};
         node_faults_reset(node, &peers[i]);
         if (known != NULL) peers[i] = *known;
+        if (member->role == MEMBER_LEAVING && (known == NULL || known->role != MEMBER_LEAVING))
+            peers[i].leaving_since_ns = node->now_ns;
         peers[i].member = member->member;
         peers[i].role = member->role;
         peers[i].is_drained = member->is_drained;

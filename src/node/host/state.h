@@ -222,7 +222,8 @@ struct node_peer {
     /* The number of writes that the peer accepted without a quorum and has still to send to a
      * leader, as last reported; unused in this node's own entry. */
     uint64_t tentative_count;
-    bool is_report_awaited; /* true from the end of a silence until the next report */
+    uint64_t leaving_since_ns; /* when this node learned that the peer is being removed */
+    bool is_report_awaited;    /* true from the end of a silence until the next report */
     /* bit set of the data groups whose leader the peer can reach, as last reported */
     uint64_t reached;
     uint64_t damaged;   /* the set of groups whose table is damaged on the peer, as last reported */

@@ -577,6 +577,8 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     if (err != TL_OK) return err;
 
     if (report.placement_epoch != peer->placement_epoch) node_changes_wake(node);
+    /* The removal of the peer may have waited for this report (cluster/follow.c). */
+    if (peer->role == MEMBER_LEAVING) node_member_wake(node);
     peer->placement_epoch = report.placement_epoch;
     peer->tentative_count = report.tentative_count;
     peer->is_report_awaited = false;

@@ -56,6 +56,8 @@ static uint64_t majority_heard_ns(const struct node *node, const raft_id *voters
 static bool is_own(const struct node_group *group)
 {
     const struct node *node = group->node;
+    /* The leaders rely on this when they complete a removal (cluster/follow.c). */
+    if (node_group_is_leaving(group)) return false;
     if (!node_is_sharded(node)) return group->id != 0;
     if (group->id == 0) return false;
     const struct placement_member *self = placement_find(node->placement, node->self);

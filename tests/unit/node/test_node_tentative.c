@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "node_cluster.h"
-#include "src/node/host/state.h"
+#include "src/node/host/host.h"
 #include "tests/lib/unit.h"
 
 TestSuite(node_tentative, .timeout = 600);
@@ -474,4 +474,106 @@ Test(node_tentative, removal_that_was_accepted_before_the_report_waits_for_the_w
     cr_assert_str_eq(read_value(asked, "a", false), "1");
     cr_assert_str_eq(read_value(asked, "b", false), "1");
     cluster_destroy(cluster);
+}
+
+/* Requests the removal of `site` from the first node, and waits until the removal is stored. */
+static void start_removal(struct site *site)
+{
+    struct cluster *cluster = site->cluster;
+    struct node_change removal = {.kind = NODE_CHANGE_REMOVE,
+                                  .deadline_ns = cluster->now_ns + WAIT_NS};
+    struct request request;
+    cr_assert_eq(request_change(&request, &cluster->sites[0], removal, site), TL_OK);
+    cr_assert(cluster_run(cluster, WAIT_NS, request_is_over, &request));
+    cr_assert(request.change.report.is_changed);
+}
+
+static bool is_removed(void *context)
+{
+    const struct site *site = context;
+    return placement_has_removed(site->cluster->sites[0].node->placement, site->id);
+}
+
+/* After a short partition the member still counts as up, and its last report shows no writes. */
+Test(node_tentative, removal_does_not_trust_a_report_from_before_the_partition)
+{
+    struct cluster *cluster = form(CLUSTER_NODES);
+    struct site *site = isolate(cluster);
+    keep(site, "a", "1", KV_CREATED);
+    keep(site, "b", "1", KV_CREATED);
+
+    /* The connections recover in one direction first. */
+    site->is_mute = true;
+    cluster_heal(cluster);
+    start_removal(site);
+    cluster_pass(cluster, CLUSTER_S);
+    site->is_mute = false;
+
+    cluster_pass(cluster, 2 * WAIT_NS);
+    cr_assert_eq(site->exit_code, 3);
+    cr_assert_str_eq(read_value(&cluster->sites[0], "a", false), "1");
+    cr_assert_str_eq(read_value(&cluster->sites[0], "b", false), "1");
+    cluster_destroy(cluster);
+}
+
+Test(node_tentative, removal_waits_for_writes_that_were_accepted_after_it_began)
+{
+    struct cluster *cluster = form(CLUSTER_NODES);
+    struct site *site = isolate(cluster);
+    start_removal(site);
+    keep(site, "a", "1", KV_CREATED);
+
+    cluster_heal(cluster);
+    cluster_pass(cluster, 2 * WAIT_NS);
+    cr_assert_eq(site->exit_code, 3);
+    cr_assert_str_eq(read_value(&cluster->sites[0], "a", false), "1");
+    cluster_destroy(cluster);
+}
+
+static bool is_leaving(void *context)
+{
+    return node_group_is_leaving(((struct site *)context)->node->groups[NODE_DATA_GROUP]);
+}
+
+Test(node_tentative, member_that_knows_of_its_removal_accepts_no_more_writes)
+{
+    struct cluster *cluster = form(CLUSTER_NODES);
+    struct site *site = &cluster->sites[CLUSTER_NODES - 1];
+    struct node_change removal = {.kind = NODE_CHANGE_REMOVE,
+                                  .deadline_ns = cluster->now_ns + WAIT_NS};
+    struct request request;
+    cr_assert_eq(request_change(&request, &cluster->sites[0], removal, site), TL_OK);
+    cr_assert(cluster_run(cluster, WAIT_NS, is_leaving, site));
+    (void)isolate(cluster);
+    cr_assert(node_group_votes(site->node->groups[NODE_DATA_GROUP]));
+
+    struct write_op write_op;
+    begin(&write_op, site, "a", "1", 0);
+    cr_assert(cluster_run(cluster, 2 * WAIT_NS, write_op_is_done, &write_op));
+    cr_assert_eq(write_op.err, TL_ERR_TIMEOUT);
+    cluster_destroy(cluster);
+}
+
+Test(node_tentative, removal_of_a_member_without_writes_is_not_delayed)
+{
+    struct cluster *cluster = form(CLUSTER_NODES);
+    struct site *site = &cluster->sites[CLUSTER_NODES - 1];
+    cr_assert_eq(site_hand_over(&cluster->sites[0], &cluster->sites[0]).err, TL_OK);
+    start_removal(site);
+    cr_assert(cluster_run(cluster, 50 * CLUSTER_MS, is_removed, site));
+    cluster_destroy(cluster);
+}
+
+Test(node_tentative, member_that_cannot_confirm_its_removal_is_removed)
+{
+    for (uint32_t is_dead = 0; is_dead < 2; is_dead++) {
+        struct cluster *cluster = form(CLUSTER_NODES);
+        struct site *site = &cluster->sites[CLUSTER_NODES - 1];
+        /* With a stalled disk, the member keeps reporting the old placement. */
+        site->holds_log = !is_dead;
+        if (is_dead) site_kill(site);
+        start_removal(site);
+        cr_assert(cluster_run(cluster, 6 * CLUSTER_S, is_removed, site), "is_dead=%u", is_dead);
+        cluster_destroy(cluster);
+    }
 }
