@@ -32,8 +32,14 @@ AC_CHECK_LIB([nghttp2], [nghttp2_option_set_max_continuations], [:],
     [AC_MSG_ERROR([libnghttp2 lacks the limits against floods; 1.61 and Debian 12's updates have them])],
     [$NGHTTP2_LIBS])
 PKG_CHECK_MODULES([PROTOBUF_C], [libprotobuf-c >= 1.4])
-AC_PATH_PROG([PROTOC_C], [protoc-c])
-AS_IF([test -z "$PROTOC_C"], [AC_MSG_ERROR([protoc-c is missing; install protobuf-c-compiler])])
+dnl protoc-c is deprecated, but Debian 12 installs it without protoc.
+AC_PATH_PROG([PROTOC], [protoc])
+AC_PATH_PROG([PROTOC_GEN_C], [protoc-gen-c])
+AS_IF([test -z "$PROTOC_C" && test -n "$PROTOC" && test -n "$PROTOC_GEN_C"],
+    [PROTOC_C="$PROTOC --plugin=protoc-gen-c=$PROTOC_GEN_C"],
+    [AC_PATH_PROG([PROTOC_C], [protoc-c])])
+AS_IF([test -z "$PROTOC_C"],
+    [AC_MSG_ERROR([protoc with protoc-gen-c, or protoc-c, is required; install protobuf-compiler and protobuf-c-compiler])])
 AC_ARG_VAR([CHART_JS_DIR], [directory with chart.min.js of Chart.js 3, for the dashboard])
 : "${CHART_JS_DIR:=/usr/share/javascript/chart.js}"
 AS_IF([test ! -f "$CHART_JS_DIR/chart.min.js"],

@@ -131,7 +131,7 @@ libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS)
     $(PROTOBUF_C_CFLAGS)
 EXTRA_DIST += $(ui_files)
 
-# protoc-c generates the structs of etcd's messages.
+# protobuf-c's compiler generates the structs of etcd's messages.
 nodist_libhttp_a_SOURCES = src/http/etcd/etcd.pb-c.c
 src/http/etcd/etcd.pb-c.c: src/http/etcd/etcd.proto
 	$(AM_V_GEN)$(MKDIR_P) $(@D) && $(PROTOC_C) --proto_path=$(top_srcdir)/src/http/etcd --c_out=$(@D) $<

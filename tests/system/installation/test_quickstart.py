@@ -12,6 +12,7 @@ calls.
 - scripts/build refuses a path with a blank.
 - Without apt, scripts/install-packages names all that is required and missing, and does not fail
   for what is optional.
+- configure and scripts/install-packages accept protoc with protoc-gen-c in place of protoc-c.
 """
 
 import contextlib
@@ -32,6 +33,7 @@ pytestmark = [pytest.mark.tier(1), pytest.mark.needs("curl")]
 
 ON_DISK = pytest.param("disk", marks=[pytest.mark.tier(2), pytest.mark.needs("disk")])
 EXIT_SECONDS_MAX = 180
+PROTOC_PROGRAMS = ["protoc", "protoc-gen-c", "protoc-c"]
 
 
 @pytest.fixture(autouse=True, params=["anywhere", ON_DISK])
@@ -229,19 +231,27 @@ def test_the_build_refuses_a_path_with_a_blank(tmp_path):
     assert os.listdir(directory) == ["scripts"]
 
 
-def install_without(programs, *options, **variables):
+def make_path(links, missing, added=()):
+    """Fills the new directory `links` with the programs of PATH except those in `missing`, and with
+    an empty script for each name in `added`."""
+    os.mkdir(links)
+    paths = {
+        os.path.basename(path): os.path.abspath(path)
+        for entry in reversed(os.get_exec_path())
+        for path in glob.glob(os.path.join(glob.escape(entry), "*"))
+    }
+    for name in paths.keys() - {*missing, *added}:
+        os.symlink(paths[name], os.path.join(links, name))
+    for name in added:
+        write_script(os.path.join(links, name), "")
+
+
+def install_without(programs, *options, added=(), **variables):
     """Runs scripts/install-packages with a PATH that lacks apt-get and these programs."""
     with temporary_directory() as directory:
         copy_scripts(directory, "install-packages")
         links = os.path.join(directory, "bin")
-        os.mkdir(links)
-        paths = {
-            os.path.basename(path): os.path.abspath(path)
-            for entry in reversed(os.get_exec_path())
-            for path in glob.glob(os.path.join(glob.escape(entry), "*"))
-        }
-        for name in paths.keys() - {"apt-get", *programs}:
-            os.symlink(paths[name], os.path.join(links, name))
+        make_path(links, ["apt-get", *programs], added)
         done = subprocess.run(
             [os.path.join(directory, "scripts", "install-packages"), *options],
             capture_output=True,
@@ -254,14 +264,14 @@ def install_without(programs, *options, **variables):
 
 def test_missing_packages_are_named():
     done = install_without(
-        ["protoc-c", "curl", "etcdctl"],
+        [*PROTOC_PROGRAMS, "curl", "etcdctl"],
         PKG_CONFIG_LIBDIR="/nonexistent",
         PKG_CONFIG_PATH="",
         CHART_JS_DIR="/nonexistent",
     )
-    named = dict(re.findall(r"^  \w+ (\S+) +Debian package (\S+)$", done.stderr, re.MULTILINE))
+    named = dict(re.findall(r"^  \w+ (\S.*?) +Debian package (\S+)$", done.stderr, re.MULTILINE))
     expected = {
-        "protoc-c": "protobuf-c-compiler",
+        "protoc-c (or protoc and protoc-gen-c)": "protobuf-c-compiler",
         "curl": "curl",
         "lmdb": "liblmdb-dev",
         "libuv": "libuv1-dev",
@@ -282,3 +292,36 @@ def test_missing_packages_are_named():
     assert done.returncode != 0 or re.fullmatch(
         r".*optional.* etcd-client pyflakes3.*\n", done.stdout
     ), done.stdout
+
+
+@pytest.mark.needs("cc")
+@pytest.mark.parametrize(
+    "present, chosen",
+    [
+        (PROTOC_PROGRAMS, "{0}/protoc --plugin=protoc-gen-c={0}/protoc-gen-c"),
+        (["protoc", "protoc-gen-c"], "{0}/protoc --plugin=protoc-gen-c={0}/protoc-gen-c"),
+        (["protoc-gen-c", "protoc-c"], "{0}/protoc-c"),
+        (["protoc"], ""),
+    ],
+    ids=["all", "plugin", "protoc-c", "no-plugin"],
+)
+def test_either_protobuf_compiler_is_accepted(present, chosen):
+    done = install_without(PROTOC_PROGRAMS, "--no-tests", added=present)
+    assert ("protobuf-c-compiler" in done.stderr) == (not chosen), done.stderr
+
+    with temporary_directory() as directory:
+        links = os.path.join(directory, "bin")
+        make_path(links, PROTOC_PROGRAMS, present)
+        # To save time, the missing Chart.js ends configure at the next check.
+        done = subprocess.run(
+            [os.path.join(ROOT, "configure"), "-q", "CHART_JS_DIR=/nonexistent"],
+            capture_output=True,
+            text=True,
+            cwd=directory,
+            # If cc is a link to ccache, the real compiler is not in `links`.
+            env={**os.environ, "PATH": links, "CCACHE_PATH": os.environ["PATH"]},
+        )
+        error = "Chart.js is missing" if chosen else "protoc-gen-c, or protoc-c, is required"
+        assert error in done.stderr, done.stderr
+        with open(os.path.join(directory, "config.log")) as log:
+            assert f"PROTOC_C='{chosen.format(links)}'\n" in log.readlines()
