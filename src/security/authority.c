@@ -85,12 +85,22 @@ static bool set_random_serial(X509 *certificate)
     return is_set;
 }
 
+static bool set_subject(X509 *certificate, const char *name)
+{
+    X509_NAME *subject = X509_NAME_new();
+    bool is_set = subject != NULL &&
+                  X509_NAME_add_entry_by_NID(subject, NID_commonName, MBSTRING_ASC,
+                                             (const uint8_t *)name, -1, -1, 0) == 1 &&
+                  X509_set_subject_name(certificate, subject) == 1;
+    X509_NAME_free(subject);
+    return is_set;
+}
+
 /* Sets the fields that all certificates have. */
 static bool describe(X509 *certificate, const X509 *issuer, const char *name, EVP_PKEY *key)
 {
     return X509_set_version(certificate, X509_VERSION_3) == 1 && set_random_serial(certificate) &&
-           X509_NAME_add_entry_by_NID(X509_get_subject_name(certificate), NID_commonName,
-                                      MBSTRING_ASC, (const uint8_t *)name, -1, -1, 0) == 1 &&
+           set_subject(certificate, name) &&
            X509_set_issuer_name(certificate, X509_get_subject_name(issuer)) == 1 &&
            ASN1_TIME_set_string_X509(X509_getm_notBefore(certificate), VALID_FROM) == 1 &&
            ASN1_TIME_set_string_X509(X509_getm_notAfter(certificate), VALID_UNTIL) == 1 &&

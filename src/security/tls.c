@@ -441,9 +441,10 @@ struct tls *tls_connect(struct tls_trust *trust, const char *host)
     char *name = strndup(host, address_bare_host(bytes_of(host)).count);
     TL_ASSERT(name != NULL);
     SSL_set_hostflags(tls->ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
+    X509_VERIFY_PARAM *check = SSL_get0_param(tls->ssl);
     bool is_set =
-        X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls->ssl), name) == 1 ||
-        (SSL_set1_host(tls->ssl, name) == 1 &&
+        X509_VERIFY_PARAM_set1_ip_asc(check, name) == 1 ||
+        (X509_VERIFY_PARAM_set1_host(check, name, 0) == 1 &&
          SSL_ctrl(tls->ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name) == 1);
     free(name);
     if (!is_set) fail(tls, "the host name is not valid");
