@@ -14,6 +14,7 @@
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
 #include "trilith/client/client_waiting.h"
+#include "trilith/security/static_program.h"
 
 #define RANGE_TIMEOUT_MS 60000u /* for the deletion of a range, which may have many steps */
 
@@ -177,6 +178,7 @@ static void warn_of_unknown_variables(void)
 int main(int argc, char **argv)
 {
     if (std_streams_hold() != TL_OK) return TRILITH_ERROR;
+    static_program_init();
     warn_of_unknown_variables();
     struct cli cli = {
         .format = isatty(STDOUT_FILENO) != 0 ? CLI_FORMAT_TABLE : CLI_FORMAT_RAW,

@@ -71,7 +71,7 @@ static const char archive_notes[] =
     "BACKUP_RECIPIENTS encrypts the files. BACKUP_CONTINUOUS adds the log, with a\n"
     "restore point every ten seconds; the last seconds are thus not stored yet.\n"
     "\n"
-    "The package calls `archive run` from a timer, and keeps `archive follow`\n"
+    "systemd calls `archive run` from a timer, and keeps `archive follow`\n"
     "running. backup, verify, restore, export and recover read the archive with\n"
     "--archive, or with --until for the state of an earlier time.";
 

@@ -38,6 +38,7 @@
 #include "trilith/node/status.h"
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
+#include "trilith/security/static_program.h"
 #include "trilith/store/crash.h"
 #include "trilith/store/library.h"
 #include "version.h"
@@ -834,6 +835,7 @@ int main(int argc, char **argv)
     struct options *options = &program.options;
     char message[OPTIONS_MESSAGE_BYTES];
     if (std_streams_hold() != TL_OK) return EXIT_FAILED;
+    static_program_init();
 
     enum tl_err err = options_parse(argc, argv, environ, machine_memory_bytes(), options, message);
     if (err != TL_OK || !may_open(options, message) ||

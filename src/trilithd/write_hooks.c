@@ -1,9 +1,9 @@
 /* write_hooks.c - replaces the functions of the C library with which LMDB writes its pages.
  *
  * mdb_txn_commit() writes all pages of a flush and then syncs them, with no callback in between.
- * The dynamic linker binds LMDB's calls to the program's own definitions, which pass each write on
- * and then report it to writeout.h. LMDB aborts its transaction when a write fails, so it never
- * writes a meta page after a failed write-back.
+ * The linker binds LMDB's calls to the program's own definitions, which pass each write on and then
+ * report it to writeout.h. LMDB aborts its transaction when a write fails, so it never writes a
+ * meta page after a failed write-back.
  *
  * The alternatives are worse. With O_DSYNC the disk would get one write at a time, O_DIRECT would
  * evict the written pages from the page cache, and a flush cannot be divided into several
@@ -17,10 +17,30 @@
 #include <errno.h>
 #include <stdatomic.h>
 #include <string.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
 #include "trilith/store/writeout.h"
+
+#ifdef TL_STATIC
+
+/* A static program does not contain the replaced functions, so it makes the system calls itself. */
+
+static ssize_t next_pwrite(int fd, const void *data, size_t bytes, off_t offset)
+{
+    return syscall(SYS_pwrite64, fd, data, bytes, offset);
+}
+
+static ssize_t next_writev(int fd, const struct iovec *parts, int parts_count)
+{
+    return syscall(SYS_writev, fd, parts, parts_count);
+}
+
+#else
+
+/* Other builds call the replaced functions, so that sanitizers and preloaded libraries still see
+ * the writes. */
 
 /* Stores the replaced function of that name in the function pointer *out_function. */
 static void find_next(_Atomic(void *) *cache, const char *name, void *out_function)
@@ -34,6 +54,24 @@ static void find_next(_Atomic(void *) *cache, const char *name, void *out_functi
     memcpy(out_function, &next, sizeof next);
 }
 
+static ssize_t next_pwrite(int fd, const void *data, size_t bytes, off_t offset)
+{
+    static _Atomic(void *) cache;
+    ssize_t (*next)(int, const void *, size_t, off_t);
+    find_next(&cache, "pwrite", &next);
+    return next(fd, data, bytes, offset);
+}
+
+static ssize_t next_writev(int fd, const struct iovec *parts, int parts_count)
+{
+    static _Atomic(void *) cache;
+    ssize_t (*next)(int, const struct iovec *, int);
+    find_next(&cache, "writev", &next);
+    return next(fd, parts, parts_count);
+}
+
+#endif
+
 /* Returns the result of a write, or -1 if the write-back of earlier writes has failed. */
 static ssize_t after_write(int fd, ssize_t count)
 {
@@ -46,10 +84,7 @@ static ssize_t after_write(int fd, ssize_t count)
 
 ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
-    static _Atomic(void *) cache;
-    ssize_t (*next)(int, const void *, size_t, off_t);
-    find_next(&cache, "pwrite", &next);
-    return after_write(fd, next(fd, data, bytes, offset));
+    return after_write(fd, next_pwrite(fd, data, bytes, offset));
 }
 
 ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset)
@@ -59,10 +94,7 @@ ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset)
 
 ssize_t writev(int fd, const struct iovec *parts, int parts_count)
 {
-    static _Atomic(void *) cache;
-    ssize_t (*next)(int, const struct iovec *, int);
-    find_next(&cache, "writev", &next);
-    if (fd < 0 || writeout_of(fd) == NULL) return next(fd, parts, parts_count);
+    if (fd < 0 || writeout_of(fd) == NULL) return next_writev(fd, parts, parts_count);
 
     /* Each part may be a large value, so one call may hold many portions. LMDB would treat a short
      * write as an error. */
@@ -70,7 +102,7 @@ ssize_t writev(int fd, const struct iovec *parts, int parts_count)
     for (int first = 0, end = 0; first < parts_count; first = end) {
         size_t bytes = 0;
         while (end < parts_count && bytes < WRITEOUT_BYTES) bytes += parts[end++].iov_len;
-        ssize_t count = after_write(fd, next(fd, parts + first, end - first));
+        ssize_t count = after_write(fd, next_writev(fd, parts + first, end - first));
         if (count < 0) return count;
         total += count;
         if ((size_t)count < bytes) break;

@@ -179,7 +179,8 @@ static int run_stage(const struct stage *stage, int input, int output)
     (void)sigprocmask(SIG_UNBLOCK, &set, NULL);
     (void)execvp(stage->words[0], (char *const *)stage->words);
     (void)report_error("the program %s cannot be started: %s", stage->words[0],
-                       errno == ENOENT ? "it is not installed" : strerror(errno));
+                       errno == ENOENT ? "it is not installed, or is not in PATH"
+                                       : strerror(errno));
     return NOT_STARTED;
 }
 

@@ -244,6 +244,9 @@ void cli_member_endpoint(const struct cli *cli, const char *address,
 
 /* Removes a directory with its contents, without following links. Reports a failure. */
 void cli_remove_tree(const char *path);
+/* Finds a program or a directory by a name that is relative to this program's directory. Returns
+ * false if there is none. The buffer has PATH_MAX bytes. */
+bool cli_find_beside_program(const char *name, char *out_path);
 /* Finds trilithd in this program's directory, or else leaves the search to PATH. The buffer has
  * PATH_MAX bytes. */
 void cli_find_server(char *out_path);

@@ -86,13 +86,20 @@ int cli_run_child(void (*run)(void *context), void *context)
     return -1;
 }
 
+bool cli_find_beside_program(const char *name, char *out_path)
+{
+    size_t name_bytes = strlen(name) + 1;
+    ssize_t count = readlink("/proc/self/exe", out_path, PATH_MAX - name_bytes);
+    char *slash = count > 0 ? memrchr(out_path, '/', (size_t)count) : NULL;
+    if (slash == NULL) return false;
+    memcpy(slash + 1, name, name_bytes);
+    return access(out_path, X_OK) == 0;
+}
+
 void cli_find_server(char *out_path)
 {
     static const char name[] = "trilithd";
-    ssize_t count = readlink("/proc/self/exe", out_path, PATH_MAX - sizeof name);
-    char *slash = count > 0 ? memrchr(out_path, '/', (size_t)count) : NULL;
-    if (slash != NULL) memcpy(slash + 1, name, sizeof name);
-    if (slash == NULL || access(out_path, X_OK) != 0) memcpy(out_path, name, sizeof name);
+    if (!cli_find_beside_program(name, out_path)) memcpy(out_path, name, sizeof name);
 }
 
 static void restore_handlers(void)

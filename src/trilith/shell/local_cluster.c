@@ -255,7 +255,10 @@ _Noreturn static void run_keeper(struct keeper *keeper)
     (void)setsid();
     for (size_t i = 0; i < TL_COUNT_OF(signals); i++) (void)signal(signals[i], SIG_IGN);
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
-    if (null < 0 || dup2(null, STDIN_FILENO) < 0 || dup2(null, STDOUT_FILENO) < 0) _exit(1);
+    if (null < 0 || dup2(null, STDIN_FILENO) < 0 || dup2(null, STDOUT_FILENO) < 0) {
+        (void)fprintf(stderr, "trilith: demo: /dev/null: %s\n", strerror(errno));
+        _exit(1);
+    }
     cli_find_server(keeper->program);
     if (!choose_ports(cluster) || !make_directory(cluster->directory)) _exit(1);
     if ((!cluster->is_secure || make_keys()) && start_nodes(keeper) &&

@@ -3,12 +3,15 @@
 
 #include <histedit.h>
 #include <langinfo.h>
+#include <limits.h>
 #include <locale.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 #include "shell.h"
+
+#include "trilith/security/static_program.h"
 
 #define HISTORY_LINES_MAX 1000
 #define HISTORY_LINE_BYTES_MAX 4096 /* longer lines are not saved */
@@ -184,11 +187,29 @@ static void set_keys(EditLine *edit)
     (void)el_set(edit, EL_BIND, "^C", "trilith-abort", NULL);
 }
 
+/* Chooses a locale with UTF-8, without which libedit discards all characters outside ASCII. */
+static void choose_locale(void)
+{
+    if (!IS_STATIC_PROGRAM) {
+        (void)setlocale(LC_CTYPE, "");
+        if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) (void)setlocale(LC_CTYPE, "C.UTF-8");
+        return;
+    }
+
+    /* The user's locale may need a shared module for its character set. The host may also have no
+     * locales at all, so the archive brings its own. */
+    char path[PATH_MAX];
+    bool has_own = getenv("LOCPATH") == NULL &&
+                   cli_find_beside_program("../share/trilith/locale", path) &&
+                   setenv("LOCPATH", path, 1) == 0;
+    (void)setlocale(LC_CTYPE, "C.UTF-8");
+    if (has_own) (void)unsetenv("LOCPATH");
+}
+
 struct shell_editor *shell_editor_create(struct shell *shell)
 {
     if (isatty(STDIN_FILENO) == 0 || isatty(STDOUT_FILENO) == 0) return NULL;
-    (void)setlocale(LC_CTYPE, "");
-    if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) (void)setlocale(LC_CTYPE, "C.UTF-8");
+    choose_locale();
     struct shell_editor *editor = calloc(1, sizeof *editor);
     TL_ASSERT(editor != NULL); /* running out of memory is fatal */
     editor->shell = shell;
