@@ -14,9 +14,10 @@ ENABLED = ["--enable-fault-injection"]
 
 
 class Terminal:
-    """A trilith process that runs on a pseudoterminal."""
+    """A trilith process that runs on a pseudoterminal. `command` can replace the path of the
+    program with another command that runs it."""
 
-    def __init__(self, history, *words):
+    def __init__(self, history, *words, command=None):
         environment = {
             **os.environ,
             "TERM": "xterm",
@@ -27,12 +28,12 @@ class Terminal:
         # A read may end in the middle of a character.
         self.decoder = codecs.getincrementaldecoder("utf-8")("replace")
 
-        path = program("trilith")
+        command = command or [program("trilith")]
         self.pid, self.fd = pty.fork()
         if self.pid == 0:
             try:
                 termios.tcsetwinsize(0, (40, 200))
-                os.execve(path, ["trilith", *words], environment)
+                os.execvpe(command[0], [*command, *words], environment)
             finally:
                 os._exit(127)
 

@@ -9,7 +9,6 @@ import http.client
 import os
 import re
 import socket
-import struct
 import subprocess
 import tempfile
 import threading
@@ -20,11 +19,11 @@ import pytest
 
 from lib.cluster import base_directory, run_trilith, wait_for
 from lib.limits import at_most
+from lib.name_server import DOMAIN, NameServer
 from lib.namespaces import run
 
 pytestmark = pytest.mark.private_network
 
-DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")
 RESOLVER_TIMEOUT_S = 2
 READY_S = 30  # A starting node may have to wait for several slow DNS lookups.
@@ -44,35 +43,6 @@ def set_up(directory):
         with open(own, "w") as f:
             f.write(text)
         subprocess.run(["mount", "--bind", own, path], check=True)
-
-
-class NameServer:
-    """A DNS server that resolves every name below DOMAIN to 127.0.0.1. With `is_dead` set, it
-    silently drops queries, like a machine that is down."""
-
-    def __init__(self, address):
-        self.is_dead, self.questions = False, 0
-        self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self.socket.bind((address, 53))
-        threading.Thread(target=self.serve, daemon=True).start()
-
-    def serve(self):
-        while True:
-            question, asker = self.socket.recvfrom(512)
-            self.questions += 1
-            if not self.is_dead:
-                self.socket.sendto(self.respond(question), asker)
-
-    @staticmethod
-    def respond(question):
-        end = question.index(b"\0", 12) + 5
-        kind = struct.unpack(">H", question[end - 4 : end - 2])[0]
-        is_known = DOMAIN.encode().split(b".")[0] in question[12:end]
-        has_address = is_known and kind == 1  # Only queries of type A (1) get an address.
-        flags = 0x8580 if is_known else 0x8583
-        head = question[:2] + struct.pack(">HHHHH", flags, 1, int(has_address), 0, 0)
-        record = struct.pack(">HHHIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton("127.0.0.1")
-        return head + question[12:end] + (record if has_address else b"")
 
 
 @pytest.fixture(scope="module", autouse=True)
