@@ -14,7 +14,7 @@ RUN printf %s "${VERSION:-}" >.tarball-version && \
 RUN ldd /out/bin/* | awk '$2 == "=>" {print "*/" $1}' | sort -u | xargs dpkg -S | \
     cut -d: -f1 | sort -u >/out/packages
 
-FROM debian:bookworm-slim AS base
+FROM debian:bookworm-slim AS root
 COPY --from=build /out/packages /usr/local/share/trilith/packages
 # The health check needs curl, and the archive needs the other packages that are named here.
 RUN apt-get update -qq && \
@@ -26,6 +26,9 @@ RUN apt-get update -qq && \
     install -d -o trilith -g trilith /var/lib/trilith
 COPY --from=build /out/bin/ /usr/local/bin/
 RUN trilithd --version && trilith --version
+
+# scripts/build-image uses the rest of this file too, with a root that has the static programs of a release.
+FROM root AS base
 # HTTP and Raft, if the node's address has port 8080.
 EXPOSE 8080 18080
 # HTTP comes in through published ports, whatever the node's address is.

@@ -28,9 +28,9 @@ EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith
 EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node \
     docker/secure/compose.yml docker/shards/compose.yml
-EXTRA_DIST += clients/javascript/package.json clients/javascript/src clients/javascript/test \
-    clients/javascript/tsconfig.json
-EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/trilith
+EXTRA_DIST += clients/javascript/README.md clients/javascript/package.json clients/javascript/src \
+    clients/javascript/test clients/javascript/tsconfig.json
+EXTRA_DIST += clients/python/README.md clients/python/pyproject.toml clients/python/tests clients/python/trilith
 # The folder tests/fuzz cannot be listed as a whole, because the build puts object files into it.
 EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \
     tests/fuzz/fake_server.c tests/fuzz/fake_server.h tests/fuzz/fuzz_connection.c tests/fuzz/guarded_parser.c \
@@ -123,8 +123,8 @@ check-fresh:
 .PHONY: analyze check-fresh coverage lint
 
 clean-local:
-	rm -rf arm64 deb deb.build fresh-logs fuzz.build go-cache kubernetes npm-* planted-* release seaweedfs \
-	    sim-coverage.build unprivileged-logs
+	rm -rf actionlint archive arm64 deb deb.build debian-1? fresh-logs fuzz.build go-cache kubernetes lgpl-sources npm-* \
+	    planted-* release seaweedfs sim-coverage.build static unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
 	rm -rf analyze.stamps coverage.build old-* tmpdir.*

@@ -123,6 +123,13 @@ ASAN_FILES = (
 BUILD_OLD = Step("build-old", "cd tests/system; /usr/bin/python3 -B -m lib.old_version", IDLE)
 SECOND = [
     BUILD_OLD,
+    # The step `archive` checks that the flag has not reached the programs.
+    Step(
+        "build-archive",
+        "rm -rf build/archive; CPPFLAGS=-DTL_SMALL_MAPS "
+        "scripts/build-archive $(dpkg --print-architecture) build/archive",
+        IDLE,
+    ),
     Step("build-asan", f"{BUILD} asan", IDLE),
     Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
     Step(
@@ -136,6 +143,12 @@ SECOND = [
         "builddir=build-asan "
         + pytest(ASAN_FILES, "--tier 1,2,4 -n auto -k 'not a_thousand_right_logins'"),
         after=("build-asan",),
+    ),
+    Step(
+        "archive",
+        pytest("archive", "--tier 4", directory="build/archive"),
+        HALF,
+        ("build-archive",),
     ),
     Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py"),
     Step(
@@ -245,16 +258,36 @@ KUBERNETES = from_conda("kubernetes", "kube-apiserver", "kubernetes-{server,clie
 KUBERNETES_BIN = "$PWD/build/kubernetes/bin"
 
 
+def pack_debian(release):
+    """Returns a step that builds the packages for a release of Debian in a container."""
+    directory = f"$PWD/build/debian-{release}"
+    command = f"RELEASE={release} PYTHONPATH=tests/system /usr/bin/python3 -B -m lib.package"
+    publish = f"install -D -m 644 -t {FILES} {directory}/*.deb"
+    return Step(f"pack-debian-{release}", f"{command} {directory}; {publish}", HALF, ())
+
+
+def pack_archive(architecture):
+    """Returns a step that builds the static archive, and the image with its programs."""
+    archive = f"archive=$(scripts/build-archive {architecture} {FILES})"
+    return Step(f"pack-{architecture}", f'{archive}; scripts/build-image "$archive" {FILES}', HALF)
+
+
 def package_tests(release):
-    """Returns the steps that test the packages for a release of Debian, which are then published.
-    These steps mostly wait for timers in containers, so they run beside the steps that compile."""
-    variable, directory = f"RELEASE={release} ", f"{FILES}/debian-{release}"
-    package = variable + pytest("package", "--tier 4", output=directory)
+    """Returns the steps that test the packages for a release of Debian. These steps mostly wait for
+    timers in containers, so they run beside the steps that compile."""
+    variable, directory = f"RELEASE={release} ", f"$PWD/build/debian-{release}"
+    package = variable + pytest("package", "--tier 4", packages=directory)
     backup = variable + pytest("backup_s3", "--tier 4", packages=directory)
+    built = f"pack-debian-{release}"
     return [
-        Step(f"package-{release}", package, QUARTER),
-        Step(f"backup-s3-{release}", backup, QUARTER, ("build-seaweedfs", f"package-{release}")),
+        Step(f"package-{release}", package, QUARTER, ("build", built)),
+        Step(f"backup-s3-{release}", backup, QUARTER, ("build-seaweedfs", built)),
     ]
+
+
+def release_test(name, files, after, share=QUARTER, prefix=""):
+    """Returns a step that tests some of the files to publish, which the steps `after` have built."""
+    return Step(name, prefix + pytest(files, "--tier 4", directory=FILES), share, ("build", *after))
 
 
 def fresh(release):
@@ -263,29 +296,74 @@ def fresh(release):
     return Step(f"fresh-{release}", f"RELEASE={release} scripts/check-fresh {commands}", HALF, ())
 
 
+# `scripts/release --files` runs the steps whose names begin with "pack".
 RELEASE = [
+    Step(
+        "pack-source", f"make -s -C build dist; install -D -m 644 -t {FILES} build/trilith-*.tar.xz"
+    ),
+    pack_debian(12),
+    pack_debian(13),
+    pack_archive("amd64"),
+    pack_archive("arm64"),
+    Step("pack-clients", f"scripts/build-clients {FILES}", QUARTER),
+    # Debian 13 has no h2o, so a release must remain buildable when Debian 12 has left the mirrors.
+    Step("pack-h2o", f"mkdir -p {FILES}; scripts/build-h2o --download {FILES}", QUARTER),
+    # The LGPL requires the exact sources of these libraries beside the static programs.
+    Step(
+        "pack-lgpl",
+        "grep -hE '^(glibc|libunistring)=' build-static/*/trilith-*/share/doc/trilith/licenses/SOURCES"
+        " | sort -u | xargs scripts/debian-packages download build/lgpl-sources; "
+        f"tar -C build -cf {FILES}/trilith-$(scripts/version)-lgpl-sources.tar lgpl-sources",
+        QUARTER,
+        ("pack-amd64", "pack-arm64"),
+    ),
+    Step("build-seaweedfs", from_conda("seaweedfs", "weed", "seaweedfs"), QUARTER),
+    *package_tests(12),
+    *package_tests(13),
+    release_test("archive-amd64", "archive", ["pack-amd64"]),
+    release_test("archive-service", "archive_service", ["pack-amd64"]),
+    release_test("archive-arm64", "archive_arm64", ["pack-arm64"], HALF, install("qemu-user")),
+    release_test(
+        "images", "release_images", ["pack-amd64", "pack-arm64"], prefix=install("qemu-user")
+    ),
+    Step("clients", pytest("client_packages", directory=FILES), QUARTER, ("build", "pack-clients")),
+    Step(
+        "workflows",
+        from_conda("actionlint", "actionlint", "actionlint") + "build/actionlint/bin/actionlint",
+        QUARTER,
+    ),
     # All unit tests are built, but only the tests that read files of the archive run.
     Step(
         "distcheck",
         "SYSTEM_TESTS='completion manual one_key_space stored_formats' "
         "make -s -j$(nproc) -C build distcheck CFLAGS='-O0 -Werror' "
-        "AM_MAKEFLAGS='TESTS=\"$(lint_tests) tests/unit/test_raft tests/system/first_tier.sh\"'; "
-        f"install -D -m 644 -t {FILES} build/trilith-*.tar.xz",
+        "AM_MAKEFLAGS='TESTS=\"$(lint_tests) tests/unit/test_raft tests/system/first_tier.sh\"'",
+        HALF,
+        ("build", "pack-source"),
     ),
-    Step("archive", f"scripts/build-archive build {FILES}; " + pytest("archive", "--tier 4")),
-    # Debian 13 has no h2o, so a release must remain buildable when Debian 12 has left the mirrors.
-    Step("h2o-sources", f"mkdir -p {FILES}; scripts/build-h2o --download {FILES}", after=()),
-    Step("build-seaweedfs", from_conda("seaweedfs", "weed", "seaweedfs"), QUARTER),
-    *package_tests(12),
-    *package_tests(13),
     fresh(12),
     fresh(13),
     Step("symbolic", "scripts/check-fresh tests/system/installation/symbolic.sh", HALF, ()),
     Step("containers", pytest("containers", "--tier 4"), QUARTER),
+    # The containers above have the image of the Dockerfile, and the pods here that of the release.
     Step(
-        "statefulset", KUBERNETES + pytest("statefulset", "--tier 4", bin=KUBERNETES_BIN), QUARTER
+        "statefulset",
+        f"{KUBERNETES}image=$(docker load -qi {FILES}/trilith-*-image-amd64.tar.gz | cut -d ' ' -f 3); "
+        + pytest("statefulset", "--tier 4", bin=KUBERNETES_BIN, image="$image"),
+        QUARTER,
+        ("build", "pack-amd64"),
     ),
     # The remaining steps run alone, because they install packages or need free CPU time.
+    # The static programs take the place of the others, beside the tests' own programs. The test
+    # that is left out needs a preloaded library.
+    Step(
+        "archive-first-tier",
+        "rm -rf build/static; mkdir build/static; ln -sr build/{tests,trilith-bench} build/static; "
+        f"tar -xzf {FILES}/trilith-*-linux-amd64.tar.gz -C build/static --strip-components=1; "
+        "ln -sr build/static/bin/* build/static; "
+        f"builddir=build/static {PYTEST} --tier 1 -n auto -k 'not a_port_that_is_taken_during'",
+        after=("build", "pack-amd64"),
+    ),
     Step("arm64", "scripts/check-arm64 build/arm64 " + pytest("architectures", "--tier 4")),
     Step("kubernetes", KUBERNETES + pytest("kubernetes", "--tier 4", bin=KUBERNETES_BIN)),
     Step("patroni", install("patroni python3-etcd postgresql") + pytest("patroni", "--tier 4")),

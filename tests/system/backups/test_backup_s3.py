@@ -115,7 +115,7 @@ def start_cluster(manual, kind, path):
     for machine in manual.cluster:
         machine.wait_booted()
         machine.receive(path)
-    manual.follow("install.md", "Install")
+    manual.follow("install.md", "Install the Debian package")
     manual.follow("install.md", "Create the secret", settings=manual.settings)
     manual.follow("install.md", kind.section)
     wait_ready(manual, kind)

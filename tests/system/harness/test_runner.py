@@ -28,10 +28,11 @@ RECORDER = """#!/bin/bash
 echo "$*" >>"$CALLS"
 [[ $1 != "$FAILING" ]] || eval "$FAULT"
 version=$(scripts/version)
-mkdir -p build/release/debian-{12,13} && cd build/release
+sources=build-static/amd64/trilith-$version/share/doc/trilith/licenses
+mkdir -p build/release "$sources"
 case $1 in
-archive) touch "trilith-$version"{.tar.xz,-linux.tar.gz} h2o_2.{orig,debian}.tar.xz ;;
-package) touch debian-{12,13}/"trilith_${version}_all.deb" ;;
+pack-archive) touch "build/release/trilith-$version.tar.gz" && echo glibc=2 >"$sources/SOURCES" ;;
+pack-package) touch "build/release/trilith_$version.deb" ;;
 esac
 """
 SUITES = """
@@ -43,7 +44,7 @@ SUITES = {
     "first": FIRST,
     "all": FIRST + steps("system"),
     "long": steps("large-a", "large-b"),
-    "release": steps("archive", "package") + steps("backup", after=("package",)),
+    "release": steps("pack-archive", "pack-package") + steps("backup", after=("pack-package",)),
     "on request": steps("bench"),
 }
 STEPS = {step.name: step for steps in SUITES.values() for step in steps}
@@ -74,6 +75,8 @@ class Repository:
             "scripts/keep-sudo",
         ):
             self.write(name, "#!/bin/sh")
+        self.write("debian/control", "Maintainer: Tester <tester@example.org>")
+        self.write("scripts/debian-packages", '#!/bin/sh\n[ "$*" = "check glibc=${NEWEST:-2}" ]')
         self.write("bin/getconf", "#!/bin/sh\necho glibc ${GLIBC:-2.36}")
         self.run("git", "init", "-q", "-b", "main")
         self.run("git", "config", "user.name", "Tester")
@@ -117,6 +120,12 @@ class Repository:
         self.script("test --all", 0)
         self.script("test --long", 0)
 
+    def released_files(self):
+        """Returns the names in the release's list of checksums, which must be correct."""
+        [directory] = self.path.glob("build-release/*/build/release")
+        output = self.run("env", "-C", directory, "sha256sum", "--check", "SHA256SUMS")
+        return sorted(line.removesuffix(": OK") for line in output.splitlines())
+
 
 @pytest.fixture
 def repository(tmp_path):
@@ -132,7 +141,7 @@ def test_steps_are_listed_and_selected(repository):
     script = repository.script
     assert script("test", 0, "costliest steps", "2 passed, 0 failed") == ["build", "unit"]
     assert not script("test --long --list", 0, "bin/recorder large-b")
-    assert not script("release --list", 0, "bin/recorder package")
+    assert not script("release --list", 0, "bin/recorder pack-package")
     assert script("test --long *-b", 0) == ["build", "large-b"]
     assert script("test bench -- --fast", 0) == ["build", "bench --fast"]
     assert not script("test --all large-a", 2, "no step matches 'large-a'")
@@ -172,6 +181,10 @@ def test_nothing_runs_unless_the_preconditions_hold(repository):
         assert not repository.script("release", 1, f"{name} is not ready")
         repository.run("git", "reset", "-q", "--hard", "HEAD^")
 
+    repository.write("debian/control", "Maintainer: Trilith <maintainers@trilith.example>")
+    repository.commit()
+    assert not repository.script("release", 1, "debian/control", "need a real address")
+
 
 def test_a_release_needs_all_tests_on_its_commit(repository):
     script = repository.script
@@ -195,34 +208,39 @@ def test_a_trial_runs_the_chosen_steps_without_a_tag(repository):
     script = repository.script
     repository.write("CHANGELOG.md", "## 1.2.3, unreleased")
     repository.commit()
-    assert script("release --no-tag back*", 0, "not tagged") == ["build", "package", "backup"]
-    assert not script("release --no-tag archive typo", 1, "matches 'typo'")
-    assert script("release --no-tag", 0) == ["build", "archive"]
+    assert script("release --no-tag back*", 0, "not tagged") == ["build", "pack-package", "backup"]
+    assert not script("release --no-tag pack-archive typo", 1, "matches 'typo'")
+    assert script("release --no-tag", 0) == ["build", "pack-archive"]
     repository.commit()
-    assert script("release --no-tag", 0) == ["build", "archive", "package", "backup"]
+    assert script("release --no-tag", 0) == ["build", "pack-archive", "pack-package", "backup"]
     repository.commit()
-    script("release --no-tag", 1, "differs from the commit", FAILING="archive", FAULT=">fix.c")
+    script("release --no-tag", 1, "differs from the commit", FAILING="backup", FAULT=">fix.c")
 
 
 def test_a_release_resumes_after_a_failure(repository):
     script = repository.script
     repository.pass_tests()
     assert script("release", 1, "FAIL build", FAILING="build") == ["build"]
-    script("release", 1, "this skip is not expected: package", FAILING="package", FAULT="exit 77")
-    calls = script("release", 0, "failed in an earlier run", "publish the tag v1.2.3")
-    assert calls == ["build", "package", "backup"]
+    script("release", 1, "this skip is not expected", FAILING="pack-package", FAULT="exit 77")
+    calls = script("release", 1, "not known to be up to date", NEWEST="3")
+    assert calls == ["build", "pack-package", "backup"]
+    assert not script("release", 0, "failed in an earlier run", "push the tag v1.2.3")
 
     assert repository.run("scripts/version") == "1.2.3"
     assert repository.run("git", "cat-file", "-t", "v1.2.3") == "tag"
-    [sums] = repository.path.glob("build-release/*/build/release/SHA256SUMS")
-    assert sorted(sums.read_text().split()[1::2]) == [
-        "debian-12/trilith_1.2.3_all.deb",
-        "debian-13/trilith_1.2.3_all.deb",
-        "h2o_2.debian.tar.xz",
-        "h2o_2.orig.tar.xz",
-        "trilith-1.2.3-linux.tar.gz",
-        "trilith-1.2.3.tar.xz",
-    ]
     assert not script("release", 0)
+    assert repository.released_files() == ["trilith-1.2.3.tar.gz", "trilith_1.2.3.deb"]
     repository.commit()
     assert not script("release", 1, "belongs to another commit")
+
+
+def test_the_files_of_a_tag_are_built_without_tests(repository):
+    script = repository.script
+    assert not script("release --files v1.2.3", 1, "the tag v1.2.3 does not exist")
+    repository.run("git", "tag", "v1.2.3")
+    repository.run("git", "tag", "v1.2.4")
+    assert not script("release --files v1.2.4", 1, "the tag must be v1.2.3")
+    assert script("release --files v1.2.3", 0) == ["build", "pack-archive", "pack-package"]
+    assert repository.released_files() == ["trilith-1.2.3.tar.gz", "trilith_1.2.3.deb"]
+    repository.commit()
+    assert not script("release --files v1.2.3", 1, "belongs to another commit")

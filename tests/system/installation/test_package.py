@@ -9,7 +9,6 @@ which have nothing of Trilith.
 import json
 import os
 import re
-import shutil
 import subprocess
 
 import pytest
@@ -22,6 +21,7 @@ from lib.package import (
     OBJECT_STORAGE,
     PAGES,
     SESSION_TOOLS,
+    YES,
     Manual,
     build_machine_image,
     build_packages,
@@ -29,6 +29,7 @@ from lib.package import (
     field,
     find_package,
     packages_to_test,
+    program_version,
 )
 from lib.package_machine import Machine
 
@@ -49,31 +50,22 @@ FILES = (
 )
 # A commit whose package has the program trilith-backup, which its units run.
 OLD_REVISION = "d03f39e1"
-# This shell code confirms the question of `trilith recover`.
-YES = (
-    'sudo() { if [ "$2" = recover ]; then command sudo "$@" <<<yes; else command sudo "$@"; fi; }\n'
-)
 
 
 class Settings:
     packages = ""  # a directory with packages of the release, which are then not built
     old_packages = ""  # the same for the packages of OLD_REVISION
-    output = ""  # a directory to which the packages are copied if no test fails
 
 
 # ---- the Debian packages and the machines ----
 
 
 @pytest.fixture(scope="module")
-def packages(request, settings):
+def packages(settings):
     """The paths of the server's package and of the library's two packages."""
     with packages_to_test(settings.packages) as directory:
         names = ("trilith", "libtrilith1", "libtrilith-dev")
         yield [find_package(directory, name) for name in names]
-
-        if settings.output and not request.session.testsfailed:
-            logs = shutil.ignore_patterns("*.log")
-            shutil.copytree(directory, settings.output, ignore=logs, dirs_exist_ok=True)
 
 
 @pytest.fixture(scope="module")
@@ -104,14 +96,14 @@ def new_machine(request, image):
 def machine(new_machine, packages):
     """A machine on which the server's package is installed, but not configured."""
     machine = new_machine("single", packages[0])
-    Manual().follow("install.md", "Install", each=[machine])
+    Manual().follow("install.md", "Install the Debian package", each=[machine])
     return machine
 
 
 def make_older(package, directory):
     """Returns a copy of the Debian package with a lower version number in its metadata and
     executables, to test package upgrades."""
-    version = field(package, "Version")
+    version = program_version(package)
     lower = re.sub(r"\d", "0", version)
     tree, older = (
         f"{directory}/older",
@@ -188,7 +180,7 @@ def upgrade(manual, package):
     output = manual.follow("install.md", "Install the newer package")
     assert output.count("keeps running its previous version") == len(manual.cluster), output
     assert manual.each("MainPID") == pids and set(manual.each("UnitFileState")) == {"enabled"}
-    assert field(package, "Version") not in manual.trilith("members")
+    assert program_version(package) not in manual.trilith("members")
     manual.cluster[0].run("grep -x 'log-retain = 256MiB' /etc/trilith/trilith.conf")
     output = manual.follow("install.md", "Restart the nodes")
     assert output.endswith("granite"), output
@@ -414,7 +406,7 @@ def run_several_nodes(manual, older, newer):
     for machine in manual.cluster:
         machine.receive(older)
     first.run("rm -rf keys")
-    manual.follow("install.md", "Install")
+    manual.follow("install.md", "Install the Debian package")
     manual.follow("install.md", "Create the secret", settings=manual.settings)
     manual.follow("install.md", "Start two nodes on each machine")
     assert (
@@ -436,7 +428,7 @@ def run_several_nodes(manual, older, newer):
     assert each("MainPID") == pids, output
     manual.follow("install.md", "Divide the memory")
     manual.follow("install.md", "Restart these nodes")
-    assert manual.trilith("members").count(field(newer, "Version")) == len(pids)
+    assert manual.trilith("members").count(program_version(newer)) == len(pids)
     if can_limit_memory():
         assert third.run("sudo journalctl --unit 'trilithd@*' | grep -c event=small_memory") == "2"
 
@@ -461,7 +453,7 @@ def test_the_manual_works_from_installation_to_purge(new_machine, packages, tmp_
     manual.cluster = [new_machine(name, older) for name in ("db1", "db2", "db3")]
     machines = [*manual.cluster, new_machine("db4", newer)]
     manual.machines = {machine.name: machine for machine in machines}
-    manual.follow("install.md", "Install", each=machines)
+    manual.follow("install.md", "Install the Debian package", each=machines)
 
     install(manual, older)
     use_the_service(manual)
@@ -531,7 +523,7 @@ def test_an_upgrade_keeps_the_backups_and_the_archive_running(
     commands = f"git checkout -q {OLD_REVISION}\n{Manual().build_commands}"
     old = find_package(settings.old_packages or build_packages(commands, tmp_path), "trilith")
     machine = new_machine("db1", old)
-    Manual().follow("install.md", "Install", each=[machine])
+    Manual().follow("install.md", "Install the Debian package", each=[machine])
     machine.run(TWO_DESTINATIONS)
     configs = {"": "/etc/trilith/backup.conf", "@far": "/etc/trilith/backup-far.conf"}
     names = {}

@@ -1,5 +1,8 @@
 """Builds the Debian packages and machine images, and runs the commands of the manual on such
-machines."""
+machines.
+
+`python3 -m lib.package DIRECTORY` builds the packages of a release into that directory.
+"""
 
 import concurrent.futures
 import contextlib
@@ -7,7 +10,9 @@ import glob
 import os
 import platform
 import re
+import shutil
 import subprocess
+import sys
 import tempfile
 
 from lib.cluster import ROOT
@@ -18,6 +23,17 @@ SUITES = {"12": "bookworm", "13": "trixie"}
 COMPILER = "gcc libc6-dev pkg-config"
 SESSION_TOOLS = "python3-pytest python3-pytest-timeout python3-pytest-xdist iproute2"
 OBJECT_STORAGE = "Encrypted backups in object storage"
+# This shell code confirms the question of `trilith recover`.
+YES = (
+    'sudo() { if [ "$2" = recover ]; then command sudo "$@" <<<yes; else command sudo "$@"; fi; }\n'
+)
+# The sections of install.md that are only for the archive. test_archive_service.py runs them.
+ARCHIVE_SECTIONS = (
+    "Trying Trilith",
+    "Install the archive",
+    "Install the newer archive",
+    "Remove the archive's files",
+)
 # The pages of the manual whose commands are tested. The excluded pages describe installations
 # without the Debian package, or have a test of their own.
 PAGES = sorted(
@@ -37,6 +53,11 @@ def field(package, name):
     ).stdout.strip()
 
 
+def program_version(package):
+    """Returns the version of the package's programs, which lacks the name of the system."""
+    return field(package, "Version").partition("+debian")[0]
+
+
 def find_package(directory, name):
     [path] = glob.glob(os.path.join(glob.escape(directory), f"{name}_*.deb"))
     return path
@@ -49,8 +70,8 @@ def debian_release():
     return release
 
 
-def build_image(stage, depends=()):
-    suite = SUITES[debian_release()]
+def build_image(stage, depends=(), suite=None):
+    suite = suite or SUITES[debian_release()]
     image = f"trilith-test-{stage}:{suite}"
     with open(f"{ROOT}/tests/system/installation/package.Dockerfile") as file:
         docker(
@@ -111,9 +132,10 @@ class Manual:
             (*section, number)
             for section, blocks in self.blocks.items()
             for number in range(1, len(blocks) + 1)
+            if section[1] not in ARCHIVE_SECTIONS
         }
         self.settings = self.use_block("install.md", "Prepare your shell", 1)
-        self.build_commands = self.use_block("install.md", "Building the packages", 1)
+        self.build_commands = self.use_block("install.md", "Building the Debian packages", 1)
         self.machines, self.cluster = {}, []
 
     def use_block(self, page, heading, number):
@@ -152,7 +174,7 @@ class Manual:
 
     def expect_version(self, package):
         members = self.trilith("members")
-        assert members.count(field(package, "Version")) == len(self.cluster), members
+        assert members.count(program_version(package)) == len(self.cluster), members
 
     def wait_voters(self, *addresses):
         voters = "trilith members | awk '/^db/ { print $1, /voter/ }' | sort | xargs"
@@ -171,3 +193,8 @@ def packages_to_test(existing):
     assert os.path.exists(f"{ROOT}/.git"), "the packages are built from a clone of a Git checkout"
     with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory:
         yield build_packages(Manual().build_commands, directory)
+
+
+if __name__ == "__main__":
+    with packages_to_test("") as built:
+        shutil.copytree(built, sys.argv[1], dirs_exist_ok=True)

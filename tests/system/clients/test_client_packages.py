@@ -1,0 +1,58 @@
+"""Installs the files of scripts/build-clients into new environments, and runs the examples of their
+README files."""
+
+import re
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from lib import npm
+from lib.client_libraries import JavaScriptLibrary, PythonLibrary
+from lib.cluster import ROOT
+from lib.static_archive import run
+
+pytestmark = [PythonLibrary.NEEDS, JavaScriptLibrary.NEEDS]
+
+
+class Settings:
+    directory = ""  # a directory with the wheel and the tarball, which are then not built
+
+
+@pytest.fixture(scope="module")
+def files(settings, tmp_path_factory):
+    directory = settings.directory or tmp_path_factory.mktemp("clients")
+    if not settings.directory:
+        run(f"{ROOT}/scripts/build-clients", directory)
+    return Path(directory)
+
+
+def example(page, language, cluster):
+    """Returns the page's example with the addresses of the cluster, and the output that its comment
+    promises."""
+    [code] = re.findall(rf"(?ms)^```{language}\n(.*?)^```", Path(ROOT, page).read_text())
+    code = re.sub(r'"127\.0\.0\.1:8081.*?"', f'"{cluster.view}"', code)
+    return code, re.search(r"(?:#|//) (.*)", code)[1]
+
+
+@pytest.mark.parametrize("page", ["README.md", "clients/python/README.md"])
+def test_the_wheel_works_beside_the_packages_of_the_system(files, page, new_cluster, tmp_path):
+    [wheel] = files.glob("trilith-*.whl")
+    assert any(name.endswith("/LICENSE") for name in zipfile.ZipFile(wheel).namelist())
+    run(sys.executable, "-m", "venv", "--without-pip", "--system-site-packages", tmp_path)
+    python = tmp_path / "bin/python", "-I"
+    run(*python, "-m", "pip", "install", "--no-deps", "--no-index", wheel)
+
+    code, expected = example(page, "python", new_cluster(1))
+    assert run(*python, "-c", code, cwd=tmp_path) == expected
+
+
+def test_the_tarball_works_in_a_new_project(files, new_cluster, tmp_path):
+    [tarball] = files.glob("trilith-*.tgz")
+    run(*npm.INSTALL, tarball, cwd=tmp_path)
+    assert (tmp_path / "node_modules/trilith/LICENSE").exists()
+
+    code, expected = example("clients/javascript/README.md", "js", new_cluster(1))
+    (tmp_path / "main.mjs").write_text(code)
+    assert run("node", "main.mjs", cwd=tmp_path) == expected
