@@ -34,7 +34,7 @@ nav:
   - Guides for operators:
       - Production checklist: operations/checklist.md
       - Hardware: operations/hardware.md
-      - Debian package: operations/install.md
+      - Archive or Debian package: operations/install.md
       - Containers: operations/containers.md
       - Kubernetes: operations/kubernetes.md
       - Platforms and building: operations/platforms.md
