@@ -155,44 +155,56 @@ def test_a_single_node_survives_each_failure(settings, is_late):
         print(f"failed_writes: {len(os.listdir(kinds))} kinds of calls have failed")
 
 
+def send_snapshot(cluster, follower):
+    """Lets the follower miss entries that the others then delete, and waits until it has installed
+    a snapshot. It is restarted after each failed call."""
+    follower.kill()
+    senders = [node for node in cluster.nodes if node is not follower]
+    cluster.complete(lambda: cluster.write(senders[0], [10]), senders)
+    needed = cluster.data_group(senders[0])["applied"] + 1
+
+    def has_deleted_log(node):
+        cluster.write(node, [LARGE_BYTES])
+        return is_flushed(node) and cluster.data_group(node)["first"] > needed
+
+    for node in senders:
+        wait_for(lambda: has_deleted_log(node), 30, "the deletion of old entries")
+
+    # A restart makes a sender forget its cached entries, and its pause after a failed transfer.
+    def restart_senders():
+        for node in senders:
+            node.kill()
+            node.start()
+
+    def has_caught_up():
+        if cluster.revive([follower]):
+            restart_senders()
+        with contextlib.suppress(*NO_RESPONSE):
+            return follower.ready() and cluster.data_group(follower)["applied"] >= needed
+
+    restart_senders()
+    follower.start()
+    wait_for(has_caught_up, 300, "the installation of a snapshot")
+
+
 @pytest.mark.tier(3)
 def test_a_follower_survives_each_failure_while_it_receives_a_snapshot(settings):
     with FailingCluster(3, ["--election-timeout", "300ms"]) as cluster:
         for node in cluster.nodes:
             node.start()
         cluster.wait_ready()
-        leader, (follower, other) = cluster.leader(), cluster.followers()
-        follower.kill()
-        cluster.complete(lambda: cluster.write(leader, [10]), [leader])
-        needed = cluster.data_group(leader)["applied"]
-
-        def has_deleted_log(node):
-            cluster.write(node, [LARGE_BYTES])
-            return is_flushed(node) and cluster.data_group(node)["first"] > needed
-
-        for node in leader, other:
-            wait_for(lambda: has_deleted_log(node), 30, "the deletion of old entries")
-
-        # A restart makes a sender forget its cached entries, and its pause after a failed transfer.
-        def restart_senders():
-            for node in leader, other:
-                node.kill()
-                node.start()
-
-        def has_caught_up():
-            if cluster.revive([follower]):
-                restart_senders()
-            with contextlib.suppress(*NO_RESPONSE):
-                return follower.ready() and cluster.data_group(follower)["applied"] >= needed
-
-        kinds = f"{cluster.dir}/kinds"
+        follower, kinds = cluster.followers()[0], f"{cluster.dir}/kinds"
         os.mkdir(kinds)
         cluster.fail_calls(follower, kinds, settings.frames)
-        restart_senders()
-        follower.start()
-        wait_for(has_caught_up, 300, "the installation of a snapshot")
+
+        # A process has only one failure. If it survives that, as with its file of events, it may
+        # install the snapshot before it is restarted, and the remaining calls need another one.
+        def has_reached_the_last_call():
+            send_snapshot(cluster, follower)
+            return has_failed(kinds, r"rename \+kv")
+
+        wait_for(has_reached_the_last_call, 600, "the failure of the snapshot's rename")
         cluster.check_data()
-        assert has_failed(kinds, r"rename \+kv"), sorted(os.listdir(kinds))
 
 
 @pytest.mark.parametrize("file", ["log", "kv.."])
