@@ -212,7 +212,7 @@ bool upload_check_programs(const struct settings *settings)
     maybe_add_encryption(&pipeline, settings);
     struct supervisor supervisor = {.stall_ms = 1000u * settings->stall_s};
     return pipeline_run(&pipeline, &supervisor, "the check of zstd and age", NULL, 0) == 0 ||
-           report_error("an empty file cannot be compressed%s",
+           report_error("backups cannot be compressed%s",
                         settings->recipients_count > 0 ? " and encrypted for BACKUP_RECIPIENTS"
                                                        : "");
 }

@@ -116,7 +116,8 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
                  "--data-dir", name, "--enable-fault-injection", "--allow-any-fs",
                  "--start-timeout", "0s", "--log-format", "text", optional[0], optional[1],
                  (char *)NULL);
-    (void)fprintf(stderr, "%s: %s\n", keeper->program, strerror(errno));
+    (void)fprintf(stderr, "%s: %s%s\n", keeper->program, strerror(errno),
+                  errno == ENOENT ? "; it must be in the directory of trilith, or in PATH" : "");
     _exit(1);
 }
 
@@ -227,7 +228,8 @@ static bool make_directory(char *out_path)
     if (mkdtemp(out_path) != NULL && chdir(out_path) == 0 && getcwd(out_path, PATH_MAX) != NULL) {
         return true;
     }
-    (void)fprintf(stderr, "trilith: %s: %s\n", out_path, strerror(errno));
+    (void)fprintf(stderr, "trilith: %s: %s; TMPDIR can name another directory\n", out_path,
+                  strerror(errno));
     return false;
 }
 

@@ -187,29 +187,39 @@ static void set_keys(EditLine *edit)
     (void)el_set(edit, EL_BIND, "^C", "trilith-abort", NULL);
 }
 
-/* Chooses a locale with UTF-8, without which libedit discards all characters outside ASCII. */
-static void choose_locale(void)
+/* Selects C.UTF-8, and returns whether it exists. A host may have no locales at all, so the archive
+ * of the static programs brings this one. */
+static bool select_own_locale(void)
 {
-    if (!IS_STATIC_PROGRAM) {
-        (void)setlocale(LC_CTYPE, "");
-        if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) (void)setlocale(LC_CTYPE, "C.UTF-8");
-        return;
-    }
-
-    /* The user's locale may need a shared module for its character set. The host may also have no
-     * locales at all, so the archive brings its own. */
     char path[PATH_MAX];
-    bool has_own = getenv("LOCPATH") == NULL &&
-                   cli_find_beside_program("../share/trilith/locale", path) &&
-                   setenv("LOCPATH", path, 1) == 0;
-    (void)setlocale(LC_CTYPE, "C.UTF-8");
-    if (has_own) (void)unsetenv("LOCPATH");
+    if (!cli_find_beside_program("../share/trilith/locale", path))
+        return setlocale(LC_CTYPE, "C.UTF-8") != NULL;
+
+    /* The commands that the shell starts must get the user's variable. */
+    const char *users_path = getenv("LOCPATH"); /* glibc never frees a replaced value */
+    (void)setenv("LOCPATH", path, 1);
+    bool is_selected = setlocale(LC_CTYPE, "C.UTF-8") != NULL;
+    (void)(users_path != NULL ? setenv("LOCPATH", users_path, 1) : unsetenv("LOCPATH"));
+    return is_selected;
+}
+
+/* Selects a locale with UTF-8, without which libedit discards all characters outside ASCII. A
+ * static program avoids the user's locale, which may need a shared module for its character set. */
+static void select_locale(void)
+{
+    if (!IS_STATIC_PROGRAM && setlocale(LC_CTYPE, "") != NULL &&
+        strcmp(nl_langinfo(CODESET), "UTF-8") == 0)
+        return;
+    if (select_own_locale()) return;
+    (void)fputs("trilith: the locale C.UTF-8 is missing, so the shell discards typed characters "
+                "outside ASCII; write them as escapes, such as \\u00e9\n",
+                stderr);
 }
 
 struct shell_editor *shell_editor_create(struct shell *shell)
 {
     if (isatty(STDIN_FILENO) == 0 || isatty(STDOUT_FILENO) == 0) return NULL;
-    choose_locale();
+    select_locale();
     struct shell_editor *editor = calloc(1, sizeof *editor);
     TL_ASSERT(editor != NULL); /* running out of memory is fatal */
     editor->shell = shell;

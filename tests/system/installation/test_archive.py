@@ -167,11 +167,20 @@ def test_a_point_in_time_is_restored(root, name_server):
 
 
 def test_the_demo_edits_keys_in_utf8(root):
-    terminal = Terminal("", "demo", command=root.command("trilith"))
+    terminal = Terminal("", "demo", command=root.command("LOCPATH=/absent", "trilith"))
     for line, output in (("put 'straße' 1", "success"), ("scan", "straße")):
         terminal.expect("trilith> ")
         terminal.type(f"{line}\n")
         terminal.expect(output)
+    terminal.expect("trilith> ")
+    terminal.type("\x04")
+    assert terminal.wait() == 0, terminal.shown
+
+
+def test_the_shell_warns_if_there_is_no_locale(root):
+    shutil.rmtree(root.top / "share")
+    terminal = Terminal("", "demo", command=root.command("trilith"))
+    terminal.expect("discards typed characters")
     terminal.expect("trilith> ")
     terminal.type("\x04")
     assert terminal.wait() == 0, terminal.shown
