@@ -123,7 +123,7 @@ check-fresh:
 .PHONY: analyze check-fresh coverage lint
 
 clean-local:
-	rm -rf actionlint archive arm64 deb deb.build debian-1? fresh-logs fuzz.build go-cache kubernetes lgpl-sources npm-* \
+	rm -rf actionlint archive arm64 deb deb.build debian-1? debian-sources fresh-logs fuzz.build go-cache kubernetes npm-* \
 	    planted-* release seaweedfs sim-coverage.build static unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:

@@ -1,5 +1,6 @@
 # Publishes a release when its tag is pushed. scripts/release has tested the commit before it made the tag, so this workflow only
-# builds the files and uploads them. CONTRIBUTING.md lists the settings that it needs. The uploads have never been run.
+# builds the files, tests them briefly, and uploads them. CONTRIBUTING.md lists the settings that it needs.
+# The uploads have never been run.
 name: Release
 
 on:
@@ -25,6 +26,7 @@ jobs:
       - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git npm
       - uses: actions/checkout@v5
         with:
+          ref: ${{ github.ref }} # Without this, the tag would lose its message.
           fetch-depth: 0
           persist-credentials: false
       - name: Run scripts/release
@@ -38,11 +40,13 @@ jobs:
           path: files
           if-no-files-found: error
 
-  # Each destination has its own job, so that a failed upload can be repeated alone.
+  # Each destination has its own job, so that a failed upload can be repeated alone. The others wait for this one, because it
+  # publishes the sources that the licenses require.
   files:
     name: Publish the files
     needs: build
     runs-on: ubuntu-24.04
+    environment: release
     permissions:
       contents: write
     steps:
@@ -60,7 +64,7 @@ jobs:
 
   image:
     name: Publish the image
-    needs: build
+    needs: files
     runs-on: ubuntu-24.04
     environment: release
     steps:
@@ -84,7 +88,7 @@ jobs:
 
   python:
     name: Publish the library for Python
-    needs: build
+    needs: files
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -94,11 +98,11 @@ jobs:
         with:
           name: files
       - run: mkdir dist && mv ./*.whl dist
-      - uses: pypa/gh-action-pypi-publish@release/v1
+      - uses: pypa/gh-action-pypi-publish@v1.13.0
 
   javascript:
     name: Publish the library for JavaScript
-    needs: build
+    needs: files
     runs-on: ubuntu-24.04
     environment: release
     steps:

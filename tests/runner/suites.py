@@ -296,7 +296,7 @@ def fresh(release):
     return Step(f"fresh-{release}", f"RELEASE={release} scripts/check-fresh {commands}", HALF, ())
 
 
-# `scripts/release --files` runs the steps whose names begin with "pack".
+# `scripts/release --files` runs the steps whose names begin with "pack", and two short tests.
 RELEASE = [
     Step(
         "pack-source", f"make -s -C build dist; install -D -m 644 -t {FILES} build/trilith-*.tar.xz"
@@ -308,12 +308,12 @@ RELEASE = [
     Step("pack-clients", f"scripts/build-clients {FILES}", QUARTER),
     # Debian 13 has no h2o, so a release must remain buildable when Debian 12 has left the mirrors.
     Step("pack-h2o", f"mkdir -p {FILES}; scripts/build-h2o --download {FILES}", QUARTER),
-    # The LGPL requires the exact sources of these libraries beside the static programs.
+    # The LGPL and the GPL require the exact sources beside the static programs and the images.
     Step(
-        "pack-lgpl",
-        "grep -hE '^(glibc|libunistring)=' build-static/*/trilith-*/share/doc/trilith/licenses/SOURCES"
-        " | sort -u | xargs scripts/debian-packages download build/lgpl-sources; "
-        f"tar -C build -cf {FILES}/trilith-$(scripts/version)-lgpl-sources.tar lgpl-sources",
+        "pack-debian-sources",
+        "sort -u build-static/image-*/root/usr/local/share/doc/trilith/licenses/SOURCES | "
+        "xargs scripts/debian-packages download build/debian-sources; "
+        f"tar -C build -cf {FILES}/trilith-$(scripts/version)-debian-sources.tar debian-sources",
         QUARTER,
         ("pack-amd64", "pack-arm64"),
     ),

@@ -28,7 +28,7 @@ RECORDER = """#!/bin/bash
 echo "$*" >>"$CALLS"
 [[ $1 != "$FAILING" ]] || eval "$FAULT"
 version=$(scripts/version)
-sources=build-static/amd64/trilith-$version/share/doc/trilith/licenses
+sources=build-static/image-amd64/root/usr/local/share/doc/trilith/licenses
 mkdir -p build/release "$sources"
 case $1 in
 pack-archive) touch "build/release/trilith-$version.tar.gz" && echo glibc=2 >"$sources/SOURCES" ;;
@@ -44,11 +44,13 @@ SUITES = {
     "first": FIRST,
     "all": FIRST + steps("system"),
     "long": steps("large-a", "large-b"),
-    "release": steps("pack-archive", "pack-package") + steps("backup", after=("pack-package",)),
+    "release": steps("pack-archive", "pack-package", "archive-first-tier", "images")
+    + steps("backup", after=("pack-package",)),
     "on request": steps("bench"),
 }
 STEPS = {step.name: step for steps in SUITES.values() for step in steps}
 """
+SHORT_TESTS = ["archive-first-tier", "images"]
 
 
 class Repository:
@@ -210,9 +212,15 @@ def test_a_trial_runs_the_chosen_steps_without_a_tag(repository):
     repository.commit()
     assert script("release --no-tag back*", 0, "not tagged") == ["build", "pack-package", "backup"]
     assert not script("release --no-tag pack-archive typo", 1, "matches 'typo'")
-    assert script("release --no-tag", 0) == ["build", "pack-archive"]
+    assert script("release --no-tag", 0) == ["build", "pack-archive", *SHORT_TESTS]
     repository.commit()
-    assert script("release --no-tag", 0) == ["build", "pack-archive", "pack-package", "backup"]
+    assert script("release --no-tag", 0) == [
+        "build",
+        "pack-archive",
+        "pack-package",
+        *SHORT_TESTS,
+        "backup",
+    ]
     repository.commit()
     script("release --no-tag", 1, "differs from the commit", FAILING="backup", FAULT=">fix.c")
 
@@ -234,13 +242,19 @@ def test_a_release_resumes_after_a_failure(repository):
     assert not script("release", 1, "belongs to another commit")
 
 
-def test_the_files_of_a_tag_are_built_without_tests(repository):
+def test_the_files_of_a_tag_are_built_with_only_short_tests(repository):
     script = repository.script
     assert not script("release --files v1.2.3", 1, "the tag v1.2.3 does not exist")
     repository.run("git", "tag", "v1.2.3")
-    repository.run("git", "tag", "v1.2.4")
+    assert not script("release --files v1.2.3", 1, "was not made by scripts/release")
+    repository.run("git", "tag", "--force", "--message", "Trilith 1.2.3", "v1.2.3")
     assert not script("release --files v1.2.4", 1, "the tag must be v1.2.3")
-    assert script("release --files v1.2.3", 0) == ["build", "pack-archive", "pack-package"]
+    assert script("release --files v1.2.3", 0) == [
+        "build",
+        "pack-archive",
+        "pack-package",
+        *SHORT_TESTS,
+    ]
     assert repository.released_files() == ["trilith-1.2.3.tar.gz", "trilith_1.2.3.deb"]
     repository.commit()
     assert not script("release --files v1.2.3", 1, "belongs to another commit")
