@@ -65,9 +65,10 @@ def recover_a_point_in_time(manual):
 
 
 def remove(manual):
+    first, foreign = manual.cluster[0], "/usr/local/share/trilith-backups"
+    first.run(f"sudo mkdir {foreign}")
     manual.follow("install.md", "Remove the archive's files")
-    first = manual.cluster[0]
-    assert first.run("sudo find /usr/local /etc/systemd -name '*trilith*'") == ""
+    assert first.run("sudo find /usr/local /etc/systemd -name '*trilith*'") == foreign
     assert "trilith" not in first.run("ps -eo comm")
     first.run("sudo ls /var/lib/trilith/identity /etc/trilith/trilith.conf")
     manual.follow("install.md", "Delete the data")
