@@ -14,6 +14,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import zlib
 
 from lib.cluster import ROOT
 from lib.engine import blocks_of, docker
@@ -72,11 +73,13 @@ def debian_release():
 
 def build_image(stage, depends=(), suite=None):
     suite = suite or SUITES[debian_release()]
-    image = f"trilith-test-{stage}:{suite}"
+    depends = ", ".join(sorted(depends))
+    # Concurrent tests need different packages, and must not replace each other's image.
+    image = f"trilith-test-{stage}:{suite}-{zlib.crc32(depends.encode()):08x}"
     with open(f"{ROOT}/tests/system/installation/package.Dockerfile") as file:
         docker(
             *["build", "--tag", image, "--target", stage, "--build-arg", f"SUITE={suite}"],
-            *["--build-arg", f"DEPENDS={', '.join(sorted(depends))}", "-"],
+            *["--build-arg", f"DEPENDS={depends}", "-"],
             stdin=file,
             timeout=1800,
         )
