@@ -123,8 +123,8 @@ check-fresh:
 .PHONY: analyze check-fresh coverage lint
 
 clean-local:
-	rm -rf actionlint archive arm64 deb deb.build debian-1? debian-sources fresh-logs fuzz.build go-cache kubernetes npm-* \
-	    planted-* release seaweedfs sim-coverage.build static unprivileged-logs
+	rm -rf actionlint archive arm64 busybox deb deb.build debian-1? debian-sources fresh-logs fuzz.build go-cache \
+	    kubernetes npm-* planted-* release seaweedfs sim-coverage.build static unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
 	rm -rf analyze.stamps coverage.build old-* tmpdir.*

@@ -100,6 +100,12 @@ def from_conda(directory, program, packages):
     return f"[ -x build/{directory}/bin/{program} ] || {create} {packages}; "
 
 
+# The package is not installed, because it would replace the BusyBox with which many systems boot.
+BUSYBOX = (
+    "[ -x build/busybox/bin/busybox ] || { rm -rf build/busybox; "
+    "scripts/debian-packages unpack $(dpkg --print-architecture) build/busybox busybox-static; }; "
+)
+
 FIRST = [
     Step("build", f"{BUILD} optimized", after=()),
     Step("build-unit", f"{BUILD} unit build"),
@@ -146,7 +152,7 @@ SECOND = [
     ),
     Step(
         "archive",
-        pytest("archive", "--tier 4", directory="build/archive"),
+        BUSYBOX + pytest("archive", "--tier 4", directory="build/archive"),
         HALF,
         ("build-archive",),
     ),
@@ -320,7 +326,7 @@ RELEASE = [
     Step("build-seaweedfs", from_conda("seaweedfs", "weed", "seaweedfs"), QUARTER),
     *package_tests(12),
     *package_tests(13),
-    release_test("archive-amd64", "archive", ["pack-amd64"]),
+    release_test("archive-amd64", "archive", ["pack-amd64"], prefix=BUSYBOX),
     release_test("archive-service", "archive_service", ["pack-amd64"]),
     release_test("archive-arm64", "archive_arm64", ["pack-arm64"], HALF, install("qemu-user")),
     release_test(

@@ -1,5 +1,5 @@
 """Runs the static programs of scripts/build-archive as an ordinary user, in a root directory that
-has no C library. `scripts/test archive` builds the archive first."""
+has no C library. `scripts/test archive` builds the archive, and fetches BusyBox."""
 
 import os
 import re
@@ -16,10 +16,12 @@ from lib.name_server import DOMAIN, NameServer
 from lib.static_archive import find_archive, run, unpack
 from lib.terminal import Terminal
 
+BUSYBOX = f"{BUILD}/busybox/bin/busybox"
+
 pytestmark = [
     pytest.mark.tier(4),
     pytest.mark.private_network,
-    pytest.mark.needs("root", "dpkg", "/bin/busybox"),
+    pytest.mark.needs("root", "dpkg", BUSYBOX),
 ]
 
 USER = 4711
@@ -49,7 +51,7 @@ class Root:
             (path / name).mkdir(parents=True)
         for name, text in HOST_FILES.items():
             (path / name).write_text(text)
-        shutil.copy("/bin/busybox", path / "bin")
+        shutil.copy(BUSYBOX, path / "bin")
         run("chroot", path, "/bin/busybox", "--install", "/bin")
         os.chown(path / "home", USER, USER)
         os.chown(path / "tmp", USER, USER)
