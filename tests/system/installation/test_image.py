@@ -80,7 +80,10 @@ def files_of_build():
     names |= {f"scripts/{name}" for name in re.findall(r'#include "(.+?)"', read("configure.ac"))}
 
     # The headers are among the names, because make reads the compiler's lists of dependencies.
-    paths = {os.path.relpath(os.path.join(ROOT, name), ROOT) for name in names}
+    # A relative name may begin in either directory.
+    paths = {
+        os.path.relpath(os.path.join(top, name), ROOT) for name in names for top in (ROOT, BUILD)
+    }
     command = ["git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "ls-files"]
     return paths & set(subprocess.check_output(command, text=True).splitlines())
 
