@@ -715,6 +715,31 @@ Test(node_shards, the_outcome_of_a_tentative_write_is_found_without_a_replica)
     interrupt_sending(OUTBOX_SENT, true);
 }
 
+/* After a short partition the member still counts as up, and its last report shows no writes. */
+Test(node_shards, a_removed_member_sends_its_tentative_writes_first)
+{
+    struct cluster *cluster = form(4, 1, 0);
+    struct site *site = &cluster->sites[3];
+    cr_assert_eq(isolate_and_keep(cluster), KEYS_COUNT);
+
+    /* The connections recover in one direction first. */
+    site->is_mute = true;
+    cluster_heal(cluster);
+    const struct node_change removal = {.kind = NODE_CHANGE_REMOVE,
+                                        .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
+    struct request request;
+    cr_assert_eq(request_change(&request, &cluster->sites[0], removal, site), TL_OK);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, request_is_over, &request));
+    cr_assert(request.change.report.is_changed, "%s", request.change.report.refusal);
+    cluster_pass(cluster, CLUSTER_S);
+    site->is_mute = false;
+
+    cluster_pass(cluster, 30 * CLUSTER_S);
+    cr_assert_eq(site->exit_code, 3);
+    expect_keys(&cluster->sites[0], "kept");
+    cluster_destroy(cluster);
+}
+
 Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetched_again)
 {
     struct cluster *cluster = keep_and_move_away();
