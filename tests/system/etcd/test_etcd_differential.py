@@ -280,6 +280,10 @@ def is_known_to_differ(name, request, generator):
     # etcd accepts a compaction at revision 0, which has no effect, only once.
     if name == "compact":
         return request["revision"] == 0 == generator.compacted
+    # If an empty range_end is encoded, which etcd's own clients never do, etcd reads to the last
+    # key. Trilith treats it as absent, as proto3 requires.
+    if request.get("range_end") == b"":
+        return True
     if name != "txn":
         return name == "range" and is_sorted_wrongly(request)
     branches = list(branches_of(request))
