@@ -117,6 +117,9 @@ const struct argp_option command_options[] = {
      "continue although some groups or ranges of keys are unavailable", 0},
     {"allow-torn", OPTION_ALLOW_TORN, NULL, 0,
      "continue although the data is not known to be consistent", 0},
+    {"allow-changes", OPTION_ALLOW_CHANGES, NULL, 0,
+     "with --etcd, succeed although clients change keys during the copy", 0},
+    {"open", OPTION_OPEN, NULL, 0, "let secured data be served without a check of its tokens", 0},
     {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups of your script (1d)", 0},
     {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
     {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},
@@ -397,6 +400,8 @@ static void set_flag(struct cli_options *options, int key)
     options->recover.omits_archive |= key == OPTION_NO_ARCHIVE;
     options->allows_missing |= key == OPTION_ALLOW_MISSING;
     options->allows_torn |= key == OPTION_ALLOW_TORN;
+    options->sources.allows_changes |= key == OPTION_ALLOW_CHANGES;
+    options->allows_open |= key == OPTION_OPEN;
     options->shows_tablets |= key == OPTION_TABLETS;
     options->demo.is_secure |= key == OPTION_SECURE;
     options->token.rights.is_admin |= key == OPTION_ADMIN;
@@ -566,6 +571,7 @@ static bool set_source_option(struct cli_command *command, int key, const struct
         options->sources.etcd_url = value->text;
         return true;
     case OPTION_UNTIL:
+        options->archive.until_text = value->text;
         options->archive.until_ms = parse_time_ms(value);
         return true;
     case OPTION_UNTIL_REVISION:

@@ -37,7 +37,8 @@
 /* Every verb with sources accepts the options of all kinds, so that it can say which it takes. */
 #define OPTIONS_SOURCE                                                         \
     (BIT(OPTION_DIR) | BIT(OPTION_ARCHIVE) | OPTIONS_HISTORY | OPTIONS_POINT | \
-     BIT(OPTION_ALL_ENTRIES) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) | BIT(OPTION_TEMP_DIR))
+     BIT(OPTION_ALL_ENTRIES) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) |       \
+     BIT(OPTION_ALLOW_CHANGES) | BIT(OPTION_TEMP_DIR))
 #define OPTIONS_DAMAGE (BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE))
 #define OPTIONS_PERIOD (OPTIONS_HISTORY | BIT(OPTION_SINCE) | BIT(OPTION_UNTIL))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
@@ -169,8 +170,8 @@ const struct verb verbs[] = {
                  "verify --archive"},
     {"restore", NULL, "SOURCE...", "load one or more sources into a new, empty cluster",
      cli_restore, 0, CLI_ARGS_MAX,
-     .options =
-         OPTIONS_SOURCE | OPTIONS_DAMAGE | BIT(OPTION_ALLOW_MISSING) | BIT(OPTION_ALLOW_TORN),
+     .options = OPTIONS_SOURCE | OPTIONS_DAMAGE | BIT(OPTION_ALLOW_MISSING) |
+                BIT(OPTION_ALLOW_TORN) | BIT(OPTION_OPEN),
      .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_AT_REST,
      .summary = "load backups into a new cluster", .notes = restore_notes,
      .examples = "restore monday.backup\n"
@@ -179,8 +180,8 @@ const struct verb verbs[] = {
     {"recover", NULL, "[SOURCE...]",
      "after a lost majority or a total loss, make this machine's stopped node a new cluster",
      cli_recover, 0, RECOVER_FILES_MAX,
-     .options =
-         OPTIONS_SOURCE | BIT(OPTION_WITHOUT_DATA) | BIT(OPTION_NO_ARCHIVE) | BIT(OPTION_YES),
+     .options = OPTIONS_SOURCE | BIT(OPTION_WITHOUT_DATA) | BIT(OPTION_NO_ARCHIVE) |
+                BIT(OPTION_YES) | BIT(OPTION_OPEN),
      .timeout_ms = RECOVER_TIMEOUT_MS, .sources = SOURCES_AT_REST, .is_offline = true,
      .is_standalone = true, .summary = "start again after a lost majority or a total loss",
      .notes = recover_notes,
@@ -211,7 +212,8 @@ const struct verb verbs[] = {
     {"export", NULL, "[SOURCE] FILE|-",
      "write all keys or a range as lines of JSON, or all keys as a snapshot for etcd", cli_export,
      1, 2,
-     .options = OPTIONS_READ | OPTIONS_RANGE | OPTIONS_SOURCE | OPTIONS_DAMAGE | BIT(OPTION_FORMAT),
+     .options = OPTIONS_READ | OPTIONS_RANGE | OPTIONS_SOURCE | OPTIONS_DAMAGE |
+                BIT(OPTION_FORMAT) | BIT(OPTION_OPEN),
      .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_ALL,
      .summary = "write present or earlier keys as JSON, or for etcd",
      .examples = "export --prefix shop/ shop.jsonl\n"

@@ -47,6 +47,7 @@ static const struct {
     {"BACKUP_TOKEN_FILE", "", PATH_FORM},
     {"BACKUP_APPEND_ONLY", "no", FLAG_FORM},
     {"BACKUP_CONTINUOUS", "no", FLAG_FORM},
+    {"BACKUP_SHARED_DESTINATION", "no", FLAG_FORM},
     {"BACKUP_INTERVAL", "1h", TIME_FORM},
     {"BACKUP_STALL_TIMEOUT", "1h", TIME_FORM},
     {"BACKUP_SEGMENT_INTERVAL", "10s", TIME_FORM},
@@ -265,6 +266,7 @@ bool settings_read(struct settings *out_settings, const char *path, bool is_writ
     settings->ends_signatures = strcmp(value_of("BACKUP_SIGNING_KEY"), NONE) == 0;
     settings->is_append_only = strcmp(value_of("BACKUP_APPEND_ONLY"), "yes") == 0;
     settings->is_continuous = strcmp(value_of("BACKUP_CONTINUOUS"), "yes") == 0;
+    settings->is_shared = strcmp(value_of("BACKUP_SHARED_DESTINATION"), "yes") == 0;
     settings->retention = (struct retention){.hours_count = count_of("BACKUP_KEEP_HOURLY"),
                                              .days_count = count_of("BACKUP_KEEP_DAILY"),
                                              .weeks_count = count_of("BACKUP_KEEP_WEEKLY")};

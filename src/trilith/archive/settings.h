@@ -27,6 +27,7 @@ struct settings {
     bool ends_signatures; /* true if BACKUP_SIGNING_KEY is "none" */
     bool is_append_only;
     bool is_continuous;
+    bool is_shared; /* true if a new cluster may use a destination with other clusters' backups */
     uint64_t interval_s;
     uint64_t stall_s;
     uint64_t segment_interval_s;

@@ -62,7 +62,8 @@ struct cli_sources {
     bool is_salvaging;
     uint64_t stop_indexes[CLI_GROUPS_MAX]; /* --stop-before for each group, or 0 */
     const char *etcd_url;
-    bool has_archive; /* true if the archive is named or implied */
+    bool allows_changes; /* --allow-changes */
+    bool has_archive;    /* true if the archive is named or implied */
 };
 
 /* The options that choose the archive, and a history and a time within it. */
@@ -72,6 +73,7 @@ struct cli_archive {
     char cluster[CLI_ID_BYTES]; /* the digits of a cluster's id that the files' names have */
     uint32_t timeline;
     uint64_t since_ms, until_ms; /* Unix times */
+    const char *until_text;      /* --until, as it was typed */
     uint64_t until_revision;
     bool has_all_entries, shows_points, is_forced;
 };
@@ -87,7 +89,7 @@ struct cli_options {
     const char *temp_dir;
     struct cli_sources sources;
     struct cli_archive archive;
-    bool is_all, is_dry_run, skips_wait, has_backup, is_confirmed, allows_missing;
+    bool is_all, is_dry_run, skips_wait, has_backup, is_confirmed, allows_missing, allows_open;
 
     /* Each of these belongs to one verb. */
     struct {
