@@ -260,10 +260,11 @@ struct http_server {
     h2o_linklist_t lists;         /* large Ranges that are being sent (etcd/list.c) */
     uint32_t lists_waiting_count; /* large Ranges that wait for memory (etcd/list.c) */
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
-    /* True once the node has a cluster; is_sharded and cluster_number are then valid. */
+    /* True once the node has a cluster; the three fields below are then valid. */
     bool has_mode;
     bool is_sharded;
-    uint64_t cluster_number;  /* the first 8 bytes of the cluster's id */
+    uint64_t cluster_number;               /* the first 8 bytes of the cluster's id */
+    char cluster_text[RAFT_ID_TEXT_BYTES]; /* cluster_number as clients see it */
     uint64_t written_time_us; /* the latest log time of a client's write to NODE_DATA_GROUP */
     /* The latest written_time_us for which a serializable read has waited in vain. */
     uint64_t missed_time_us;

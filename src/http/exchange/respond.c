@@ -107,9 +107,8 @@ static void add_position(struct exchange *exchange)
     respond_number(exchange, "Trilith-Revision", exchange->revision);
     respond_number(exchange, "Trilith-Causal-Token", exchange->causal_token_us);
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
-    if (exchange->options.has_idempotency_key) { /* The client learns whether sessions work. */
-        respond_number(exchange, "Trilith-Format-Version", node_formats(server->node));
-    }
+    if (http_has_cluster(server))
+        respond_header(exchange, "Trilith-Cluster", bytes_of(server->cluster_text));
 
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);

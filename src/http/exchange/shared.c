@@ -46,6 +46,7 @@ bool http_has_cluster(struct http_server *server)
     server->has_mode = status.groups_count > 0;
     server->is_sharded = server->has_mode && status.is_sharded;
     server->cluster_number = store_id_raft(&status.cluster_id);
+    raft_id_format(server->cluster_number, server->cluster_text);
     return server->has_mode;
 }
 

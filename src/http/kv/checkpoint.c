@@ -10,13 +10,9 @@
 static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisions,
                                const raft_index *indexes, uint32_t count)
 {
-    bool is_tied = false;
-    (void)kv_parse_tie(exchange, &is_tied); /* checkpoint_serve() has checked the header */
-    char cluster[RAFT_ID_TEXT_BYTES] = "";
-    if (is_tied) raft_id_format(exchange->server->cluster_number, cluster);
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
     text_add_string(&text, "{\"position\":\"");
-    watch_position_add(&text, revisions, count, cluster);
+    watch_position_add(&text, revisions, count, exchange->server->cluster_text);
     text_add_string(&text, indexes != NULL ? "\",\"tablets\":[" : "\"}");
     for (uint32_t i = 0; i < count && indexes != NULL; i++) {
         item_add_number(&text, "{\"index\":", indexes[i]);
@@ -52,12 +48,10 @@ static void on_checkpoint(struct exchange *exchange, enum tl_err err,
 
 static const struct failure *check_request(struct exchange *exchange)
 {
-    bool is_tied;
     bool *wants_indexes = exchange_create_state(exchange, sizeof *wants_indexes);
     struct query_param indexes = {.name = "indexes"};
     const struct failure *failure = exchange_parse_query(exchange, &indexes, 1);
     if (failure == NULL) failure = kv_parse_flag(exchange, &indexes, wants_indexes);
-    if (failure == NULL) failure = kv_parse_tie(exchange, &is_tied);
     if (failure != NULL) return failure;
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
     return NULL;

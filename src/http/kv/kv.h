@@ -36,13 +36,10 @@ const struct failure *kv_check_lease(const struct exchange *exchange, uint64_t i
 const struct failure *kv_parse_expiry(struct exchange *exchange, const struct query_param *ttl,
                                       const struct query_param *lease, struct command *command);
 /* Parses a position for the groups_count data groups from first_group on, and writes their
- * revisions to out_revisions. A position of all tablets is also valid for one tablet. Sets
- * *out_is_tied if the position names its cluster. */
+ * revisions to out_revisions. A position of all tablets is also valid for one tablet. */
 const struct failure *kv_parse_position(struct exchange *exchange, struct bytes text,
                                         raft_group first_group, uint32_t groups_count,
-                                        uint64_t *out_revisions, bool *out_is_tied);
-/* Sets *out_is_tied if the request has the header Trilith-Tie-Positions. */
-const struct failure *kv_parse_tie(const struct exchange *exchange, bool *out_is_tied);
+                                        uint64_t *out_revisions);
 /* Sets exchange->options.at for a read of `group`, or of all tablets if that is GROUP_NONE. Must be
  * called after exchange_parse_options(). */
 const struct failure *kv_parse_at(struct exchange *exchange, const struct query_param *at,

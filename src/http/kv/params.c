@@ -54,8 +54,7 @@ const struct failure *kv_parse_expiry(struct exchange *exchange, const struct qu
 
 /* Checks and removes the cluster's id at the end of a tied position. A position of another cluster
  * is well-formed if it fits any cluster, with or without shards. */
-static const struct failure *strip_cluster(const struct exchange *exchange, struct bytes *position,
-                                           bool *out_is_tied)
+static const struct failure *strip_cluster(const struct exchange *exchange, struct bytes *position)
 {
     const uint8_t *sign = position->count > 0 ? memchr(position->data, '@', position->count) : NULL;
     if (sign == NULL) return NULL;
@@ -67,19 +66,17 @@ static const struct failure *strip_cluster(const struct exchange *exchange, stru
                     (watch_position_parse(revisions, 1, numbers) ||
                      watch_position_parse(revisions, TABLETS_COUNT, numbers));
     if (!is_valid) return failure_of_refusal(REFUSAL_POSITION);
-    char own[RAFT_ID_TEXT_BYTES];
-    raft_id_format(exchange->server->cluster_number, own);
-    if (!text_is(cluster, own)) return failure_of_refusal(REFUSAL_WRONG_CLUSTER);
-    *out_is_tied = true;
+    if (!text_is(cluster, exchange->server->cluster_text))
+        return failure_of_refusal(REFUSAL_WRONG_CLUSTER);
     position->count = revisions_bytes;
     return NULL;
 }
 
 const struct failure *kv_parse_position(struct exchange *exchange, struct bytes text,
                                         raft_group first_group, uint32_t groups_count,
-                                        uint64_t *out_revisions, bool *out_is_tied)
+                                        uint64_t *out_revisions)
 {
-    const struct failure *failure = strip_cluster(exchange, &text, out_is_tied);
+    const struct failure *failure = strip_cluster(exchange, &text);
     if (failure != NULL) return failure;
     if (watch_position_parse(text, groups_count, out_revisions)) return NULL;
     uint64_t all[TABLETS_COUNT];
@@ -87,17 +84,6 @@ const struct failure *kv_parse_position(struct exchange *exchange, struct bytes 
         return failure_of_refusal(REFUSAL_POSITION);
     }
     *out_revisions = all[first_group - 1];
-    return NULL;
-}
-
-const struct failure *kv_parse_tie(const struct exchange *exchange, bool *out_is_tied)
-{
-    for (size_t i = 0; i < exchange->request.fields_count; i++) {
-        const struct http_field *field = &exchange->request.fields[i];
-        if (!text_is(field->name, "trilith-tie-positions")) continue;
-        *out_is_tied = text_is(text_trim(field->value), "true");
-        if (!*out_is_tied) return failure_of_refusal(REFUSAL_TIE_POSITIONS);
-    }
     return NULL;
 }
 
@@ -109,10 +95,9 @@ const struct failure *kv_parse_at(struct exchange *exchange, const struct query_
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
     uint64_t *revisions = exchange_alloc(exchange, TABLETS_COUNT * sizeof *revisions);
     raft_group first = group != GROUP_NONE ? group : NODE_DATA_GROUP;
-    bool is_tied;
     exchange->options.at = revisions;
     return kv_parse_position(exchange, at->value, first, group != GROUP_NONE ? 1 : TABLETS_COUNT,
-                             &revisions[first - 1], &is_tied);
+                             &revisions[first - 1]);
 }
 
 const struct failure *kv_failure_of_read(const struct exchange *exchange, enum tl_err err)

@@ -206,10 +206,21 @@ static bool is_time_up(void *context)
     return scan->text.is_refused || clock_boottime_ns() >= scan->limit_ns;
 }
 
+/* Returns whether the client reads the following pages at the position of this page. */
+static bool stays_at_position(const struct exchange *exchange)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        if (text_is(exchange->request.fields[i].name, "trilith-keep-history")) return true;
+    }
+    return false;
+}
+
 /* Writes the end of the response, after the items. */
 static void respond_scan(struct exchange *exchange, uint64_t rows_count)
 {
     struct scan *scan = scan_of(exchange);
+    if (!scan->page.is_last && stays_at_position(exchange))
+        node_demand_history(exchange->server->node, NODE_HISTORY_READ);
     text_add_string(&scan->text, "]");
     item_add_next(&scan->text,
                   bytes_make(scan->page.next, scan->page.is_last ? 0 : scan->page.next_bytes));
@@ -523,8 +534,9 @@ static void serve_tablets(struct exchange *exchange)
 {
     struct scan *scan = scan_of(exchange);
     uint32_t tablets = exchange->group != GROUP_NONE ? 1u << exchange->group : TABLETS_ALL;
-    if (exchange->options.at != NULL && exchange->group != GROUP_NONE)
-        exchange->revision = exchange->options.at[exchange->group - 1];
+    /* Without a position, the fetches of a page may see different revisions. */
+    bool has_revision = exchange->options.at != NULL && exchange->group != GROUP_NONE;
+    exchange->revision = has_revision ? exchange->options.at[exchange->group - 1] : 0;
     exchange->group = GROUP_NONE; /* the response does not come from the local replica */
     if (scan->is_count) {
         exchange_count(exchange, tablets, &scan->page.range, on_all_counted);

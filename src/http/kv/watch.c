@@ -191,7 +191,7 @@ static void open_stream(struct exchange *exchange)
         respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
-    raft_id_format(exchange->server->cluster_number, watch->lines.cluster);
+    watch->lines.cluster = exchange->server->cluster_text;
     watch->stream = (struct stream){.on_sent = proceed, .on_tick = on_tick, .on_stop = on_stop};
     respond_number(exchange, PROGRESS_HEADER, watch->progress_s);
     stream_begin(exchange, &watch->stream,
@@ -320,13 +320,9 @@ static const struct failure *parse_since(struct exchange *exchange, struct query
 
     watch->has_since = since.is_present;
     lines->positions_count = watch->node_watch.groups_count;
-    const struct failure *failure = kv_parse_tie(exchange, &lines->is_tied);
-    if (failure != NULL || !since.is_present) return failure;
-    bool is_tied = false;
-    failure = kv_parse_position(exchange, since.value, watch->node_watch.first_group,
-                                lines->positions_count, lines->positions, &is_tied);
-    lines->is_tied |= is_tied;
-    return failure;
+    if (!since.is_present) return NULL;
+    return kv_parse_position(exchange, since.value, watch->node_watch.first_group,
+                             lines->positions_count, lines->positions);
 }
 
 /* Parses the progress interval, which a header carries. */

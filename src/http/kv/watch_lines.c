@@ -20,28 +20,26 @@ void watch_position_add(struct text *text, const uint64_t *positions, uint32_t c
                         const char *cluster)
 {
     for (uint32_t i = 0; i < count; i++) item_add_number(text, i > 0 ? "." : "", positions[i]);
-    if (cluster[0] == '\0') return;
     text_add_string(text, "@");
     text_add_string(text, cluster);
 }
 
 /* ---- lines ---- */
 
-static void add_position(const struct watch_lines *lines, bool is_tied, struct text *text)
+static void add_position(const struct watch_lines *lines, struct text *text)
 {
-    watch_position_add(text, lines->positions, lines->positions_count,
-                       is_tied ? lines->cluster : "");
+    watch_position_add(text, lines->positions, lines->positions_count, lines->cluster);
 }
 
 static void begin_line(const struct watch_lines *lines, struct text *text)
 {
     if (lines->is_event_stream) {
         text_add_string(text, "id: ");
-        add_position(lines, true, text); /* an EventSource cannot send a header to ask for that */
+        add_position(lines, text);
         text_add_string(text, "\ndata: ");
     }
     text_add_string(text, "{\"position\":\"");
-    add_position(lines, lines->is_tied, text);
+    add_position(lines, text);
     text_add_string(text, "\",\"events\":[");
 }
 

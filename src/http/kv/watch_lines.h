@@ -18,9 +18,7 @@ struct watch_lines {
     /* The owner sets these fields. */
     bool is_event_stream; /* true if the lines are sent as server-sent events */
     bool has_no_values;
-    /* The id that follows the revisions of a tied position. */
-    char cluster[RAFT_ID_TEXT_BYTES];
-    bool is_tied; /* true if the lines have tied positions, and not only the ids of their events */
+    const char *cluster; /* the id that follows the revisions of a position; borrowed */
     uint32_t positions_count;
     /* The revision reached in each watched group. Encoding an event advances its group's entry. */
     uint64_t positions[TABLETS_COUNT];
@@ -37,7 +35,7 @@ struct watch_lines {
 /* Parses a position: `count` revisions joined by dots. Returns false if the text is invalid. */
 bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_positions);
 
-/* Adds a position. `cluster` is the id to which it is tied, or "". */
+/* Adds a position. `cluster` is the id to which it is tied. */
 void watch_position_add(struct text *text, const uint64_t *positions, uint32_t count,
                         const char *cluster);
 

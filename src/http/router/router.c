@@ -286,18 +286,25 @@ static enum refusal check_access(struct exchange *exchange, enum need need)
     return REFUSAL_NONE;
 }
 
-/* Returns whether the request names another node, which a load balancer has not chosen. The header
- * is ignored if the caller may not learn this node's address. */
-static bool is_misdirected(const struct exchange *exchange)
+/* Returns why the request is not meant for this node, or REFUSAL_NONE. It may name another cluster,
+ * or another node, which a load balancer has not chosen. The headers are ignored if the caller may
+ * not learn this node's address. */
+static enum refusal check_destination(const struct exchange *exchange)
 {
+    struct http_server *server = exchange->server;
+    enum refusal refusal = REFUSAL_NONE;
     for (size_t i = 0; i < exchange->request.fields_count && !exchange->is_position_hidden; i++) {
         const struct http_field *field = &exchange->request.fields[i];
         if (text_is(field->name, "trilith-intended-node") &&
-            !text_is(text_trim(field->value), exchange->server->options.address)) {
-            return true;
+            !text_is(text_trim(field->value), server->options.address)) {
+            return REFUSAL_WRONG_NODE;
+        }
+        if (text_is(field->name, "trilith-intended-cluster") && http_has_cluster(server) &&
+            !text_is(text_trim(field->value), server->cluster_text)) {
+            refusal = REFUSAL_INTENDED_CLUSTER;
         }
     }
-    return false;
+    return refusal;
 }
 
 /* Serves a request on the port of --metrics-listen, where credentials have no effect. */
@@ -361,8 +368,9 @@ static void serve_route(struct exchange *exchange, const struct route *route)
         await_tokens(exchange);
         return;
     }
-    if (denial == REFUSAL_NONE && is_misdirected(exchange)) {
-        respond_refusal(exchange, REFUSAL_WRONG_NODE);
+    enum refusal misdirection = denial == REFUSAL_NONE ? check_destination(exchange) : REFUSAL_NONE;
+    if (misdirection != REFUSAL_NONE) {
+        respond_refusal(exchange, misdirection);
         return;
     }
 

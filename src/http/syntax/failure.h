@@ -70,6 +70,8 @@ struct failure {
       "the Host header is not a name of this node; add the name to --alias")                       \
     X(REFUSAL_WRONG_NODE, 421, "wrong_node",                                                       \
       "Trilith-Intended-Node is not the address of this node")                                     \
+    X(REFUSAL_INTENDED_CLUSTER, 410, "wrong_cluster",                                              \
+      "Trilith-Intended-Cluster is not the cluster of this node")                                  \
     X(REFUSAL_TOKEN_NAME, 400, "bad_request", "a name must have " TOKEN_NAME_RULE)                 \
     X(REFUSAL_TOKEN_ROOT, 400, "bad_request",                                                      \
       "the token root is derived from the secret; only a certificate or a password can be added "  \
@@ -164,7 +166,6 @@ struct failure {
       "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
       "joined by dots; it may end with @ and the 16 digits of a cluster")                          \
     X(REFUSAL_AT_CONSISTENCY, 400, "bad_request", "a read with `at` must not name a consistency")  \
-    X(REFUSAL_TIE_POSITIONS, 400, "bad_request", "Trilith-Tie-Positions must be true")             \
     X(REFUSAL_POSITION_AHEAD, 400, "position_ahead",                                               \
       "the position is above the current revision; it may belong to another cluster")              \
     X(REFUSAL_WRONG_CLUSTER, 410, "wrong_cluster",                                                 \

@@ -809,6 +809,9 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
     if (node->is_failed) return;
     if (fetch->query.is_at) note_history_use(node, fetch, err);
+    /* The next page needs the same position, and the client may take long to request it. */
+    if (fetch->query.is_at && fetch->query.kind == FETCH_PAGE && err == TL_OK && !result.is_last)
+        node_demand_history(node, NODE_HISTORY_READ);
 
     if (err == TL_ERR_DAMAGED && !fetch->is_inbound) {
         fetch->damaged_at |= bit_of(node, fetch, node->self);
