@@ -117,8 +117,9 @@ static enum tl_err do_key_request(struct kv_apply *apply, const struct command *
     return TL_OK;
 }
 
-/* Sets the compacted revision. The watch history is not truncated, because its size is limited
- * anyway, and because a watch that lags by a few entries would lose its next events. */
+/* Sets the compacted revision, below which readers withhold replaced values. The watch history is
+ * not truncated, because its size is limited anyway, and because a watch that lags by a few entries
+ * would lose its next events. */
 static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result *result)
 {
     struct group_state *group = &apply->group;

@@ -308,7 +308,10 @@ void node_get_group_status(const struct node *node, raft_group group,
         .flushed = found->flush.durable_index,
         .map_used_bytes = table_data_bytes(found->storage.table),
         .file_bytes = table_file_bytes(found->storage.table),
-        .history_first = found->state.history != NULL ? history_first(found->state.history) : 0,
+        .history_first = found->state.history != NULL
+                             ? TL_MAX(history_first(found->state.history),
+                                      found->state.group.compacted_revision + 1)
+                             : 0,
         .history_ms = found->state.history != NULL ? history_age_ms(found->state.history) : 0,
         .is_backfilling = node_is_backfilling(node, found->id),
         .has_caught_up = node_group_has_caught_up(found) && !node_group_lags_reads(found),

@@ -36,7 +36,19 @@ struct event_filter {
     struct bytes end;   /* exclusive; empty for no bound */
     bool has_previous;
     bool has_no_values;
+    /* The revision of etcd's last Compact, or 0. The watch must not see a value that was replaced or
+     * deleted up to this revision. */
+    uint64_t compacted_revision;
 };
+
+/* Returns whether the event may show the watch a value that Compact has hidden. A put before the
+ * compacted revision may have been replaced since. */
+static inline bool event_is_compacted(const struct event_filter *filter, const struct event *event)
+{
+    if (filter->has_no_values || event->revision > filter->compacted_revision) return false;
+    return (event->row.count > 0 && event->revision < filter->compacted_revision) ||
+           (filter->has_previous && event->previous.count > 0);
+}
 
 static inline size_t event_bytes(const struct event *event)
 {

@@ -25,9 +25,10 @@ struct etcd_watch {
     int64_t id;
     struct watches *watches;
     struct node_watch node_watch;
-    int64_t start;    /* the first revision that the client wants */
-    uint64_t told;    /* the revision of the last message sent to the client */
-    uint64_t sent_ns; /* the time of that message, or of the watch's creation */
+    int64_t start;               /* the first revision that the client wants */
+    uint64_t told;               /* the revision of the last message sent to the client */
+    uint64_t sent_ns;            /* the time of that message, or of the watch's creation */
+    uint64_t compacted_revision; /* the compacted revision at the watch's creation */
     bool has_id;
     bool wants_progress;
     bool wants_fragments;
@@ -234,6 +235,8 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
     for (struct event event; event_next(&reader, &event);) {
         if (watch->skips[event.row.count > 0 ? ETCD__FILTER__NOPUT : ETCD__FILTER__NODELETE])
             continue;
+        /* As in etcd, a watch that starts at the compacted revision gets no earlier value. */
+        if (event.revision <= watch->compacted_revision) event.previous.count = 0;
         size_t end = text.count;
         add_event(&text, call->encoding, &event);
         watch->told = event.revision;
@@ -370,6 +373,7 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
         cancel_compacted(watch, state->compacted_revision);
         return;
     }
+    watch->compacted_revision = state->compacted_revision;
     uint64_t position = TL_MAX((uint64_t)watch->start - 1, 1u); /* revision 1 has no events */
     if (node_watch_open(node, &watch->node_watch, &position) == TL_OK) {
         resume(watch);

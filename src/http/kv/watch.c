@@ -185,6 +185,10 @@ static void on_stop(struct exchange *exchange)
 static void open_stream(struct exchange *exchange)
 {
     struct watch *watch = watch_of(exchange);
+    /* A later Compact does not end the watch, because its client could read the values until then.
+     * Only a cluster without shards has that call. */
+    const struct group_state *state = node_applied_state(exchange->server->node, NODE_DATA_GROUP);
+    if (state != NULL) watch->node_watch.filter.compacted_revision = state->compacted_revision;
     enum tl_err err =
         node_watch_open(exchange->server->node, &watch->node_watch, watch->lines.positions);
     if (err != TL_OK) {

@@ -144,9 +144,15 @@ enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
         .node = node, .fetch = fetch, .reader = reader, .rows = rows, .limit_ns = limit_ns};
     if (fetch->past == NULL) fetch->past = past_read_create(&fetch->query);
     fetch->past->scan.context = &step;
-    enum tl_err err =
-        revision_scan_run(&fetch->past->scan, reader, group->state.history, group->state.deletions,
-                          group->state.group.revision, out_is_last, out_fault);
+
+    /* Below the compacted revision, the events would reveal values that Compact has hidden. Without
+     * them, the scan succeeds only as far as its range is unchanged. */
+    const struct revision_scan *scan = &fetch->past->scan;
+    bool hides_events = scan->revision < group->state.group.compacted_revision &&
+                        !scan->has_no_values && !scan->has_no_rows;
+    enum tl_err err = revision_scan_run(
+        &fetch->past->scan, reader, hides_events ? NULL : group->state.history,
+        group->state.deletions, group->state.group.revision, out_is_last, out_fault);
     fetch->rows_count += step.rows_count;
     *out_is_done = *out_is_last || (kind == FETCH_PAGE && step.rows_count > 0);
     if (err == TL_OK && !*out_is_done)

@@ -269,6 +269,9 @@ static enum tl_err rebuild_event(struct node_group *group, const struct node_fet
         return TL_ERR_NOT_FOUND;
     }
     if (filter.has_previous && header.version > 1) return TL_ERR_COMPACTED;
+    bool is_hidden = proof->found.replaced != 0 &&
+                     proof->found.replaced <= group->state.group.compacted_revision;
+    if (is_hidden && !filter.has_no_values) return TL_ERR_COMPACTED;
     if (fetch->query.is_probe) return TL_OK;
 
     if (filter.has_no_values) event.row.count -= header.value_bytes;

@@ -254,7 +254,8 @@ enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch
                                     struct fetch_result *out_result)
 {
     const struct group_state *state = &group->state.group;
-    const struct event_filter filter = fetch_filter(fetch);
+    struct event_filter filter = fetch_filter(fetch);
+    filter.compacted_revision = state->compacted_revision;
     struct buf *events = node_reset_events(group->node);
     uint64_t last = fetch->is_probe ? fetch->position : state->revision;
     uint32_t checked_count;

@@ -617,6 +617,7 @@ static bool select_row(const struct event_filter *filter, struct bytes *row)
 static bool select_parts(const struct event_filter *filter, struct event *event)
 {
     if (filter->has_previous && event->is_previous_dropped) return false;
+    if (event_is_compacted(filter, event)) return false;
     if (!filter->has_previous) event->previous = bytes_make(NULL, 0);
     event->is_previous_dropped = false;
     return select_row(filter, &event->row) && select_row(filter, &event->previous);
