@@ -11,17 +11,8 @@ static const struct {
     const char *text;
 } hints[] = {
     {"trilith", "snapshot", "use `backup FILE`, `verify FILE` or `restore FILE`"},
-    {"trilith", "schedule", "the verb archive makes scheduled backups; see `help archive`"},
-    {"trilith", "cat dump",
-     "`backup --archive FILE` saves the archive's newest state, and `export -` prints the keys"},
-    {"trilith", "run follow changes forget",
-     "this is an action of the verb archive; see `help archive`"},
-    {"archive", "verify restore recover cat export",
-     "the archive is a source of other verbs, as in `verify --archive` and `restore --archive`"},
     {"get scan ls", "--until --archive",
      "`history KEY` lists recent versions, and `export --until 14:30 -` reads the archive"},
-    {"export", "--backup", "the source comes first: `export BACKUP FILE`"},
-    {"log", "--cluster", "use `log verify --all`"},
     {"trilith", "endpoint alarm health", "`status` shows the health of all nodes"},
     {"trilith", "move-leader", "use `leader transfer ADDRESS`"},
     {"trilith", "user role auth",
