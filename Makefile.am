@@ -21,7 +21,7 @@ install_packages = $(srcdir)/scripts/install-packages --no-tests python3 openssl
 EXTRA_DIST = .clang-format .dockerignore CHANGELOG.md CONTRIBUTING.md Dockerfile LICENSE README.md SECURITY.md \
     compose.yml deploy docs examples mkdocs.yml scripts
 EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith-dev.install \
-    debian/libtrilith1.install debian/rules debian/source/format debian/trilith.conf debian/trilith.docs \
+    debian/libtrilith2.install debian/rules debian/source/format debian/trilith.conf debian/trilith.docs \
     debian/trilith.install debian/trilith.links debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
     debian/trilith.service debian/trilith.sysusers debian/template-unit.sed debian/trilith.trilith-backup.service \
     debian/trilith.trilith-backup.timer debian/archive-unit.sed debian/destination-unit.sed
@@ -52,7 +52,7 @@ CLEANFILES += copyright.h2o
 endif
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir;
-lint_tests = tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/targets.py \
+lint_tests = tests/lint/abi.py tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/targets.py \
     tests/lint/tidy.sh
 TESTS = $(lint_tests) $(check_PROGRAMS)
 if !HAVE_CRITERION

@@ -8,6 +8,8 @@
  *             for many writes. The child of a fork() gets a session and connections of its own.
  *             A lost connection also ends the session, because the process may have been copied.
  *             If a copy has used the session first, the write is repeated in a new session.
+ * Clusters:   a client stays in the cluster that has responded first, and skips the nodes of other
+ *             clusters. See TRILITH_CODE_WRONG_CLUSTER for what happens after a disaster recovery.
  * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
@@ -32,14 +34,24 @@ extern "C" {
 #define TRILITH_MESSAGE_BYTES 512
 
 /* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has an
- * invalid certificate or no TLS. Repeating such a request is useless. A client for which TLS has
+ * invalid certificate or no TLS, or would expose the token. Repeating such a request is useless. A client for which TLS has
  * worked before treats these failures as an outage, and does not set this code. */
 #define TRILITH_CODE_TLS_FAILED "tls_failed"
 /* The `code` of a watch that ends with TRILITH_UNAVAILABLE because some endpoints have discarded
  * the changes after its position, and the others are unavailable. */
 #define TRILITH_CODE_PARTLY_COMPACTED "partly_compacted"
 
+/* The `code` of a request that has found only nodes of another cluster at the endpoints, as after a
+ * disaster recovery. The request ends with TRILITH_ERROR, or with TRILITH_UNKNOWN if the previous
+ * cluster may have executed it. Later requests go to the new cluster, which may lack recent writes,
+ * and in which the caller's positions, leases and locks are not valid. */
+#define TRILITH_CODE_WRONG_CLUSTER "wrong_cluster"
+
 #define TRILITH_POSITION_BYTES 512 /* size of a position, including the NUL */
+#define TRILITH_CLUSTER_BYTES 17   /* size of the short form of a cluster's id, including the NUL */
+
+/* The revision of a key that does not exist. As a condition, it requires the key to be absent. */
+#define TRILITH_REVISION_ABSENT UINT64_MAX
 
 struct trilith_client;
 struct trilith_credentials;
@@ -65,15 +77,20 @@ struct trilith_response {
     uint8_t *body;   /* followed by a NUL, which body_bytes does not count */
     size_t body_bytes;
     char content_type[256];
-    uint64_t revision; /* the revision in the ETag, or 0 */
-    uint32_t ttl_s;    /* the key's approximate remaining seconds, or a lease's TTL; 0 if none */
-    uint64_t lease;    /* the key's lease, or the lease that the request was about; 0 if none */
+    /* The key's revision. It is TRILITH_REVISION_ABSENT if a request for one key has found the key
+     * absent or has deleted it, and 0 if the response does not tell. */
+    uint64_t revision;
+    uint64_t group_revision; /* the Trilith-Revision header, or 0 */
+    uint32_t ttl_s; /* the key's approximate remaining seconds, or a lease's TTL; 0 if none */
+    uint64_t lease; /* the key's lease, or the lease that the request was about; 0 if none */
     bool replayed;
-    uint32_t format_version; /* the Trilith-Format-Version header, or 0 */
-    char node[280];          /* the Trilith-Node header */
-    char leader[280];        /* the Trilith-Leader header, or "" */
-    char causal_token[64];   /* the Trilith-Causal-Token header */
-    char code[64];           /* the error code, if any */
+    char cluster[TRILITH_CLUSTER_BYTES]; /* the Trilith-Cluster header, or "" */
+    /* The position that trilith_scan() has chosen for its pages, or "". */
+    char position[TRILITH_POSITION_BYTES];
+    char node[280];        /* the Trilith-Node header */
+    char leader[280];      /* the Trilith-Leader header, or "" */
+    char causal_token[64]; /* the Trilith-Causal-Token header */
+    char code[64];         /* the error code, if any */
     /* The error message, or the reason why no response arrived. Not set for TRILITH_OK. */
     char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
@@ -101,11 +118,14 @@ struct trilith_credentials_options {
      * certificate if the client also sends a token. */
     const char *certificate_file;
     const char *key_file; /* PEM, unencrypted; the key of certificate_file, or that same file */
+    /* True to send the token also to http:// endpoints other than localhost and loopback addresses,
+     * where anyone on the path can read it. Otherwise such endpoints get no request. */
+    bool allows_plain_token;
 };
 /* Fills the fields that are NULL from TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_SECRET_FILE,
  * TRILITH_CLIENT_CERT and TRILITH_CLIENT_KEY, unless secret_file is set. If a token is set, the
- * variables of the certificate are ignored, and vice versa. Empty variables are ignored. Returns
- * whether any field is set afterwards. No other function reads these variables. */
+ * variables of the certificate are ignored, and vice versa. Empty variables are ignored. Sets
+ * allows_plain_token if TRILITH_ALLOW_PLAIN_TOKEN is yes. Returns whether any token or file is set afterwards. No other function reads these variables. */
 bool trilith_credentials_complete(struct trilith_credentials_options *options);
 /* Creates credentials by reading the files. Without a ca_file and a secret_file, the CAs of
  * the system are trusted. Returns NULL after an error; the message never quotes a token or a
@@ -156,10 +176,10 @@ void trilith_client_set_single_attempt(struct trilith_client *client);
 /* Makes the client stop retrying after one round over the endpoints, if a node has refused the
  * request after waiting for a leader or a quorum. */
 void trilith_client_set_single_round(struct trilith_client *client);
-/* Prevents failover into another cluster. Before the client sends a request to another endpoint, it
- * reads the cluster id there. If the id differs, the request ends with TRILITH_ERROR, or with
- * TRILITH_UNKNOWN if an earlier attempt may have been executed. Requests that the first endpoint
- * serves cost nothing extra.
+/* Binds the client to one cluster for good, so that it does not follow a disaster recovery. Before
+ * the client sends a request to another endpoint, it also reads the cluster id there. If the id
+ * differs, the request ends with TRILITH_CODE_WRONG_CLUSTER. Requests that the first endpoint serves
+ * cost nothing extra.
  *
  * cluster_id  the expected id, or "" to compare all responding endpoints at the first failover */
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id);
@@ -216,8 +236,7 @@ struct trilith_write_options {
     const char *content_type;    /* NULL for application/octet-stream */
     const char *idempotency_key; /* NULL to use the client's session */
     /* A write has at most one of if_match, if_absent and if_exists. if_match is the revision that
-     * the key must have, or 0 for no condition. So if a response has the revision 0, because the
-     * key is absent, the next write needs if_absent. */
+     * the key must have, which may be TRILITH_REVISION_ABSENT, or 0 for no condition. */
     uint64_t if_match;
     bool if_absent;
     /* At most one of ttl_s, lease and keeps_expiry may be set, and none for a delete. Without them,
@@ -273,9 +292,17 @@ struct trilith_scan_options {
     const char *consistency; /* NULL for a linearizable read */
     /* The position to read at, as for trilith_get_at(), or NULL; excludes `consistency`. */
     const char *at;
+    bool independent_pages; /* true to read each page at its own moment */
 };
 /* Reads one page, which trilith_scan_result() decodes. A page may have fewer items than the limit,
- * or none, although more pages follow. */
+ * or none, although more pages follow.
+ *
+ * All pages show one state, except with independent_pages, count_only or local consistency. The
+ * client remembers the positions of its last 16 scans, and recognizes a later page by its `after`.
+ * To continue a scan in another client, or to interleave scans of the same range, pass the
+ * response's `position` as `at`. A scan across
+ * tablets begins with a checkpoint. If the history no longer reaches the position, the call returns
+ * TRILITH_ERROR with the code "compacted". */
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
                                  struct trilith_response *out_response);
@@ -294,7 +321,7 @@ struct trilith_item {
     const char *value; /* NULL if the response has no value */
     size_t value_bytes;
     const char *content_type; /* NULL if the response has no content type */
-    uint64_t revision;        /* 0 if the key does not exist, and for a folder */
+    uint64_t revision; /* TRILITH_REVISION_ABSENT if the key does not exist; 0 for a folder */
     uint64_t version;
     uint64_t ttl_s; /* in a scan, the key's approximate remaining seconds; 0 without a TTL */
     uint64_t lease; /* in a scan, the key's lease, or 0 */
@@ -326,7 +353,8 @@ struct trilith_condition {
     enum trilith_condition_kind kind;
     const void *key;
     size_t key_bytes;
-    uint64_t number;   /* the expected revision or version; 0 means that the key does not exist */
+    /* The expected revision or version. 0 and TRILITH_REVISION_ABSENT mean that the key is absent. */
+    uint64_t number;
     const void *value; /* for TRILITH_IF_VALUE */
     size_t value_bytes;
 };
@@ -497,7 +525,8 @@ struct trilith_lock {
     /* The time (trilith_lock_clock_ms()) at which the last successful request was first sent. The
      * lock does not expire until ttl_s after that time. */
     uint64_t renewed_ms;
-    char value[128]; /* private */
+    char value[128];                     /* private */
+    char cluster[TRILITH_CLUSTER_BYTES]; /* private */
 };
 
 /* Returns CLOCK_BOOTTIME, which also counts the time in which the machine is suspended. */
@@ -515,7 +544,7 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
                                          bool waits, struct trilith_response *out_response);
 /* Renews the lock; call it after each third of the TTL. The call may block beyond the end of the
  * TTL, so another thread or process has to stop the protected work in time. Returns
- * TRILITH_CONDITION_FAILED if the lock is lost. */
+ * TRILITH_CONDITION_FAILED if the lock is lost, which it also is when the cluster has changed. */
 enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
                                        struct trilith_response *out_response);
 /* Releases the lock. Returns TRILITH_CONDITION_FAILED if the lock was already lost. After other

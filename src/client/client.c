@@ -154,21 +154,8 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     if (is_from_other_node(client, client->response, status)) return 0;
     if (!client->stream->consume(client->stream, data, size * count)) return 0;
     /* Restart the idle timer only now, so that a slow consumer is not mistaken for an idle node. */
-    client->idle_deadline_ms =
-        clock_monotonic_ms() +
-        (client->stream->has_progress ? CLIENT_PROGRESS_IDLE_MS : client->stream->idle_ms);
+    client->idle_deadline_ms = clock_monotonic_ms() + client->stream->idle_ms;
     return size * count;
-}
-
-/* Stores a header of a stream for libcurl, and notes whether it confirms the progress interval. */
-static size_t on_stream_header(char *data, size_t size, size_t count, void *context)
-{
-    static const char line[] = CLIENT_PROGRESS_HEADER "\r\n";
-    struct trilith_client *client = context;
-    if (size * count == sizeof line - 1 && curl_strnequal(data, line, sizeof line - 1) != 0) {
-        client->stream->has_progress = true;
-    }
-    return client_on_header(data, size, count, client->response);
 }
 
 static bool is_idle(const struct trilith_client *client)
@@ -299,8 +286,6 @@ static void set_stream(struct trilith_client *client, const struct request *requ
     (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEFUNCTION, on_stream);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEDATA, client);
-    (void)curl_easy_setopt(client->curl, CURLOPT_HEADERFUNCTION, on_stream_header);
-    (void)curl_easy_setopt(client->curl, CURLOPT_HEADERDATA, client);
 }
 
 static void set_request(struct trilith_client *client, const struct request *request,
@@ -329,7 +314,6 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
 
     client->error[0] = '\0';
-    client->sends_count = 0;
     client->idle_ms = client->idle_deadline_ms = 0;
     client->moved_bytes = 0;
 
@@ -379,6 +363,10 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
                                          struct trilith_response *response)
 {
     const char *endpoint = target.endpoint;
+    client->sends_count = 0;
+    if (!client_check_endpoint(endpoint, client->credentials, response->message))
+        return CLIENT_TLS_FAILED;
+
     size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof CLIENT_SCHEME_TLS;
     char *url = malloc(url_bytes);
     if (url == NULL) {
@@ -634,12 +622,13 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
         if (verdict != CLIENT_FINAL) return verdict;
     }
 
+    limited.headers = client_cluster_add_header(client, limited.headers);
     enum client_verdict verdict = client->node[0] != '\0'
                                       ? send_to_node(client, limited, response)
                                       : send_to(client, client->endpoint, request, response);
     /* Check the cluster id again after a lost connection: another process may have the address. */
     if (response->http_status == 0) client->trusted = ENDPOINTS_MAX;
-    return verdict;
+    return client_cluster_check(client, verdict, response);
 }
 
 /* ---- routing ---- */
@@ -730,6 +719,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
     uint64_t half_ms = client->timeout_ms / 2;
     struct request request = *whole;
     request.is_routed = true;
+    request.headers = client_cluster_add_header(client, request.headers);
     request.deadline_ms = begin_ms + (half_ms < ROUTED_MS_MAX ? half_ms : ROUTED_MS_MAX);
     enum client_verdict verdict = send_to_leader(client, leader, &request, response);
 
@@ -743,6 +733,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
 
     /* Let the endpoints retry these errors; this leader may not know a new access token yet. */
     if (status == 401 || status == 403 || status == 421) verdict = CLIENT_NOT_EXECUTED;
+    verdict = client_cluster_check(client, verdict, response);
     if (verdict != CLIENT_FINAL) {
         client->routes.of_tablets[whole->tablet - 1] = NULL;
         return verdict;
@@ -811,6 +802,16 @@ static bool is_retry_useless(const struct trilith_client *client,
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
 
+/* Returns whether a failed attempt ends its request because the endpoints lead to another cluster. */
+static bool is_in_other_cluster(struct trilith_client *client, enum client_verdict verdict,
+                                struct trilith_response *response)
+{
+    if (verdict != CLIENT_OTHER_CLUSTER)
+        return client_cluster_is_gone(client, round_count(client), response);
+    (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_WRONG_CLUSTER);
+    return true;
+}
+
 static void pause_after_round(struct trilith_client *client, const struct trilith_response *last,
                               uint32_t ms)
 {
@@ -847,13 +848,13 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             return is_unknown && !client_is_result(response) ? TRILITH_UNKNOWN
                                                              : client_response_status(response);
         }
-        if (verdict == CLIENT_OTHER_CLUSTER) {
+
+        is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
+        if (is_in_other_cluster(client, verdict, response)) {
             /* The next request of a long-lived client starts at the next endpoint. */
             fail_over(client);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
-
-        is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
         if (is_retry_useless(client, response, tried)) {
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
@@ -935,7 +936,6 @@ static bool follow_once(struct trilith_client *client, struct following *followi
 {
     struct client_stream *stream = following->stream;
     stream->is_over = stream->is_broken = stream->has_served = stream->has_moved = false;
-    stream->has_progress = false;
     stream->failure = (struct trilith_response){.http_status = 0};
 
     char *path = stream->begin(stream);
@@ -946,8 +946,9 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     }
 
     /* A hung node is abandoned after the idle timeout, even if the client's timeout is longer. */
-    uint64_t limit_ms = clock_monotonic_ms() + CLIENT_WATCH_IDLE_MS;
+    uint64_t limit_ms = clock_monotonic_ms() + CLIENT_WATCH_OPEN_MS;
     if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
+    /* Nodes of the previous release tie their positions only on request. */
     static char tie[] = "Trilith-Tie-Positions: true";
     static char progress[] = CLIENT_PROGRESS_HEADER;
     struct curl_slist last_header = {.data = progress};
@@ -996,7 +997,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
         return have_all_failed(client, following->compacted);
     }
     /* Retry a stream that reported an error in its body after it had begun with status 200. */
-    return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
+    return stream->is_broken || is_in_other_cluster(client, verdict, response) ||
            is_not_enabled(client, response, following->tried) ||
            (verdict == CLIENT_FINAL && response->http_status != 200);
 }

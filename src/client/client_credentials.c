@@ -2,13 +2,17 @@
 
 #include "trilith/client/client_credentials.h"
 
+#include <arpa/inet.h>
 #include <limits.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <unistd.h>
+
+#include "trilith/base/address.h"
 
 #define XXH_INLINE_ALL
 #include <xxhash.h>
@@ -39,6 +43,31 @@ bool client_uses_tls(const char *endpoint, const struct trilith_credentials *cre
     return scheme[0] != '\0' ? strcmp(scheme, CLIENT_SCHEME_TLS) == 0 : credentials != NULL;
 }
 
+bool client_is_loopback(const char *endpoint)
+{
+    struct address address;
+    if (address_parse(bytes_of(endpoint + strlen(client_scheme_of(endpoint))), &address) != TL_OK)
+        return false;
+    struct in_addr v4;
+    struct in6_addr v6;
+    if (inet_pton(AF_INET, address.host, &v4) == 1)
+        return ntohl(v4.s_addr) >> IN_CLASSA_NSHIFT == IN_LOOPBACKNET;
+    if (inet_pton(AF_INET6, address.host, &v6) == 1) return IN6_IS_ADDR_LOOPBACK(&v6);
+    return strcasecmp(address.host, "localhost") == 0;
+}
+
+bool client_check_endpoint(const char *endpoint, const struct trilith_credentials *credentials,
+                           char out_message[TRILITH_MESSAGE_BYTES])
+{
+    if (credentials == NULL || credentials->token[0] == '\0' || credentials->allows_plain_token ||
+        client_uses_tls(endpoint, credentials) || client_is_loopback(endpoint)) {
+        return true;
+    }
+    (void)snprintf(out_message, TRILITH_MESSAGE_BYTES,
+                   "%.300s would get the token in plain text; " CLIENT_ADVICE_EXPOSED, endpoint);
+    return false;
+}
+
 /* ---- the environment ---- */
 
 static const char *get_variable(const char *name)
@@ -47,9 +76,17 @@ static const char *get_variable(const char *name)
     return value != NULL && value[0] != '\0' ? value : NULL;
 }
 
+bool client_environment_allows_plain_token(void)
+{
+    const char *value = get_variable("TRILITH_ALLOW_PLAIN_TOKEN");
+    return value != NULL && (strcasecmp(value, "yes") == 0 || strcasecmp(value, "true") == 0 ||
+                             strcmp(value, "1") == 0);
+}
+
 bool trilith_credentials_complete(struct trilith_credentials_options *options)
 {
-    /* A secret file provides both the token and the CAs, so the environment is not read. */
+    options->allows_plain_token |= client_environment_allows_plain_token();
+    /* A secret file provides both the token and the CAs, so the other variables are not read. */
     if (options->secret_file != NULL) return true;
     options->secret_file = get_variable("TRILITH_SECRET_FILE");
     if (options->ca_file == NULL) options->ca_file = get_variable("TRILITH_CA");
@@ -362,6 +399,7 @@ struct trilith_credentials *trilith_credentials_create(
         (void)refuse_memory(out_message);
     } else if (load(credentials, options, out_message)) {
         credentials->is_token_fixed = options->token != NULL;
+        credentials->allows_plain_token = options->allows_plain_token;
         return credentials;
     }
     trilith_credentials_destroy(credentials);
@@ -388,6 +426,7 @@ struct trilith_credentials *client_credentials_copy(const struct trilith_credent
     if (copy == NULL) return NULL;
     memcpy(copy->token, credentials->token, sizeof copy->token);
     copy->is_token_fixed = credentials->is_token_fixed;
+    copy->allows_plain_token = credentials->allows_plain_token;
     copy->files_hash = credentials->files_hash;
     bool is_copied = copy_text(credentials->authorities, &copy->authorities) &&
                      copy_text(credentials->certificate, &copy->certificate) &&

@@ -69,11 +69,11 @@ void client_report_permanent_key(struct trilith_client *client);
 
 /* ---- streams ---- */
 
-/* Idle timeout of a watch; a node sends a line at least every 30 s. */
-#define CLIENT_WATCH_IDLE_MS 40000u
-/* The header that asks for more frequent lines, and the idle timeout if the response repeats it. */
+/* The longest wait for the first line of a watch. */
+#define CLIENT_WATCH_OPEN_MS 40000u
+/* The header that asks for frequent lines, and the idle timeout of a watch that follows from it. */
 #define CLIENT_PROGRESS_HEADER "Trilith-Progress-Interval: 2"
-#define CLIENT_PROGRESS_IDLE_MS 6000u
+#define CLIENT_WATCH_IDLE_MS 6000u
 
 /* A GET request whose response does not end, such as a watch. The caller sets the first four
  * fields. */
@@ -83,8 +83,7 @@ struct client_stream {
     /* Consumes a piece of the body of a 200 response. Returns whether the attempt continues. */
     bool (*consume)(struct client_stream *stream, const char *data, size_t bytes);
     void *context;
-    uint32_t idle_ms;  /* how long the node may send nothing, once the body has begun */
-    bool has_progress; /* true if the current response has CLIENT_PROGRESS_HEADER */
+    uint32_t idle_ms; /* how long the node may send nothing, once the body has begun */
     /* The remaining fields are set by consume(), and reset before each attempt. */
     bool is_over;    /* true if the consumer wants no more data */
     bool is_broken;  /* true if another attempt would fail in the same way */
@@ -165,6 +164,22 @@ void client_queue_leave(struct trilith_client *client, const struct trilith_lock
 struct client_session {
     uint64_t sequence; /* the last sequence number; 0 if the next write begins a new session */
     char key[CLIENT_KEY_BYTES];
+};
+
+/* ---- client_scan.c ---- */
+
+#define CLIENT_SCANS_MAX 16u
+
+/* A scan that has further pages. */
+struct client_scan {
+    uint64_t place; /* a hash of the request for the next page; 0 if the entry is free */
+    char position[TRILITH_POSITION_BYTES];
+};
+
+struct client_scans {
+    bool needs_checkpoints; /* true if the cluster is known to have shards */
+    uint32_t begun_count;   /* the number of entries that have been used; the oldest is reused */
+    struct client_scan all[CLIENT_SCANS_MAX];
 };
 
 /* ---- client_names.c ---- */
@@ -279,6 +294,32 @@ uint32_t client_write_idle_s(uint32_t idle_s, uint64_t elapsed_ms, uint32_t time
 bool client_is_retry_too_late(uint64_t elapsed_ms, uint64_t timeout_ms);
 
 struct curl_slist;
+
+/* ---- client_cluster.c ---- */
+
+/* Returns the short id of the client's cluster, or "" if no response has named it yet. */
+const char *client_cluster_of(const struct trilith_client *client);
+/* Sets the client's cluster. `id` may also be a whole id, or "". */
+void client_cluster_expect(struct trilith_client *client, const char *id);
+/* Returns the list with the header that names the client's cluster. The client owns that element. */
+struct curl_slist *client_cluster_add_header(struct trilith_client *client,
+                                             struct curl_slist *headers);
+/* Learns from the response to an attempt, and returns the attempt's verdict. A response from another
+ * cluster is never final. */
+enum client_verdict client_cluster_check(struct trilith_client *client, enum client_verdict verdict,
+                                         const struct trilith_response *response);
+/* Counts a failed attempt. Returns true, and sets the response's error, if a whole round of
+ * `round_count` attempts has found another cluster, but not the client's own. */
+bool client_cluster_is_gone(struct trilith_client *client, uint32_t round_count,
+                            struct trilith_response *response);
+/* Initializes the response with the error that the client has left the cluster `from`, and returns
+ * `status`. */
+enum trilith_status client_cluster_report_change(const struct trilith_client *client,
+                                                 const char *from, enum trilith_status status,
+                                                 struct trilith_response *out_response);
+
+/* ---- client_headers.c ---- */
+
 bool client_has_header(const struct trilith_header *headers, const char *name);
 /* Returns a request's headers as a libcurl list. Unless `session` is NULL, the list has the
  * session's Idempotency-Key, its next sequence number and a new nonce. Returns NULL if a header is

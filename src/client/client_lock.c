@@ -66,6 +66,12 @@ static enum trilith_status send_release(struct trilith_client *client,
     return status;
 }
 
+/* Returns whether the client has moved from this cluster to another. */
+static bool has_left(const struct trilith_client *client, const char *cluster)
+{
+    return cluster[0] != '\0' && strcmp(cluster, client_cluster_of(client)) != 0;
+}
+
 /* Renews or releases the lock. */
 static enum trilith_status change(struct trilith_client *client, const struct trilith_lock *lock,
                                   bool is_release, struct trilith_response *out_response)
@@ -73,9 +79,17 @@ static enum trilith_status change(struct trilith_client *client, const struct tr
     /* Without a fencing token the request would be unconditional, and could affect another
      * holder. */
     if (lock->fence == 0) return client_fail(out_response, TRILITH_USAGE, "the lock is not held");
-    enum trilith_status status =
-        (is_release ? send_release : send_renewal)(client, lock, out_response);
-    return status == TRILITH_NOT_FOUND ? TRILITH_CONDITION_FAILED : status;
+    /* In another cluster, the same revision may belong to another holder. */
+    if (client_cluster_of(client)[0] == '\0') client_cluster_expect(client, lock->cluster);
+    if (!has_left(client, lock->cluster)) {
+        enum trilith_status status =
+            (is_release ? send_release : send_renewal)(client, lock, out_response);
+        if (!has_left(client, lock->cluster))
+            return status == TRILITH_NOT_FOUND ? TRILITH_CONDITION_FAILED : status;
+        trilith_response_clear(out_response);
+    }
+    return client_cluster_report_change(client, lock->cluster, TRILITH_CONDITION_FAILED,
+                                        out_response);
 }
 
 enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
@@ -152,6 +166,7 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
                                              strlen(lock->value), &options, out_response);
     client_limit_attempts(client, 0);
     lock->fence = status == TRILITH_OK ? out_response->revision : 0;
+    memcpy(lock->cluster, out_response->cluster, sizeof lock->cluster);
     if (status == TRILITH_CONDITION_FAILED && may_exist) {
         status = recognize(client, lock, out_response);
     }
@@ -188,7 +203,8 @@ enum wake {
 struct waiter {
     struct trilith_client *client;
     struct trilith_lock *lock;
-    bool is_queued; /* false if the waiter has no order */
+    const char *cluster; /* the cluster in which the wait has begun */
+    bool is_queued;      /* false if the waiter has no order */
     /* The entry that the waiter watches; empty if it watches the lock's key. */
     struct client_kv_key predecessor;
     /* The position at which the next watch resumes, or "". A lock and its entries are in one
@@ -325,13 +341,15 @@ static enum trilith_status wait_once(struct waiter *waiter, struct trilith_respo
     return !may_be_own && find_holder(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
 }
 
-/* Waits for the lock and acquires it. Returns TRILITH_CONDITION_FAILED if the client is stopped. */
+/* Waits for the lock and acquires it. Returns TRILITH_CONDITION_FAILED if the client is stopped, or
+ * has left the cluster. */
 static enum trilith_status wait_for_lock(struct waiter *waiter, struct trilith_response *response)
 {
     for (;;) {
         trilith_response_clear(response);
         enum trilith_status status = wait_once(waiter, response);
-        if (client_is_stopped(waiter->client)) return TRILITH_CONDITION_FAILED;
+        if (client_is_stopped(waiter->client) || has_left(waiter->client, waiter->cluster))
+            return TRILITH_CONDITION_FAILED;
         if (status == TRILITH_OK) {
             trilith_response_clear(response);
             status = try_once(waiter->client, waiter->lock, response);
@@ -351,13 +369,20 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
 {
     if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
     *out_response = (struct trilith_response){.http_status = 0};
-    enum trilith_status status = waits && client_queue_must_yield(client, lock)
+    /* A waiter tolerates many errors, but the caller must learn of a change of the cluster. */
+    char cluster[TRILITH_CLUSTER_BYTES];
+    memcpy(cluster, client_cluster_of(client), sizeof cluster);
+    bool must_yield = waits && client_queue_must_yield(client, lock);
+    enum trilith_status status = must_yield || has_left(client, cluster)
                                      ? TRILITH_CONDITION_FAILED
                                      : try_once(client, lock, out_response);
+    if (cluster[0] == '\0') memcpy(cluster, client_cluster_of(client), sizeof cluster);
 
-    if (status == TRILITH_CONDITION_FAILED && waits) {
-        struct waiter waiter = {
-            .client = client, .lock = lock, .is_queued = client_queue_is_usable(client, lock)};
+    if (status == TRILITH_CONDITION_FAILED && waits && !has_left(client, cluster)) {
+        struct waiter waiter = {.client = client,
+                                .lock = lock,
+                                .cluster = cluster,
+                                .is_queued = client_queue_is_usable(client, lock)};
         status = wait_for_lock(&waiter, out_response);
     }
 
@@ -366,5 +391,7 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
     if (!is_outage || client_is_stopped(client)) client_queue_leave(client, lock);
     if (status != TRILITH_CONDITION_FAILED) return status;
     trilith_response_clear(out_response);
+    if (has_left(client, cluster))
+        return client_cluster_report_change(client, cluster, TRILITH_ERROR, out_response);
     return client_fail(out_response, TRILITH_CONDITION_FAILED, "another client holds the lock");
 }

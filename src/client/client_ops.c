@@ -99,6 +99,13 @@ static enum trilith_status kv_request(struct trilith_client *client, const char 
     enum trilith_status status = client_request_routed(client, tablet, method, path, body,
                                                        body_bytes, headers, is_write, out_response);
     free(path);
+
+    /* A failed condition has an ETag unless the key is absent. */
+    bool is_absent =
+        (status == TRILITH_NOT_FOUND && strcmp(out_response->code, "not_found") == 0) ||
+        (status == TRILITH_CONDITION_FAILED && out_response->revision == 0) ||
+        (status == TRILITH_OK && strcmp(method, "DELETE") == 0);
+    if (is_absent) out_response->revision = TRILITH_REVISION_ABSENT;
     return status;
 }
 
@@ -113,11 +120,12 @@ static void option_headers(const struct trilith_write_options *options,
     if (options != NULL && options->idempotency_key != NULL) {
         out_headers[count++] = (struct trilith_header){"Idempotency-Key", options->idempotency_key};
     }
-    if (options != NULL && options->if_match != 0) {
+    bool matches_absent = options != NULL && options->if_match == TRILITH_REVISION_ABSENT;
+    if (options != NULL && options->if_match != 0 && !matches_absent) {
         (void)snprintf(text, 32, "\"%llu\"", (unsigned long long)options->if_match);
         out_headers[count++] = (struct trilith_header){"If-Match", text};
     }
-    if (options != NULL && options->if_absent) {
+    if (matches_absent || (options != NULL && options->if_absent)) {
         out_headers[count++] = (struct trilith_header){"If-None-Match", "*"};
     }
     if (options != NULL && options->if_exists) {
@@ -150,6 +158,7 @@ enum trilith_status trilith_checkpoint(struct trilith_client *client,
                                        char out_position[TRILITH_POSITION_BYTES],
                                        struct trilith_response *out_response)
 {
+    /* Nodes of the previous release tie their positions only on request. */
     const struct trilith_header headers[] = {{"Trilith-Tie-Positions", "true"}, {NULL, NULL}};
     /* A checkpoint changes no key, so it is repeated like a read. */
     enum trilith_status status =
@@ -296,33 +305,6 @@ char *client_scan_path(const struct trilith_scan_options *options, const void *d
     }
     *at = '\0';
     return path;
-}
-
-enum trilith_status trilith_scan(struct trilith_client *client,
-                                 const struct trilith_scan_options *options,
-                                 struct trilith_response *out_response)
-{
-    return trilith_list(client, options, NULL, 0, out_response);
-}
-
-enum trilith_status trilith_list(struct trilith_client *client,
-                                 const struct trilith_scan_options *options, const void *delimiter,
-                                 size_t delimiter_bytes, struct trilith_response *out_response)
-{
-    *out_response = (struct trilith_response){.http_status = 0};
-    char *path = client_scan_path(options, delimiter, delimiter_bytes);
-    if (path == NULL) {
-        (void)snprintf(out_response->message, sizeof out_response->message, "out of memory");
-        return TRILITH_ERROR;
-    }
-    const struct trilith_header headers[] = {
-        {options->consistency != NULL ? "Trilith-Consistency" : NULL, options->consistency},
-        {NULL, NULL}};
-    uint32_t idle_s_min = options->count_only ? CLIENT_COUNT_IDLE_S_MIN : CLIENT_IDLE_S_MIN;
-    enum trilith_status status =
-        client_request(client, "GET", path, NULL, 0, headers, false, idle_s_min, out_response);
-    free(path);
-    return status;
 }
 
 /* ---- ranges ---- */

@@ -127,7 +127,8 @@ static enum trilith_status read_queue(struct trilith_client *client,
     struct trilith_scan_options options = {.prefix = queue->prefix.data,
                                            .prefix_bytes = queue->prefix.bytes,
                                            .limit = PAGE_ITEMS_MAX,
-                                           .keys_only = true};
+                                           .keys_only = true,
+                                           .independent_pages = true};
     if (queue->shards == CLIENT_SHARDS_PRESENT) {
         options.group = client_tablet_of_key(lock->key, lock->key_bytes);
     }

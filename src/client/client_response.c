@@ -55,8 +55,11 @@ size_t client_on_header(char *data, size_t size, size_t count, void *context)
         response->revision = strtoull(text + strspn(text, "W/\""), NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Replayed", text, sizeof text)) {
         response->replayed = strcmp(text, "true") == 0;
-    } else if (header_is(data, bytes, "Trilith-Format-Version", text, sizeof text)) {
-        response->format_version = (uint32_t)strtoul(text, NULL, 10);
+    } else if (header_is(data, bytes, "Trilith-Revision", text, sizeof text)) {
+        response->group_revision = strtoull(text, NULL, 10);
+    } else if (header_is(data, bytes, "Trilith-Cluster", response->cluster,
+                         sizeof response->cluster)) {
+        response->cluster[strspn(response->cluster, "0123456789abcdef")] = '\0';
     } else if (header_is(data, bytes, "Trilith-TTL", text, sizeof text)) {
         response->ttl_s = (uint32_t)strtoul(text, NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Lease", text, sizeof text)) {

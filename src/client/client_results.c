@@ -145,6 +145,10 @@ static void decoder_read_result(struct decoder *decoder, const json_t *object,
     out_result->existed = json_is_true(json_object_get(object, "exists")) ||
                           json_is_true(json_object_get(object, "replaced")) ||
                           json_is_true(json_object_get(object, "deleted"));
+    if (json_is_false(json_object_get(object, "exists")) ||
+        json_is_false(json_object_get(object, "deleted"))) {
+        out_result->item.revision = TRILITH_REVISION_ABSENT;
+    }
     const json_t *length = json_object_get(object, "length");
     out_result->number =
         json_integer_value(length != NULL ? length : json_object_get(object, "value"));

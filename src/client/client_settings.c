@@ -120,6 +120,7 @@ void trilith_client_set_cluster(struct trilith_client *client, const char *clust
 {
     client->checks_cluster = client->endpoints_count > 1;
     (void)snprintf(client->cluster_id, sizeof client->cluster_id, "%s", cluster_id);
+    if (cluster_id[0] != '\0') client_cluster_expect(client, cluster_id);
 }
 
 void trilith_client_set_node(struct trilith_client *client, const char *address)

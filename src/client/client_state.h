@@ -1,4 +1,4 @@
-/* client_state.h - the fields of a client, for client.c and client_settings.c. */
+/* client_state.h - the fields of a client, for the files that send its requests or configure it. */
 
 #ifndef TRILITH_CLIENT_STATE_H
 #define TRILITH_CLIENT_STATE_H
@@ -11,6 +11,15 @@
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
 #define CLUSTER_ID_BYTES 40u
+
+struct client_cluster {
+    char id[TRILITH_CLUSTER_BYTES]; /* "" until a response has named the cluster */
+    /* Another cluster that has responded since the last response of this cluster, or "". */
+    char other[TRILITH_CLUSTER_BYTES];
+    uint32_t misses_count; /* the number of failed attempts since `other` was set */
+    char line[64];         /* the text of `header` */
+    struct curl_slist header;
+};
 
 struct trilith_client {
     CURL *curl;
@@ -33,6 +42,8 @@ struct trilith_client {
     void (*on_waiting)(const char *reason); /* NULL after its call, or after any response */
     void (*on_permanent_key)(void);         /* NULL after its call */
     struct client_queue queue;
+    struct client_scans scans;
+    struct client_cluster cluster;
     bool checks_cluster;
     char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */
     uint32_t trusted; /* index of the endpoint known to be in the cluster; ENDPOINTS_MAX if none */

@@ -79,15 +79,16 @@ static json_t *add_element(json_t *array, const void *key, size_t key_bytes)
 static bool add_condition(json_t *array, const struct trilith_condition *condition)
 {
     json_t *element = add_element(array, condition->key, condition->key_bytes);
-    if (element == NULL || condition->number > INT64_MAX) return false;
+    uint64_t number = condition->number == TRILITH_REVISION_ABSENT ? 0 : condition->number;
+    if (element == NULL || number > INT64_MAX) return false;
     switch (condition->kind) {
     case TRILITH_IF_EXISTS:
     case TRILITH_IF_ABSENT:
         return set_member(element, "exists", json_boolean(condition->kind == TRILITH_IF_EXISTS));
     case TRILITH_IF_REVISION:
-        return set_member(element, "revision", json_integer((json_int_t)condition->number));
+        return set_member(element, "revision", json_integer((json_int_t)number));
     case TRILITH_IF_VERSION:
-        return set_member(element, "version", json_integer((json_int_t)condition->number));
+        return set_member(element, "version", json_integer((json_int_t)number));
     case TRILITH_IF_VALUE:
         return set_bytes(element, "value", "encoding", condition->value, condition->value_bytes);
     }

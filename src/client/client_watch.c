@@ -81,7 +81,7 @@ static bool handle_line(struct client_stream *stream, struct watch *watch)
 
     bool has_moved =
         strlen(watch->position) != count || memcmp(watch->position, position, count) != 0;
-    bool is_repeated = stream->has_progress && stream->has_served && !has_moved;
+    bool is_repeated = stream->has_served && !has_moved;
     stream->has_served = true;
     stream->has_moved |= has_moved;
     memcpy(watch->position, position, count);

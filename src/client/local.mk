@@ -3,6 +3,7 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_lock.c src/client/client_retry.c src/client/client_routes.c src/client/client_watch.c \
     src/client/client_results.c src/client/client_txn.c src/client/client_headers.c \
     src/client/client_response.c src/base/address.c src/base/base64.c src/base/clock.c src/base/utf8.c \
+    src/client/client_cluster.c src/client/client_scan.c \
     src/client/client_queue.c src/client/client_tls.c src/client/client_tls.h \
     src/client/client_endpoint.c include/trilith/client/client_endpoint.h \
     src/client/client_settings.c src/client/client_state.h include/trilith/client/client_waiting.h \
@@ -13,19 +14,19 @@ libtrilith_a_CFLAGS = $(AM_CFLAGS) -fPIC
 pkginclude_HEADERS += include/trilith/client.h
 
 # The shared library has the same objects. Its number increases with each release that changes a
-# struct or a function of client.h incompatibly.
+# struct or a function of client.h incompatibly, which tests/lint/abi.py notices.
 sharedlibdir = $(libdir)
-sharedlib_PROGRAMS = libtrilith.so.1
-libtrilith_so_1_SOURCES =
-libtrilith_so_1_DEPENDENCIES = libtrilith.a src/client/exports.map
-libtrilith_so_1_LDFLAGS = -shared -Wl,-soname,libtrilith.so.1 \
+sharedlib_PROGRAMS = libtrilith.so.2
+libtrilith_so_2_SOURCES =
+libtrilith_so_2_DEPENDENCIES = libtrilith.a src/client/exports.map
+libtrilith_so_2_LDFLAGS = -shared -Wl,-soname,libtrilith.so.2 \
     -Wl,--version-script=$(srcdir)/src/client/exports.map
-libtrilith_so_1_LDADD = $(libtrilith_a_OBJECTS) $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
+libtrilith_so_2_LDADD = $(libtrilith_a_OBJECTS) $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
 install-data-hook:
-	ln -sf libtrilith.so.1 '$(DESTDIR)$(libdir)/libtrilith.so'
+	ln -sf libtrilith.so.2 '$(DESTDIR)$(libdir)/libtrilith.so'
 uninstall-local:
 	rm -f '$(DESTDIR)$(libdir)/libtrilith.so'
 
 pkgconfigdir = $(libdir)/pkgconfig
 pkgconfig_DATA = src/client/trilith.pc
-EXTRA_DIST += src/client/exports.map clients/cases.json
+EXTRA_DIST += src/client/abi.txt src/client/exports.map clients/cases.json

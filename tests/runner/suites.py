@@ -111,7 +111,7 @@ FIRST = [
     Step("build-unit", f"{BUILD} unit build"),
     *(
         Step(f"lint-{name.partition('.')[0]}", f"tests/lint/{name}", IDLE)
-        for name in ("constants.py", "format.sh", "links.py", "targets.py", "tidy.sh")
+        for name in ("abi.py", "constants.py", "format.sh", "links.py", "targets.py", "tidy.sh")
     ),
     simulator("sim-sample", first=1001, mixed=20),
     # The sample includes a seed in which LMDB fails to split a page of 4 KiB.

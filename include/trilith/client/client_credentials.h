@@ -27,6 +27,7 @@ struct trilith_credentials {
     char *key;                    /* owned; the key of `certificate` as PEM text, or NULL */
     char *authorities;   /* owned; trusted CAs as PEM text, or NULL for the CAs of the system */
     bool is_token_fixed; /* true if the token was given as text */
+    bool allows_plain_token;
     char *paths[CLIENT_FILES_COUNT]; /* owned; absolute paths, or NULL for unused files */
     uint64_t files_hash;             /* a hash of the files' contents when they were parsed */
     /* Times on CLOCK_MONOTONIC. */
@@ -60,6 +61,16 @@ const char *client_scheme_of(const char *endpoint);
  * the token only if the user has written http://, because credentials imply TLS otherwise. */
 bool client_uses_tls(const char *endpoint, const struct trilith_credentials *credentials);
 
+/* Returns whether the endpoint's host is localhost or a loopback address. Names are not resolved,
+ * because they may lead elsewhere later. */
+bool client_is_loopback(const char *endpoint);
+/* Returns whether the user's environment permits tokens in plain text beyond loopback. */
+bool client_environment_allows_plain_token(void);
+/* Checks that a request to the endpoint would not expose the token without the user's permission.
+ * `credentials` may be NULL. Returns false after it has set the message. */
+bool client_check_endpoint(const char *endpoint, const struct trilith_credentials *credentials,
+                           char out_message[TRILITH_MESSAGE_BYTES]);
+
 /* Advice that is appended to error messages about TLS and credentials. */
 #define CLIENT_ADVICE_CA "name the cluster's CA with --ca or --secret-file"
 #define CLIENT_ADVICE_NAME \
@@ -69,6 +80,8 @@ bool client_uses_tls(const char *endpoint, const struct trilith_credentials *cre
     "begin the endpoint with http://, or omit --token-file, --ca and --secret-file"
 #define CLIENT_ADVICE_TLS \
     "use --secret-file, or --ca and --token-file, and do not begin the endpoint with http://"
+#define CLIENT_ADVICE_EXPOSED \
+    "use https://, or allow this with --allow-plain-token or TRILITH_ALLOW_PLAIN_TOKEN=yes"
 #define CLIENT_ADVICE_TOKEN "name a token with --token-file or --secret-file"
 #define CLIENT_ADVICE_CERTIFICATE "a client certificate needs TLS, and --tls-client-ca on the node"
 

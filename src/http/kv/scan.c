@@ -529,10 +529,30 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
     }
 }
 
+static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
+                        const struct fetch_result *result)
+{
+    (void)at;
+    if (!exchange_expect_ok(exchange, err)) return;
+    uint64_t *revisions = exchange_alloc(exchange, TABLETS_COUNT * sizeof *revisions);
+    revisions[exchange->group - 1] = result->revision;
+    exchange->options.at = revisions;
+    serve_tablets(exchange);
+}
+
 /* Scans the tablet that the request names, or else all tablets. */
 static void serve_tablets(struct exchange *exchange)
 {
     struct scan *scan = scan_of(exchange);
+    /* The client needs a revision for its later pages. A count of all keys is a linearizable read
+     * that touches no row. */
+    if (exchange->group != GROUP_NONE && exchange->options.at == NULL && !scan->is_count &&
+        stays_at_position(exchange)) {
+        const struct fetch fetch = {.kind = FETCH_COUNT, .group = exchange->group};
+        exchange_fetch(exchange, &fetch, 1, on_revision);
+        return;
+    }
+
     uint32_t tablets = exchange->group != GROUP_NONE ? 1u << exchange->group : TABLETS_ALL;
     /* Without a position, the fetches of a page may see different revisions. */
     bool has_revision = exchange->options.at != NULL && exchange->group != GROUP_NONE;

@@ -357,7 +357,7 @@ def test_a_scan_has_one_heading_for_all_its_pages():
         }
         return {"items": [row], "count": 1, **({"next": row["key"]} if number < 299 else {})}
 
-    code, out, err = ask_fakes([Fake(respond)], "-o", "table", "scan", "k")
+    code, out, err = ask_fakes([Fake(respond)], "-o", "table", "scan", "k", "--independent-pages")
     lines = out.splitlines()
     assert (code, err, len(lines), out.count("KEY")) == (0, "", 301, 1)
     assert lines[0].split() == ["KEY", "REVISION", "VERSION", "VALUE"]

@@ -9,11 +9,9 @@ import os
 import pytest
 
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.old_version import OLD_FORMAT
 
 pytestmark = pytest.mark.tier(1)
 
-FORMAT = str(OLD_FORMAT + 1)  # the format version of a new cluster
 RECORDS = 128
 SHARDS = ["--shards", "1"]
 LAST_SEQUENCE = 1000
@@ -53,7 +51,7 @@ def put_plain(node, number):
 def test_a_sequence_is_executed_once_on_any_node(cluster):
     a, b, c = cluster.nodes
     first = write(a, "s", 1)
-    assert (first.json()["value"], first.headers["Trilith-Format-Version"]) == (1, FORMAT), first
+    assert first.json()["value"] == 1, first
     assert write(b, "s", 2).json()["value"] == 2
     assert write(c, "s", 2).json()["value"] == 2
 
@@ -143,7 +141,6 @@ def test_a_flood_of_plain_keys_is_refused_while_sessions_continue(cluster, flood
     node, other, _ = cluster.nodes
     assert [response.status for response in flood].count(429) == RECORDS // 8
     assert error_of(flood[-1]) == (429, "too_many_idempotency_keys", "not_executed")
-    assert flood[-1].headers["Trilith-Format-Version"] == FORMAT
 
     assert write(node, "new", 1).json()["value"] == 11
     for sequence in range(5, 5 + RECORDS):

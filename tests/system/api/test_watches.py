@@ -72,7 +72,8 @@ class Follower:
 
     def apply(self, line):
         before, after = (
-            [int(n) for n in position.split(".")] for position in (self.position, line["position"])
+            [int(n) for n in position.split("@")[0].split(".")]
+            for position in (self.position, line["position"])
         )
         assert len(before) == len(after)
         assert all(a <= b for a, b in zip(before, after)), (self.position, line)
@@ -210,7 +211,8 @@ def test_events_have_the_requested_fields(node):
             }
         ]
         revision = node.put("other", "").revision
-        assert keys.line() == {"position": str(revision), "events": []}
+        cluster_id = node.get("other").headers["Trilith-Cluster"]
+        assert keys.line() == {"position": f"{revision}@{cluster_id}", "events": []}
 
 
 def test_server_sent_events_resume_at_the_last_event_id(node):
@@ -221,7 +223,7 @@ def test_server_sent_events_resume_at_the_last_event_id(node):
         assert watch.response.headers["Content-Type"] == "text/event-stream"
         assert [watch.response.readline() for _ in range(3)] == [
             b"id: %d@%s\n" % (revision, cluster_id[:16].encode()),
-            b'data: {"position":"%d","events":[]}\n' % revision,
+            b'data: {"position":"%d@%s","events":[]}\n' % (revision, cluster_id[:16].encode()),
             b"\n",
         ]
         assert watch.response.headers["Trilith-Progress-Interval"] == "30"
@@ -245,6 +247,23 @@ def test_invalid_positions_are_refused(node):
         assert Watch(node, f"since={position}").error == "wrong_cluster", position
     for position in (f"@{other}", f"x@{other}", f"1.2@{other}", f"1@{other[1:]}", "1@" + "z" * 16):
         assert Watch(node, f"since={position}").error == "bad_request", position
+
+
+def test_another_cluster_refuses_the_positions_and_requests_of_this_one(node, new_cluster):
+    other = new_cluster(1).nodes[0]
+    for _ in range(3):
+        other.put("other", "")
+    with Watch(other, "key=other") as watch:
+        position = watch.line()["position"]
+    assert Watch(node, f"key=other&since={position}").error == "wrong_cluster"
+    position = other.request("POST", "/v1/checkpoints").json()["position"]
+    assert node.get(f"other?at={position}").json()["error"]["code"] == "wrong_cluster"
+
+    intended = {"Trilith-Intended-Cluster": other.get("other").headers["Trilith-Cluster"]}
+    assert other.put("intended", "", intended).status == 201
+    refusal = node.put("intended", "", intended)
+    assert (refusal.status, refusal.json()["error"]["code"]) == (410, "wrong_cluster")
+    assert node.get("intended").status == 404
 
 
 def open_raw(node, query):
@@ -285,7 +304,7 @@ def test_dropped_watches_leave_no_memory(node):
 def test_unread_watches_stay_within_the_client_memory_and_skip_no_event(node):
     stuck = [open_raw(node, "key=large") for _ in range(100)]
     with Watch(node, "key=large") as slow:
-        first = int(slow.line()["position"])
+        first = int(slow.line()["position"].split("@")[0])
         wait_for(lambda: watches_count(node) == 101, 20, "the watches to open", node)
         for _ in range(40):
             assert node.put("large", os.urandom(MIB)).status in (200, 201, 429)

@@ -1,5 +1,6 @@
 /* library_types.c - sends each condition and operation of libtrilith to a real node, with keys and
- * values that are not text, and checks the typed results. Its argument is the endpoint. */
+ * values that are not text, and checks the typed results. Its argument is the endpoint. With a second
+ * argument, it only checks scans of several pages. */
 
 #undef NDEBUG
 #include <assert.h>
@@ -79,10 +80,85 @@ static void check_scans(struct trilith_client *client, uint64_t lease)
     trilith_response_clear(&response);
 }
 
+static enum trilith_status put_text(struct trilith_client *client, const char *key,
+                                    const char *value, uint64_t if_match, uint64_t *out_revision)
+{
+    const struct trilith_write_options options = {.if_match = if_match};
+    struct trilith_response response;
+    enum trilith_status status =
+        trilith_put(client, key, strlen(key), value, strlen(value), &options, &response);
+    if (out_revision != NULL) *out_revision = response.revision;
+    trilith_response_clear(&response);
+    return status;
+}
+
+/* Whatever revision a response reports, a write with that condition loses no other write. */
+static void check_absent_revision(struct trilith_client *client)
+{
+    struct trilith_response response;
+    assert(trilith_get(client, "cas", 3, NULL, &response) == TRILITH_NOT_FOUND);
+    uint64_t absent = response.revision, revision;
+    trilith_response_clear(&response);
+    assert(put_text(client, "cas", "first", absent, NULL) == TRILITH_OK);
+    assert(put_text(client, "cas", "second", absent, &revision) == TRILITH_CONDITION_FAILED);
+    assert(absent == TRILITH_REVISION_ABSENT);
+
+    assert(trilith_delete(client, "cas", 3, NULL, &response) == TRILITH_OK);
+    assert(response.revision == absent);
+    trilith_response_clear(&response);
+    assert(put_text(client, "cas", "third", revision, &revision) == TRILITH_CONDITION_FAILED);
+    assert(revision == absent);
+
+    const struct trilith_condition same = {
+        .kind = TRILITH_IF_REVISION, KEY("cas"), .number = absent};
+    const struct trilith_op get = {.kind = TRILITH_OP_GET, KEY("cas")};
+    const struct trilith_transaction txn = {&same, 1, &get, 1, NULL, 0};
+    assert(trilith_txn(client, &txn, NULL, &response) == TRILITH_OK);
+    assert(trilith_txn_result(&response)->results[0].item.revision == absent);
+    trilith_response_clear(&response);
+}
+
+/* Scans two keys in two pages, and returns whether the second shows a change after the first. */
+static bool sees_later_change(struct trilith_client *client, struct trilith_scan_options options)
+{
+    options.prefix = "{a}/";
+    options.prefix_bytes = 4;
+    options.limit = 1;
+    assert(put_text(client, "{a}/1", "old", 0, NULL) == TRILITH_OK);
+    assert(put_text(client, "{a}/2", "old", 0, NULL) == TRILITH_OK);
+    struct trilith_response first, second;
+    assert(trilith_scan(client, &options, &first) == TRILITH_OK);
+    assert(put_text(client, "{a}/2", "new", 0, NULL) == TRILITH_OK);
+
+    options.after = trilith_scan_result(&first)->next;
+    options.after_bytes = trilith_scan_result(&first)->next_bytes;
+    assert(trilith_scan(client, &options, &second) == TRILITH_OK);
+    bool is_new = strcmp(trilith_scan_result(&second)->items[0].value, "new") == 0;
+    trilith_response_clear(&first);
+    trilith_response_clear(&second);
+    return is_new;
+}
+
+/* `group` is the group of the tag {a}. */
+static void check_pages(struct trilith_client *client, uint32_t group)
+{
+    assert(!sees_later_change(client, (struct trilith_scan_options){.group = group}));
+    assert(!sees_later_change(client, (struct trilith_scan_options){.group = 0}));
+    assert(!sees_later_change(client, (struct trilith_scan_options){.consistency = "causal"}));
+    assert(sees_later_change(client, (struct trilith_scan_options){.independent_pages = true}));
+}
+
 int main(int argc, char **argv)
 {
-    assert(argc == 2);
+    assert(argc >= 2);
     struct trilith_client *client = trilith_client_create(argv[1], 30000);
+    check_pages(client, argc > 2 ? 22 : 1);
+    if (argc > 2) {
+        trilith_client_destroy(client);
+        return 0;
+    }
+
+    check_absent_revision(client);
     struct trilith_response response;
     assert(trilith_lease_grant(client, 1000, NULL, &response) == TRILITH_OK);
     uint64_t lease = response.lease;

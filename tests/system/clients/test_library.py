@@ -37,7 +37,7 @@ class Installation:
         path = os.path.join(self.root, name)
         warnings = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
         output("cc", "-std=c11", *warnings, "-o", path, os.path.join(ROOT, source), *flags)
-        assert ("[libtrilith.so.1]" in output("readelf", "-d", path)) != is_static
+        assert ("[libtrilith.so.2]" in output("readelf", "-d", path)) != is_static
         return path
 
 
@@ -63,7 +63,7 @@ def test_only_the_functions_of_the_header_are_exported(installation):
         "--format=just-symbols",
         f"{installation.libdir}/libtrilith.so",
     ).split()
-    assert {symbol.split("@")[0] for symbol in symbols} == declared | {"TRILITH_1"}
+    assert {symbol.split("@")[0] for symbol in symbols} == declared | {"TRILITH_2"}
 
 
 def test_example_transfers_within_its_limit(installation, cluster):
@@ -105,3 +105,29 @@ def test_example_transfers_within_its_limit(installation, cluster):
 def test_conditions_and_operations_have_typed_results(installation, cluster):
     path = installation.compile("tests/system/clients/library_types.c", "types")
     output(path, cluster.nodes[0].address, LD_LIBRARY_PATH=installation.libdir)
+
+
+def test_pages_of_a_cluster_with_shards_show_one_state(installation, new_cluster):
+    node = new_cluster(2, ["--replicas", "1"]).nodes[0]
+    path = installation.compile("tests/system/clients/library_types.c", "types")
+    output(path, node.address, "pages", LD_LIBRARY_PATH=installation.libdir)
+
+
+def test_a_client_skips_another_cluster_until_its_own_is_gone(installation, new_cluster):
+    own, (other,) = new_cluster(3).nodes, new_cluster(1).nodes
+    other.put("lock", "another holder")
+    path = installation.compile("tests/system/clients/library_change.c", "change")
+    endpoints = ",".join(node.address for node in (own[0], other, *own[1:]))
+    with subprocess.Popen(
+        [path, endpoints],
+        env={**os.environ, "LD_LIBRARY_PATH": installation.libdir},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as client:
+        for victims in (own[:1], own[1:]):
+            assert client.stdout.readline().startswith("stop")
+            for node in victims:
+                node.kill()
+            print(file=client.stdin, flush=True)
+    assert client.returncode == 0

@@ -155,6 +155,28 @@ Test(client, a_plain_port_gets_no_token_and_no_second_attempt, .timeout = 600)
     trilith_client_destroy(client);
 }
 
+Test(client, a_token_goes_without_tls_only_to_loopback)
+{
+    const char *const local[] = {"http://127.0.0.1:1", "http://127.9.9.9:1", "http://[::1]:1",
+                                 "http://LOCALHOST:1"};
+    const char *const remote[] = {"http://128.0.0.1:1", "http://127.0.0.1.example:1",
+                                  "http://localhost.example:1", "http://[::2]:1"};
+    for (size_t i = 0; i < TL_COUNT_OF(local); i++) {
+        cr_assert(client_is_loopback(local[i]), "%s", local[i]);
+        cr_assert_not(client_is_loopback(remote[i]), "%s", remote[i]);
+    }
+
+    /* This name leads to loopback, but only a resolver knows that. */
+    static struct server unused = {.endpoint = "127.1:1"};
+    struct trilith_client *client = create_with_token("http://", &unused);
+    struct trilith_response response;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_UNAVAILABLE);
+    cr_assert_str_eq(response.code, TRILITH_CODE_TLS_FAILED);
+    cr_assert_not_null(strstr(response.message, "TRILITH_ALLOW_PLAIN_TOKEN"));
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+}
+
 Test(client, a_refused_token_does_not_hide_an_earlier_unknown_outcome, .timeout = 600)
 {
     static struct server server = {
@@ -658,14 +680,14 @@ Test(client, watch_ends_the_session_if_it_is_silent_but_not_if_it_is_closed, .ti
     expect_keys(&scene.servers[0], "a1 - a2 - - b1");
 }
 
-Test(client, watch_with_a_progress_interval_hides_idle_lines_and_ends_silence_soon, .timeout = 600)
+Test(client, watch_hides_idle_lines_and_ends_silence_soon, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.responses = {"HTTP/1.1 200 OK\r\ntrilith-progress-interval: 2\r\n\r\n" QUIET(
-                         "1") QUIET("1") QUIET("2") QUIET("2")},
-                     .responses_count = 1,
-                     .lingers = true},
-                    {.responses = {RESPONSE("200", EVENT("9", "put"))}, .responses_count = 1}}};
+        .servers = {
+            {.responses = {"HTTP/1.1 200 OK\r\n\r\n" QUIET("1") QUIET("1") QUIET("2") QUIET("2")},
+             .responses_count = 1,
+             .lingers = true},
+            {.responses = {RESPONSE("200", EVENT("9", "put"))}, .responses_count = 1}}};
     scene_begin(&scene, 2, 60000);
     cr_assert_eq(watch(&scene, "1", UINT32_MAX), TRILITH_OK);
     scene_end(&scene);
@@ -932,8 +954,7 @@ Test(client, child_of_a_fork_has_its_own_session, .timeout = 600)
 
 Test(client, session_ends_with_its_idle_connection, .timeout = 600)
 {
-    static const char ok[] =
-        "HTTP/1.1 200 OK\r\nTrilith-Format-Version: 6\r\nContent-Length: 0\r\n\r\n";
+    static const char ok[] = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
     static struct scene scene = {.servers = {{.responses = {ok}, .responses_count = 1}}};
     scene_begin(&scene, 1, 60000);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);

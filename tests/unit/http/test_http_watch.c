@@ -141,7 +141,7 @@ static int open_watch(void)
         cr_assert_eq(client_receive_bytes(fd, &byte, 1), 1);
         last = last << 8 | byte;
     }
-    expect_bytes(fd, "1e\r\n{\"position\":\"41\",\"events\":[]}\n\r\n");
+    expect_bytes(fd, "2f\r\n{\"position\":\"41@0000000000000000\",\"events\":[]}\n\r\n");
     while (!fake.is_watch_resumed) server_turn();
     return fd;
 }
@@ -271,8 +271,10 @@ Test(http_watch, an_error_follows_the_events_that_are_being_sent)
     pass_deletion(42);
     struct node_watch *watch = TL_TAKE(&fake.watch);
     watch->on_end(watch, TL_ERR_NO_LEADER);
-    expect_bytes(fd, "54\r\n{\"position\":\"42\",\"events\":[{\"op\":\"delete\",\"key\":\"a\","
-                     "\"revision\":42,\"expired\":true}]}\n\r\n");
+    expect_bytes(
+        fd,
+        "65\r\n{\"position\":\"42@0000000000000000\",\"events\":[{\"op\":\"delete\",\"key\":\"a\","
+        "\"revision\":42,\"expired\":true}]}\n\r\n");
     expect_bytes(fd, "57\r\n{\"error\":{\"code\":\"no_leader\",\"message\":\"no leader is known\","
                      "\"outcome\":\"not_executed\"}}\n\r\n0\r\n\r\n");
     cr_assert(client_sees_end(fd));
