@@ -14,8 +14,9 @@ info:
     Trilith-Leader. It has the address (HOST:PORT) of the node that leads the key's tablet, if that is
     another node. A client saves a hop by sending the next keys of that tablet there; see /v1/tablets.
 
-    The response to a request with an Idempotency-Key also has the header Trilith-Format-Version, the
-    format version of the cluster.
+    A node that has a cluster also sends Trilith-Cluster, with the first 16 digits of the cluster's id. Any
+    request may name that id in the header Trilith-Intended-Cluster. The nodes of other clusters then
+    respond with 410 and the code wrong_cluster.
 
     Any request may have the header Trilith-Intended-Node, with the address (HOST:PORT) of the only node
     that may execute it. Other nodes respond with 421 and the code wrong_node.
@@ -237,6 +238,7 @@ paths:
         - {name: keys_only, in: query, allowEmptyValue: true, schema: {type: boolean}}
         - {name: count_only, in: query, allowEmptyValue: true, schema: {type: boolean}}
         - {name: content_types, in: query, allowEmptyValue: true, schema: {type: boolean}}
+        - {name: Trilith-Keep-History, in: header, description: Announces that later pages are read at the revision of this page, schema: {type: string, enum: ['true']}}
         - name: group
           in: query
           description: Only keys of this tablet; an unsharded cluster has only tablet 1
@@ -317,7 +319,6 @@ paths:
         - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
         - {name: since, in: query, description: The position after which the watch begins, schema: {$ref: '#/components/schemas/Position'}}
-        - {name: Trilith-Tie-Positions, in: header, description: Asks for positions that another cluster refuses, schema: {type: string, enum: ['true']}}
         - {name: Trilith-Progress-Interval, in: header, description: The seconds after which an idle watch gets a line, schema: {type: integer, minimum: 1, maximum: 30, default: 30}}
         - {name: Last-Event-ID, in: header, description: Overrides since, schema: {$ref: '#/components/schemas/Position'}}
         - {name: previous, in: query, allowEmptyValue: true, schema: {type: boolean}}
@@ -354,7 +355,6 @@ paths:
       summary: Returns the position of a consistent state of the whole cluster, for at and since
       parameters:
         - {name: indexes, in: query, description: Asks for the field tablets in a cluster with shards, schema: {type: boolean}}
-        - {name: Trilith-Tie-Positions, in: header, description: Asks for a position that another cluster refuses, schema: {type: string, enum: ['true']}}
       responses:
         '201':
           description: The checkpoint
@@ -3823,7 +3823,7 @@ components:
     Ttl: {type: integer, minimum: 1, maximum: 1000000000, description: A time to live in seconds}
     QueryTtl: {type: string, pattern: '^[0-9]+(ms|s|m|h)?$', description: 'A time to live of 1 to 1000000000 whole seconds; the default unit is s'}
     LeaseId: {type: string, pattern: '^[0-9]+$'}
-    Position: {type: string, pattern: '^[0-9]+(\.[0-9]+)*(@[0-9a-f]{16})?$', description: 'A revision; for a range with shards, one for each tablet. A tied position ends with @ and the first digits of the cluster id.'}
+    Position: {type: string, pattern: '^[0-9]+(\.[0-9]+)*(@[0-9a-f]{16})?$', description: 'A revision; for a range with shards, one for each tablet. It ends with @ and the first digits of the cluster id, which a request may omit.'}
     WatchLine:
       type: object
       required: [position, events]

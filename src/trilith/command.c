@@ -39,6 +39,8 @@ const struct argp_option command_options[] = {
     {"client-cert", OPTION_CLIENT_CERT, "FILE", 0, "present this certificate instead of a token",
      0},
     {"client-key", OPTION_CLIENT_KEY, "FILE", 0, "the key of --client-cert", 0},
+    {"allow-plain-token", OPTION_ALLOW_PLAIN_TOKEN, NULL, 0,
+     "send the token without TLS, also to http:// endpoints beyond loopback", 0},
     {"timeout", OPTION_TIMEOUT, "TIME", 0,
      "time limit for the request and its retries (10s; longer for slow verbs); `lock --timeout 0` "
      "does not wait for the lock",
@@ -84,6 +86,10 @@ const struct argp_option command_options[] = {
      "list one level, like a directory; TEXT separates the levels of a key", 0},
     {"reverse", OPTION_REVERSE, NULL, 0, "list keys in descending order", 0},
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "omit the values", 0},
+    {"independent-pages", OPTION_INDEPENDENT_PAGES, NULL, 0,
+     "read each page of keys at its own moment, instead of one state", 0},
+    {"leased", OPTION_LEASED, "skip|keep", 0,
+     "leave out the keys that have a lease in etcd, or import them as permanent keys", 0},
     {"count", OPTION_COUNT, NULL, 0, "print only the number of keys", 0},
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
     {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
@@ -132,6 +138,8 @@ const struct argp_option command_options[] = {
      "let the token read the keys with this prefix; may be repeated", 0},
     {"write", OPTION_WRITE, "PREFIX", 0,
      "let the token read and write the keys with this prefix; may be repeated", 0},
+    {"read-all", OPTION_READ_ALL, NULL, 0, "let the token read all keys", 0},
+    {"write-all", OPTION_WRITE_ALL, NULL, 0, "let the token read and write all keys", 0},
     {"admin", OPTION_ADMIN, NULL, 0, "let the token do everything", 0},
     {"backup", OPTION_BACKUP, NULL, 0, "let the token make backups", 0},
     {"certificate", OPTION_CERTIFICATE, NULL, 0,
@@ -388,6 +396,7 @@ static void set_flag(struct cli_options *options, int key)
     options->skips_wait |= key == OPTION_NO_WAIT;
     options->scan.reverse |= key == OPTION_REVERSE;
     options->scan.keys_only |= key == OPTION_KEYS_ONLY;
+    options->scan.independent_pages |= key == OPTION_INDEPENDENT_PAGES;
     options->ls.count |= key == OPTION_COUNT;
     options->has_backup |= key == OPTION_BACKUP;
     options->schedule.is_log |= key == OPTION_LOG;
@@ -404,6 +413,8 @@ static void set_flag(struct cli_options *options, int key)
     options->allows_open |= key == OPTION_OPEN;
     options->shows_tablets |= key == OPTION_TABLETS;
     options->demo.is_secure |= key == OPTION_SECURE;
+    options->token.rights.reads_all |= key == OPTION_READ_ALL;
+    options->token.rights.writes_all |= key == OPTION_WRITE_ALL;
     options->token.rights.is_admin |= key == OPTION_ADMIN;
     options->token.rights.is_certificate |= key == OPTION_CERTIFICATE;
     options->token.rights.is_any_certificate |= key == OPTION_ANY_CERTIFICATE;
@@ -438,7 +449,11 @@ static bool set_key_option(struct cli_command *command, int key, const char *tex
         return true;
     case OPTION_READ:
     case OPTION_WRITE:
-        if (!cli_rights_add(&options->token.rights, key == OPTION_WRITE, text, count)) {
+        if (count == 0) {
+            const char *name = key == OPTION_WRITE ? "write" : "read";
+            (void)command_refuse(command, "--%s is empty; granting all keys requires --%s-all",
+                                 name, name);
+        } else if (!cli_rights_add(&options->token.rights, key == OPTION_WRITE, text, count)) {
             (void)command_refuse(command, "a token has at most %u prefixes", CLI_GRANTS_MAX);
         }
         return true;
@@ -592,6 +607,11 @@ static bool set_source_option(struct cli_command *command, int key, const struct
     case OPTION_TEMP_DIR:
         options->temp_dir = parse_path(value);
         return true;
+    case OPTION_LEASED:
+        options->leased = strcmp(value->text, "skip") == 0 ? CLI_LEASED_SKIP : CLI_LEASED_KEEP;
+        if (options->leased == CLI_LEASED_KEEP && strcmp(value->text, "keep") != 0)
+            (void)command_refuse(command, "--leased is skip or keep, not \"%.60s\"", value->text);
+        return true;
     case OPTION_FORMAT:
         options->exports_etcd = strcmp(value->text, "etcd") == 0;
         if (!options->exports_etcd && strcmp(value->text, "json") != 0)
@@ -676,6 +696,7 @@ bool command_set_option(struct cli_command *command, int key, const char *text, 
     if (text == NULL) {
         set_flag(&command->options, key);
         command->cli->is_unrouted |= key == OPTION_NO_ROUTING;
+        command->credentials.allows_plain_token |= key == OPTION_ALLOW_PLAIN_TOKEN;
     } else if (!set_key_option(command, key, text, count)) {
         if (strlen(text) != count)
             return command_refuse(command, "--%s contains a NUL", option->name);
@@ -722,6 +743,9 @@ static bool check_options(struct cli_command *command)
     }
     if (cli->options->scan.at != NULL && cli->options->consistency != NULL) {
         return command_refuse(command, "--at and --consistency exclude each other");
+    }
+    if (cli->options->scan.at != NULL && cli->options->scan.independent_pages) {
+        return command_refuse(command, "--at and --independent-pages exclude each other");
     }
     if (cli->options->tries_lock_once && verb->run != cli_lock) {
         return command_refuse(command, "--timeout takes a time from 1ms; only lock accepts 0");

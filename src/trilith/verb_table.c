@@ -27,13 +27,15 @@
 #define OPTIONS_READ (BIT(OPTION_CONSISTENCY) | BIT(OPTION_AT))
 #define OPTIONS_SCAN                                                          \
     (OPTIONS_READ | OPTIONS_RANGE | BIT(OPTION_LIMIT) | BIT(OPTION_REVERSE) | \
-     BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT) | BIT(OPTION_DELIMITER))
+     BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT) | BIT(OPTION_DELIMITER) |      \
+     BIT(OPTION_INDEPENDENT_PAGES))
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
      BIT(OPTION_VALUE_BYTES) | BIT(OPTION_IDEMPOTENCY) | BIT(OPTION_NO_ROUTING))
 #define OPTIONS_TOKEN_ADD                                                                 \
     (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE) | \
-     BIT(OPTION_EXPIRES) | BIT(OPTION_BACKUP) | BIT(OPTION_ANY_CERTIFICATE))
+     BIT(OPTION_EXPIRES) | BIT(OPTION_BACKUP) | BIT(OPTION_ANY_CERTIFICATE) |             \
+     BIT(OPTION_READ_ALL) | BIT(OPTION_WRITE_ALL))
 /* Every verb with sources accepts the options of all kinds, so that it can say which it takes. */
 #define OPTIONS_SOURCE                                                         \
     (BIT(OPTION_DIR) | BIT(OPTION_ARCHIVE) | OPTIONS_HISTORY | OPTIONS_POINT | \
@@ -90,8 +92,9 @@ const struct verb verbs[] = {
      .examples = "get color\n"
                  "get color -o json"},
     {"put", NULL, "KEY [VALUE|-]",
-     "store a value; if VALUE is - or is omitted, read it from standard input", cli_put, 1, 2,
-     .options = OPTIONS_EXPIRING | BIT(OPTION_KEEP_EXPIRY) | BIT(OPTION_TYPE),
+     "store a value; if VALUE is - or is omitted, read it from standard input, which must not be "
+     "empty",
+     cli_put, 1, 2, .options = OPTIONS_EXPIRING | BIT(OPTION_KEEP_EXPIRY) | BIT(OPTION_TYPE),
      .summary = "store a value, optionally with a condition or a TTL",
      .examples = "put color blue\n"
                  "put session/7 alice --if-absent --ttl 30m\n"
@@ -213,7 +216,7 @@ const struct verb verbs[] = {
      "write all keys or a range as lines of JSON, or all keys as a snapshot for etcd", cli_export,
      1, 2,
      .options = OPTIONS_READ | OPTIONS_RANGE | OPTIONS_SOURCE | OPTIONS_DAMAGE |
-                BIT(OPTION_FORMAT) | BIT(OPTION_OPEN),
+                BIT(OPTION_INDEPENDENT_PAGES) | BIT(OPTION_FORMAT) | BIT(OPTION_OPEN),
      .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_ALL,
      .summary = "write present or earlier keys as JSON, or for etcd",
      .examples = "export --prefix shop/ shop.jsonl\n"
@@ -223,7 +226,8 @@ const struct verb verbs[] = {
     {"import", NULL, "FILE|-",
      "check a whole export, and then write its keys into the cluster; also reads the output of "
      "`etcdctl get -w json` and `consul kv export`",
-     cli_import, 1, 1, .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_NO_ROUTING),
+     cli_import, 1, 1,
+     .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_LEASED) | BIT(OPTION_NO_ROUTING),
      .timeout_ms = LONG_TIMEOUT_MS,
      .summary = "read keys from an export of Trilith, etcd or Consul",
      .examples = "import --if-absent shop.jsonl"},

@@ -97,6 +97,10 @@ static char *describe_token(const struct cli *cli, const char *name)
         is_ok = json_object_set_new(root, "expires_in",
                                     json_integer(cli->options->token.expires_s)) == 0;
     }
+    if (is_ok && (rights->reads_all || rights->writes_all)) {
+        json_t *prefixes = json_object_get(root, rights->writes_all ? "write" : "read");
+        is_ok = json_array_append_new(prefixes, json_string("")) == 0;
+    }
     for (uint32_t i = 0; i < rights->grants_count && is_ok; i++) {
         const struct cli_grant *grant = &rights->grants[i];
         is_ok = json_array_append_new(json_object_get(root, grant->is_write ? "write" : "read"),

@@ -36,6 +36,7 @@ struct cli_grant {
 /* The options of token add. */
 struct cli_rights {
     bool is_admin, is_certificate, is_any_certificate;
+    bool reads_all, writes_all;
     uint32_t grants_count;
     struct cli_grant grants[CLI_GRANTS_MAX];
 };
@@ -77,6 +78,9 @@ struct cli_archive {
     uint64_t until_revision;
     bool has_all_entries, shows_points, is_forced;
 };
+
+/* What an import does with keys that have a lease in etcd. */
+enum cli_leased { CLI_LEASED_REFUSE, CLI_LEASED_SKIP, CLI_LEASED_KEEP };
 
 /* The options of the verbs. An option that is not given is 0 or NULL, unless noted otherwise. */
 struct cli_options {
@@ -126,6 +130,7 @@ struct cli_options {
         uint32_t expires_s;
         int64_t overlap_s; /* -1 if not given */
     } token;
+    enum cli_leased leased;
     uint64_t log_from;
     int64_t incr_by;           /* 1 if not given */
     char *const *lock_command; /* NULL-terminated */
@@ -230,6 +235,8 @@ bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix
  * both cases. */
 bool cli_open(struct cli *cli);
 void cli_close(struct cli *cli);
+/* Returns whether the user permits tokens and passwords in plain text beyond loopback. */
+bool cli_allows_plain_token(const struct cli *cli);
 /* Sets cli->credentials. Returns false after it has printed an error. */
 bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_options *options);
 /* Creates a client with the command's credentials. Returns NULL as trilith_client_create() does. */
@@ -356,6 +363,14 @@ bool cli_print_raw_key(const struct json_t *item, const char *verb);
  * NULL after reporting an error; *out_code is then the exit code. */
 struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code);
+
+/* Makes the later pages of a scan use the position that its first page has got, if any. The options
+ * then borrow `position`. */
+void cli_stay_at_position(struct trilith_scan_options *options,
+                          const struct trilith_response *response,
+                          char position[TRILITH_POSITION_BYTES]);
+/* Names the alternatives if a scan has failed because its pages cannot show one state. */
+void cli_explain_scan(const struct cli *cli, struct trilith_response *response);
 
 struct strbuf;
 /* Appends the key of an item of GET /v1/kv to `out`, as a Python literal. */

@@ -9,6 +9,7 @@
 #include "endpoints.h"
 #include "node_config.h"
 #include "trilith/client/client_credentials.h"
+#include "trilith/client/client_endpoint.h"
 
 #define DEFAULT_ENDPOINT "127.0.0.1:8081"
 
@@ -66,6 +67,27 @@ static bool choose_credentials(struct cli *cli, struct trilith_credentials_optio
     return !has_any || cli_load_credentials(cli, options);
 }
 
+bool cli_allows_plain_token(const struct cli *cli)
+{
+    return cli->given_credentials->allows_plain_token || client_environment_allows_plain_token();
+}
+
+/* Refuses the whole command if one of its endpoints would expose the token, so that the mistake
+ * does not stay hidden until a failover. */
+static bool check_exposure(struct cli *cli)
+{
+    if (cli->credentials != NULL)
+        cli->credentials->allows_plain_token = cli_allows_plain_token(cli);
+    for (const char *list = cli->endpoints; *list != '\0';) {
+        char endpoint[CLIENT_ENDPOINT_BYTES_MAX] = "", message[TRILITH_MESSAGE_BYTES];
+        (void)client_endpoint_parse(&list, endpoint); /* choose_endpoints() has checked the list */
+        if (client_check_endpoint(endpoint, cli->credentials, message)) continue;
+        (void)fprintf(stderr, "trilith: %s\n", message);
+        return false;
+    }
+    return true;
+}
+
 bool cli_open(struct cli *cli)
 {
     struct trilith_credentials_options options = *cli->given_credentials;
@@ -74,7 +96,7 @@ bool cli_open(struct cli *cli)
     bool is_chosen = choose_endpoints(cli, options.ca_file != NULL, &config) &&
                      choose_credentials(cli, &options, &config);
     node_config_clear(&config);
-    if (!is_chosen) return false;
+    if (!is_chosen || !check_exposure(cli)) return false;
 
     cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
     if (cli->client == NULL) {

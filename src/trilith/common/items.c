@@ -107,3 +107,25 @@ json_t *cli_take_page(struct trilith_response *response, enum trilith_status sta
     trilith_response_clear(response);
     return page;
 }
+
+void cli_stay_at_position(struct trilith_scan_options *options,
+                          const struct trilith_response *response,
+                          char position[TRILITH_POSITION_BYTES])
+{
+    if (response->position[0] == '\0') return;
+    options->at = memcpy(position, response->position, TRILITH_POSITION_BYTES);
+    options->consistency = NULL;
+}
+
+void cli_explain_scan(const struct cli *cli, struct trilith_response *response)
+{
+    const char *reason = NULL;
+    if (strcmp(response->code, "compacted") == 0)
+        reason = "the keys have changed, and the history no longer reaches the first page";
+    if (strcmp(response->code, "disk_full") == 0) reason = "a disk is too full for a checkpoint";
+    if (reason == NULL || cli->options->scan.at != NULL) return;
+    (void)snprintf(response->message, sizeof response->message,
+                   "%s; `trilith backup` copies one state of any size, and --independent-pages "
+                   "accepts pages of different moments",
+                   reason);
+}

@@ -1,9 +1,10 @@
 /* export.c - export: writes keys, their values, content types and TTLs, as lines of JSON.
  *
- * It reads one tablet after the other, so that a sharded cluster that has lost some tablets still
- * yields the others.
+ * It reads one tablet after the other, all at one position: that of the first page, or with shards
+ * that of a checkpoint.
  *
- * With --consistency local, a tablet that cannot be read through its leader is read from a filled
+ * With --consistency local, there is no common position, so that a cluster that has lost some tablets
+ * still yields the others. A tablet that cannot be read through its leader is read from a filled
  * replica. If that fails too, the next replica continues after the last key that was written.
  */
 
@@ -30,6 +31,8 @@ struct export
 {
     struct cli *cli;
     bool is_local;
+    struct trilith_scan_options options; /* the range and the position */
+    char position[TRILITH_POSITION_BYTES];
     uint64_t with_leader; /* bit n is set if tablet n is believed to have a leader */
     const struct cli_survey *survey;
     struct member_set silent; /* the members of the survey that have stopped responding */
@@ -72,7 +75,7 @@ static bool write_items(struct export *export, const json_t *items)
 static json_t *get_page(struct export *export, struct tablet_reader *reader,
                         const struct cursor *cursor, int *out_code)
 {
-    struct trilith_scan_options options = export->cli->options->scan;
+    struct trilith_scan_options options = export->options;
     options.after = cursor->after.data;
     options.after_bytes = cursor->after.count;
     options.limit = PAGE_ROWS_MAX;
@@ -87,6 +90,8 @@ static json_t *get_page(struct export *export, struct tablet_reader *reader,
         status = trilith_scan(reader->client, &options, &response);
     } while (retry_again(&retry, status, &response));
 
+    cli_stay_at_position(&export->options, &response, export->position);
+    cli_explain_scan(export->cli, &response);
     reader->is_silent = response.http_status == 0;
     export->is_denied |= response.http_status == 401 || response.http_status == 403;
     if (status != TRILITH_OK) progress_clear(&export->progress);
@@ -205,11 +210,35 @@ static int rescue_tablet(struct export *export, struct cursor *cursor)
 
 /* ---- the command ---- */
 
+/* Takes a checkpoint if the export needs one. Returns an exit code. */
+static int choose_position(struct export *export)
+{
+    export->options = export->cli->options->scan;
+    export->options.independent_pages |= export->is_local;
+    if (export->file.tablets_count == 1 || export->options.at != NULL ||
+        export->options.independent_pages) {
+        return TRILITH_OK;
+    }
+
+    const struct retry retry = retry_begin(export->cli->timeout_ms);
+    struct trilith_response response;
+    enum trilith_status status;
+    do {
+        status = trilith_checkpoint(export->cli->client, export->position, &response);
+    } while (retry_again(&retry, status, &response));
+
+    export->options.at = export->position;
+    cli_explain_scan(export->cli, &response);
+    int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, "export");
+    trilith_response_clear(&response);
+    return code;
+}
+
 static int export_tablets(struct export *export)
 {
     struct tablet_reader reader = {
         .client = export->cli->client, .retry_ms = export->cli->timeout_ms, .name = "export"};
-    int code = TRILITH_OK;
+    int code = choose_position(export);
     for (uint32_t group = 1; group <= export->file.tablets_count && code == TRILITH_OK; group++) {
         struct cursor cursor = {.group = group};
         code = export->is_local ? rescue_tablet(export, &cursor)

@@ -92,7 +92,7 @@ static int list_unchanged(struct versions *versions)
     /* The key, if it exists, is the first of the keys that have it as a prefix. */
     struct bytes key = versions->reader.key;
     const struct trilith_scan_options options = {
-        .prefix = key.data, .prefix_bytes = key.count, .limit = 1};
+        .prefix = key.data, .prefix_bytes = key.count, .limit = 1, .independent_pages = true};
     struct trilith_response response;
     enum trilith_status status = trilith_scan(versions->reader.cli->client, &options, &response);
     int code;

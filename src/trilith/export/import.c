@@ -8,11 +8,11 @@
  *
  *   1. If none of the keys exists, it creates all of them. Otherwise it reads them.
  *   2. Rows that are equal to the current value, or whose key is to be kept (--if-absent), are
- *      done.
+ *      done. A transaction does not show whether a key expires, so a scan checks the equal keys.
  *   3. The next transaction writes the others if their keys still have the revisions that were
  *      read. Otherwise it reads them again, and continues with 2.
  *
- * So a repeated import needs one request for many equal rows, and changes nothing. A row that is
+ * So a repeated import needs two requests for many equal rows, and changes nothing. A row that is
  * too large for a transaction is written by itself. If the server refuses a transaction, its rows
  * are divided into two transactions, and so on, until the refused row is alone: then its line is
  * reported, and the import continues.
@@ -56,6 +56,9 @@
 #define BATCH_BYTES_MAX 1000000u
 #define TRIES_MAX 100u /* the retry limit for conflicts with other clients' writes */
 #define REQUESTS_MAX 4u
+#define EXPIRIES_PAGE_ROWS 1000u
+#define EXPIRIES_FOUND_MIN \
+    16u /* the rows that a page must settle to be cheaper than single reads */
 /* A request that takes this fraction of the timeout, by default half a second, is slow. With faster
  * requests, REQUESTS_MAX of them fit into the two seconds that libtrilith waits for a leader. */
 #define SLOW_DIVISOR 64u
@@ -132,7 +135,7 @@ static void refuse(struct import *import, uint64_t position, const char *reason)
 static bool is_refusal(enum trilith_status status, const struct trilith_response *response)
 {
     return status == TRILITH_ERROR && response->http_status >= 400 && response->http_status < 500 &&
-           !cli_is_denied(response);
+           !cli_is_denied(response) && strcmp(response->code, TRILITH_CODE_WRONG_CLUSTER) != 0;
 }
 
 /* Removes the position in the transaction from the message, because the user sees only lines. */
@@ -184,17 +187,23 @@ static void settle_written(struct import *import, struct import_row *row)
     row->is_settled = true;
 }
 
+static void settle_equal(struct import *import, struct import_row *row)
+{
+    import->equal_count++;
+    row->is_settled = true;
+}
+
 /* Handles a row whose key already exists with the given value. The row is either settled, or will
- * replace exactly this revision. */
+ * replace exactly this revision unless settle_expiry() finds that unnecessary. */
 static void settle_found(struct import *import, struct import_row *row, const uint8_t *value,
                          size_t value_bytes, const char *content_type, uint64_t revision)
 {
     row->revision = revision;
-    /* A transaction does not return the TTL of a key, so a row that has one is always written. */
-    bool needs_ttl = row->ttl_s != 0 && !import->cli->options->write.if_absent;
-    if (!needs_ttl && import_row_is_equal(row, value, value_bytes, content_type)) {
-        import->equal_count++;
-        row->is_settled = true;
+    bool is_equal = import_row_is_equal(row, value, value_bytes, content_type);
+    /* A row with a TTL is always written, because that restarts the TTL. */
+    row->may_be_equal = is_equal && row->ttl_s == 0;
+    if (is_equal && import->cli->options->write.if_absent) {
+        settle_equal(import, row);
     } else if (import->cli->options->write.if_absent) {
         import->kept_count++;
         row->is_settled = true;
@@ -204,6 +213,13 @@ static void settle_found(struct import *import, struct import_row *row, const ui
                "delete the key first if the value is meant to be empty");
         row->is_settled = true;
     }
+}
+
+/* Handles the expiry that a row's key has at row->revision. */
+static void settle_expiry(struct import *import, struct import_row *row, bool expires)
+{
+    if (row->may_be_equal && !row->is_settled && !expires) settle_equal(import, row);
+    row->may_be_equal = false;
 }
 
 /* ---- one row by itself ---- */
@@ -243,6 +259,7 @@ static enum trilith_status write_alone_once(struct writer *writer, struct import
     if (status == TRILITH_OK) {
         settle_found(import, row, response->body, response->body_bytes, response->content_type,
                      response->revision);
+        settle_expiry(import, row, response->ttl_s != 0 || response->lease != 0);
     }
     if (row->is_settled || (status != TRILITH_OK && status != TRILITH_NOT_FOUND)) return status;
     if (is_ending(import)) return TRILITH_UNAVAILABLE;
@@ -287,6 +304,7 @@ static void write_alone(struct writer *writer, struct import_row *row)
 static void apply_result(struct import *import, struct import_row *row, struct bytes result)
 {
     row->revision = 0;
+    row->may_be_equal = false;
     struct import_row found;
     if (!import_row_of_result(result, &found)) return;
     settle_found(import, row, found.value.data, found.value.count, found.content_type,
@@ -310,6 +328,69 @@ static void apply_results(struct import *import, struct import_row *rows, size_t
         if (rows[i].is_settled) continue;
         if (!json_reader_more(&reader)) return;
         apply_result(import, &rows[i], json_reader_value(&reader));
+    }
+}
+
+static struct bytes key_of(const struct import_row *row)
+{
+    return bytes_make(row->key.data, row->key.count);
+}
+
+static int compare_to_item(const void *row, const void *element)
+{
+    const struct trilith_item *item = element;
+    return bytes_compare(key_of(row), bytes_make(item->key, item->key_bytes));
+}
+
+/* Scans one page of the range that the rows with may_be_equal span, and settles the rows that it
+ * shows. Returns their number. */
+static size_t scan_expiries(struct writer *writer, struct import_row *rows, size_t rows_count)
+{
+    struct bytes first = {0}, last = {0};
+    for (size_t i = 0; i < rows_count; i++) {
+        if (!rows[i].may_be_equal || rows[i].is_settled) continue;
+        if (first.count == 0 || bytes_compare(key_of(&rows[i]), first) < 0)
+            first = key_of(&rows[i]);
+        if (bytes_compare(key_of(&rows[i]), last) > 0) last = key_of(&rows[i]);
+    }
+    if (first.count == 0 || is_ending(writer->import)) return 0;
+
+    /* The NUL after the text makes the end the next possible key. */
+    strbuf_cut(&writer->body, 0);
+    strbuf_add(&writer->body, last);
+    const struct trilith_scan_options options = {
+        .start = first.data,
+        .start_bytes = first.count,
+        .end = writer->body.data,
+        .end_bytes = last.count + 1,
+        .limit = EXPIRIES_PAGE_ROWS,
+        .keys_only = true,
+        .group = writer->import->is_sharded ? tablet_of_key(first) : 0,
+        .independent_pages = true};
+    struct trilith_response response;
+    (void)trilith_scan(writer->client, &options, &response); /* An error yields no page. */
+    const struct trilith_page *page = trilith_scan_result(&response);
+
+    size_t count = 0;
+    for (size_t i = 0; i < rows_count && page != NULL; i++) {
+        if (!rows[i].may_be_equal) continue;
+        const struct trilith_item *item =
+            bsearch(&rows[i], page->items, page->items_count, sizeof *item, compare_to_item);
+        if (item == NULL || item->revision != rows[i].revision) continue;
+        settle_expiry(writer->import, &rows[i], item->ttl_s != 0 || item->lease != 0);
+        count++;
+    }
+    trilith_response_clear(&response);
+    return count;
+}
+
+/* Finds out which of the keys with equal values expire. If the keys are far apart, or the token may
+ * not read the range between them, they are read one by one. */
+static void check_expiries(struct writer *writer, struct import_row *rows, size_t rows_count)
+{
+    while (scan_expiries(writer, rows, rows_count) >= EXPIRIES_FOUND_MIN) continue;
+    for (size_t i = 0; i < rows_count; i++) {
+        if (rows[i].may_be_equal && !rows[i].is_settled) write_alone(writer, &rows[i]);
     }
 }
 
@@ -341,7 +422,10 @@ static enum trilith_status write_once(struct writer *writer, struct import_row *
         }
     } while (may_repeat(import, &retry, status, response));
 
-    if (status == TRILITH_CONDITION_FAILED) apply_results(import, rows, rows_count, response);
+    if (status == TRILITH_CONDITION_FAILED) {
+        apply_results(import, rows, rows_count, response);
+        check_expiries(writer, rows, rows_count);
+    }
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {
         if (!rows[i].is_settled) settle_written(import, &rows[i]);
     }
@@ -442,7 +526,12 @@ static bool is_being_written(const struct import *import, uint64_t key_hash)
  * not fit, or if the batch has the key, because a transaction can write a key only once. */
 static void add_row(struct import *import, struct import_row *row)
 {
-    struct bytes key = bytes_make(row->key.data, row->key.count);
+    if (row->is_leased && import->cli->options->leased == CLI_LEASED_SKIP) {
+        import_row_clear(row);
+        return;
+    }
+
+    struct bytes key = key_of(row);
     uint64_t key_hash = hash_checksum(key);
     struct batch *batch = &import->batches[import->is_sharded ? tablet_of_key(key) - 1 : 0];
     bool is_full = batch->rows_count == BATCH_ROWS_MAX ||
@@ -515,6 +604,17 @@ static void draw_progress(struct import *import)
     (void)progress_draw(&import->progress, (uint64_t)ftello(import->input.in), import->file_bytes);
 }
 
+/* Refuses keys with a lease, unless the user has decided about them. A lock that never expires would
+ * block its users for good. */
+static bool check_leases(const struct import *import, uint64_t count)
+{
+    return count == 0 || import->cli->options->leased != CLI_LEASED_REFUSE ||
+           report_error("%s has %" PRIu64 " key%s with a lease, such as locks, which cannot be "
+                        "imported; nothing was written. Use --leased skip to leave such keys out, "
+                        "or --leased keep to make them permanent",
+                        import->name, count, count == 1 ? "" : "s");
+}
+
 /* Reads the whole input without importing it, and copies it to `copy` unless that is NULL. Returns
  * false after reporting that the input is incomplete or not in one of the formats. */
 static bool check_input(struct import *import, FILE *in, FILE *copy)
@@ -530,11 +630,12 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
         draw_progress(import);
     } while ((step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED) &&
              (copy == NULL || ferror(copy) == 0));
+    uint64_t leases_count = import->input.leases_count;
     import_input_deinit(&import->input);
     progress_clear(&import->progress);
 
     if (copy != NULL && (fflush(copy) != 0 || ferror(copy) != 0)) return fail_copy();
-    if (step == IMPORT_STEP_END) return true;
+    if (step == IMPORT_STEP_END) return check_leases(import, leases_count);
     (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
     if (ferror(in) == 0) print_formats();
     return false;
@@ -579,7 +680,6 @@ static void print_summary(const struct import *import)
         (void)fprintf(stderr, "trilith: import: warning: revisions start over, so running clients "
                               "of etcd can miss changes; backup --etcd and restore avoid that\n");
     }
-    warn_of("keys that had a lease in etcd and will not expire here", input->leases_count);
     warn_of("keys whose Consul flags are not imported", input->flags_count);
 
     uint64_t count = done_count(import);
@@ -598,6 +698,8 @@ static void print_summary(const struct import *import)
     if (import->cli->options->write.if_absent) {
         (void)printf(", %" PRIu64 " kept with another value", import->kept_count);
     }
+    if (import->cli->options->leased == CLI_LEASED_SKIP)
+        (void)printf(", %" PRIu64 " skipped with a lease", input->leases_count);
     if (import->refused_count > 0) (void)printf("; %" PRIu64 " refused", import->refused_count);
     (void)printf(".\n");
 }

@@ -280,7 +280,8 @@ static enum import_step convert_entry(struct import_input *input, struct import_
     if (kind != IMPORT_ROW) return fail_shape(input, reason, reason);
 
     out_row->is_key_only = !has_value;
-    input->leases_count += is_etcd && is_nonzero(entry[ETCD_LEASE]);
+    out_row->is_leased = is_etcd && is_nonzero(entry[ETCD_LEASE]);
+    input->leases_count += out_row->is_leased;
     input->flags_count += !is_etcd && is_nonzero(entry[CONSUL_FLAGS]);
     return IMPORT_STEP_ROW;
 }

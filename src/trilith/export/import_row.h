@@ -24,6 +24,8 @@ struct import_row {
     size_t json_bytes;  /* an upper bound on the row's size in a transaction */
     uint64_t revision;  /* the key's expected revision in the cluster; 0 if absent */
     bool is_key_only;   /* true if etcd gave no value: an empty value, or --keys-only */
+    bool is_leased;     /* true if the key has a lease in etcd */
+    bool may_be_equal;  /* true if the key has the row's value, but may have an expiry */
     bool is_settled;    /* true if the row needs no further request */
     bool is_in_doubt;   /* true if a write of the row has had an unknown outcome */
 };

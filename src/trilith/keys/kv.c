@@ -196,24 +196,32 @@ static int finish_write(const struct cli *cli, enum trilith_status status,
     return code;
 }
 
-/* Reads the value from the second argument, or from standard input if that is "-" or missing. */
-static bool read_value(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
+/* Reads the value from the second argument, or from standard input if that is "-" or missing. Returns
+ * an exit code. */
+static int read_value(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
 {
-    if (cli->args_count < 2 || strcmp(cli->args[1], "-") == 0) {
-        return cli_read_input("-", out_data, out_bytes);
+    if (cli->args_count == 2 && strcmp(cli->args[1], "-") != 0) {
+        *out_bytes = strlen(cli->args[1]);
+        *out_data = (uint8_t *)strdup(cli->args[1]);
+        return *out_data != NULL ? TRILITH_OK : TRILITH_ERROR;
     }
-    *out_bytes = strlen(cli->args[1]);
-    *out_data = (uint8_t *)strdup(cli->args[1]);
-    return *out_data != NULL;
+    if (!cli_read_input("-", out_data, out_bytes)) return TRILITH_ERROR;
+    if (*out_bytes > 0) return TRILITH_OK;
+
+    /* This is what an unset variable or a failed command before the pipe looks like. */
+    free(*out_data);
+    (void)fputs("trilith: the value is missing, and standard input is empty; pass '' as VALUE to "
+                "store an empty value\n",
+                stderr);
+    return TRILITH_USAGE;
 }
 
 int cli_put(struct cli *cli)
 {
     uint8_t *value;
     size_t value_bytes;
-    if (!read_value(cli, &value, &value_bytes)) {
-        return TRILITH_ERROR;
-    }
+    int code = read_value(cli, &value, &value_bytes);
+    if (code != TRILITH_OK) return code;
     struct trilith_response response;
     enum trilith_status status = trilith_put(cli->client, cli->args[0], strlen(cli->args[0]), value,
                                              value_bytes, &cli->options->write, &response);
@@ -225,9 +233,8 @@ int cli_append(struct cli *cli)
 {
     uint8_t *value;
     size_t value_bytes;
-    if (!read_value(cli, &value, &value_bytes)) {
-        return TRILITH_ERROR;
-    }
+    int code = read_value(cli, &value, &value_bytes);
+    if (code != TRILITH_OK) return code;
     struct trilith_response response;
     enum trilith_status status =
         trilith_append(cli->client, cli->args[0], strlen(cli->args[0]), value, value_bytes,

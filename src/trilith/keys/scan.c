@@ -166,6 +166,7 @@ int cli_scan(struct cli *cli)
     static const char *const heads[] = {"KEY", "REVISION", "VERSION", "VALUE"};
     cli_table_begin(&table, heads, options.keys_only ? 3 : 4);
 
+    char position[TRILITH_POSITION_BYTES];
     struct cli_bytes next = {.data = NULL};
     uint64_t rows_count = 0;
     int code = TRILITH_OK;
@@ -176,6 +177,8 @@ int cli_scan(struct cli *cli)
         struct trilith_response response;
         enum trilith_status status = trilith_list(cli->client, &options, cli->options->ls.delimiter,
                                                   cli->options->ls.delimiter_bytes, &response);
+        cli_stay_at_position(&options, &response, position);
+        cli_explain_scan(cli, &response);
         json_t *page = cli_take_page(&response, status, "scan", &code);
         free(next.data);
         if (page == NULL) {

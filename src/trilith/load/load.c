@@ -178,6 +178,9 @@ static void resolve_targets(void)
         }
         struct target *target = &bench.targets[bench.targets_count++];
         target->idle = NULL;
+        char message[TRILITH_MESSAGE_BYTES];
+        if (!client_check_endpoint(name, bench.settings->credentials, message))
+            errx(2, "%s", message);
         int rc = resolve_target(target, name);
         if (rc != 0) errx(1, "%s: %s", target->host, gai_strerror(rc));
     }

@@ -182,7 +182,7 @@ def test_passwords_and_tickets_need_a_certificate(new_cluster):
 def test_auth_enable_fails_while_every_certificate_has_keys(site):
     with Grpc(site.node, site.cluster.keys.root) as admin:
         for rights in (
-            ("--write", ""),
+            ("--write-all",),
             ("--write", "/"),
             ("--read", "a"),
             ("--backup",),

@@ -386,7 +386,7 @@ def test_tokens_are_added_listed_and_removed(cluster, keys):
     ):
         expect(2, message, *root, "token", *words)
     lines = (
-        "token add all --read '' --write 'a b' --admin\ntoken list\n"
+        "token add all --read-all --write 'a b' --admin\ntoken list\n"
         "token remove all --admin\ntoken remove all\nget 'stone'\n"
         f"token add x{' --read p' * 33}\ntoken add x{' --read p' * 70}\ntoken add x --read\n"
     )
