@@ -29,13 +29,13 @@ def has_history():
     return bool(shutil.which("git")) and not subprocess.call(command, stderr=subprocess.DEVNULL)
 
 
-def build_old(revision=REVISION):
+def build_old(revision=REVISION, programs=PROGRAMS):
     """Returns the directory with the programs of an earlier Git revision, and builds them
     if necessary."""
     source = cluster.ROOT
     target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
     build = os.path.join(target, "build")
-    if all(os.path.exists(os.path.join(build, name)) for name in PROGRAMS):
+    if all(os.path.exists(os.path.join(build, name)) for name in programs):
         return build
     os.makedirs(build, exist_ok=True)
     archive = os.path.join(target, "source.tar")
@@ -46,7 +46,7 @@ def build_old(revision=REVISION):
     h2o = cluster.h2o_directory()
     flags = [f"--with-h2o={h2o}"] if h2o else []
     run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
-    run("make", "-s", "-j2", *PROGRAMS, cwd=build)
+    run("make", "-s", "-j2", *programs, cwd=build)
     return build
 
 

@@ -4,12 +4,10 @@ The old programs are built from a revision of this repository, in a directory th
 next run.
 """
 
-import http.client
 import json
 import os
 import re
 import signal
-import threading
 import time
 
 import pytest
@@ -31,6 +29,7 @@ from lib.old_version import (
 )
 from lib.secured import add_token, ask, bearer
 from lib.server_process import EXIT_DIR
+from lib.upgrade_writer import Writer, increment
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
 
@@ -38,7 +37,6 @@ NEW_FORMAT = OLD_FORMAT + 1
 # The requests that need NEW_FORMAT, as (method, path, body). They must be safe to repeat.
 NEW_REQUESTS = []
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
-LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5  # the longest time that a write may take while nodes are restarted
 # The seconds for which old and new versions run together. This exceeds the 10 s after which a
 # restarted node leads again.
@@ -67,65 +65,7 @@ def start_old(c, old):
     c.wait_ready()
 
 
-# ---- clients that write during the upgrade ----
-
-
-def increment(node, key, idempotency_key, sequence=None, nonce=1):
-    headers = {
-        "Idempotency-Key": idempotency_key,
-        **({"Trilith-Sequence": str(sequence), "Trilith-Nonce": str(nonce)} if sequence else {}),
-    }
-    return node.request("POST", f"/v1/kv/{key}?op=incr", headers=headers, timeout=6)
-
-
-class Writer(threading.Thread):
-    """Writes rising numbers to one key, as increments or as large values. It retries a write at one
-    node after another, and sends each increment to a second node after it was acknowledged."""
-
-    def __init__(self, nodes, number, is_large):
-        super().__init__(daemon=True)
-        self.nodes, self.key, self.is_large = nodes, f"writer/{number}", is_large
-        self.stop = threading.Event()
-        self.count, self.slowest, self.at, self.wrong = 0, 0.0, number, []
-
-    def value(self, number):
-        return (b"%d" % number).ljust(LARGE if self.is_large else 0, b"x")
-
-    def write(self, number):
-        begin = time.monotonic()
-        while time.monotonic() < begin + 60:
-            self.at += 1
-            node = self.nodes[self.at % len(self.nodes)]
-            try:
-                response = (
-                    node.put(self.key, self.value(number), timeout=6)
-                    if self.is_large
-                    else increment(node, self.key, f"{self.key}/{number}")
-                )
-                if response.status < 500:
-                    self.slowest = max(self.slowest, time.monotonic() - begin)
-                    if (
-                        response.status >= 300
-                        or not self.is_large
-                        and response.json()["value"] != number
-                    ):
-                        self.wrong.append((number, node.address, response))
-                    return
-            except (OSError, http.client.HTTPException):
-                pass
-            time.sleep(0.02)
-        self.wrong.append((number, "was not acknowledged"))
-
-    def run(self):
-        while not self.stop.wait(0.5 if self.is_large else 0.05):
-            self.count += 1
-            for _ in range(1 if self.is_large else 2):
-                self.write(self.count)
-
-    def check(self, node):
-        assert self.count > 0 and not self.wrong, (self.key, self.wrong[:3])
-        found = node.get(self.key)
-        assert found.body == self.value(self.count), (self.key, found, self.count)
+# ---- checks of the clients' writes ----
 
 
 def status_text(nodes):
