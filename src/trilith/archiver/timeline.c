@@ -170,32 +170,67 @@ static bool check_catalog_protection(struct writer *writer)
 }
 
 /* Checks the settings against the last backup in a cluster's highest timeline that has backups. */
-static bool check_cluster_protection(struct writer *writer, const char *cluster)
+static bool check_cluster_protection(struct writer *writer, const char *cluster,
+                                     bool *out_has_backups)
 {
     struct catalog *catalog = &writer->catalog;
     struct catalog_timelines timelines;
+    *out_has_backups = false;
     catalog->has_failed = !catalog_list_timelines(&catalog->source, cluster, &timelines);
     for (uint32_t i = 0; i < timelines.count && !catalog->has_failed; i++) {
         catalog_open(catalog, &catalog->source, cluster, timelines.numbers[i]);
-        if (catalog->backups.count > 0) return check_catalog_protection(writer);
+        *out_has_backups = catalog->backups.count > 0;
+        if (*out_has_backups) return check_catalog_protection(writer);
     }
     return !catalog->has_failed;
 }
 
-/* Checks the settings against all clusters at the destination, because a restore changes the id. */
-static bool check_destination_protection(struct writer *writer)
+/* Decides whether a cluster without a stored backup may use the destination of another cluster.
+ * Nodes that start without their volumes form a new cluster, whose backups must not hide the loss.
+ * The refusal leaves a claim without a record, for which the backups count as overdue. */
+static bool check_successor(struct writer *writer, const char *other_cluster)
+{
+    const char *recorded = cli_json_text(writer_record(writer, false), "destination");
+    if (writer->settings->is_shared ||
+        bytes_have_prefix(bytes_of(recorded), bytes_of(writer->destination.base))) {
+        return true;
+    }
+
+    /* Only a restore or a recovery raises a revision that far. */
+    struct log_span present;
+    if (!writer_read_present(writer, &present)) return false;
+    return present.revision > RESTORE_REVISION_MARGIN ||
+           report_error("%s has the backups of cluster %s, and this cluster was neither restored "
+                        "nor recovered, so nothing is stored. If its nodes have lost their data, "
+                        "mount their volumes, or restore a backup. Otherwise choose another "
+                        "destination, or set BACKUP_SHARED_DESTINATION=yes",
+                        writer->destination.base, other_cluster);
+}
+
+/* Checks the first timeline against all clusters at the destination. Their protection counts too,
+ * because a restore changes the id. */
+static bool check_other_clusters(struct writer *writer)
 {
     json_t *listing = destination_list(&writer->destination, ""), *size;
     writer->catalog.has_failed = listing == NULL;
-    bool is_ok = listing != NULL;
+    bool is_ok = listing != NULL, has_own_backups = false;
+    char other_cluster[CLUSTER_DIGITS + 1] = "";
     const char *name;
     json_object_foreach(listing, name, size)
     {
-        if (path_has_cluster(name)) is_ok = check_cluster_protection(writer, name);
+        bool has_backups = false;
+        if (path_has_cluster(name)) is_ok = check_cluster_protection(writer, name, &has_backups);
         if (!is_ok) break;
+        if (!has_backups) continue;
+        if (strncmp(name, writer->cluster_id, CLUSTER_DIGITS) == 0) {
+            has_own_backups = true;
+        } else {
+            memcpy(other_cluster, name, CLUSTER_DIGITS);
+        }
     }
     json_decref(listing);
-    return is_ok;
+    return is_ok &&
+           (has_own_backups || other_cluster[0] == '\0' || check_successor(writer, other_cluster));
 }
 
 /* Opens a timeline without intact files. It inherits the protection of the last recorded backup,
@@ -207,9 +242,11 @@ static bool begin_timeline(struct writer *writer, uint32_t timeline)
     struct file_name recorded;
     (void)writer_recorded_backup(writer, &recorded);
     if (!writer_check_protection(writer, recorded.is_encrypted, recorded.is_signed)) return false;
-    bool is_protected = timeline > 1 ? check_cluster_protection(writer, writer->cluster_id)
-                                     : check_destination_protection(writer);
-    if (!is_protected) return false;
+    bool has_backups;
+    bool is_allowed = timeline > 1
+                          ? check_cluster_protection(writer, writer->cluster_id, &has_backups)
+                          : check_other_clusters(writer);
+    if (!is_allowed) return false;
 
     const struct catalog_timelines *known = &writer->timelines;
     if (known->count > 0 && timeline == known->numbers[0]) {

@@ -234,7 +234,7 @@ def test_new_settings_do_not_lose_the_protection_silently(site, new_cluster):
     with unchanged(site):
         finish(new.start("archive", "run"), 1, "BACKUP_RECIPIENTS is not set")
         finish(new.start("archive", "run", **encryption), 1, "BACKUP_SIGNING_KEY is not set")
-    new.back_up(**UNPROTECTED)
+    new.back_up(**UNPROTECTED, BACKUP_SHARED_DESTINATION="yes")
     finish(second := new.start("archive", "run", "--force"))
     assert WARNING not in second.errors
 
