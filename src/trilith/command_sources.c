@@ -2,6 +2,7 @@
 
 #include "archive/settings.h"
 #include "command.h"
+#include "common/timestamp.h"
 #include "source/source.h"
 
 #include "trilith/base/hints.h"
@@ -113,6 +114,20 @@ static bool check_recover(struct cli_command *command)
 
 /* ---- the options of the kinds ---- */
 
+/* Refuses a time that moves with the clock. The state that `verify` has approved for the same words
+ * would be earlier than the one that is restored, and might be the last before a mistake. */
+static bool check_absolute(struct cli_command *command)
+{
+    const char *text = command->options.archive.until_text;
+    bool is_restoring = command->verb->run == cli_restore || command->verb->run == cli_recover;
+    if (!is_restoring || text == NULL || timestamp_is_absolute(text)) return true;
+    command->hint = "`trilith verify --until TIME` accepts any time, and prints the one to use";
+    return command_refuse(command,
+                          "%s takes only a time with a date, because \"%.60s\" means another "
+                          "moment whenever it is typed",
+                          command->verb->name, text);
+}
+
 static bool check_point(struct cli_command *command, uint32_t sources_count)
 {
     option_set points = command->given & OPTIONS_POINT;
@@ -124,6 +139,8 @@ static bool check_point(struct cli_command *command, uint32_t sources_count)
     const option_set times = BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION);
     if (sources_count > 1 && !check_absent(command, times, "needs the archive as the only source"))
         return false;
+
+    if (!check_absolute(command)) return false;
 
     /* Beside other sources, the archive contributes all entries, and the journals by which the
      * sources are compared. A recovery has no shards, so it needs no restore point either. */
@@ -141,6 +158,15 @@ static bool check_source_options(struct cli_command *command, uint32_t sources_c
     bool is_cluster = !command_has_source(command);
     if (options->sources.dirs_count == 0 && !check_absent(command, OPTIONS_OF_DIR, "needs --dir"))
         return false;
+
+    if (options->sources.etcd_url == NULL &&
+        !check_absent(command, BIT(OPTION_ALLOW_CHANGES), "needs --etcd")) {
+        return false;
+    }
+    if (verb->run == cli_export && !options->exports_etcd &&
+        !check_absent(command, BIT(OPTION_OPEN), "needs --format etcd")) {
+        return false;
+    }
 
     option_set of_cluster = BIT(OPTION_CONSISTENCY);
     if (verb->run == cli_backup) of_cluster |= BIT(OPTION_ALLOW_MISSING);

@@ -16,7 +16,8 @@ static bool collect_token(void *context, const struct backup_item *item)
     return backup_tokens_collect(&verification->tokens, &verification->input, item);
 }
 
-static void print_json(const struct backup_input *input, const struct backup_tokens *tokens)
+static void print_json(const struct source *source, const struct backup_input *input,
+                       const struct backup_tokens *tokens)
 {
     const struct backup_summary *summary = backup_reader_summary(input->reader);
     json_t *skipped = json_array();
@@ -40,6 +41,8 @@ static void print_json(const struct backup_input *input, const struct backup_tok
     backup_tokens_describe(tokens, root);
     cli_json_put(root, "partial", json_boolean(head->is_partial));
     cli_json_put(root, "skipped", skipped);
+    if (source->until_options[0] != '\0')
+        cli_json_put(root, "options", json_string(source->until_options));
 
     cli_print_json(root);
     json_decref(root);
@@ -75,10 +78,12 @@ int cli_verify(struct cli *cli)
     bool is_intact =
         code == TRILITH_OK && backup_input_read(input, "verify", collect_token, &verification);
     if (is_intact && cli->format == CLI_FORMAT_JSON) {
-        print_json(input, &verification.tokens);
+        print_json(source, input, &verification.tokens);
     } else if (is_intact) {
         print_text(input);
         backup_tokens_print(&verification.tokens, "A restore would store these tokens:");
+        if (source->until_options[0] != '\0')
+            (void)printf("To restore or recover this state, use: %s\n", source->until_options);
     }
     if (code == TRILITH_OK && (!is_intact || source->has_defect)) code = TRILITH_ERROR;
 

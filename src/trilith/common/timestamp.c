@@ -207,3 +207,11 @@ enum timestamp_result timestamp_parse(const char *text, uint64_t now_ms, uint64_
     *out_ms = (uint64_t)(1000 * seconds + ms);
     return TIMESTAMP_OK;
 }
+
+bool timestamp_is_absolute(const char *text)
+{
+    struct tm date;
+    int64_t age_s;
+    skip_spaces(&text);
+    return text[0] == '@' || (!parse_age(text, &age_s) && read_date(&text, &date));
+}

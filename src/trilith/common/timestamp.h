@@ -12,6 +12,7 @@
 #ifndef TRILITH_TIMESTAMP_H
 #define TRILITH_TIMESTAMP_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 enum timestamp_result {
@@ -22,5 +23,8 @@ enum timestamp_result {
 
 /* Parses a time into milliseconds since 1970, which are above 0. `now_ms` is the present time. */
 enum timestamp_result timestamp_parse(const char *text, uint64_t now_ms, uint64_t *out_ms);
+
+/* Returns whether a valid time means the same moment whenever it is parsed. */
+bool timestamp_is_absolute(const char *text);
 
 #endif

@@ -25,6 +25,9 @@ enum source_kind {
 #define SOURCE_BIT(kind) (1u << (kind))
 #define SOURCES_MAX CLI_ARGS_MAX
 
+/* The row of group 0 that records that etcd has required logins, whose users a backup lacks. */
+#define SOURCE_ETCD_AUTH_KEY "etcd-auth"
+
 struct source {
     enum source_kind kind;
     const char *name; /* the path or URL, or a phrase for messages; borrowed */
@@ -35,9 +38,14 @@ struct source {
     bool is_verified;            /* true if the verb checks the source instead of using it */
 
     /* These fields are results. */
-    FILE *in;        /* the backup, after source_fetch(); owned */
-    off_t start;     /* the backup's offset in `in`; -1 in a pipe */
-    bool is_partial; /* true if damaged data or unavailable groups were left out */
+    FILE *in;         /* the backup, after source_fetch(); owned */
+    off_t start;      /* the backup's offset in `in`; -1 in a pipe */
+    bool is_partial;  /* true if damaged data or unavailable groups were left out */
+    bool is_secured;  /* true if the source is the directory of a node that has used a secret */
+    bool has_changed; /* true if etcd has left the revision that was read */
+    /* the options that select the same state of the archive at any later time; empty without
+     * --until */
+    char until_options[128];
     bool has_defect; /* true if the backup is complete, but a damaged file had to be bypassed */
 };
 

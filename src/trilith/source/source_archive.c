@@ -164,6 +164,14 @@ static bool write_backup(struct archive_reader *reader)
     struct source *source = reader->context;
     if (!write_target(reader, stdout)) return false;
     source->has_defect = source->is_verified && report_defects(reader);
+
+    /* The target's own time might select a later restore point that has not been stored yet. */
+    if (reader->target.time_ms != 0) {
+        (void)snprintf(source->until_options, sizeof source->until_options,
+                       "--until %s --cluster %s --timeline %" PRIu32,
+                       time_text_of(reader->plan.last->name.time_ms).text, reader->catalog.cluster,
+                       reader->catalog.timeline);
+    }
     return true;
 }
 
@@ -183,6 +191,7 @@ int source_archive_fetch(struct cli *cli, struct source *source)
                                     .context = shared};
     int code = reader_run(&reader, write_backup, fileno(source->in));
     source->has_defect = shared->has_defect;
+    memcpy(source->until_options, shared->until_options, sizeof source->until_options);
     shared_destroy(shared, sizeof *shared);
     return code;
 }
