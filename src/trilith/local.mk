@@ -18,7 +18,8 @@ libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/tr
     src/trilith/common/output_file.h src/trilith/common/report.c src/trilith/common/report.h \
     src/trilith/common/retry.c src/trilith/common/retry.h src/trilith/common/spelling.c \
     src/trilith/common/spelling.h src/trilith/common/system.c src/trilith/common/timestamp.c \
-    src/trilith/common/timestamp.h src/trilith/common/token_table.c
+    src/trilith/common/timestamp.h src/trilith/common/token_table.c src/trilith/common/temporary.c \
+    src/trilith/common/temporary.h
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c src/trilith/keys/txn.c \
     src/trilith/keys/watch.c

@@ -255,23 +255,22 @@ static int run_task(void *context)
 int reader_run(struct archive_reader *reader, bool (*run)(struct archive_reader *reader),
                int output)
 {
-    char dir[PATH_MAX / 2];
-    (void)snprintf(dir, sizeof dir, "%s/trilith-XXXXXX", output_file_temp_dir());
+    struct temporary_folder folder;
     const struct settings *settings = reader->cli->settings;
     reader->options = &reader->cli->options->archive;
-    reader->dir = dir;
+    reader->dir = folder.path;
     destination_init(&reader->destination, settings);
     reader->source = (struct catalog_source){list_folder, read_manifest, reader, &settings->keys};
 
     pipeline_catch_signals();
     int code = TRILITH_ERROR;
-    if (mkdtemp(dir) != NULL) {
-        (void)snprintf(reader->downloads, sizeof reader->downloads, "%s/downloads", dir);
+    if (temporary_folder_create(&folder, output_file_temp_dir())) {
+        (void)snprintf(reader->downloads, sizeof reader->downloads, "%s/downloads", folder.path);
         struct task task = {run, reader};
         struct pipeline pipeline = {{{.run = run_task, .context = &task}}, .count = 1};
         pipeline_start(&pipeline, -1, output);
         code = pipeline_wait(&pipeline);
-        cli_remove_tree(dir);
+        temporary_folder_remove(&folder);
     } else {
         (void)report_error("no directory can be created in %s (--temp-dir or TMPDIR): %s",
                            output_file_temp_dir(), strerror(errno));

@@ -32,7 +32,7 @@ struct archive_reader {
     struct destination destination;
     struct catalog_source source;
     const char *dir; /* the private directory */
-    char downloads[PATH_MAX];
+    char downloads[PATH_MAX + sizeof "/downloads"];
     struct history *histories; /* the result of reader_find_histories(), in ascending order */
     size_t histories_count;
     struct catalog catalog;

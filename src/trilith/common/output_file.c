@@ -4,6 +4,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <libgen.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -12,6 +13,8 @@
 #include <unistd.h>
 
 #include "trilith/base/assert.h"
+
+#define OTHER_NAMES_MAX 10000u
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP, SIGXFSZ};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
@@ -62,7 +65,7 @@ static bool check_target(const struct output_file *file)
 /* SA_RESETHAND has restored the default action, so the raised signal ends the process. */
 static void on_signal(int number)
 {
-    (void)unlink(guarded_path);
+    (void)unlink(guarded_path); /* The path is empty for a file without a name. */
     (void)raise(number);
 }
 
@@ -89,39 +92,50 @@ static void guard_end(void)
 
 /* ---- opening ---- */
 
+static const char *directory_of(const struct output_file *file, char out_space[PATH_MAX])
+{
+    (void)snprintf(out_space, PATH_MAX, "%s",
+                   file->path); /* check_target() refuses a longer one. */
+    return dirname(out_space);
+}
+
 /* Creates the temporary file. Signals are blocked until the handler knows its name, so that an
  * interruption cannot leak the file. */
-static int create_temporary(struct output_file *file)
+static bool create_temporary(struct output_file *file)
 {
+    char space[PATH_MAX];
     sigset_t all, previous;
     (void)sigfillset(&all);
     (void)sigprocmask(SIG_BLOCK, &all, &previous);
-    int fd = mkostemp(file->temporary, O_CLOEXEC);
-    if (fd >= 0) guard_begin(file->temporary);
+    bool is_created = temporary_file_create(&file->temporary, directory_of(file, space));
+    if (is_created) guard_begin(file->temporary.path);
     (void)sigprocmask(SIG_SETMASK, &previous, NULL);
-    return fd;
+    return is_created;
 }
 
-static void remove_temporary(const struct output_file *file)
+static void close_temporary(struct output_file *file)
 {
-    (void)unlink(file->temporary);
+    temporary_file_close(&file->temporary);
     guard_end();
+}
+
+/* Opens a stream with a descriptor of its own, so that the lock outlasts the stream. */
+static FILE *open_copy(const struct temporary_file *temporary, const char *mode)
+{
+    int fd = fcntl(temporary->fd, F_DUPFD_CLOEXEC, 0);
+    FILE *stream = fd >= 0 ? fdopen(fd, mode) : NULL;
+    if (stream == NULL && fd >= 0) (void)close(fd);
+    return stream;
 }
 
 static bool open_temporary(struct output_file *file)
 {
     if (!check_target(file)) return false;
-    int length = snprintf(file->temporary, sizeof file->temporary, "%s.part-XXXXXX", file->path);
-    if (length < 0 || (size_t)length >= sizeof file->temporary) {
-        return fail(file, strerror(ENAMETOOLONG));
-    }
-    int fd = create_temporary(file);
-    if (fd < 0) return fail_errno(file);
-    file->out = fdopen(fd, "wb");
+    if (!create_temporary(file)) return fail_errno(file);
+    file->out = open_copy(&file->temporary, "wb");
     if (file->out != NULL) return true;
     output_file_report(file);
-    (void)close(fd);
-    remove_temporary(file);
+    close_temporary(file);
     return false;
 }
 
@@ -180,46 +194,100 @@ static bool flush_and_close(struct output_file *file)
  * (a file system that cannot flush directories) are ignored, because the user cannot avoid them. */
 static bool flush_directory(const struct output_file *file)
 {
-    char path[PATH_MAX];
-    memcpy(path, file->temporary, sizeof path);
-    int fd = open(dirname(path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    char space[PATH_MAX];
+    int fd = open(directory_of(file, space), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) return errno == EACCES || fail_errno(file);
     bool is_ok = fsync(fd) == 0 || errno == EINVAL || fail_errno(file);
     (void)close(fd);
     return is_ok;
 }
 
-bool output_file_commit(struct output_file *file)
+/* Renames a file, but fails with EEXIST instead of replacing another one. */
+static bool rename_to_new(const char *from, const char *to)
 {
-    TL_ASSERT(file->out != NULL);
-    bool is_ok = flush_and_close(file);
-    if (file->is_stream) return is_ok;
-    is_ok = is_ok && check_target(file);
-    if (is_ok && rename(file->temporary, file->path) != 0) is_ok = fail_errno(file);
-    if (!is_ok) {
-        remove_temporary(file);
-        return false;
-    }
-    guard_end();
-    return flush_directory(file);
+    if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) == 0) return true;
+    if (errno != EINVAL && errno != ENOSYS) return false;
+
+    /* The file system lacks that flag. An empty file reserves the name, unless links work. */
+    if (link(from, to) == 0) return unlink(from) == 0;
+    int fd = open(to, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    return fd >= 0 && close(fd) == 0 && rename(from, to) == 0;
 }
 
-/* On a file system without RENAME_NOREPLACE, the file also keeps its temporary name. */
-bool output_file_commit_beside(struct output_file *file, const char **out_name)
+/* Renames a file to the first unused name of PATH.SUFFIX, PATH.SUFFIX.2, and so on. */
+static bool rename_to_other(struct output_file *file, const char *from, const char *suffix)
+{
+    for (uint32_t number = 1; number <= OTHER_NAMES_MAX; number++) {
+        char end[16] = "";
+        if (number > 1) (void)snprintf(end, sizeof end, ".%" PRIu32, number);
+        errno = ENAMETOOLONG;
+        if (snprintf(file->other_path, PATH_MAX, "%s.%s%s", file->path, suffix, end) >= PATH_MAX)
+            break;
+        if (rename_to_new(from, file->other_path)) return true;
+        if (errno != EEXIST) break;
+    }
+    (void)fprintf(stderr, "trilith: %s: %s: %s\n", file->verb, file->other_path, strerror(errno));
+    file->other_path[0] = '\0';
+    return false;
+}
+
+/* Replaces the target, which keeps another name unless the suffix is NULL. */
+static bool replace_target(struct output_file *file, const char *kept_suffix)
+{
+    if (!check_target(file)) return false;
+    if (kept_suffix != NULL && !rename_to_other(file, file->path, kept_suffix)) return false;
+    if (rename(file->temporary.path, file->path) == 0) return true;
+
+    output_file_report(file);
+    if (kept_suffix != NULL && rename_to_new(file->other_path, file->path))
+        file->other_path[0] = '\0';
+    return false;
+}
+
+/* Gives the file the target's name if that is unused, and otherwise a name with the suffix. */
+static bool spare_target(struct output_file *file, const char *suffix)
+{
+    return rename_to_new(file->temporary.path, file->path) ||
+           rename_to_other(file, file->temporary.path, suffix);
+}
+
+/* Flushes the file again, because some file systems make no file durable that has no name. */
+static bool link_temporary(struct output_file *file)
+{
+    char space[PATH_MAX];
+    return (temporary_file_link(&file->temporary, directory_of(file, space)) &&
+            fsync(file->temporary.fd) == 0) ||
+           fail_errno(file);
+}
+
+static bool commit(struct output_file *file,
+                   bool (*give_name)(struct output_file *file, const char *suffix),
+                   const char *suffix)
 {
     TL_ASSERT(file->out != NULL);
-    *out_name = file->path;
     bool is_ok = flush_and_close(file);
     if (file->is_stream) return is_ok;
-    if (!is_ok) {
-        remove_temporary(file);
-        return false;
-    }
-    if (renameat2(AT_FDCWD, file->temporary, AT_FDCWD, file->path, RENAME_NOREPLACE) != 0) {
-        *out_name = file->temporary;
-    }
-    guard_end();
-    return flush_directory(file);
+
+    is_ok = is_ok && link_temporary(file) && give_name(file, suffix);
+    close_temporary(file);
+    return is_ok && flush_directory(file);
+}
+
+bool output_file_commit(struct output_file *file)
+{
+    return commit(file, replace_target, NULL);
+}
+
+bool output_file_commit_keeping(struct output_file *file, const char *suffix)
+{
+    return commit(file, replace_target, suffix);
+}
+
+bool output_file_commit_beside(struct output_file *file, const char **out_name)
+{
+    bool is_committed = commit(file, spare_target, "incomplete");
+    *out_name = file->other_path[0] != '\0' ? file->other_path : file->path;
+    return is_committed;
 }
 
 void output_file_discard(struct output_file *file)
@@ -227,7 +295,7 @@ void output_file_discard(struct output_file *file)
     if (file->out == NULL) return;
     if (file->out != stdout) (void)fclose(file->out);
     file->out = NULL;
-    if (!file->is_stream) remove_temporary(file);
+    if (!file->is_stream) close_temporary(file);
 }
 
 const char *output_file_temp_dir(void)
@@ -240,11 +308,9 @@ const char *output_file_temp_dir(void)
 
 FILE *output_file_create_unnamed(void)
 {
-    char *path;
-    if (asprintf(&path, "%s/trilith-XXXXXX", output_file_temp_dir()) < 0) return NULL;
-    int fd = mkostemp(path, O_CLOEXEC);
-    FILE *file = fd >= 0 && unlink(path) == 0 ? fdopen(fd, "w+") : NULL;
-    if (file == NULL && fd >= 0) (void)close(fd);
-    free(path);
+    struct temporary_file temporary;
+    if (!temporary_file_create(&temporary, output_file_temp_dir())) return NULL;
+    FILE *file = open_copy(&temporary, "w+");
+    temporary_file_close(&temporary);
     return file;
 }

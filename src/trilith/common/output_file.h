@@ -1,8 +1,8 @@
 /* output_file.h - a private file that gets its name only when it is complete.
  *
- * Role:       Writes to a new file of mode 0600 with a unique name beside the target, and renames
- *             it at the end. Only a regular file is ever replaced. The path "-" (standard output),
- *             a FIFO and a character device are written directly.
+ * Role:       Writes to a temporary file beside the target (temporary.h), and renames it at the
+ *             end. Only a regular file is ever replaced. The path "-" (standard output), a FIFO and
+ *             a character device are written directly.
  * Errors:     A function that returns false has printed the reason on standard error.
  * Thread:     one. A process has at most one such file open, because a signal handler removes the
  *             temporary file after SIGINT, SIGTERM, SIGHUP and SIGXFSZ.
@@ -15,12 +15,15 @@
 #include <stdbool.h>
 #include <stdio.h>
 
+#include "temporary.h"
+
 struct output_file {
     FILE *out;      /* the stream to write to; NULL if the file is not open */
     bool is_stream; /* true if the output is written directly, and cannot be rewound or discarded */
-    const char *verb;         /* borrowed; the command's name, for error messages */
-    const char *path;         /* borrowed */
-    char temporary[PATH_MAX]; /* the temporary file's path; empty for a stream */
+    const char *verb;                /* borrowed; the command's name, for error messages */
+    const char *path;                /* borrowed */
+    struct temporary_file temporary; /* unused for a stream */
+    char other_path[PATH_MAX];       /* the further name that a commit has chosen; empty if none */
 };
 
 /* Opens the output. After a success, the caller must commit or discard it. */
@@ -34,8 +37,13 @@ void output_file_begin_flush(const struct output_file *file);
  * write has failed. The file is closed in any case, and no temporary file remains. */
 bool output_file_commit(struct output_file *file);
 
-/* Commits the file, but never replaces anything: if the name is taken, the file keeps its temporary
- * name. *out_name is the name that it has in the end; it is valid as long as `file` is. */
+/* Commits the file, and keeps the file that it replaces as PATH.SUFFIX, which `other_path` then
+ * names. If that name is taken, a number is appended to it. */
+bool output_file_commit_keeping(struct output_file *file, const char *suffix);
+
+/* Commits the file, but never replaces anything: if the name is taken, the file becomes
+ * PATH.incomplete, with a number if necessary. *out_name is the name that it has in the end; it is
+ * valid as long as `file` is. */
 bool output_file_commit_beside(struct output_file *file, const char **out_name);
 
 /* Closes the file and removes the temporary file. It does nothing if the file is not open. */

@@ -25,8 +25,8 @@
 #include "trilith/base/current_entry.h"
 
 #define EXIT_NOT_OURS 3      /* The same code is used by inspect and trilithd. */
-#define TEMPORARY_BYTES 200u /* short enough for the field `file` of struct tl_fault */
-#define COPY_DIR_BYTES (TEMPORARY_BYTES + 16u)
+#define TEMPORARY_BYTES 220u /* short enough for the field `file` of struct tl_fault */
+#define COPY_DIR_BYTES (PATH_MAX + 16u)
 /* The message about an entry that cannot be applied, with the given placeholders. */
 #define ENTRY_MESSAGE(group, index)                                                       \
     "the log entry " group ":" index " cannot be applied; --stop-before " group ":" index \
@@ -46,7 +46,7 @@ struct report {
 
 struct rescue {
     struct data_dir *dir;
-    char temporary[TEMPORARY_BYTES];
+    struct temporary_folder temporary;
     struct report *report;
     struct backup_head head;
     struct backup_losses losses;
@@ -70,11 +70,10 @@ static bool fail_fault(const struct tl_fault *fault)
 static bool make_temporary(struct rescue *rescue)
 {
     const char *base = output_file_temp_dir();
-    int length = snprintf(rescue->temporary, sizeof rescue->temporary, "%s/trilith-XXXXXX", base);
-    errno = ENAMETOOLONG;
-    if (length > 0 && (size_t)length < sizeof rescue->temporary &&
-        mkdtemp(rescue->temporary) != NULL) {
-        return true;
+    if (temporary_folder_create(&rescue->temporary, base)) {
+        if (strlen(rescue->temporary.path) < TEMPORARY_BYTES) return true;
+        temporary_folder_remove(&rescue->temporary);
+        errno = ENAMETOOLONG;
     }
     return report_error("%s: %s; TMPDIR must name a directory for temporary tables", base,
                         strerror(errno));
@@ -83,7 +82,7 @@ static bool make_temporary(struct rescue *rescue)
 static void copy_dir_of(const struct rescue *rescue, raft_group group,
                         char out_path[COPY_DIR_BYTES])
 {
-    (void)snprintf(out_path, COPY_DIR_BYTES, "%s/%" PRIu32, rescue->temporary, group);
+    (void)snprintf(out_path, COPY_DIR_BYTES, "%s/%" PRIu32, rescue->temporary.path, group);
 }
 
 static void remove_copy(const struct rescue *rescue, raft_group group)
@@ -92,12 +91,6 @@ static void remove_copy(const struct rescue *rescue, raft_group group)
     copy_dir_of(rescue, group, path);
     struct tl_fault fault;
     if (table_delete(path, &fault) != TL_OK) (void)fail_fault(&fault);
-}
-
-static void remove_temporary(const struct rescue *rescue)
-{
-    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) remove_copy(rescue, group);
-    if (rmdir(rescue->temporary) != 0) (void)report_errno(rescue->temporary);
 }
 
 /* ---- replaying ---- */
@@ -169,7 +162,7 @@ static bool handle_failure(struct rescue *rescue, raft_group group, int status)
 
     /* A wrong --stop-before, an unreadable log and a failure in TMPDIR are not defects of this
      * group, so omitting the group would not help. */
-    bool is_copy = strncmp(fault.file, rescue->temporary, strlen(rescue->temporary)) == 0;
+    bool is_copy = bytes_have_prefix(bytes_of(fault.file), bytes_of(rescue->temporary.path));
     raft_index index = report->result.applying_index;
     if (report->result.is_past_stop) return fail_fault(&fault);
     rescue->has_damage |= !is_copy && index == 0;
@@ -368,7 +361,7 @@ static bool save(struct rescue *rescue, struct backup_output *output)
     bool is_ok = make_temporary(rescue);
     if (is_ok) {
         is_ok = replay_all(rescue) && write_all(rescue, output);
-        remove_temporary(rescue);
+        temporary_folder_remove(&rescue->temporary);
     }
 
     if (rescue->has_damage) suggest_salvage(rescue);
@@ -403,6 +396,7 @@ int source_dir_save(struct cli *cli, struct source *source, struct backup_output
     int code = rescue.dir != NULL ? TRILITH_OK : open_dir(&rescue, source->name);
     if (code != TRILITH_OK) return code;
 
+    source->is_secured = data_dir_is_secured(data_dir_path(rescue.dir));
     bool is_ok = save(&rescue, output);
     if (source->locked_dir == NULL) data_dir_close(rescue.dir);
     source->is_partial = rescue.is_partial;

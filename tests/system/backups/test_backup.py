@@ -244,7 +244,7 @@ def test_a_failed_output_keeps_the_previous_file(old, path):
             backup = subprocess.Popen(command([proxy], "backup", path))
             started.set()
             assert backup.wait(60) == -signal.SIGTERM
-    assert read(path) == good and not glob.glob(path + ".part*")
+    assert read(path) == good and not glob.glob(f"{os.path.dirname(path)}/trilith-tmp-*")
 
     # Snapshots that were not released would block this backup until they expire after a minute.
     done, shown = run_on_terminal(command(old.nodes, "--timeout", "30", "backup", "/dev/null"))
@@ -301,5 +301,5 @@ def test_a_backup_fails_when_its_only_source_dies(old, path):
     good = read(path)
     with Proxy(old.nodes[0], CHUNK + "2", old.nodes[0].kill) as proxy:
         expect(5, "group 1 made no progress", [proxy], "--timeout", "10", "backup", path)
-    assert read(path) == good and not glob.glob(path + ".part*")
+    assert read(path) == good and not glob.glob(f"{os.path.dirname(path)}/trilith-tmp-*")
     old.wait_ready([old.nodes[0].start()])
