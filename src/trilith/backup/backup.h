@@ -50,6 +50,8 @@ struct backup_tokens {
     size_t count;
 };
 
+/* Returns whether the item shows that its cluster was secured: by a token, or by users of etcd. */
+bool backup_item_is_secured(const struct backup_item *item);
 /* Adds the item to the list if it controls access. Returns false if such an item is malformed. */
 bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_input *input,
                            const struct backup_item *item);

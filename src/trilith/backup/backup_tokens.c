@@ -10,6 +10,14 @@
 
 #include "backup.h"
 
+bool backup_item_is_secured(const struct backup_item *item)
+{
+    if (item->group != 0 || item->env_key.data[0] != ENV_KEY_ROW) return false;
+    struct bytes key = bytes_skip(item->env_key, 1), name;
+    return access_key_split(key, &name) == ACCESS_TOKEN ||
+           bytes_equal(key, bytes_of(SOURCE_ETCD_AUTH_KEY));
+}
+
 bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_input *input,
                            const struct backup_item *item)
 {

@@ -59,12 +59,14 @@ struct recover {
     struct data_dir *dir;
     struct member *self; /* this node, in memory that is shared with the child process */
     struct responder responder;
-    struct path work; /* this run's folder in the data directory */
-    struct path temp; /* this run's folder for temporary files */
+    struct temporary_folder work; /* this run's folder in the data directory */
+    struct temporary_folder temp; /* this run's folder for temporary files */
 
     /* These fields are used only by the child process. */
-    json_t *others; /* the set of the other members' addresses */
-    json_t *unused; /* the set of the recorded destinations that are not read */
+    json_t *others;  /* the set of the other members' addresses */
+    json_t *foreign; /* the set of the addresses at which another program responds */
+    json_t *unused;  /* the set of the recorded destinations that are not read */
+    bool is_secured; /* true if the data of a source was secured */
     struct key_files keys;
     char listeners[2][32]; /* the temporary node's addresses for clients and for peers */
 };
@@ -104,7 +106,7 @@ static uint64_t env_bytes(const char *dir)
 /* Replays group 0, which is small, and has the cluster's id and members. */
 static bool read_group_0(const struct recover *recover, struct replay_result *result)
 {
-    const struct path copy = path_of(recover->temp.text, "members");
+    const struct path copy = path_of(recover->temp.path, "members");
     if (mkdir(copy.text, 0700) != 0) return report_errno(copy.text);
     return (replay_group(recover->dir, 0, 0, copy.text, result) == TL_OK &&
             result->cut_index == 0) ||
@@ -175,7 +177,8 @@ static bool read_new_node(struct recover *recover)
 static bool check_address(const struct recover *recover, const char *address)
 {
     enum probe_result result = probe_address(address, &recover->responder);
-    if (result == PROBE_SILENT) return true;
+    if (result == PROBE_FOREIGN) cli_json_put(recover->foreign, address, json_true());
+    if (result == PROBE_SILENT || result == PROBE_FOREIGN) return true;
     if (result == PROBE_RECOVERY)
         return report_error("%s is being recovered too; only one machine may be recovered",
                             address);
@@ -230,7 +233,7 @@ static bool check_space(const struct recover *recover)
     bytes += env_bytes(path_of(dir, "log").text);
 
     uint64_t all_bytes = bytes * (2u + (recover->cli->settings != NULL));
-    if (temp_dir != NULL && !check_free(recover->temp.text, temp_dir, all_bytes)) return false;
+    if (temp_dir != NULL && !check_free(recover->temp.path, temp_dir, all_bytes)) return false;
     return check_free(dir, dir, (temp_dir != NULL ? bytes : all_bytes) + NODE_RESERVE_BYTES);
 }
 
@@ -289,12 +292,14 @@ static void add_schedule(struct recover *recover, const struct schedule *schedul
 }
 
 /* Adds the members and the schedules of a file, which may be newer than those that the survivor
- * knows. */
+ * knows, and notes whether its data was secured. */
 static bool examine_item(void *context, const struct backup_item *item)
 {
     static struct placement placement;
+    struct recover *recover = context;
     struct schedule schedule;
     struct row_header header;
+    recover->is_secured |= backup_item_is_secured(item);
     if (item->group != 0 || item->env_key.data[0] != ENV_KEY_ROW ||
         row_decode(item->value, true, &header) != TL_OK) {
         return true;
@@ -302,10 +307,10 @@ static bool examine_item(void *context, const struct backup_item *item)
 
     struct bytes key = bytes_skip(item->env_key, 1), value = row_value(item->value, &header);
     if (bytes_equal(key, bytes_of(PLACEMENT_KEY)) && placement_decode(value, &placement) == TL_OK)
-        add_others(context, &placement);
+        add_others(recover, &placement);
     if (bytes_have_prefix(key, bytes_of(SCHEDULE_KEY)) &&
         schedule_decode(value, &schedule) == TL_OK)
-        add_schedule(context, &schedule);
+        add_schedule(recover, &schedule);
     return true;
 }
 
@@ -375,10 +380,21 @@ static bool check_unused(const struct recover *recover)
     return true;
 }
 
+/* Returns whether the node has to be kept from serving secured data without a secret. */
+static bool needs_marker(const struct recover *recover)
+{
+    return recover->is_secured && !recover->cli->options->allows_open &&
+           !data_dir_is_secured(data_dir_path(recover->dir));
+}
+
 static bool confirm(struct recover *recover)
 {
     if (!check_unused(recover)) return false;
     if (recover->cli->settings == NULL) report_line("No archive is used.");
+    if (needs_marker(recover)) {
+        report_line("The data was secured, so the node will start only with a secret file. To "
+                    "serve the data to anyone, reply no, and add --open.");
+    }
     if (!recover->has_data) {
         report_line(
             "The node will have the address %s, which cannot be changed afterwards. If that "
@@ -393,7 +409,11 @@ static bool confirm(struct recover *recover)
         report_line("If these members return or are recovered too, they form a second cluster:");
     const char *address;
     json_t *value;
-    json_object_foreach(recover->others, address, value) report_line("  %s", address);
+    json_object_foreach(recover->others, address, value)
+    {
+        bool is_foreign = json_object_get(recover->foreign, address) != NULL;
+        report_line("  %s%s", address, is_foreign ? ", where another web server responds" : "");
+    }
     if (has_others) {
         report_line("Each of them that still has data must be among the sources above; "
                     "`trilith backup --dir` saves it.");
@@ -450,7 +470,7 @@ static int run_node(void *context)
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
     (void)execlp(program, "trilithd", "--address", self->address, "--view", seed_of(self).text,
                  "--listen", recover->listeners[0], "--peer-listen", recover->listeners[1],
-                 "--data-dir", path_of(recover->work.text, NEW_STORE).text, "--secret-file",
+                 "--data-dir", path_of(recover->work.path, NEW_STORE).text, "--secret-file",
                  recover->keys.secret, "--await-restore", "--allow-any-fs", "--log-retain=0",
                  "--log-level=error", self->zone[0] != '\0' ? "--zone" : NULL, self->zone,
                  (char *)NULL);
@@ -460,15 +480,18 @@ static int run_node(void *context)
 
 static bool build_store(struct recover *recover)
 {
-    if (!key_files_write(path_of(recover->work.text, "keys").text, &recover->keys)) return false;
+    if (!key_files_write(path_of(recover->work.path, "keys").text, &recover->keys)) return false;
     if (reserve_port(recover->listeners[0]) < 0 || reserve_port(recover->listeners[1]) < 0)
         return report_errno("a port of 127.0.0.1");
 
     const struct trilith_credentials_options credentials = {.secret_file = recover->keys.secret};
+    /* The restore need not ask whether this node is open, which its address would not tell. */
+    struct cli_options options = *recover->cli->options;
+    options.allows_open = true;
     struct cli cli = {.endpoints = recover->listeners[0],
                       .given_credentials = &credentials,
                       .timeout_ms = recover->cli->timeout_ms,
-                      .options = recover->cli->options};
+                      .options = &options};
     if (!cli_open(&cli)) return false;
 
     struct pipeline node = {
@@ -486,10 +509,20 @@ static bool build_store(struct recover *recover)
     return is_restored;
 }
 
+/* Writes the marker `secured` if it is needed. This precedes the exchange of the stores, so that no
+ * crash leaves the new store without the marker. */
+static bool maybe_mark_secured(const struct recover *recover)
+{
+    struct tl_fault fault;
+    return !needs_marker(recover) ||
+           data_dir_mark_secured(data_dir_path(recover->dir), &fault) == TL_OK ||
+           fail_fault(&fault);
+}
+
 static bool prepare_store(struct recover *recover)
 {
     if (!check_silent(recover) || !check_space(recover)) return false;
-    if (setenv("TMPDIR", recover->temp.text, 1) != 0) abort();
+    if (setenv("TMPDIR", recover->temp.path, 1) != 0) abort();
     if (!fetch_sources(recover)) return false;
     for (uint32_t i = 0; i < recover->sources.count; i++) {
         if (!describe_source(recover, &recover->sources.all[i])) return false;
@@ -497,7 +530,7 @@ static bool prepare_store(struct recover *recover)
 
     /* The sources may have named further members, and a member may return at any time. */
     return check_silent(recover) && confirm(recover) && build_store(recover) &&
-           check_silent(recover);
+           check_silent(recover) && maybe_mark_secured(recover);
 }
 
 /* Runs the child process, whose end releases its memory and sockets. */
@@ -505,6 +538,7 @@ static int child_main(void *context)
 {
     struct recover *recover = context;
     recover->others = json_object();
+    recover->foreign = json_object();
     recover->unused = json_object();
     if (!(recover->has_data ? read_survivor : read_new_node)(recover)) return TRILITH_ERROR;
     if (recover->has_data && json_object_size(recover->others) == 0) return EXIT_ALONE;
@@ -597,28 +631,40 @@ static bool become_owner(const char *dir)
     return true;
 }
 
-/* Creates a folder with a new name, because the processes of a killed run may outlive its lock. */
-static bool make_folder(const char *parent, struct path *out_path)
+/* Runs the child process with a folder for temporary files, and returns its exit code. */
+static int run_child(struct recover *recover, const char *temp_dir)
 {
-    struct path path = path_of(parent, "trilith-XXXXXX");
-    if (mkdtemp(path.text) != NULL && realpath(path.text, out_path->text) != NULL) return true;
-    return report_errno(parent);
-}
-
-/* Runs the child process in new folders, and returns its exit code. */
-static int run_child(struct recover *recover, const char *work)
-{
-    const char *temp_dir = recover->cli->options->temp_dir;
-    (void)mkdir(path_of(data_dir_path(recover->dir), DATA_DIR_RECOVERY).text, 0700);
-    (void)mkdir(work, 0700); /* make_folder() reports a failure of either call. */
-    if (!make_folder(work, &recover->work)) return TRILITH_ERROR;
-    if (!make_folder(temp_dir != NULL ? temp_dir : work, &recover->temp)) return TRILITH_ERROR;
+    if (!temporary_folder_create(&recover->temp, temp_dir)) {
+        (void)report_errno(temp_dir);
+        return TRILITH_ERROR;
+    }
 
     struct pipeline pipeline = {{{.run = child_main, .context = recover}}, .count = 1};
     bool is_json = recover->cli->format == CLI_FORMAT_JSON;
     pipeline_start(&pipeline, STDIN_FILENO, is_json ? STDERR_FILENO : STDOUT_FILENO);
     int code = pipeline_wait(&pipeline);
-    cli_remove_tree(recover->temp.text);
+    temporary_folder_remove(&recover->temp);
+    return code;
+}
+
+/* Builds the new store, puts it in place of the old one, and returns the child's exit code. The
+ * folder has a new name, because the processes of a killed run may outlive its lock. */
+static int replace_store(struct recover *recover, const char *work, enum tl_err *out_err,
+                         struct tl_fault *out_fault)
+{
+    (void)mkdir(path_of(data_dir_path(recover->dir), DATA_DIR_RECOVERY).text, 0700);
+    (void)mkdir(work, 0700); /* The next call notices a failure of either call. */
+    *out_err = TL_OK;
+    if (!temporary_folder_create(&recover->work, work)) {
+        (void)report_errno(work);
+        return TRILITH_ERROR;
+    }
+
+    const char *temp_dir = recover->cli->options->temp_dir;
+    int code = run_child(recover, temp_dir != NULL ? temp_dir : work);
+    if (code == TRILITH_OK)
+        *out_err = data_dir_exchange(recover->dir, recover->work.path, out_fault);
+    temporary_folder_remove(&recover->work);
     return code;
 }
 
@@ -694,10 +740,9 @@ static bool recover_locked(struct recover *recover)
     const struct path work = path_of(dir, WORK_FOLDER);
     cli_remove_tree(work.text);
     start_responder(recover);
-    int code = run_child(recover, work.text);
     struct tl_fault fault;
-    enum tl_err err = TL_OK;
-    if (code == TRILITH_OK) err = data_dir_exchange(recover->dir, recover->work.text, &fault);
+    enum tl_err err;
+    int code = replace_store(recover, work.text, &err, &fault);
     cli_remove_tree(work.text);
     responder_stop(&recover->responder);
 

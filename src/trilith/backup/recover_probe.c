@@ -13,6 +13,7 @@
 
 #define PROBE_TIMEOUT_MS 3000u
 #define CONNECTIONS_MAX 64u
+#define LIVEZ_BODY "ok\n"
 #define BODY_PREFIX "{\"error\":\"recovering\",\"recovery\":\""
 
 /* Responds to each connection of the socket that is standard input, without waiting for a request.
@@ -71,8 +72,32 @@ void responder_stop(struct responder *responder)
     pipeline_stop(&responder->pipeline);
 }
 
-/* An accepted connection or another server error would prove nothing, because a proxy produces both
- * for a dead node. */
+/* An accepted connection or a server error would prove nothing, because a proxy produces both for a
+ * dead node. */
+static bool is_served(const struct trilith_response *response)
+{
+    return response->http_status > 0 && response->http_status < 500;
+}
+
+static const char *body_of(const struct trilith_response *response)
+{
+    return response->body != NULL ? (const char *)response->body : "";
+}
+
+/* Returns whether a server that responds to /livez like a node is another program, such as etcd. A
+ * secured node hides its header from this client, but refuses it with an error code. */
+static bool is_lookalike(struct trilith_client *client)
+{
+    struct trilith_response response;
+    (void)trilith_request(client, "GET", "/v1/status", NULL, 0, NULL, false, &response);
+    bool is_refused =
+        (response.http_status == 401 || response.http_status == 403) && response.code[0] != '\0';
+    bool is_node = is_refused || strstr(body_of(&response), "\"cluster_id\"") != NULL;
+    bool is_other = is_served(&response) && !is_node;
+    trilith_response_clear(&response);
+    return is_other;
+}
+
 enum probe_result probe_address(const char *address, const struct responder *own)
 {
     struct trilith_client *client = trilith_client_create(address, PROBE_TIMEOUT_MS);
@@ -81,10 +106,12 @@ enum probe_result probe_address(const char *address, const struct responder *own
     trilith_client_set_single_attempt(client);
     (void)trilith_request(client, "GET", "/livez", NULL, 0, NULL, false, &response);
 
-    const char *body = response.body != NULL ? (const char *)response.body : "";
+    const char *body = body_of(&response);
     enum probe_result result = PROBE_SILENT;
-    if (response.http_status > 0 && response.http_status < 500) {
-        result = PROBE_NODE;
+    if (is_served(&response)) {
+        bool is_node =
+            response.node[0] != '\0' || (strcmp(body, LIVEZ_BODY) == 0 && !is_lookalike(client));
+        result = is_node ? PROBE_NODE : PROBE_FOREIGN;
     } else if (strstr(body, BODY_PREFIX) == body && strcmp(body, own->body) != 0) {
         result = PROBE_RECOVERY;
     }

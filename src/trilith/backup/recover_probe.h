@@ -21,9 +21,14 @@ struct responder {
 const char *responder_start(struct responder *responder, const struct address *address);
 void responder_stop(struct responder *responder);
 
-enum probe_result { PROBE_SILENT, PROBE_NODE, PROBE_RECOVERY };
+enum probe_result {
+    PROBE_SILENT,
+    PROBE_FOREIGN, /* A web server responds that is not a node. */
+    PROBE_NODE,
+    PROBE_RECOVERY,
+};
 
-/* Sends one request to HOST:PORT. A response of `own` counts as silence. */
+/* Finds out what runs at HOST:PORT. A response of `own` counts as silence. */
 enum probe_result probe_address(const char *address, const struct responder *own);
 
 #endif

@@ -5,6 +5,9 @@
  * A pipe is verified while its rows are sent. In both cases no group is sealed before the last byte
  * of the input has been checked, so clients never see the data of a damaged backup. Every request
  * is idempotent, and is repeated on any endpoint until the timeout.
+ *
+ * With a pipe, the restore begins only after group 0, which comes first and shows whether the data
+ * was secured. A refusal for that reason thus leaves the cluster unchanged.
  */
 
 #include <inttypes.h>
@@ -52,14 +55,17 @@ struct restore {
     /* The ids of the leases that the rows need, and of those that were sent, as big-endian numbers.
      * They are collected only for groups with skipped ranges. */
     struct strbuf needed_leases, sent_leases;
-    uint64_t revision; /* the highest revision in any data group of any input */
-    uint64_t time_us;  /* the latest log time in any data group of any input */
-    uint32_t targets_count;
+    uint64_t revision;                    /* the highest revision in any data group of any input */
+    uint64_t time_us;                     /* the latest log time in any data group of any input */
+    bool is_secured;                      /* true if the data of a source was secured */
+    bool has_tried_begin;                 /* true once maybe_begin() has been called */
+    uint32_t targets_count;               /* 0 until the restore has begun */
     bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
     /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
     struct backup_tokens tokens;
     struct restore_intents intents;
+    struct trilith_client *client; /* the client for all requests but those with rows */
     struct client_pool *pool;
     /* The first permanent failure of a request. The flag is set before the text. */
     atomic_bool is_failed;
@@ -174,12 +180,14 @@ static void report_unshardable(uint64_t lease)
 struct findings {
     struct backup_input *input;
     uint64_t unshardable_lease;
+    bool is_secured;
 };
 
 static bool examine_item(void *context, const struct backup_item *item)
 {
     struct findings *findings = context;
     if (findings->unshardable_lease == 0) findings->unshardable_lease = unshardable_lease_of(item);
+    findings->is_secured |= backup_item_is_secured(item);
     backup_merge_note_item(findings->input, item);
     return true;
 }
@@ -192,6 +200,7 @@ static bool verify_and_choose(struct restore *restore)
         if (!backup_input_read(&restore->inputs[i], "verify", examine_item, &findings))
             return false;
         restore->unshardable_leases[i] = findings.unshardable_lease;
+        restore->is_secured |= findings.is_secured;
     }
     backup_merge_init(&restore->merge, restore->inputs, restore->inputs_count);
     return check_filled(restore);
@@ -347,13 +356,46 @@ static bool check_cluster(struct cli *cli)
     return is_ok;
 }
 
-static bool begin(struct restore *restore, struct trilith_client *client)
+/* Refuses to give secured data to a cluster in which any member admits anonymous clients. */
+static bool check_secured(const struct restore *restore)
 {
+    struct cli *cli = restore->cli;
+    if (!restore->is_secured || cli->options->allows_open) return true;
+    if (!check_cluster(cli)) return false; /* This waits until the cluster knows its members. */
+
+    struct cli_survey survey;
+    bool is_surveyed = cli_survey_begin(cli, "restore", &survey) == TRILITH_OK;
+    bool is_known = false, is_open = false;
+    for (size_t i = 0; i < survey.members_count; i++) {
+        const struct cli_member *member = &survey.members[i];
+        const json_t *flag = json_object_get(json_object_get(member->status, "security"), "open");
+        is_known |= flag != NULL;
+        is_open |= json_is_true(flag) || member->lacks_security;
+    }
+    cli_survey_end(&survey);
+
+    if (is_open) {
+        return report_error("the data was secured, but this cluster admits clients without a "
+                            "token, so nothing was restored; secure all its nodes, or add --open "
+                            "to let anyone read and change the data");
+    }
+    return (is_surveyed && is_known) ||
+           report_error("the data was secured, but no member has confirmed that it checks tokens, "
+                        "so nothing was restored; repeat the command, or add --open");
+}
+
+/* Closes the cluster to clients, unless that has been tried. Returns whether it is closed. */
+static bool maybe_begin(struct restore *restore)
+{
+    if (restore->has_tried_begin) return restore->targets_count > 0;
+    restore->has_tried_begin = true;
+    if (!check_secured(restore)) return false;
+
     char hash[BACKUP_HASH_TEXT_BYTES];
     backup_hash_heads(restore->heads, restore->inputs_count, hash);
     char body[128];
     (void)snprintf(body, sizeof body, "{\"backup\":\"%s\"}", hash);
-    json_t *root = post_json(restore, client, "/v1/restore/begin", body, NULL);
+    json_t *root = post_json(restore, restore->client, "/v1/restore/begin", body, NULL);
     if (root == NULL) return false;
     unsigned long long count = cli_json_number(root, "groups");
     /* A record does not name its key, so its tablet in another kind of cluster is unknown. */
@@ -630,6 +672,9 @@ static bool restore_item(void *context, const struct backup_input *input,
         TL_MAX(newest->lease_time_us, state_of(input, item->group)->lease_time_us);
     uint8_t kind = item->env_key.data[0];
 
+    restore->is_secured |= backup_item_is_secured(item);
+    if (item->group > 0 && !maybe_begin(restore)) return false;
+
     uint64_t unshardable = restore->targets_count > 1 ? unshardable_lease_of(item) : 0;
     if (unshardable != 0) {
         report_unshardable(unshardable);
@@ -666,6 +711,8 @@ static bool send_rows(struct restore *restore)
     /* The rows of intents and the missing leases are known only after the last item. So are the
      * states of a pipe's groups. */
     is_ok = is_ok && backup_merge_read(&restore->merge, restore_item, restore);
+    /* A pipe that has failed early closes the cluster too, which clients would take for empty. */
+    is_ok = maybe_begin(restore) && is_ok;
     if (is_ok && !restore->inputs[0].is_file) is_ok = check_pipe_end(restore);
     if (is_ok) restore_intents_end(&restore->intents, add_row, restore);
     if (is_ok) add_missing_leases(restore);
@@ -846,11 +893,12 @@ static bool check_leases(const struct restore *restore, struct trilith_client *c
 static bool restore_cluster(struct restore *restore)
 {
     if (cli_check_endpoints(restore->cli, "restore") != TRILITH_OK) return false;
-    struct trilith_client *client = create_client(restore->cli);
-    bool is_begun = check_leases(restore, client) && begin(restore, client);
-    bool is_done = is_begun && send_rows(restore) && seal_and_end(restore, client);
-    trilith_client_destroy(client);
-    if (is_begun && !is_done) {
+    struct trilith_client *client = restore->client = create_client(restore->cli);
+    bool is_pipe = !restore->inputs[0].is_file;
+    bool is_done = check_leases(restore, client) && (is_pipe || maybe_begin(restore)) &&
+                   send_rows(restore) && seal_and_end(restore, client);
+    trilith_client_destroy(TL_TAKE(&restore->client));
+    if (restore->targets_count > 0 && !is_done) {
         (void)fprintf(stderr, "trilith: restore: the restore is incomplete; repeat it with the "
                               "same backup or an intact copy of it, or empty the new cluster to "
                               "restore another one\n");
@@ -875,6 +923,7 @@ static int open_inputs(struct restore *restore, struct sources *sources)
         int code = source_open(restore->cli, source, &restore->inputs[restore->inputs_count++]);
         if (code != TRILITH_OK) return code;
         if (!check_input(restore, sources->count == 1)) return TRILITH_ERROR;
+        restore->is_secured |= source->is_secured;
     }
     return TRILITH_OK;
 }
@@ -889,10 +938,6 @@ int restore_sources(struct cli *cli, struct sources *sources)
     if (is_ok) {
         await_members(cli);
         print_summary(&restore);
-        if (restore.tokens.count > 0 && cli_is_open(cli->client)) {
-            (void)fprintf(stderr, "trilith: restore: the cluster is open, so the tokens are not "
-                                  "enforced: anyone can read and change all data\n");
-        }
     }
 
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);

@@ -17,6 +17,7 @@
 #include <jansson.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "../backup/backup.h"
@@ -29,6 +30,7 @@
 
 #define DATA_GROUP 1u
 #define REVISION_KEY_BYTES 17u
+#define PAGE_BYTES_MIN 512
 /* The first id of the leases that the export creates. Trilith chooses only lower ids. */
 #define NEW_LEASE_ID_FIRST (2 * LEASE_ID_FIRST)
 /* The defaults of etcd's --quota-backend-bytes and --max-request-bytes. */
@@ -61,6 +63,7 @@ struct snapshot {
     uint64_t renumbered_count; /* the leases that have a new id although they have not ended */
     uint64_t large_count;      /* the keys that exceed ETCD_REQUEST_BYTES with their value */
     uint64_t revision;
+    bool is_secured; /* true if the backup shows that its data was secured */
 
     struct output_file output;
     struct bolt_file *bolt;
@@ -131,6 +134,7 @@ static bool on_item(void *context, const struct backup_item *item)
 {
     struct snapshot *snapshot = context;
     if (item->group != DATA_GROUP) {
+        snapshot->is_secured |= backup_item_is_secured(item);
         backup_merge_note_item(&snapshot->input, item);
         return true;
     }
@@ -407,12 +411,32 @@ static void print_summary(const struct snapshot *snapshot, enum cli_format forma
     }
 }
 
+/* Refuses secured data without --open, because a snapshot cannot contain tokens. */
+static bool check_open(const struct snapshot *snapshot, const struct cli *cli,
+                       const struct source *source)
+{
+    if (cli->options->allows_open) return true;
+    bool is_secured = snapshot->is_secured || source->is_secured ||
+                      (source->kind == SOURCE_CLUSTER && !cli_is_open(cli->client));
+    return !is_secured ||
+           report_error("the data was secured, but the snapshot would have no users, so etcd would "
+                        "serve it to every client; add --open, and secure etcd before you open its "
+                        "port");
+}
+
+/* Returns whether the snapshot is to continue the revisions of a running source. */
+static bool is_source_current(const struct cli *cli, const struct source *source)
+{
+    if (source->kind != SOURCE_ETCD) return source->kind == SOURCE_CLUSTER;
+    return !source->has_changed && !cli->options->sources.allows_changes;
+}
+
 /* Writes the whole snapshot to the open output, and returns an exit code. */
 static int write_snapshot(struct snapshot *snapshot, const struct cli *cli,
                           const struct source *source)
 {
-    if (!read_backup(snapshot)) return TRILITH_ERROR;
-    const bool is_current = source->kind == SOURCE_CLUSTER || source->kind == SOURCE_ETCD;
+    if (!read_backup(snapshot) || !check_open(snapshot, cli, source)) return TRILITH_ERROR;
+    const bool is_current = is_source_current(cli, source);
     snapshot->revision = choose_revision(snapshot->state, is_current);
     const struct bolt_callbacks callbacks = {fill_buckets, write_hashed, snapshot};
     if (!bolt_file_write(&callbacks)) return TRILITH_ERROR;
@@ -427,12 +451,24 @@ static int write_snapshot(struct snapshot *snapshot, const struct cli *cli,
     return write_plain(snapshot, bytes_make(sum, sum_bytes)) ? TRILITH_OK : TRILITH_ERROR;
 }
 
+/* Refuses to replace the database of a member of etcd, which begins like a snapshot. Unlike a
+ * snapshot, it ends with a page instead of a hash. */
+static bool check_not_database(const char *path)
+{
+    struct stat status;
+    if (strcmp(path, "-") == 0 || stat(path, &status) != 0 || !S_ISREG(status.st_mode)) return true;
+    return status.st_size == 0 || status.st_size % PAGE_BYTES_MIN != 0 ||
+           report_error("%s exists, and is a database instead of a snapshot; name another file",
+                        path);
+}
+
 int export_etcd(struct cli *cli, struct source *source, const char *path)
 {
     if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0) {
         (void)report_error("standard output is a terminal; expected a file or a pipe");
         return TRILITH_USAGE;
     }
+    if (!check_not_database(path)) return TRILITH_USAGE;
     if (source->kind == SOURCE_CLUSTER && has_shards(cli)) {
         (void)refuse_shards(source->name);
         return TRILITH_ERROR;

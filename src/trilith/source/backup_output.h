@@ -35,7 +35,8 @@ void backup_output_begin(struct backup_output *output, struct backup_head head);
 TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
 /* Adds a chunk for which there is no other replica, so that any error or signal is final. */
 bool backup_output_add_local(struct backup_output *output, struct bytes chunk);
-/* Completes the backup, and gives the file its name. */
+/* Completes the backup, and gives the file its name. A backup of another cluster that has this name
+ * is kept under the name in file.other_path. */
 bool backup_output_commit(struct backup_output *output);
 /* Frees the output, and removes a file that was not committed. */
 void backup_output_clear(struct backup_output *output);
@@ -43,8 +44,9 @@ void backup_output_clear(struct backup_output *output);
 /* ---- etcd_users.c ---- */
 
 struct etcd_client;
-/* Appends etcd's users and roles to the details of a backup_output, or prints a warning. */
-void etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf *out);
+/* Appends etcd's users and roles to the details of a backup_output, or prints a warning.
+ * Returns false only if etcd is known to have authentication disabled. */
+bool etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf *out);
 
 /* ---- backup_spool.c ---- */
 

@@ -22,6 +22,7 @@ struct listing {
     struct strbuf script;
     json_t *added_roles; /* an object with the names of the roles that the script adds */
     uint32_t added_users_count;
+    bool is_disabled; /* true if authentication is known to be disabled */
 };
 
 /* ---- output ---- */
@@ -214,6 +215,7 @@ static bool read_all(struct listing *listing)
 {
     bool is_enabled;
     if (!read_is_enabled(listing->client, &is_enabled)) return false;
+    listing->is_disabled = !is_enabled;
     listing->root = json_pack("{s:b,s:[],s:[]}", "enabled", is_enabled, "roles", "users");
     strbuf_printf(&listing->script, "# Authentication is %s in etcd. ",
                   is_enabled ? "enabled" : "disabled");
@@ -239,7 +241,7 @@ static bool read_all(struct listing *listing)
     return is_read;
 }
 
-void etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf *out)
+bool etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf *out)
 {
     struct listing listing = {.client = client, .added_roles = json_object()};
     if (!read_all(&listing)) {
@@ -260,4 +262,5 @@ void etcd_users_describe(struct etcd_client *client, bool is_json, struct strbuf
     json_decref(listing.root);
     json_decref(listing.added_roles);
     strbuf_clear(&listing.script);
+    return !listing.is_disabled;
 }

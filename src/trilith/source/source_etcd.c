@@ -1,6 +1,6 @@
 /* source_etcd.c - a running etcd as a source: converts its keys and leases into a backup.
  *
- *   read the keys at one revision -> read the leases -> compare the revision -> list the users
+ *   read the keys at one revision -> read the leases -> list the users -> look for changes
  *   -> write the backup
  *
  * Nothing reaches the output before the last step, so a restore at the other end of a pipe does not
@@ -38,6 +38,12 @@ struct conversion {
     struct strbuf next;      /* the lowest key that may follow */
     struct strbuf lease_ids; /* an array of uint64_t, with duplicates */
     struct strbuf deferred;  /* an array of struct deferred_item */
+    bool has_auth;           /* true if etcd requires logins */
+
+    /* These fields describe etcd after the copy. */
+    int64_t last_revision;
+    int64_t last_keys_count;
+    bool has_later_key; /* true if a key was written after `revision` */
 };
 
 /* A deadline, a lease or the attachment of a key. These items follow the rows in another order. */
@@ -121,6 +127,24 @@ static bool check_limits(struct conversion *conversion, struct bytes key, size_t
                         is_long ? KEY_BYTES_MAX : VALUE_BYTES_MAX);
 }
 
+static bool spool_row(struct backup_spool *spool, struct bytes key, struct bytes value,
+                      struct row_header header)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, key, space);
+    header.value_bytes = (uint32_t)value.count;
+    header.key_checksum = env_key_checksum(env_key);
+    header.value_checksum = hash_checksum(value);
+
+    struct buf *row = buf_create(row_bytes(&header));
+    row_encode_head(&header, bytes_make(NULL, 0), row->data);
+    row->count = ROW_HEADER_BYTES;
+    write_bytes(row, value);
+    bool is_added = backup_spool_add(spool, env_key, buf_bytes(row));
+    buf_release(row);
+    return is_added;
+}
+
 static bool add_row(struct conversion *conversion, struct bytes key, const Etcd__KeyValue *pair)
 {
     uint8_t space[ENV_KEY_BYTES_MAX];
@@ -130,41 +154,36 @@ static bool add_row(struct conversion *conversion, struct bytes key, const Etcd_
         defer_index_item(conversion, expiry_key_make(expiry, key, space));
     }
 
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, key, space);
-    struct bytes value = bytes_make(pair->value.data, pair->value.len);
-    struct row_header header = {
+    const struct row_header header = {
         .time_us = conversion->time_us,
         .create_revision = (uint64_t)pair->create_revision,
         .revision = (uint64_t)pair->mod_revision,
         .version = (uint64_t)pair->version,
         .expiry = expiry,
-        .value_bytes = (uint32_t)value.count,
-        .key_checksum = env_key_checksum(env_key),
-        .value_checksum = hash_checksum(value),
     };
+    return spool_row(conversion->spool, key, bytes_make(pair->value.data, pair->value.len), header);
+}
 
-    struct buf *row = buf_create(row_bytes(&header));
-    row_encode_head(&header, bytes_make(NULL, 0), row->data);
-    row->count = ROW_HEADER_BYTES;
-    write_bytes(row, value);
-    bool is_added = backup_spool_add(conversion->spool, env_key, buf_bytes(row));
-    buf_release(row);
-    return is_added;
+/* Makes the next page begin after the key. Fails if the key is not in order. */
+static bool advance(struct conversion *conversion, struct bytes key)
+{
+    if (bytes_compare(key, strbuf_bytes(&conversion->next)) < 0)
+        return fail_response(conversion, "the keys are not in order");
+    strbuf_cut(&conversion->next, 0);
+    strbuf_add(&conversion->next, key);
+    strbuf_add_byte(&conversion->next, 0);
+    return true;
 }
 
 static bool convert_key(struct conversion *conversion, const Etcd__KeyValue *pair)
 {
     struct bytes key = bytes_make(pair->key.data, pair->key.len);
-    if (bytes_compare(key, strbuf_bytes(&conversion->next)) < 0)
-        return fail_response(conversion, "the keys are not in order");
+    if (!advance(conversion, key)) return false;
     if (pair->create_revision < 1 || pair->mod_revision < pair->create_revision ||
         pair->mod_revision > conversion->revision || pair->version < 1 ||
         (uint64_t)pair->version >= SEAL_REVISION_LIMIT) {
         return fail_response(conversion, "a key has an impossible revision or version");
     }
-    strbuf_cut(&conversion->next, 0);
-    strbuf_add(&conversion->next, key);
-    strbuf_add_byte(&conversion->next, 0);
     conversion->keys_count++;
     /* After a refusal, the remaining keys are read only to report all that exceed a limit. */
     if (!check_limits(conversion, key, pair->value.len) || conversion->refused_count > 0)
@@ -201,9 +220,16 @@ static bool convert_page(struct conversion *conversion, const Etcd__RangeRespons
                          (uint64_t)conversion->keys_total);
 }
 
+static Etcd__RangeResponse *call_range(struct conversion *conversion,
+                                       const Etcd__RangeRequest *request)
+{
+    return etcd_client_call(&conversion->client, "/etcdserverpb.KV/Range", &request->base,
+                            &etcd__range_response__descriptor);
+}
+
 /* Reads at most `limit` keys from conversion->next on. Revision 0 is the newest revision. */
 static Etcd__RangeResponse *read_page(struct conversion *conversion, int64_t revision,
-                                      int64_t limit)
+                                      int64_t limit, bool omits_values)
 {
     uint8_t no_end = 0;
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
@@ -212,8 +238,8 @@ static Etcd__RangeResponse *read_page(struct conversion *conversion, int64_t rev
     request.range_end = (ProtobufCBinaryData){.len = 1, .data = &no_end};
     request.revision = revision;
     request.limit = limit;
-    return etcd_client_call(&conversion->client, "/etcdserverpb.KV/Range", &request.base,
-                            &etcd__range_response__descriptor);
+    request.keys_only = omits_values;
+    return call_range(conversion, &request);
 }
 
 static bool read_keys(struct conversion *conversion)
@@ -224,7 +250,7 @@ static bool read_keys(struct conversion *conversion)
     /* The first page fixes the revision, at which all later pages are read. */
     int64_t limit = PAGE_KEYS_FIRST;
     for (bool has_more = true; has_more;) {
-        Etcd__RangeResponse *page = read_page(conversion, conversion->revision, limit);
+        Etcd__RangeResponse *page = read_page(conversion, conversion->revision, limit, false);
         if (page == NULL) {
             /* A page may have exceeded the size limit of a message, so retry with fewer keys. */
             if (response->code != CLIENT_GRPC_EXHAUSTED || limit == 1) return fail_call(conversion);
@@ -278,8 +304,8 @@ static int compare_ids(const void *one, const void *other)
     return memcmp(one, other, sizeof(uint64_t));
 }
 
-/* Reads the leases that etcd lists, and those that the keys name. */
-static bool read_leases(struct conversion *conversion)
+/* Appends the ids of the leases that etcd lists to an array, and sorts the array. */
+static bool list_leases(struct conversion *conversion, struct strbuf *ids)
 {
     const Etcd__Empty request = ETCD__EMPTY__INIT;
     Etcd__LeasesResponse *list =
@@ -287,15 +313,22 @@ static bool read_leases(struct conversion *conversion)
                          &etcd__leases_response__descriptor);
     if (list == NULL) return fail_call(conversion);
     for (size_t i = 0; i < list->n_leases; i++) {
-        strbuf_add(&conversion->lease_ids, bytes_make(&list->leases[i]->id, sizeof(uint64_t)));
+        strbuf_add(ids, bytes_make(&list->leases[i]->id, sizeof(uint64_t)));
     }
     etcd_free(list);
+    if (ids->count > 0)
+        qsort(ids->data, ids->count / sizeof(uint64_t), sizeof(uint64_t), compare_ids);
+    return true;
+}
 
-    /* A lease may appear in etcd's list and with each of its keys. Sorting makes the duplicates
-     * adjacent. */
+/* Reads the leases that etcd lists, and those that the keys name. */
+static bool read_leases(struct conversion *conversion)
+{
+    if (!list_leases(conversion, &conversion->lease_ids)) return false;
+
+    /* A lease may appear in etcd's list and with each of its keys. The duplicates are adjacent. */
     uint64_t *ids = (void *)conversion->lease_ids.data;
     size_t count = conversion->lease_ids.count / sizeof *ids;
-    if (count > 0) qsort(ids, count, sizeof *ids, compare_ids);
     conversion->progress = progress_begin(0, "leases");
     for (size_t i = 0; i < count; i++) {
         if (ids[i] != (i > 0 ? ids[i - 1] : 0) && !read_lease(conversion, ids[i])) return false;
@@ -305,24 +338,136 @@ static bool read_leases(struct conversion *conversion)
     return true;
 }
 
-/* ---- the backup ---- */
+/* ---- changes during the copy ---- */
 
-/* Warns if the revision of etcd has risen since the first page. Returns false after an error. */
-static bool compare_revision(struct conversion *conversion)
+/* The leases that have ended since their keys were read. */
+struct ended_leases {
+    int64_t count;
+    int64_t keys_count;
+};
+
+/* Finds out whether a key is absent at the last revision. */
+static bool read_is_absent(struct conversion *conversion, struct bytes key, bool *out_is_absent)
 {
-    Etcd__RangeResponse *page = read_page(conversion, 0, 1);
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    request.key = (ProtobufCBinaryData){.len = key.count, .data = (uint8_t *)(uintptr_t)key.data};
+    request.revision = conversion->last_revision;
+    request.count_only = true;
+    Etcd__RangeResponse *response = call_range(conversion, &request);
+    if (response == NULL) return fail_call(conversion);
+    *out_is_absent = response->count == 0;
+    etcd_free(response);
+    return true;
+}
+
+/* Counts the leases with keys that had ended at the last revision. etcd's list is later than that
+ * revision, so the first key of a lease that it lacks decides. */
+static bool count_ended_leases(struct conversion *conversion, struct ended_leases *out_ended)
+{
+    struct strbuf listed = {.count = 0};
+    bool is_ok = list_leases(conversion, &listed), has_ended = false;
+    *out_ended = (struct ended_leases){.count = 0};
+
+    /* The items are sorted, so the keys of a lease are adjacent. */
+    const struct deferred_item *items = (void *)conversion->deferred.data;
+    uint64_t previous_id = 0;
+    for (size_t i = 0; is_ok && i < conversion->deferred.count / sizeof *items; i++) {
+        uint64_t id;
+        struct bytes key;
+        if (!lease_key_parse(buf_bytes(items[i].env_key), &id, &key) || key.count == 0) continue;
+        if (id != previous_id) {
+            has_ended = listed.count == 0 || bsearch(&id, listed.data, listed.count / sizeof id,
+                                                     sizeof id, compare_ids) == NULL;
+            if (has_ended) is_ok = read_is_absent(conversion, key, &has_ended);
+            out_ended->count += has_ended;
+            previous_id = id;
+        }
+        out_ended->keys_count += has_ended;
+    }
+    strbuf_clear(&listed);
+    return is_ok;
+}
+
+/* Reads the keys of the last revision without their values, until one is later than the copy. With
+ * its own filter for that, etcd would load all keys at once. */
+static bool find_later_key(struct conversion *conversion)
+{
+    for (bool has_more = true; has_more && !conversion->has_later_key;) {
+        Etcd__RangeResponse *page =
+            read_page(conversion, conversion->last_revision, PAGE_KEYS_MAX, true);
+        if (page == NULL) return fail_call(conversion);
+        bool is_valid = true;
+        for (size_t i = 0; i < page->n_kvs && is_valid; i++) {
+            const Etcd__KeyValue *pair = page->kvs[i];
+            conversion->has_later_key |= pair->mod_revision > conversion->revision;
+            is_valid = advance(conversion, bytes_make(pair->key.data, pair->key.len));
+        }
+        has_more = page->more && page->n_kvs > 0;
+        etcd_free(page);
+        if (!is_valid) return false;
+    }
+    return true;
+}
+
+static bool read_last_revision(struct conversion *conversion)
+{
+    strbuf_cut(&conversion->next, 0);
+    strbuf_add_byte(&conversion->next, 0);
+    Etcd__RangeResponse *page = read_page(conversion, 0, 1, true);
     if (page == NULL) return fail_call(conversion);
     bool is_valid = check_header(conversion, page->header);
-    if (is_valid && page->header->revision != conversion->revision) {
-        report_warning("etcd was written to during the backup, which has "
-                       "revision %" PRId64 " and lacks the changes up to revision %" PRId64 "",
-                       conversion->revision, page->header->revision);
+    if (is_valid) {
+        conversion->last_revision = page->header->revision;
+        conversion->last_keys_count = page->count;
     }
     etcd_free(page);
     return is_valid;
 }
 
-/* Writes the backup of a cluster without shards, whose group 0 is empty. */
+/* Fails if anything but the end of leases has changed etcd since the first page. The end of a lease
+ * deletes its keys in one revision, so these leases have to explain all later revisions and all
+ * missing keys. A client may still have deleted such keys itself, and written others with them. */
+static bool check_changes(struct conversion *conversion, bool allows_changes)
+{
+    if (!read_last_revision(conversion)) return false;
+    if (conversion->last_revision == conversion->revision) return true;
+    if (allows_changes) {
+        report_warning("etcd was written to during the backup, which has revision %" PRId64
+                       " and lacks the changes up to revision %" PRId64,
+                       conversion->revision, conversion->last_revision);
+        return true;
+    }
+
+    struct ended_leases ended;
+    if (!count_ended_leases(conversion, &ended)) return false;
+    bool is_explained = conversion->last_revision == conversion->revision + ended.count &&
+                        conversion->last_keys_count == conversion->keys_total - ended.keys_count;
+    if (is_explained && !find_later_key(conversion)) return false;
+    return (is_explained && !conversion->has_later_key) ||
+           report_error("a client has changed keys in etcd during the copy, between revisions "
+                        "%" PRId64 " and %" PRId64 ", so nothing was saved; stop the programs that "
+                        "write, or do without their changes with --allow-changes",
+                        conversion->revision, conversion->last_revision);
+}
+
+/* ---- the backup ---- */
+
+/* Writes group 0, which records only whether etcd requires logins. */
+static bool write_group_0(const struct conversion *conversion, const struct group_state *state,
+                          struct backup_output *output)
+{
+    const struct row_header header = {
+        .time_us = conversion->time_us, .create_revision = 1, .revision = 1, .version = 1};
+    struct backup_spool *spool = backup_spool_create(0);
+    bool is_spooled = !conversion->has_auth ||
+                      spool_row(spool, bytes_of(SOURCE_ETCD_AUTH_KEY), bytes_of("enabled"), header);
+    bool is_written =
+        is_spooled && backup_spool_end(spool) && backup_spool_write(spool, state, output);
+    backup_spool_destroy(spool);
+    return is_written;
+}
+
+/* Writes the backup of a cluster without shards. */
 static bool write_groups(struct conversion *conversion, struct backup_output *output)
 {
     struct backup_head head = {.data_groups_count = 1};
@@ -335,9 +480,7 @@ static bool write_groups(struct conversion *conversion, struct backup_output *ou
                                 .time_us = conversion->time_us,
                                 .revision = 1,
                                 .formats = FORMATS_OLDEST};
-    struct backup_spool *empty = backup_spool_create(0);
-    bool is_written = backup_spool_write(empty, &state, output);
-    backup_spool_destroy(empty);
+    bool is_written = write_group_0(conversion, &state, output);
     state.revision = (uint64_t)conversion->revision;
     return is_written && backup_spool_write(conversion->spool, &state, output);
 }
@@ -351,12 +494,16 @@ int source_etcd_save(struct cli *cli, struct source *source, struct backup_outpu
 
     int code = etcd_client_open(&conversion.client, cli, source->name);
     if (code == TRILITH_OK) {
-        bool is_done = read_keys(&conversion) && read_leases(&conversion) &&
-                       add_deferred(&conversion) && compare_revision(&conversion);
-        if (is_done)
-            etcd_users_describe(&conversion.client, cli->format == CLI_FORMAT_JSON,
-                                &output->details);
-        if (!is_done || !write_groups(&conversion, output)) code = conversion.code;
+        bool is_done =
+            read_keys(&conversion) && read_leases(&conversion) && add_deferred(&conversion);
+        if (is_done) {
+            conversion.has_auth = etcd_users_describe(
+                &conversion.client, cli->format == CLI_FORMAT_JSON, &output->details);
+        }
+        is_done = is_done && check_changes(&conversion, cli->options->sources.allows_changes) &&
+                  write_groups(&conversion, output);
+        if (!is_done) code = conversion.code;
+        source->has_changed = conversion.last_revision != conversion.revision;
     }
 
     etcd_client_close(&conversion.client);

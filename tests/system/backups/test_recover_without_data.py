@@ -59,7 +59,8 @@ def machines(new_cluster):
 
 
 def start(site, node, *words, stdin=subprocess.DEVNULL, **settings):
-    words = "recover", "--without-data", "--config", node.config, *words
+    """The new machines have no secret, unlike the lost cluster."""
+    words = "recover", "--without-data", "--open", "--config", node.config, *words
     if "--archive" not in words:
         words += ("--no-archive",)
     return site.start(*words, options={"stdin": stdin}, **settings)
@@ -171,6 +172,7 @@ def test_several_clusters_need_a_choice_and_shards_a_restore(site, machines, new
     sharded = new_cluster(1, ["--shards=1"])
     run = [program("trilith"), "archive", "run", "-e", sharded.view]
     environment = {"PATH": os.environ["PATH"], "BACKUP_DESTINATION": store}
+    environment["BACKUP_SHARED_DESTINATION"] = "yes"
     subprocess.run(run, env=environment, check=True)
     expect(0, "Saved", sharded.nodes, "backup", site.dir / "sharded.backup")
     kill_all(sharded)

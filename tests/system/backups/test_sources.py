@@ -142,7 +142,7 @@ def restore(site, target, *words, **options):
     """Runs restore for an open cluster, with the archive's settings but not its cluster's CA."""
     (site.dir / "open.conf").write_text(f"BACKUP_DESTINATION={site.store}\n")
     config = ["--backup-config", "open.conf"] if "--archive" in words else []
-    return run(site, "restore", "-e", target.address, *words, *config, **options)
+    return run(site, "restore", "--open", "-e", target.address, *words, *config, **options)
 
 
 @pytest.mark.parametrize("source", SOURCES)

@@ -206,9 +206,10 @@ def test_the_archive_is_exported_at_any_point():
 
         # The token has only the right to make backups.
         credentials = "--token-file", site.dir / "token", "--ca", cluster.keys.ca_file
-        assert export(cluster, *credentials)["revision"] == last + 1
+        assert export(cluster, "--open", *credentials)["revision"] == last + 1
         for point, count in (["--archive"], 1), (["--until-revision", str(before + 1)], 477):
-            summary = export(cluster, "--backup-config", "backup.conf", *point, cwd=site.dir)
+            words = "--open", "--backup-config", "backup.conf", *point
+            summary = export(cluster, *words, cwd=site.dir)
             assert summary["keys"] == count
             with restored(plain) as etcd:
                 check_compacted(etcd, last + 10**9)

@@ -151,7 +151,7 @@ def test_a_backup_handles_changes_between_its_pages():
             old.must("revoke", ID=1)
 
         with intercepting(etcd, write) as url:
-            messages = backup(url, path)
+            messages = backup(url, path, "--allow-changes")
         assert re.search(
             rf"etcd was written to .* {revision} .* {revision + 3}\nSaved 101 keys", messages
         ), messages
@@ -174,6 +174,52 @@ def test_a_backup_handles_changes_between_its_pages():
             finished.set()
         with intercepting(etcd, etcd.kill) as url:
             backup(url, path, "--timeout=3s", code=5)
+
+
+def test_only_the_end_of_leases_may_change_etcd_during_the_copy(new_cluster):
+    cluster = new_cluster(1, start=False)
+    with running_etcd(cluster) as etcd, Grpc(etcd) as old:
+        path = os.path.join(cluster.dir, "backup")
+        put_all(old, KEYS[:100])
+
+        def during_copy(ttl, *calls):
+            """Gives etcd a lease with a key, and returns a proxy that makes the calls."""
+            lease = old.must("grant", TTL=ttl)["ID"]
+            old.must("put", key=b"lock", lease=lease)
+
+            def act():
+                for call, request in calls:
+                    old.must(call, **({"ID": lease} if call == "revoke" else request))
+                if not calls:
+                    wait_for(lambda: "kvs" not in old.must("range", key=b"lock"), TIMEOUT, "expiry")
+
+            return intercepting(etcd, act)
+
+        put, revoke = ("put", {"key": KEYS[0]}), ("revoke", {})
+        unlock = [{"request_put": put[1]}, {"request_delete_range": {"key": b"lock"}}]
+        for calls in (
+            [put],
+            [("delete", {"key": KEYS[1]})],
+            [("delete", {"key": b"lock"})],
+            [("put", {"key": b"brief"}), ("delete", {"key": b"brief"}), revoke],
+            [("txn", {"success": unlock}), revoke],
+        ):
+            with during_copy(1000, *calls) as url:
+                assert "--allow-changes" in backup(url, path, code=1), calls
+        for words in ["verify"], ["export", path], ["export", "--format", "etcd", path]:
+            with during_copy(1000, put) as url:
+                expect(1, "--allow-changes", [], *words, "--etcd", url)
+            assert not os.path.exists(path)
+
+        with during_copy(2) as url:
+            assert "warning" not in backup(url, path)
+
+        # Watchers have seen revisions that the snapshot lacks, so its own revision is raised.
+        for calls, options in ([revoke], []), ([put], ["--allow-changes"]):
+            with during_copy(1000, *calls) as url:
+                words = "export", "--format", "etcd", "--etcd", url, *options, "-"
+                messages = expect(0, "Exported", [], *words).stderr
+            assert int(re.search(rb"start at revision (\d+)", messages)[1]) > 10**10
 
 
 def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
@@ -219,7 +265,9 @@ def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
         assert exported(path) == wanted and "etcdctl" not in messages
         assert "Authentication is enabled" in backup(url, path, "--ca", ca.file, *root)
         words = "export", "--format", "etcd", "--etcd", url, "--ca", ca.file, *root, "-"
-        expect(0, f"Exported {len(KEYS)} keys", [], *words)
+        expect(1, "add --open", [], *words)
+        expect(0, f"Exported {len(KEYS)} keys", [], *words, "--open")
+        expect(1, "add --open", new_cluster(1).nodes, "restore", path)
         assert exported(path) == wanted
         assert json.loads(backup(plain, path, "-o", "json", ETCDCTL_USER="root:a:b"))["auth"][
             "enabled"
