@@ -24,8 +24,8 @@ export interface Request {
   headers?: Record<string, string | undefined>;
   body?: Buffer;
   signal?: AbortSignal;
-  /** For a response that is a stream, returns the time without data after which the stream ends. */
-  silenceMs?: (response: Response) => number;
+  /** For a response that is a stream, the time without data after which the stream ends. */
+  silenceMs?: number;
 }
 
 export class Response {
@@ -237,7 +237,7 @@ export class Pool {
     onProgress();
     const response = new Response(this, data.statusCode, data.headers);
     if (silenceMs && response.status === 200) {
-      response.stream = streamBody(data.body, socket, silenceMs(response), this.shared.onLoss);
+      response.stream = streamBody(data.body, socket, silenceMs, this.shared.onLoss);
     } else {
       response.body = await readBody(data.body, onProgress);
     }

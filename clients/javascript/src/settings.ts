@@ -1,11 +1,13 @@
 // Combines the options of `connect` with the environment, and loads the credentials.
 
+import { isIPv4, isIPv6 } from "node:net";
 import { resolve } from "node:path";
 import { Credentials } from "./credentials.js";
 import { checkOptions } from "./encoding.js";
 
 const TIMEOUT_MS_MAX = 2 ** 31 - 1; // The limit of setTimeout.
 const DEFAULT_PORTS: Record<string, string> = { http: "80", https: "443" };
+const BOOLEANS = new Map([["yes", true], ["true", true], ["1", true], ["no", false], ["false", false], ["0", false]]);
 
 export interface ConnectOptions {
   /** An access token that never changes. */
@@ -22,6 +24,8 @@ export interface ConnectOptions {
   timeoutMs?: number;
   /** False to send requests only to the endpoints, and never directly to the leader of a key. */
   routing?: boolean;
+  /** True to send the token without TLS to hosts other than loopback; by default `TRILITH_ALLOW_PLAIN_TOKEN`. */
+  allowPlainToken?: boolean;
 }
 
 export interface Address {
@@ -67,10 +71,32 @@ function absolute(path?: string): string | undefined {
   return path === undefined ? undefined : resolve(path);
 }
 
+/** Returns whether the host is a loopback address. No name is resolved, because the result could change. */
+function isLoopback({ name, host }: Address): boolean {
+  if (isIPv6(host)) return new URL(`http://${name}`).hostname === "[::1]";
+  return isIPv4(host) ? host.startsWith("127.") : host.toLowerCase() === "localhost";
+}
+
+function allowsPlainToken(option?: boolean): boolean {
+  const isAllowed = option ?? BOOLEANS.get(variable("TRILITH_ALLOW_PLAIN_TOKEN") ?? "no");
+  if (isAllowed === undefined) throw new TypeError("TRILITH_ALLOW_PLAIN_TOKEN must be yes, true, 1, no, false or 0");
+  if (typeof isAllowed !== "boolean") throw new TypeError("allowPlainToken must be true or false");
+  return isAllowed;
+}
+
+function checkTokenIsProtected(endpoints: Address[]): void {
+  const exposed = endpoints.find((address) => !address.usesTls && !isLoopback(address));
+  if (!exposed) return;
+  throw new TypeError(
+    `the token would be sent to http://${exposed.name} in plain text; use https://, or allow that ` +
+    "with allowPlainToken: true or TRILITH_ALLOW_PLAIN_TOKEN=yes",
+  );
+}
+
 export async function loadSettings(
   list: string | readonly string[] | undefined, options: ConnectOptions,
 ): Promise<Settings> {
-  checkOptions(options, ["token", "tokenFile", "ca", "cert", "key", "timeoutMs", "routing"]);
+  checkOptions(options, ["token", "tokenFile", "ca", "cert", "key", "timeoutMs", "routing", "allowPlainToken"]);
   const { token, tokenFile, timeoutMs = 10_000, routing = true } = options;
   if (!Number.isFinite(timeoutMs) || timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX) {
     throw new TypeError(`timeoutMs must be a number from 1 to ${TIMEOUT_MS_MAX}`);
@@ -86,6 +112,7 @@ export async function loadSettings(
   };
   const hasCredentials = (token ?? files.token ?? files.cert ?? files.ca) !== undefined;
   const endpoints = parseEndpoints(list ?? variable("TRILITH_ENDPOINTS") ?? "127.0.0.1:8081", hasCredentials);
+  if (!allowsPlainToken(options.allowPlainToken) && (token ?? files.token) !== undefined) checkTokenIsProtected(endpoints);
   const credentials = new Credentials(token, files, endpoints.some((each) => each.usesTls));
   return { endpoints, credentials, timeoutMs, routing };
 }

@@ -7,10 +7,8 @@ import type { Response } from "./pool.js";
 import { pause, type Transport } from "./transport.js";
 import type { Change, WatchOptions } from "./types.js";
 
-export const SILENCE_MS = 40_000; // A node sends a line at least every 30 s.
-const PROGRESS_SILENCE_MS = 6000; // The limit for a node that has confirmed the shorter interval.
-const PROGRESS_HEADER = "trilith-progress-interval";
-const PROGRESS_INTERVAL = "2";
+export const SILENCE_MS = 6000; // The time without a line after which a watch leaves its node.
+const PROGRESS_SECONDS = 2; // The longest interval between two lines from a healthy node.
 const RESUME_PAUSE_MS = 100;
 const OPENINGS_MAX = 10; // The number of streams that may end before the first line of a new watch.
 const LINE_BYTES_MAX = 256 * 1024 * 1024;
@@ -116,12 +114,9 @@ export class Watch implements AsyncIterable<Change>, Disposable {
     return this.#transport.call({
       method: "GET",
       path: withQuery("/v1/watch", { key, prefix, start, end, since, previous, keys_only: keysOnly }),
-      headers: { "trilith-tie-positions": "true", [PROGRESS_HEADER]: PROGRESS_INTERVAL },
+      headers: { "trilith-tie-positions": "true", "trilith-progress-interval": `${PROGRESS_SECONDS}` },
       signal: this.#closing.signal,
-      silenceMs: (response) => {
-        const isConfirmed = response.header(PROGRESS_HEADER) === PROGRESS_INTERVAL;
-        return Math.min(this.#silenceMs, isConfirmed ? PROGRESS_SILENCE_MS : Infinity);
-      },
+      silenceMs: this.#silenceMs,
     }, (response) => {
       addAbortSignal(this.#closing.signal, response.stream!);
       return response;

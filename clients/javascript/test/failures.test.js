@@ -44,6 +44,30 @@ test("the token is in no error and no inspection, and a port without TLS does no
   assert.doesNotMatch(inspect([db, errors], { depth: null, showHidden: true }), /5a5a/);
 });
 
+test("a token goes beyond loopback without TLS only on request", async (t) => {
+  t.after(() => delete process.env.TRILITH_ALLOW_PLAIN_TOKEN);
+  writeFileSync("token", TOKEN);
+  const refusal = /allowPlainToken.*TRILITH_ALLOW_PLAIN_TOKEN=yes/;
+  for (const host of ["db.test", "192.0.2.1", "127.0.0.1.test", "localhost.test", "127.1", "[::]", "[::ffff:127.0.0.1]"]) {
+    for (const identity of [{ token: TOKEN }, { tokenFile: "token" }]) {
+      await assert.rejects(connect(`https://a.test,http://${host}`, identity), refusal, host);
+    }
+  }
+  await open(t, "http://127.9.0.1,http://LocalHost,http://[::1],http://[0:0::1],db.test:1", { token: TOKEN });
+  await open(t, "http://db.test");
+  await open(t, "http://db.test", { token: TOKEN, allowPlainToken: true });
+  await assert.rejects(connect("http://db.test", { token: TOKEN, allowPlainToken: "no" }), TypeError);
+  for (const [text, error] of [["", refusal], ["no", refusal], ["false", refusal], ["0", refusal], ["maybe", /must be yes/]]) {
+    process.env.TRILITH_ALLOW_PLAIN_TOKEN = text;
+    await assert.rejects(connect("http://db.test", { token: TOKEN }), error);
+  }
+  for (const text of ["yes", "true", "1"]) {
+    process.env.TRILITH_ALLOW_PLAIN_TOKEN = text;
+    await open(t, "http://db.test", { token: TOKEN });
+    await assert.rejects(connect("http://db.test", { token: TOKEN, allowPlainToken: false }), refusal);
+  }
+});
+
 test("a write that reaches no node is not executed", async (t) => {
   const db = await open(t, CLOSED_PORT, { timeoutMs: 100 });
   await assert.rejects(db.put("k", "v"), { name: "UnavailableError", outcome: "not_executed" });
@@ -103,8 +127,7 @@ test("an aborted write has an unknown outcome, and its session is abandoned", as
 });
 
 test("a session ends with its idle connection, also if the process was suspended meanwhile", async (t) => {
-  const { ok } = cases.responses;
-  const { address, requests } = await serve(t, () => ({ ...ok, headers: { ...ok.headers, "Trilith-Format-Version": 6 } }));
+  const { address, requests } = await serve(t, () => "ok");
   const db = await open(t, address);
   for (let i = 0; i < 2; i++) await db.put("k", "v");
   for (const { socket } of requests) socket.destroy();

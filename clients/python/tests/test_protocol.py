@@ -363,6 +363,32 @@ class SharedCases(Base):
             self.assertEqual([*map(nonces.index, nonces)], [*map(sent.index, sent)], case)
 
 
+class PlainTokens(Base):
+    def check_refused(self, endpoints="http://db.test", **options):
+        with self.assertRaisesRegex(ValueError, "allow_plain_token.*TRILITH_ALLOW_PLAIN_TOKEN=yes"):
+            aio.connect(endpoints, **options)
+
+    def test_only_loopback_gets_a_token_without_tls(self):
+        aio.connect("http://db.test")
+        for host in ("192.0.2.1", "127.0.0.1.test", "localhost.test", "127.1", "[::ffff:7f00:1]"):
+            self.check_refused(f"https://a.test,http://{host}", token=TOKEN)
+        self.token_file().write_text(TOKEN)
+        self.check_refused()
+        aio.connect("http://127.9.0.1,http://LocalHost,http://[::1],http://[0:0::1],db.test:1")
+
+    def test_the_option_overrides_the_variable(self):
+        self.token_file().write_text(TOKEN)
+        for os.environ["TRILITH_ALLOW_PLAIN_TOKEN"] in ("", "no", "false", "0"):
+            self.check_refused()
+            aio.connect("http://db.test", allow_plain_token=True)
+        for os.environ["TRILITH_ALLOW_PLAIN_TOKEN"] in ("yes", "true", "1"):
+            aio.connect("http://db.test")
+            self.check_refused(allow_plain_token=False)
+        os.environ["TRILITH_ALLOW_PLAIN_TOKEN"] = "maybe"
+        self.assertRaisesRegex(ValueError, "must be yes", aio.connect)
+        self.assertRaises(TypeError, aio.connect, allow_plain_token="no")
+
+
 class Requests(Base):
     async def test_a_loss_on_a_reused_connection_is_unknown(self):
         db = self.client(await self.server("ok", "lost", "forbidden"))

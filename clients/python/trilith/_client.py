@@ -96,14 +96,26 @@ def connect(
     client_cert: Path | None = None,
     client_key: Path | None = None,
     timeout: float = 10,
-    routing: bool = True
+    routing: bool = True,
+    allow_plain_token: bool | None = None
 ) -> Client:
     """Returns a client for the nodes at "HOST:PORT,HOST:PORT". It opens connections when it needs
     them.
 
-    The defaults come from TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_CLIENT_CERT
-    and TRILITH_CLIENT_KEY. `timeout` limits each request with all its retries, in seconds.
+    The defaults come from TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_CLIENT_CERT,
+    TRILITH_CLIENT_KEY and TRILITH_ALLOW_PLAIN_TOKEN. `timeout` limits each request with all its
+    retries, in seconds.
     """
     return Client(
-        make_settings(endpoints, token, token_file, ca, client_cert, client_key, timeout, routing)
+        make_settings(
+            endpoints,
+            token,
+            token_file,
+            ca,
+            client_cert,
+            client_key,
+            timeout,
+            routing,
+            allow_plain_token,
+        )
     )

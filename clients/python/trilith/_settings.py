@@ -19,6 +19,7 @@ _ENDPOINT = re.compile(
     r"(?:(https?)://)?(.*?)(?::0*(\d+))?/?", re.ASCII | re.IGNORECASE | re.DOTALL
 )
 _DEFAULT_PORTS = {"http": "80", "https": "443"}
+_BOOLEANS = {"yes": True, "true": True, "1": True, "no": False, "false": False, "0": False}
 
 
 @dataclass(frozen=True)
@@ -57,6 +58,36 @@ def _origin_of(endpoint: str, default_scheme: str) -> str:
     return f"{scheme or default_scheme}://{address}"
 
 
+def _is_loopback(origin: str) -> bool:
+    """Returns whether the host is a loopback address. No name is resolved, because the result could
+    change."""
+    host = origin.partition("://")[2].rpartition(":")[0].strip("[]")
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host.lower() == "localhost"
+    return address.is_loopback if address.version == 4 else address == ipaddress.ip_address("::1")
+
+
+def _allows_plain_token(option: bool | None) -> bool:
+    if option is None:
+        if (text := _variable("TRILITH_ALLOW_PLAIN_TOKEN") or "no") not in _BOOLEANS:
+            raise ValueError("TRILITH_ALLOW_PLAIN_TOKEN must be yes, true, 1, no, false or 0")
+        return _BOOLEANS[text]
+    if not isinstance(option, bool):
+        raise TypeError("allow_plain_token must be True or False")
+    return option
+
+
+def _check_token_is_protected(origins: list[str]) -> None:
+    for origin in origins:
+        if origin.startswith("http:") and not _is_loopback(origin):
+            raise ValueError(
+                f"the token would be sent to {origin} in plain text; use https://, or allow that "
+                "with allow_plain_token=True or TRILITH_ALLOW_PLAIN_TOKEN=yes"
+            )
+
+
 def make_settings(
     endpoints: str | Sequence[str] | None,
     token: str | None,
@@ -66,6 +97,7 @@ def make_settings(
     key: Path | None,
     timeout: float,
     routing: bool,
+    allow_plain_token: bool | None,
 ) -> Settings:
     if token is None and token_file is None and cert is None:
         cert, key = _variable("TRILITH_CLIENT_CERT"), key or _variable("TRILITH_CLIENT_KEY")
@@ -95,6 +127,8 @@ def make_settings(
     has_tls = [origin.startswith("https:") for origin in origins]
     if needs_tls and not any(has_tls):
         raise ValueError("ca and client_cert need TLS, but all endpoints begin with http://")
+    if not _allows_plain_token(allow_plain_token) and has_token:
+        _check_token_is_protected(origins)
     # The paths must stay valid if the program changes its directory.
     files = Files(
         *(

@@ -17,9 +17,8 @@ from ._runtime import Resource, pauses
 from ._store import Scan
 from ._transport import Request, Transport
 
-SILENCE_SECONDS = 40.0  # more than the longest interval between two lines from a healthy node
-PROGRESS_SILENCE_SECONDS = 6.0  # the same limit for a node that has confirmed the shorter interval
-_PROGRESS_HEADER, _PROGRESS_INTERVAL = "Trilith-Progress-Interval", "2"
+SILENCE_SECONDS = 6.0  # the time without a line after which a watch leaves its node
+_PROGRESS_SECONDS = 2  # the longest interval between two lines from a healthy node
 _RELOAD_PAUSE_SECONDS = 0.5
 
 _Line: TypeAlias = tuple[str, list[Change]]
@@ -75,7 +74,7 @@ class Watch(Resource, AsyncIterator[Change]):
         **parameters: Value | None,
     ) -> None:
         self._transport, self._parameters = transport, parameters
-        self._silence = self._silence_max = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
+        self._silence = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
         self._before_line = self._after_line = since
         # the remainder of the latest line
         self._unread: collections.deque[Change] = collections.deque()
@@ -121,14 +120,10 @@ class Watch(Resource, AsyncIterator[Change]):
                 "GET",
                 url,
                 lambda response: (_decode_line(response.body), response),
-                headers={_PROGRESS_HEADER: _PROGRESS_INTERVAL},
+                headers={"Trilith-Progress-Interval": str(_PROGRESS_SECONDS)},
             )
         )
         self._connection = connection = response.connection
-        is_confirmed = response.headers.get(_PROGRESS_HEADER) == _PROGRESS_INTERVAL
-        self._silence = min(
-            self._silence_max, PROGRESS_SILENCE_SECONDS if is_confirmed else SILENCE_SECONDS
-        )
         # A loop over the watch may end with `break`, after which nobody can call close().
         self._discard_connection = weakref.finalize(
             self, _discard_soon, asyncio.get_running_loop(), self._transport.pool, connection
