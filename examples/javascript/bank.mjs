@@ -18,7 +18,7 @@ for await (const line of createInterface(process.stdin)) {
     }));
   } else if (line === "total") {
     let total = 0n;
-    for await (const { value } of db.scan({ prefix: "bank/", at: await db.checkpoint() })) total += BigInt(`${value}`);
+    for await (const { value } of db.scan({ prefix: "bank/" })) total += BigInt(`${value}`);
     console.log(`${total}`);
   } else {
     throw new Error("expected `FROM TO AMOUNT` or `total`");

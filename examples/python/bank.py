@@ -24,7 +24,7 @@ with trilith.connect(timeout=60) as db:
                 print("moved" if has_moved else "refused", flush=True)
             case ["total"]:
                 print(
-                    sum(int(item.value) for item in db.scan(prefix="bank/", at=db.checkpoint())),
+                    sum(int(item.value) for item in db.scan(prefix="bank/")),
                     flush=True,
                 )
             case _:

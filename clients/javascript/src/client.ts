@@ -1,8 +1,9 @@
 // The operations of the data API.
 
 import { createXXHash128 } from "hash-wasm";
+import type { Cluster, Scope } from "./cluster.js";
 import {
-  checkOptions, decodeBytes, decodeItem, decodeTxn, decodeWritten, encodeTxn, type JsonItem, keyPath, leaseId,
+  checkOptions, decodeTxn, decodeWritten, encodeTxn, type JsonItem, keyPath, leaseId,
   parseEtag, parseJson, type Query, toBytes, toInteger, toKey, withQuery,
 } from "./encoding.js";
 import { ConflictError, errorOf, ignore } from "./errors.js";
@@ -10,6 +11,7 @@ import { Lease, Lock } from "./leases.js";
 import { Mirror } from "./mirror.js";
 import type { Response } from "./pool.js";
 import { Waiter } from "./queue.js";
+import { readPage, scanRange } from "./scan.js";
 import { type ConnectOptions, loadSettings } from "./settings.js";
 import { timeoutError, Transaction } from "./transaction.js";
 import { type Call, pause, Transport } from "./transport.js";
@@ -19,7 +21,6 @@ import type {
 } from "./types.js";
 import { Watch } from "./watch.js";
 
-const PAGE_ITEMS_MAX = 1000;
 const CONFLICTS_MAX = 100;
 const CONFLICT_PAUSE_MS_MAX = 250;
 
@@ -59,12 +60,6 @@ function readRevision({ body }: Response): bigint {
   return BigInt(parseJson<JsonItem>(body).revision);
 }
 
-function readPage({ body }: Response): { items: Item[]; count: number; next?: Buffer } {
-  const json = parseJson<{ items?: JsonItem[]; count: number; next: string | null; next_encoding?: string }>(body);
-  const next = json.next === null ? undefined : decodeBytes(json.next, json.next_encoding);
-  return { items: json.items?.map((item) => decodeItem(item)) ?? [], count: json.count, next };
-}
-
 /**
  * Returns a client for a cluster. The endpoints are addresses of nodes or of a balancer, as an array or separated by
  * commas; by default `TRILITH_ENDPOINTS`. Connections are opened when they are needed.
@@ -76,10 +71,35 @@ export async function connect(endpoints?: string | readonly string[], options: C
 /** A client for one cluster. Any number of calls may be in progress at once. */
 export class Client implements Disposable {
   readonly #transport: Transport;
+  readonly #scope: Scope;
 
   /** @internal */
-  constructor(transport: Transport) {
+  constructor(transport: Transport, scope: Scope = {}) {
     this.#transport = transport;
+    this.#scope = scope;
+  }
+
+  /** @internal The cluster for which calls are meant. */
+  get cluster(): Cluster {
+    return this.#scope.cluster ?? this.#transport.cluster;
+  }
+
+  /** @internal Returns a client whose calls fail once the present cluster is replaced, for a series of related calls. */
+  bound(isBackground = this.#scope.isBackground): Client {
+    return new Client(this.#transport, { cluster: this.cluster, isBackground });
+  }
+
+  /** @internal Executes a call in the scope of this client. */
+  call<T>(call: Call, decode: (response: Response) => T): Promise<T> {
+    return this.#transport.call({ ...call, ...this.#scope }, decode);
+  }
+
+  /** @internal Returns whether the cluster has shards. The result is cached. */
+  async hasShards(signal?: AbortSignal): Promise<boolean> {
+    return (this.cluster.hasShards ??= await this.call(
+      { method: "GET", path: "/v1/tablets", signal },
+      ({ body }) => parseJson<{ tablets: unknown[] }>(body).tablets.length > 0,
+    ));
   }
 
   /** Ends all calls, watches and renewals, and closes all connections. Locks and leases are left to expire. */
@@ -105,7 +125,7 @@ export class Client implements Disposable {
     const bytes = toKey(key);
     const path = keyPath(bytes, { at, consistency });
     const call: Call = { method: "GET", path, key: consistency === "local" ? undefined : bytes, signal };
-    return this.#transport.call(call, (response) => {
+    return this.call(call, (response) => {
       const ttl = response.header("trilith-ttl");
       return {
         key: bytes,
@@ -122,20 +142,20 @@ export class Client implements Disposable {
   async put(key: Key, value: Value, options: ConditionOptions & PutOptions = {}): Promise<Written> {
     checkOptions(options, PUT_OPTIONS);
     const call = writeCall("PUT", key, { keep_expiry: options.keepExpiry }, options, toBytes(value));
-    return this.#transport.call(call, readWritten);
+    return this.call(call, readWritten);
   }
 
   /** Appends bytes to the value, or an element to a JSON array if `contentType` is `application/json`. */
   async append(key: Key, value: Value, options: ConditionOptions & ValueOptions = {}): Promise<Written> {
     checkOptions(options, APPEND_OPTIONS);
-    return this.#transport.call(writeCall("POST", key, { op: "append" }, options, toBytes(value)), readWritten);
+    return this.call(writeCall("POST", key, { op: "append" }, options, toBytes(value)), readWritten);
   }
 
   /** Adds to an integer value, and returns the sum. A key that does not exist counts as 0. */
   async incr(key: Key, by: Integer = 1, options: ConditionOptions & Expiry = {}): Promise<bigint> {
     checkOptions(options, INCR_OPTIONS);
     const call = writeCall("POST", key, { op: "incr", by: toInteger(by) }, options);
-    return this.#transport.call(call, ({ body }) => BigInt(parseJson<{ value: string }>(body).value));
+    return this.call(call, ({ body }) => BigInt(parseJson<{ value: string }>(body).value));
   }
 
   /** Makes the key expire after a number of seconds or with a lease, and returns whether the key exists. */
@@ -153,40 +173,35 @@ export class Client implements Disposable {
   }
 
   async #writeIfFound(call: Call): Promise<boolean> {
-    return (await this.#transport.call(call, readRevision).catch(ignore("not_found"))) !== undefined;
+    return (await this.call(call, readRevision).catch(ignore("not_found"))) !== undefined;
   }
 
   // ---- ranges ----
 
-  /** Yields the items of a range in the order of their keys, and reads each page when it is needed. */
+  /**
+   * Yields the items of a range in the order of their keys, and reads each page when it is needed. All items come from
+   * one moment, except with local consistency or `independentPages`.
+   */
   async *scan(options: ScanOptions = {}): AsyncGenerator<Item, void> {
-    checkOptions(options, [...RANGE, "delimiter", "limit", "reverse", "keysOnly", ...READ_OPTIONS]);
-    const { signal, limit = Infinity, keysOnly, ...rest } = options;
-    yield* this.scanQuery({ ...rest, keys_only: keysOnly, content_types: true }, limit, signal);
-  }
-
-  /** @internal Yields the items of a scan with these parameters of the HTTP API. */
-  async *scanQuery(query: Query, limit: number, signal?: AbortSignal): AsyncGenerator<Item, void> {
-    let after: Buffer | undefined;
-    for (let left = limit; left !== 0; ) {
-      const path = withQuery("/v1/kv", { ...query, after, limit: Math.min(left, PAGE_ITEMS_MAX) });
-      const page = await this.#transport.call({ method: "GET", path, signal }, readPage);
-      yield* page.items;
-      if (!page.next) return;
-      left -= page.items.length;
-      after = page.next;
-    }
+    checkOptions(options, [...RANGE, "delimiter", "limit", "reverse", "keysOnly", "independentPages", ...READ_OPTIONS]);
+    const { signal, limit = Infinity, keysOnly, independentPages, consistency, ...rest } = options;
+    const isIndependent = Boolean(independentPages) || consistency === "local";
+    // A read at a position takes no consistency level, and the default needs no parameter.
+    const level = consistency === "linearizable" ? undefined : consistency;
+    const query = { ...rest, consistency: level, keys_only: keysOnly, content_types: true };
+    yield* scanRange(this.bound(), query, limit, isIndependent, signal);
   }
 
   /** Returns the number of keys in a range. */
   async count(options: Range & ReadOptions = {}): Promise<number> {
     checkOptions(options, [...RANGE, ...READ_OPTIONS]);
     const { signal, ...query } = options;
+    const client = this.bound();
     let count = 0;
     let after: Buffer | undefined;
     do {
       const path = withQuery("/v1/kv", { ...query, after, count_only: true });
-      const page = await this.#transport.call({ method: "GET", path, signal, isSlow: true }, readPage);
+      const page = await client.call({ method: "GET", path, signal, isSlow: true }, readPage);
       count += page.count;
       after = page.next;
     } while (after);
@@ -201,7 +216,7 @@ export class Client implements Disposable {
       throw errorOf("bad_request", "a prefix, start or end must not be empty");
     }
     const call: Call = { method: "DELETE", path: withQuery("/v1/kv", query), signal, isWrite: true, isSlow: true };
-    return this.#transport.call(call, ({ body }) => Number(toInteger(parseJson<{ deleted: number }>(body).deleted)));
+    return this.call(call, ({ body }) => Number(toInteger(parseJson<{ deleted: number }>(body).deleted)));
   }
 
   /** Returns the position of a consistent state of the whole cluster, for use as `at` or `since`. */
@@ -209,7 +224,17 @@ export class Client implements Disposable {
     checkOptions(options, ["signal"]);
     const headers = { "trilith-tie-positions": "true" };
     const call: Call = { method: "POST", path: "/v1/checkpoints", headers, signal: options.signal };
-    return this.#transport.call(call, ({ body }) => parseJson<{ position: string }>(body).position.toString());
+    const { cluster } = this;
+    const position = await this.call(call, ({ body }) => parseJson<{ position: string }>(body).position.toString());
+    cluster.hasShards = position.includes("."); // Only a position with shards has several parts.
+    return position;
+  }
+
+  /** @internal Returns a checkpoint that is requested after this call has begun. Callers share one request at a time. */
+  async sharedCheckpoint(): Promise<string> {
+    const { cluster } = this;
+    await cluster.checkpoint?.catch(() => {});
+    return (cluster.checkpoint ??= this.checkpoint().finally(() => (cluster.checkpoint = undefined)));
   }
 
   // ---- transactions ----
@@ -219,7 +244,7 @@ export class Client implements Disposable {
     checkOptions(options, ["signal"]);
     const body = encodeTxn(txn);
     const operations = [...(txn.then ?? []), ...(txn.else ?? [])];
-    return this.#transport.call({
+    return this.call({
       method: "POST",
       path: "/v1/txn",
       headers: { "content-type": "application/json" },
@@ -234,8 +259,9 @@ export class Client implements Disposable {
   async transact<T>(body: (transaction: Transaction) => T | Promise<T>, options: TransactOptions = {}): Promise<T> {
     checkOptions(options, ["lock", "signal"]);
     const deadline = performance.now() + this.#transport.timeoutMs;
+    const client = this.bound();
     for (let count = 1; count <= CONFLICTS_MAX; count++) {
-      const committed = await new Transaction(this, this.#transport, deadline, options).attempt(body);
+      const committed = await new Transaction(client, this.#transport, deadline, options).attempt(body);
       if (committed) return committed.result;
       if (performance.now() >= deadline) throw timeoutError();
       await pause(Math.random() * Math.min(2 ** count, CONFLICT_PAUSE_MS_MAX), this.#transport.closed);
@@ -248,13 +274,18 @@ export class Client implements Disposable {
   /** Opens a watch. Without `since`, it has every change that is made after the promise is fulfilled. */
   async watch(options: WatchOptions = {}): Promise<Watch> {
     checkOptions(options, ["key", ...RANGE, "since", "previous", "keysOnly", "signal"]);
-    return new Watch(this.#transport, options).open();
+    return new Watch(this.#transport, options, { ...this.#scope, cluster: this.cluster }).open();
   }
 
   /** Loads a copy of a range that stays current until it is closed. */
   async mirror(range: Range = {}): Promise<Mirror> {
     checkOptions(range, RANGE);
-    return new Mirror(this, range).open();
+    const scope = { cluster: this.cluster };
+    this.#transport.checkScope(scope);
+    return new Mirror(this, this.#transport.hasher, range).open().catch((error) => {
+      this.#transport.checkScope(scope); // The application has then been told of a change during the first load.
+      throw error;
+    });
   }
 
   // ---- leases and locks ----
@@ -262,19 +293,19 @@ export class Client implements Disposable {
   /** Grants a lease that renews itself until it is revoked. */
   async lease(options: LeaseOptions = {}): Promise<Lease> {
     checkOptions(options, ["ttl", "tag", "signal"]);
-    return Lease.grant(this.#transport, options);
+    return Lease.grant(this.#transport, this.cluster, options);
   }
 
   /** Acquires the lock if it is free, and otherwise returns undefined. */
   async tryLock(key: Key, options: LockOptions = {}): Promise<Lock | undefined> {
     checkOptions(options, ["ttl", "signal"]);
-    return Lock.acquire(this.#transport, toKey(key), options);
+    return Lock.acquire(this.#transport, this.cluster, toKey(key), options);
   }
 
   /** Waits for the lock in the order of arrival, also through outages, and acquires it. */
   async lock(key: Key, options: LockOptions = {}): Promise<Lock> {
     checkOptions(options, ["ttl", "signal"]);
-    return new Waiter(this, this.#transport, toKey(key), options).acquire();
+    return new Waiter(this.bound(), this.#transport, toKey(key), options).acquire();
   }
 
   /** Runs the function under the lock, and returns its result. Throws a LostError if the lock was lost meanwhile. */

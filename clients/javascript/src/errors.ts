@@ -32,6 +32,9 @@ export class ConditionFailedError extends TrilithError {
 /** The cluster does not have the changes after a position. */
 export class CompactedError extends TrilithError {}
 
+/** The endpoints lead to another cluster than before, or a position belongs to another cluster. */
+export class ClusterChangedError extends CompactedError {}
+
 /** Every attempt of `transact` has conflicted with another write. */
 export class ConflictError extends TrilithError {}
 
@@ -48,7 +51,7 @@ const CLASSES = new Map<string, typeof TrilithError>([
   ["tls_failed", AccessError],
   ["condition_failed", ConditionFailedError],
   ["compacted", CompactedError],
-  ["wrong_cluster", CompactedError],
+  ["wrong_cluster", ClusterChangedError],
   ["position_ahead", CompactedError],
   ["no_lease", LostError],
 ]);
@@ -62,6 +65,11 @@ export function errorOf(code: string, message: string, outcome?: Outcome, revisi
 
 export function hasCode(error: unknown, ...codes: string[]): boolean {
   return error instanceof TrilithError && codes.includes(error.code);
+}
+
+/** Returns whether a position is unusable although the cluster is still the same. */
+export function hasLostPosition(error: unknown): boolean {
+  return error instanceof CompactedError && !(error instanceof ClusterChangedError);
 }
 
 /** Returns whether the error may end with time. After a success, TLS may fail at one node while the others are down. */

@@ -2,8 +2,8 @@
 
 export { type Client, connect } from "./client.js";
 export {
-  AccessError, ClosedError, CompactedError, ConditionFailedError, ConflictError, LostError, type Outcome,
-  TrilithError, UnavailableError,
+  AccessError, ClosedError, ClusterChangedError, CompactedError, ConditionFailedError, ConflictError, LostError,
+  type Outcome, TrilithError, UnavailableError,
 } from "./errors.js";
 export type { Lease, Lock } from "./leases.js";
 export type { Mirror } from "./mirror.js";

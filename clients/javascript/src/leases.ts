@@ -4,6 +4,7 @@
 // from the beginning of its last successful call, on the monotonic clock.
 
 import { hostname } from "node:os";
+import type { Cluster } from "./cluster.js";
 import { keyPath, parseEtag, parseJson, toBytes, withQuery } from "./encoding.js";
 import { ClosedError, hasCode, ignore, LostError } from "./errors.js";
 import { tabletOf } from "./routes.js";
@@ -31,12 +32,12 @@ export function lockValue(): Buffer {
 
 /** @internal Grants a lease that does not renew itself, and returns its id and its tablet. */
 export async function grantLease(
-  transport: Transport, { ttl = DEFAULT_TTL, tag, signal }: LeaseOptions,
+  transport: Transport, cluster: Cluster, { ttl = DEFAULT_TTL, tag, signal }: LeaseOptions,
 ): Promise<{ id: string; tablet: number }> {
   const path = withQuery("/v1/leases", { ttl, tag });
   const tablet = tag === undefined ? 0 : tabletOf(transport.hasher, toBytes(tag));
   return transport.call(
-    { method: "POST", path, isWrite: true, urgentTtl: ttl, tablet, signal },
+    { method: "POST", path, isWrite: true, urgentTtl: ttl, tablet, cluster, signal },
     ({ body }) => ({ id: BigInt(parseJson<{ lease: string }>(body).lease).toString(), tablet }),
   );
 }
@@ -47,18 +48,22 @@ abstract class Renewable {
   readonly #renewal: Call;
   readonly #ending = new AbortController();
   readonly #onClose = () => this.#end(this.#transport.closed.reason);
+  readonly #onReplaced = () => this.#lose("belongs to a cluster that was replaced");
   #renewedAt = 0;
   #timer?: NodeJS.Timeout;
   #isDeleted = false;
+  /** @internal */
+  readonly cluster: Cluster;
   /** The time to live in seconds. */
   readonly ttl: number;
   /** A signal that is aborted at the end. Its reason is a LostError, or a ClosedError after a deliberate end. */
   readonly signal: AbortSignal = this.#ending.signal;
 
   /** @internal */
-  constructor(transport: Transport, private readonly name: string, ttl: number, renewal: Call) {
+  constructor(transport: Transport, cluster: Cluster, private readonly name: string, ttl: number, renewal: Call) {
     this.#transport = transport;
-    this.#renewal = { ...renewal, urgentTtl: ttl, signal: this.signal };
+    this.#renewal = { ...renewal, urgentTtl: ttl, cluster, isBackground: true, signal: this.signal };
+    this.cluster = cluster;
     this.ttl = ttl;
   }
 
@@ -73,10 +78,13 @@ abstract class Renewable {
     this.#renewedAt = sentAt;
     if (this.#ageMs() > (this.ttl * 1000) / 3) {
       this.#renewedAt = performance.now();
-      if (!(await this.#transport.call(this.#renewal, () => true).catch(ignore(...ENDED)))) return false;
+      const call = { ...this.#renewal, isBackground: false };
+      if (!(await this.#transport.call(call, () => true).catch(ignore(...ENDED)))) return false;
     }
     this.#transport.checkActive();
+    this.#transport.checkScope({ cluster: this.cluster });
     this.#transport.closed.addEventListener("abort", this.#onClose);
+    this.cluster.replaced.addEventListener("abort", this.#onReplaced);
     void this.#keepRenewing();
     return this.held;
   }
@@ -91,6 +99,7 @@ abstract class Renewable {
     try {
       return await this.#transport.call(call, () => wasHeld);
     } catch (error) {
+      if (this.cluster.replaced.aborted) return false;
       if (wasHeld && !hasCode(error, ...ENDED)) throw error;
       // An expiry during a slow deletion is no loss, because the holder had finished.
       return wasHeld && this.#ageMs() >= this.ttl * 1000;
@@ -128,22 +137,24 @@ abstract class Renewable {
   #end(reason: unknown): void {
     clearTimeout(this.#timer);
     this.#transport.closed.removeEventListener("abort", this.#onClose);
+    this.cluster.replaced.removeEventListener("abort", this.#onReplaced);
     this.#ending.abort(reason);
   }
 }
 
 /** A lease that renews itself. Its keys are deleted when it ends. */
 export class Lease extends Renewable implements AsyncDisposable {
-  private constructor(transport: Transport, readonly id: string, ttl: number, tablet: number) {
-    super(transport, `the lease ${id}`, ttl, { method: "POST", path: `/v1/leases/${id}`, tablet });
+  private constructor(transport: Transport, cluster: Cluster, readonly id: string, ttl: number, tablet: number) {
+    super(transport, cluster, `the lease ${id}`, ttl, { method: "POST", path: `/v1/leases/${id}`, tablet });
   }
 
   /** @internal */
-  static async grant(transport: Transport, { ttl = DEFAULT_TTL, tag, signal }: LeaseOptions): Promise<Lease> {
+  static async grant(transport: Transport, cluster: Cluster, options: LeaseOptions): Promise<Lease> {
+    const { ttl = DEFAULT_TTL } = options;
     checkTtl(ttl);
     const sentAt = performance.now();
-    const { id, tablet } = await grantLease(transport, { ttl, tag, signal });
-    const lease = new Lease(transport, id, ttl, tablet);
+    const { id, tablet } = await grantLease(transport, cluster, options);
+    const lease = new Lease(transport, cluster, id, ttl, tablet);
     if (!(await lease.start(sentAt))) throw new LostError("lost", "granting the lease took longer than its TTL");
     return lease;
   }
@@ -162,6 +173,7 @@ export class Lease extends Renewable implements AsyncDisposable {
 export class Lock extends Renewable implements AsyncDisposable {
   private constructor(
     transport: Transport,
+    cluster: Cluster,
     readonly key: Buffer,
     /** The fencing token, which rises with each holder. It is the revision of the lock's key. */
     readonly fence: bigint,
@@ -169,12 +181,13 @@ export class Lock extends Renewable implements AsyncDisposable {
   ) {
     const path = keyPath(key, { op: "touch", ttl });
     const tablet = tabletOf(transport.hasher, key);
-    super(transport, `the lock ${key}`, ttl, { method: "POST", path, tablet, headers: { "if-match": `"${fence}"` } });
+    const headers = { "if-match": `"${fence}"` };
+    super(transport, cluster, `the lock ${key}`, ttl, { method: "POST", path, tablet, headers });
   }
 
   /** @internal Makes one attempt to acquire the lock. `onCreated` is called once the key exists. */
   static async acquire(
-    transport: Transport, key: Buffer, options: LockOptions, value = lockValue(), onCreated?: () => void,
+    transport: Transport, cluster: Cluster, key: Buffer, options: LockOptions, value = lockValue(), onCreated?: () => void,
   ): Promise<Lock | undefined> {
     const { ttl = DEFAULT_TTL, signal } = options;
     checkTtl(ttl);
@@ -187,17 +200,20 @@ export class Lock extends Renewable implements AsyncDisposable {
       isWrite: true,
       urgentTtl: ttl,
       tablet: tabletOf(transport.hasher, key),
+      cluster,
       signal,
     }, (response) => parseEtag(response.header("etag"))).catch(ignore("condition_failed"));
     if (fence === undefined) return undefined;
     onCreated?.();
-    const lock = new Lock(transport, key, fence, ttl);
+    const lock = new Lock(transport, cluster, key, fence, ttl);
     return (await lock.start(sentAt)) ? lock : undefined;
   }
 
   /** @internal Renews and returns a lock that an attempt with an unknown outcome has acquired, unless it has ended. */
-  static async adopt(transport: Transport, key: Buffer, fence: bigint, ttl: number): Promise<Lock | undefined> {
-    const lock = new Lock(transport, key, fence, ttl);
+  static async adopt(
+    transport: Transport, cluster: Cluster, key: Buffer, fence: bigint, ttl: number,
+  ): Promise<Lock | undefined> {
+    const lock = new Lock(transport, cluster, key, fence, ttl);
     return (await lock.start(-Infinity)) ? lock : undefined;
   }
 

@@ -1,12 +1,15 @@
-// Keeps a local copy of a range: scans the range at the position of a new watch, and then applies the watch's changes.
+// Keeps a local copy of a range: scans the range at a consistent position, and then applies the batches of a feed.
 //
 // If the history loses that position during the scan, the mirror buffers a watch and scans the present. The pages then
-// come from different moments, and the buffered changes make them consistent once the watch has passed them all.
+// come from different moments, and the changes up to a later checkpoint make them consistent.
 
 import { EventEmitter, once } from "node:events";
+import type { IHasher } from "hash-wasm";
 import type { Client } from "./client.js";
-import { keyId } from "./encoding.js";
-import { ClosedError, CompactedError, errorOf, ignore, isOutage } from "./errors.js";
+import { keyId, toBytes } from "./encoding.js";
+import { ClosedError, CompactedError, ignore, isOutage } from "./errors.js";
+import { Feed } from "./feed.js";
+import { tagOf } from "./routes.js";
 import { pause } from "./transport.js";
 import type { Change, Key, Range } from "./types.js";
 import type { Watch } from "./watch.js";
@@ -14,19 +17,6 @@ import type { Watch } from "./watch.js";
 const RELOAD_PAUSE_MS = 200;
 
 type Values = Map<string, Buffer>;
-
-function parsePosition(position: string): { revisions: bigint[]; cluster?: string } {
-  const [, revisions, cluster] = /^(\d{1,20}(?:\.\d{1,20})*)(@.*)?$/.exec(position) ?? [];
-  if (!revisions) throw errorOf("bad_response", "the position of a watch has an unknown form");
-  return { revisions: revisions.split(".").map(BigInt), cluster };
-}
-
-/** @internal Returns whether the position is in the cluster of the goal, and at or after the goal in every tablet. */
-export function hasReached(position: string, goal: string): boolean {
-  const [own, other] = [parsePosition(position), parsePosition(goal)];
-  if (own.cluster !== other.cluster || own.revisions.length !== other.revisions.length) return false;
-  return own.revisions.every((revision, i) => revision >= other.revisions[i]!);
-}
 
 function apply(values: Values, changes: Iterable<Change>): void {
   for (const change of changes) {
@@ -38,6 +28,7 @@ function apply(values: Values, changes: Iterable<Change>): void {
 /** A copy of a range that stays current. After a permanent error, such as a removed token, reads throw that error. */
 export class Mirror implements Iterable<[Buffer, Buffer]>, Disposable {
   readonly #client: Client;
+  readonly #hasher: IHasher;
   readonly #range: Range;
   readonly #ending = new AbortController();
   readonly #events = new EventEmitter().setMaxListeners(0);
@@ -47,8 +38,9 @@ export class Mirror implements Iterable<[Buffer, Buffer]>, Disposable {
   #watch?: Watch;
 
   /** @internal */
-  constructor(client: Client, range: Range) {
+  constructor(client: Client, hasher: IHasher, range: Range) {
     this.#client = client;
+    this.#hasher = hasher;
     this.#range = { ...range };
   }
 
@@ -113,77 +105,45 @@ export class Mirror implements Iterable<[Buffer, Buffer]>, Disposable {
     this.#events.emit("update");
   }
 
-  #publish(values: Values, watch: Watch): void {
-    this.#values = values;
-    this.#watch = watch;
-    this.#notify();
-  }
-
-  #update(changes: Change[]): void {
-    apply(this.#values, changes);
-    if (changes.length > 0) this.#notify();
-  }
-
-  #openWatch(): Promise<Watch> {
-    return this.#client.watch({ ...this.#range, signal: this.#ending.signal });
-  }
-
-  async #scan(at: string | undefined, signal: AbortSignal): Promise<Values> {
+  async #scan({ client }: Feed, at?: string): Promise<Values> {
     const values: Values = new Map();
-    for await (const { key, value } of this.#client.scan({ ...this.#range, at, signal })) values.set(keyId(key), value);
+    const items = client.scan({ ...this.#range, at, independentPages: true, signal: this.#ending.signal });
+    for await (const { key, value } of items) values.set(keyId(key), value);
     return values;
   }
 
-  /** Loads the range at a position, and follows it until an error. Returns if the history is too short for the scan. */
-  async #followFromPosition(): Promise<void> {
-    const watch = await this.#openWatch();
-    try {
-      const values = await this.#scan(watch.position, this.#ending.signal).catch(ignore("compacted"));
-      if (!values) return;
-      this.#publish(values, watch);
-      for await (const { changes } of watch.batches) this.#update(changes);
-    } finally {
-      watch.close();
-    }
+  /**
+   * Returns a consistent state of the range, or undefined if the history is too short for the scan. If that state is later
+   * than the watch's position, the first batch repeats some changes, which does no harm.
+   */
+  async #scanAtPosition(feed: Feed): Promise<Values | undefined> {
+    const at = feed.spansTablets ? await feed.client.sharedCheckpoint() : feed.watch.position;
+    return this.#scan(feed, at).catch(ignore("compacted"));
   }
 
-  /** Loads the range without depending on the history, and follows it until an error. */
-  async #followFromPresent(): Promise<void> {
-    const watch = await this.#openWatch();
-    const stopping = new AbortController();
-    const latest = new Map<string, Change>();
-    let { position } = watch;
-    let scanned: { values: Values; goal: string } | undefined;
+  /** Returns a consistent state of the range without depending on the history. */
+  async #scanPresent(feed: Feed): Promise<Values> {
+    const values = await feed.readDuring(this.#scan(feed));
+    apply(values, await feed.batchUntilNow());
+    return values;
+  }
 
-    const publishIfReached = () => {
-      if (!scanned || stopping.signal.aborted || !hasReached(position, scanned.goal)) return;
-      apply(scanned.values, latest.values());
-      latest.clear();
-      this.#publish(scanned.values, watch);
-    };
-    const scan = async () => {
-      const values = await this.#scan(undefined, stopping.signal);
-      // With shards a page does not name its revisions, but a new watch begins at or after them.
-      const later = await this.#openWatch();
-      later.close();
-      scanned = { values, goal: later.position };
-      publishIfReached();
-    };
-    const read = async () => {
-      for await (const batch of watch.batches) {
-        if (this.#watch === watch) {
-          this.#update(batch.changes);
-        } else {
-          for (const change of batch.changes) latest.set(keyId(change.key), change);
-          position = batch.position;
-          publishIfReached();
-        }
-      }
-    };
+  /** Loads the range, and follows it until an error. Returns if the scan has no result. */
+  async #loadAndFollow(scan: (feed: Feed) => Promise<Values | undefined>): Promise<void> {
+    const client = this.#client.bound(true);
+    const watch = await client.watch({ ...this.#range, signal: this.#ending.signal });
     try {
-      await Promise.all([scan(), read()]);
+      const isTagged = tagOf(toBytes(this.#range.prefix ?? "")) !== undefined; // All keys are then in one tablet.
+      const feed = new Feed(client, this.#hasher, watch, isTagged);
+      const values = await scan(feed);
+      if (!values) return;
+      this.#values = values;
+      this.#watch = watch;
+      for (;;) {
+        this.#notify();
+        apply(values, await feed.nextBatch());
+      }
     } finally {
-      stopping.abort();
       watch.close();
     }
   }
@@ -191,8 +151,8 @@ export class Mirror implements Iterable<[Buffer, Buffer]>, Disposable {
   async #follow(): Promise<never> {
     for (;;) {
       try {
-        await this.#followFromPosition();
-        await this.#followFromPresent();
+        await this.#loadAndFollow((feed) => this.#scanAtPosition(feed));
+        await this.#loadAndFollow((feed) => this.#scanPresent(feed));
       } catch (error) {
         if (!this.#watch || !(error instanceof CompactedError || isOutage(error, true))) throw error;
       }

@@ -4,9 +4,10 @@
 
 import type { IHasher } from "hash-wasm";
 import type { Client } from "./client.js";
-import { CompactedError, hasCode, ignore, isOutage, LostError, TrilithError } from "./errors.js";
+import { hasCode, hasLostPosition, ignore, isOutage, LostError, TrilithError } from "./errors.js";
 import { checkTtl, DEFAULT_TTL, grantLease, Lock, lockValue } from "./leases.js";
 import { tabletOf, tagOf } from "./routes.js";
+import { scanRange } from "./scan.js";
 import { type Call, pause, type Transport } from "./transport.js";
 import type { LockOptions } from "./types.js";
 import { SILENCE_MS, Watch } from "./watch.js";
@@ -94,7 +95,7 @@ export class Waiter {
         return await step();
       } catch (error) {
         if (error instanceof LostError) await this.#leave();
-        else if (!(isOutage(error, this.#hasReachedCluster) || error instanceof CompactedError)) throw error;
+        else if (!(isOutage(error, this.#hasReachedCluster) || hasLostPosition(error))) throw error;
       }
       await pause(PAUSE_MS, this.transport.closed);
       this.transport.checkActive(this.#signal, this.#pendingValue ? "unknown" : "not_executed");
@@ -108,7 +109,8 @@ export class Waiter {
     const value = earlier ?? lockValue();
     const keepValue = () => (this.#pendingValue = value);
     try {
-      const lock = await Lock.acquire(this.transport, this.key, { ttl: this.#lockTtl, signal }, value, keepValue);
+      const options = { ttl: this.#lockTtl, signal };
+      const lock = await Lock.acquire(this.transport, this.client.cluster, this.key, options, value, keepValue);
       if (lock || !earlier) return lock;
     } catch (error) {
       if (error instanceof TrilithError && error.outcome === "unknown") keepValue();
@@ -116,12 +118,12 @@ export class Waiter {
     }
     const item = await this.client.getItem(this.key, { signal });
     if (!item?.value.equals(value)) return undefined;
-    return Lock.adopt(this.transport, this.key, item.revision, this.#lockTtl);
+    return Lock.adopt(this.transport, this.client.cluster, this.key, item.revision, this.#lockTtl);
   }
 
   /** Locates the queue, and returns whether it is empty. */
   async #arrive(): Promise<boolean> {
-    const hasShards = await this.transport.hasShards(this.#signal);
+    const hasShards = await this.client.hasShards(this.#signal);
     this.#prefix = queuePrefix(this.transport.hasher, this.key, hasShards);
     this.#group = hasShards ? tabletOf(this.transport.hasher, this.key) : undefined;
     const leases = this.#prefix && (await this.#readLeases(this.#prefix).catch(this.#onRefusal));
@@ -137,13 +139,13 @@ export class Waiter {
   /** Continues without order if the cluster does not support this queue, and throws any other error. */
   readonly #onRefusal = (error: unknown): undefined => {
     if (!hasCode(error, "sharded", "no_group", "key_too_long")) throw error;
-    this.transport.forgetShards();
+    this.client.cluster.hasShards = undefined;
     this.#prefix = undefined;
   };
 
   /** Returns the leases of the entries in their order. Other keys do not end with the id of their own lease. */
   async #readLeases(prefix: Buffer): Promise<string[]> {
-    const items = this.client.scanQuery({ prefix, keys_only: true, group: this.#group }, Infinity, this.#signal);
+    const items = scanRange(this.client, { prefix, keys_only: true, group: this.#group }, Infinity, true, this.#signal);
     const entries = [];
     for await (const { key, lease, revision } of items) {
       if (lease && key.equals(concat(prefix, lease))) entries.push({ lease, revision });
@@ -169,7 +171,8 @@ export class Waiter {
   /** Returns true when the key is absent, or false if the waiter's lease expires first. */
   async #waitForDeletion(key: Buffer): Promise<boolean> {
     const signal = this.#signal;
-    const watch = new Watch(this.transport, { key, keysOnly: true, signal }, Math.min(this.#ttl * 1000, SILENCE_MS));
+    const silenceMs = Math.min(this.#ttl * 1000, SILENCE_MS);
+    const watch = new Watch(this.transport, { key, keysOnly: true, signal }, { cluster: this.client.cluster }, silenceMs);
     this.#watch = watch;
     try {
       await watch.open();
@@ -183,8 +186,10 @@ export class Waiter {
 
   async #grant(prefix: Buffer): Promise<Place> {
     const tag = this.#group ? tagOf(prefix) : undefined;
-    const { id, tablet } = await grantLease(this.transport, { ttl: this.#ttl, tag, signal: this.#signal });
-    const renewal: Call = { method: "POST", path: `/v1/leases/${id}`, urgentTtl: this.#ttl, tablet };
+    const { cluster } = this.client;
+    const { id, tablet } = await grantLease(this.transport, cluster, { ttl: this.#ttl, tag, signal: this.#signal });
+    const path = `/v1/leases/${id}`;
+    const renewal: Call = { method: "POST", path, urgentTtl: this.#ttl, tablet, cluster, isBackground: true };
     const leaving = new AbortController();
     void this.#renewUntilExpired(renewal, leaving.signal);
     return { lease: id, renewal, leaving, hasEntry: false };
@@ -198,7 +203,7 @@ export class Waiter {
         await this.transport.call({ ...renewal, signal }, () => {});
         hasFailed = false;
       } catch (error) {
-        if (hasCode(error, "no_lease")) return this.#watch?.close();
+        if (hasCode(error, "no_lease", "wrong_cluster")) return this.#watch?.close();
         hasFailed = true;
       }
     }

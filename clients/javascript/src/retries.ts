@@ -48,6 +48,13 @@ export function classify(result: Response | Breakdown): Failure {
   return { code, message, mayBeExecuted, isRetryable, revision };
 }
 
+/** Returns the failure for a response of another cluster, which refuses only requests that name the client's cluster. */
+export function foreignFailure(response: Response): Failure {
+  const message = `${response.pool.address.name} belongs to another cluster`;
+  const mayBeExecuted = response.status < 300 || classify(response).mayBeExecuted;
+  return { code: "other_cluster", message, mayBeExecuted, isRetryable: true };
+}
+
 /**
  * Returns whether TLS has failed at all endpoints, given the latest error of each. A node that is down may still have a
  * valid certificate, but a name may have addresses that no node uses.

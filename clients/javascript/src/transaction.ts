@@ -6,7 +6,8 @@
 import { setImmediate } from "node:timers/promises";
 import type { Client } from "./client.js";
 import { checkOptions, keyId, toBytes, toInteger, toKey } from "./encoding.js";
-import { ClosedError, CompactedError, ConflictError, errorOf, LostError } from "./errors.js";
+import { ClosedError, ConflictError, errorOf, hasLostPosition, LostError } from "./errors.js";
+import { Lock } from "./leases.js";
 import type { Transport } from "./transport.js";
 import type { Condition, Expiry, Integer, Item, Key, PutOptions, TransactOptions, Value } from "./types.js";
 
@@ -131,7 +132,9 @@ export class Transaction {
   /** @internal Runs the function and commits. Returns undefined after a conflict. */
   async attempt<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<{ result: T } | undefined> {
     const { lock } = this.#options;
-    if (lock && (await this.#read(toKey(lock.key)))?.revision !== toInteger(lock.fence)) {
+    // Another cluster may have given the same revision to another holder.
+    const isVoid = lock instanceof Lock && lock.cluster.replaced.aborted;
+    if (lock && (isVoid || (await this.#read(toKey(lock.key)))?.revision !== toInteger(lock.fence))) {
       throw new LostError("lost", `the lock ${lock.key} is no longer held`);
     }
     let result;
@@ -207,9 +210,8 @@ export class Transaction {
 
   async #begin(): Promise<void> {
     const { signal } = this.#options;
-    if (await this.#transport.hasShards(signal)) return;
+    if (await this.#client.hasShards(signal)) return;
     this.#position = await this.#client.checkpoint({ signal });
-    if (this.#position.includes(".")) this.#transport.forgetShards(); // Only a position with shards has several parts.
   }
 
   async #fetch(key: Buffer): Promise<Item | undefined> {
@@ -218,7 +220,7 @@ export class Transaction {
     try {
       return await this.#client.getItem(key, { at: this.#position, signal });
     } catch (error) {
-      if (!(error instanceof CompactedError)) throw error;
+      if (!hasLostPosition(error)) throw error;
       this.#position = undefined;
       this.#hasLostPosition = true;
       return this.#client.getItem(key, { signal });

@@ -4,13 +4,14 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { IHasher } from "hash-wasm";
 import { type Kind, Latencies, neededMs, overloaded } from "./admission.js";
+import { type Cluster, ClusterTracker, type Scope } from "./cluster.js";
 import type { Credentials } from "./credentials.js";
 import { parseJson } from "./encoding.js";
 import { ClosedError, type Outcome, TrilithError } from "./errors.js";
 import { Name } from "./names.js";
 import { type Breakdown, type Check, Pool, type Request, Response } from "./pool.js";
 import { Renewals } from "./renewals.js";
-import { classify, type Failure, hasTlsFailed, Retries, SESSION_COPIED } from "./retries.js";
+import { classify, type Failure, foreignFailure, hasTlsFailed, Retries, SESSION_COPIED } from "./retries.js";
 import { Routes } from "./routes.js";
 import { Sessions, type WriteId } from "./sessions.js";
 import { type Address, parseAddress, type Settings } from "./settings.js";
@@ -24,7 +25,7 @@ const LEASE_ATTEMPT_MS_MIN = 500;
 /** The statuses of a leader that the endpoints may not share. For example, the leader may not know a new token yet. */
 const DENIALS = [401, 403, 421];
 
-export interface Call extends Request {
+export interface Call extends Request, Scope {
   /** True if the request must take effect at most once. */
   isWrite?: boolean;
   /** True if a healthy node may need its whole request timeout. */
@@ -41,14 +42,17 @@ export interface Call extends Request {
   onTurn?: () => void;
 }
 
+type BoundCall = Call & { cluster: Cluster };
+
 /** Waits for the time, or until the signal is aborted. */
 export async function pause(ms: number, signal: AbortSignal): Promise<void> {
   await sleep(Math.max(ms, 0), undefined, { signal }).catch(() => {});
 }
 
-function withId({ method, path, headers, body, signal }: Request, id: WriteId): Request {
-  headers = { "idempotency-key": id.key, "trilith-sequence": `${id.sequence}`, "trilith-nonce": `${id.nonce}`, ...headers };
-  return { method, path, headers, body, signal };
+/** Returns the request with the headers that name its cluster and identify a write. */
+function withIds(call: BoundCall, id?: WriteId): Request {
+  const ids = id && { "idempotency-key": id.key, "trilith-sequence": `${id.sequence}`, "trilith-nonce": `${id.nonce}` };
+  return { ...call, headers: { ...ids, "trilith-intended-cluster": call.cluster.id, ...call.headers } };
 }
 
 function unresolved({ address }: Pool): Breakdown {
@@ -59,18 +63,31 @@ function clusterIdOf(result: Response | Breakdown): string | undefined {
   return result instanceof Response ? parseJson<{ cluster_id?: string }>(result.body).cluster_id : undefined;
 }
 
+/** Records what an attempt has shown about the leader of the key. `leader` is set if the attempt was routed. */
+function updateRoutes(
+  { routes }: Cluster, key: Buffer, leader: Pool | undefined, response: Response | undefined, began: number,
+): void {
+  if (!routes) return;
+  if (leader) {
+    if (response) routes.recordResponse();
+    else routes.recordBreakdown(leader, began);
+    if (!response || response.status >= 500 || DENIALS.includes(response.status)) routes.forget(key);
+  }
+  const address = response?.header("trilith-leader");
+  if (address) routes.learn(key, address);
+}
+
 export class Transport {
   readonly #closing = new AbortController();
   readonly closed: AbortSignal = this.#closing.signal;
   readonly #names = new Map<Address, Name>();
   readonly #credentials: Credentials;
   readonly #timeoutMs: number;
-  readonly #routes?: Routes;
+  readonly #tracker: ClusterTracker;
   readonly #sessions = new Sessions();
   readonly #waiters = new Set<() => void>();
   readonly #renewals = new Renewals();
   readonly #latencies = new Latencies();
-  #hasShards?: boolean;
   #callsCount = 0;
   /** The endpoint at which calls begin. */
   #current: Pool;
@@ -86,12 +103,17 @@ export class Transport {
     this.#current = this.endpoints[0]!;
     // The address of a leader could be forged without TLS, so a token must not follow it.
     const isTokenSafe = !credentials.authorization || settings.endpoints.every((address) => address.usesTls);
-    if (settings.routing && isTokenSafe) {
-      this.#routes = new Routes(hasher, (name) => {
-        const address = parseAddress(name, credentials.secureContext !== undefined);
-        return address && new Pool(address, undefined, shared, this.#checkCluster);
-      });
-    }
+    const createPool = (name: string) => {
+      const address = parseAddress(name, credentials.secureContext !== undefined);
+      return address && new Pool(address, undefined, shared, this.#checkCluster);
+    };
+    const createRoutes = () => (settings.routing && isTokenSafe ? new Routes(hasher, createPool) : undefined);
+    this.#tracker = new ClusterTracker(createRoutes, () => this.#sessions.abandon());
+  }
+
+  /** The cluster that new calls use. */
+  get cluster(): Cluster {
+    return this.#tracker.current;
   }
 
   /** The pools of all known addresses of the endpoints. */
@@ -112,7 +134,7 @@ export class Transport {
     }
     const attemptMs = this.#attemptMs(call);
     const retries = new Retries(isWrite, this.#timeoutMs, attemptMs, performance.now());
-    const response = await this.#runInTurn(call, retries);
+    const response = await this.#runInTurn({ ...call, cluster: call.cluster ?? this.cluster }, retries);
     try {
       return decode(response);
     } catch (cause) {
@@ -140,17 +162,9 @@ export class Transport {
     return this.#callsCount >= CALLS_MAX;
   }
 
-  /** Returns whether the cluster has shards. The result is cached. */
-  async hasShards(signal?: AbortSignal): Promise<boolean> {
-    return (this.#hasShards ??= await this.call(
-      { method: "GET", path: "/v1/tablets", signal },
-      ({ body }) => parseJson<{ tablets: unknown[] }>(body).tablets.length > 0,
-    ));
-  }
-
-  /** Clears the cached result of `hasShards`, because the cluster may have been replaced. */
-  forgetShards(): void {
-    this.#hasShards = undefined;
+  /** Throws if the cluster of the scope is replaced, or if this is the application's first call since a change. */
+  checkScope(scope: Scope): void {
+    this.#tracker.check(scope);
   }
 
   /** Throws if the client is closed or the signal is aborted. */
@@ -166,7 +180,7 @@ export class Transport {
     return Math.min(ATTEMPT_MS, shareMs, Math.max((urgentTtl * 1000) / 6, LEASE_ATTEMPT_MS_MIN));
   }
 
-  async #runInTurn(call: Call, retries: Retries): Promise<Response> {
+  async #runInTurn(call: BoundCall, retries: Retries): Promise<Response> {
     const { urgentTtl, tablet = 0, expiresAt, signal } = call;
     if (urgentTtl !== undefined) {
       const deadline = expiresAt ?? performance.now() + Math.min(urgentTtl * 1000, this.#timeoutMs);
@@ -183,7 +197,7 @@ export class Transport {
   }
 
   /** Executes a call whose turn has come, and records its latency. Refuses the call if it has waited for too long. */
-  async #begin(call: Call, retries: Retries, kind: Kind, hasWaited: boolean): Promise<Response> {
+  async #begin(call: BoundCall, retries: Retries, kind: Kind, hasWaited: boolean): Promise<Response> {
     if (hasWaited) {
       this.checkActive(call.signal);
       const [now, latencyMs] = [performance.now(), this.#latencies.get(kind)];
@@ -228,7 +242,8 @@ export class Transport {
     return isTlsFailure ? !hasTlsFailed(this.endpoints, codes) : failure.isRetryable;
   }
 
-  async #run(call: Call, retries: Retries): Promise<Response> {
+  async #run(call: BoundCall, retries: Retries): Promise<Response> {
+    const { cluster } = call;
     const codes = new Map<Pool, string>();
     let id: WriteId | undefined;
     let endpoint = this.#current;
@@ -240,26 +255,31 @@ export class Transport {
       }
       if (call.isWrite && retries.outcome === "not_executed") id = await this.#sessions.begin(id);
       this.checkActive(call.signal, retries.outcome);
+      this.#tracker.check(call, retries.outcome);
       endpoint = this.#update(endpoint);
       const began = performance.now();
       this.#credentials.refresh(began);
-      const leader = isFirst && call.key ? this.#routes?.find(call.key, began) : undefined;
+      const leader = isFirst && call.key ? cluster.routes?.find(call.key, began) : undefined;
       const result = leader || endpoint.ip
-        ? await (leader ?? endpoint).send(id ? withId(call, id) : call, retries.beginAttempt(began), retries.leftMs(began))
+        ? await (leader ?? endpoint).send(withIds(call, id), retries.beginAttempt(began), retries.leftMs(began))
         : unresolved(endpoint);
-      const response = result instanceof Response ? result : undefined;
-      if (call.key && !call.signal?.aborted) this.#updateRoutes(call.key, leader, response, began);
+      const isForeign = result instanceof Response && this.#tracker.isForeign(cluster, result, !leader);
+      if (isForeign) result.stream?.destroy();
+      const response = result instanceof Response && !isForeign ? result : undefined;
+      if (call.key && !call.signal?.aborted) updateRoutes(cluster, call.key, leader, response, began);
       if (response && response.status < 500 && response.status !== 401) this.#credentials.recordSuccess();
       if (response && response.status < 300) {
         if (id) this.#sessions.end(id);
         return response;
       }
 
-      const failure = classify(result);
+      const failure = isForeign ? foreignFailure(result) : classify(result);
       retries.record(failure, began);
       if (failure.code === SESSION_COPIED) this.#sessions.abandon();
       this.checkActive(call.signal, retries.outcome);
       if (leader && (failure.isRetryable || DENIALS.includes(response?.status ?? 0))) continue;
+      if (!leader) this.#tracker.recordFailure(cluster, endpoint, this.endpoints);
+      this.#tracker.check(call, retries.outcome);
       failure.isRetryable = this.#mayRetry(failure, response, codes.set(endpoint, failure.code));
       if (id && response && retries.outcome === "not_executed") {
         if (!failure.isRetryable && failure.code !== "idempotency_key_reused") this.#sessions.end(id);
@@ -268,17 +288,6 @@ export class Transport {
       const pauseMs = retries.pauseMs(failure, this.endpoints.length, began, performance.now());
       if (pauseMs > 0) await pause(pauseMs, this.closed);
     }
-  }
-
-  /** Records what an attempt has shown about the leader of the key. `leader` is set if the attempt was routed. */
-  #updateRoutes(key: Buffer, leader: Pool | undefined, response: Response | undefined, began: number): void {
-    if (leader) {
-      if (response) this.#routes?.recordResponse();
-      else this.#routes?.recordBreakdown(leader, began);
-      if (!response || response.status >= 500 || DENIALS.includes(response.status)) this.#routes?.forget(key);
-    }
-    const address = response?.header("trilith-leader");
-    if (address) this.#routes?.learn(key, address);
   }
 
   /** Throws unless a leader is in the endpoints' cluster. Its address may lead elsewhere in the client's network. */

@@ -55,6 +55,8 @@ export interface ScanOptions extends Range, ReadOptions {
   delimiter?: Key;
   /** True to receive empty values. */
   keysOnly?: boolean;
+  /** True to read each page at its own moment, so that the scan needs neither a checkpoint nor the history. */
+  independentPages?: boolean;
 }
 
 export interface WatchOptions extends Range, CallOptions {

@@ -1,6 +1,7 @@
 // Follows the stream of a watch, and resumes it on another node after the last complete line.
 
 import { addAbortSignal, type Readable } from "node:stream";
+import type { Scope } from "./cluster.js";
 import { decodeChange, type JsonEvent, parseJson, withQuery } from "./encoding.js";
 import { errorOf, isOutage, TrilithError, UnavailableError } from "./errors.js";
 import type { Response } from "./pool.js";
@@ -15,7 +16,7 @@ const LINE_BYTES_MAX = 256 * 1024 * 1024;
 const NEWLINE = 10;
 
 /** The changes of one revision, and the position after them. */
-interface Batch {
+export interface Batch {
   position: string;
   changes: Change[];
 }
@@ -55,6 +56,7 @@ function parseLine(line: Buffer): Batch | TrilithError {
 export class Watch implements AsyncIterable<Change>, Disposable {
   readonly #transport: Transport;
   readonly #options: WatchOptions;
+  readonly #scope: Scope;
   readonly #silenceMs: number;
   readonly #closing = new AbortController();
   readonly #onAbort = () => this.close();
@@ -64,9 +66,10 @@ export class Watch implements AsyncIterable<Change>, Disposable {
   readonly batches = this.#follow();
 
   /** @internal */
-  constructor(transport: Transport, options: WatchOptions, silenceMs = SILENCE_MS) {
+  constructor(transport: Transport, options: WatchOptions, scope: Scope, silenceMs = SILENCE_MS) {
     this.#transport = transport;
     this.#options = { ...options };
+    this.#scope = scope;
     this.#silenceMs = silenceMs;
   }
 
@@ -86,7 +89,7 @@ export class Watch implements AsyncIterable<Change>, Disposable {
 
   /** False while the watch is looking for a node, and after it has ended. */
   get connected(): boolean {
-    return this.#isConnected && !this.#closing.signal.aborted;
+    return this.#isConnected && !this.#closing.signal.aborted && !this.#scope.cluster?.replaced.aborted;
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Change, void> {
@@ -112,6 +115,7 @@ export class Watch implements AsyncIterable<Change>, Disposable {
   #request(since?: string): Promise<Response> {
     const { key, prefix, start, end, previous, keysOnly } = this.#options;
     return this.#transport.call({
+      ...this.#scope,
       method: "GET",
       path: withQuery("/v1/watch", { key, prefix, start, end, since, previous, keys_only: keysOnly }),
       headers: { "trilith-tie-positions": "true", "trilith-progress-interval": `${PROGRESS_SECONDS}` },
@@ -138,6 +142,7 @@ export class Watch implements AsyncIterable<Change>, Disposable {
         if (!response) continue;
         for await (const line of readLines(response.stream!)) {
           if (signal.aborted || this.#transport.closed.aborted) break;
+          this.#transport.checkScope(this.#scope);
           const batch = parseLine(line);
           if (batch instanceof TrilithError) {
             // Another node may have a longer history. Other permanent errors recur when the watch resumes.

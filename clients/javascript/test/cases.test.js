@@ -10,7 +10,7 @@ import { connect } from "trilith";
 import { cases, internal, open, serve, serveNamed, serveQueue, stopClock, writeIds } from "./helpers.js";
 
 const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
-const { hasReached } = await internal("mirror");
+const { hasReached } = await internal("feed");
 const { queuePrefix } = await internal("queue");
 const { tabletOf } = await internal("routes");
 const { loadSettings } = await internal("settings");

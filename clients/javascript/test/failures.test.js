@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
-import { AccessError, CompactedError, connect, LostError, UnavailableError } from "trilith";
+import { AccessError, ClusterChangedError, CompactedError, connect, LostError, UnavailableError } from "trilith";
 import { cases, collect, internal, open, serve, serveNamed, serveQueue, stopClock, writeIds } from "./helpers.js";
 
 const { Renewals, RENEWALS_MAX } = await internal("renewals");
@@ -57,9 +57,9 @@ test("a token goes beyond loopback without TLS only on request", async (t) => {
   await open(t, "http://db.test");
   await open(t, "http://db.test", { token: TOKEN, allowPlainToken: true });
   await assert.rejects(connect("http://db.test", { token: TOKEN, allowPlainToken: "no" }), TypeError);
-  for (const [text, error] of [["", refusal], ["no", refusal], ["false", refusal], ["0", refusal], ["maybe", /must be yes/]]) {
+  for (const text of ["", "no", "false", "0", "maybe"]) {
     process.env.TRILITH_ALLOW_PLAIN_TOKEN = text;
-    await assert.rejects(connect("http://db.test", { token: TOKEN }), error);
+    await assert.rejects(connect("http://db.test", { token: TOKEN }), text === "maybe" ? /must be yes/ : refusal);
   }
   for (const text of ["yes", "true", "1"]) {
     process.env.TRILITH_ALLOW_PLAIN_TOKEN = text;
@@ -261,7 +261,7 @@ test("a watch resumes after its last complete line, whatever has interrupted it"
     { body: line(3), stays: true },
     { body: line(3) + line(4, "d"), stays: true },
   ]);
-  const watch = await new Watch(new Transport(await loadSettings(address, {})), {}, 1500).open();
+  const watch = await new Watch(new Transport(await loadSettings(address, {})), {}, {}, 1500).open();
   const seen = [];
   for await (const { key } of watch) if (seen.push(`${key}${watch.position}`) === 4) watch.close();
   assert.deepEqual(seen, ["a2", "b2", "c3", "d4"]);
@@ -279,7 +279,7 @@ test("a watch that is not read survives the end of its connection, and has a bou
     });
     const closed = new Promise((resolve) => server.once("connection", (socket) => socket.on("close", resolve)));
     const transport = new Transport(await loadSettings(address, {}));
-    const watch = await new Watch(transport, { since: "0" }, 3_600_000).open();
+    const watch = await new Watch(transport, { since: "0" }, {}, 3_600_000).open();
     await closed;
     (await collect(watch, count)).forEach(({ key }, i) => assert.equal(Number(key), i + 1));
   }
@@ -324,7 +324,6 @@ test("a watch is compacted only after every endpoint has said so", async (t) => 
 });
 
 test("a mirror reloads after compacted, and reports a permanent error", async (t) => {
-  const page = (key) => ({ body: { items: [item(key)], next: null } });
   const { address, requests } = await serve(t, [
     { body: line(1) }, page("old"), COMPACTED, { body: line(8) + line(9, "added") }, page("new"), "unauthenticated",
   ]);
@@ -336,6 +335,146 @@ test("a mirror reloads after compacted, and reports a permanent error", async (t
   assert.deepEqual([states[0], states.at(-1)], ["old,v", "added,v new,v"]);
   assert.match(requests[4].url, /at=8/);
   assert.throws(() => mirror.get("new"), AccessError);
+});
+
+// ---- scans and mirrors ----
+
+function page(key, next = null, revision = 5) {
+  return { body: { items: [item(key)], next }, headers: { "trilith-revision": revision } };
+}
+
+const positionsOf = (requests) => requests.map(({ url }) => /at=([^&]*)/.exec(url)?.[1]);
+
+test("the first page of a scan sets the position of the others", async (t) => {
+  const { address, requests } = await serve(t, [page("a", "a"), page("b", "b", 6), COMPACTED]);
+  const scan = (await open(t, address)).scan({ consistency: "linearizable" });
+  await assert.rejects(collect(scan), { name: "CompactedError", message: /trilith backup.*independentPages/ });
+  assert.deepEqual(positionsOf(requests), [undefined, "5", "5"]);
+  assert.deepEqual(requests.map(({ headers }) => headers["trilith-keep-history"]), ["true", undefined, undefined]);
+  assert.doesNotMatch(requests[1].url, /consistency/);
+});
+
+test("only one page is wasted with shards", async (t) => {
+  const atCheckpoint = [{ body: { position: "1.2" } }, page("b", null, 0)];
+  const { address, requests } = await serve(t, [page("a", null, 0), ...atCheckpoint, ...atCheckpoint]);
+  const db = await open(t, address);
+  for (let i = 0; i < 2; i++) assert.equal(`${(await collect(db.scan())).map(({ key }) => key)}`, "b");
+  assert.deepEqual(positionsOf(requests), [undefined, undefined, "1.2", undefined, "1.2"]);
+});
+
+test("local and independent pages have no position", async (t) => {
+  for (const options of [{ consistency: "local" }, { independentPages: true }]) {
+    const { address, requests } = await serve(t, [page("a", "a", 0), page("b")]);
+    await collect((await open(t, address)).scan(options));
+    assert.deepEqual(positionsOf(requests), [undefined, undefined]);
+  }
+});
+
+// The key `a` is in tablet 22, and `stone` is in tablet 10.
+const cut = (a, stone) => Array.from({ length: 24 }, (_, i) => ({ 22: a, 10: stone })[i + 1] ?? 1).join(".");
+const checkpoint = (a, stone) => ({ body: { position: cut(a, stone) } });
+
+function shardedStream(...lines) {
+  const body = lines.map(([a, stone, key]) => {
+    const revision = key === "a" ? a : stone;
+    const events = key ? [{ ...item(key), value: `${revision}`, revision }] : [];
+    return `${JSON.stringify({ position: cut(a, stone), events })}\n`;
+  });
+  return { body: body.join(""), stays: true };
+}
+
+test("a mirror publishes exactly the changes up to a checkpoint", async (t) => {
+  const stream = shardedStream([1, 1], [2, 1, "a"], [3, 1, "a"], [3, 2, "stone"], [3, 3, "stone"]);
+  const { address, requests } = await serve(t, [stream, checkpoint(1, 1), page("a"), checkpoint(2, 2), checkpoint(3, 3)]);
+  const states = [];
+  for await (const copy of (await (await open(t, address)).mirror()).updates()) {
+    if (states.push([...copy].join(" ")) === 3) break;
+  }
+  assert.deepEqual([states, requests.length], [["a,v", "a,2 stone,2", "a,3 stone,3"], 5]);
+});
+
+test("without checkpoints a mirror keeps its copy, and is not connected", async (t) => {
+  const clock = stopClock(t);
+  const replies = [shardedStream([1, 1], [2, 1, "a"]), checkpoint(1, 1), page("a"), "no_leader"];
+  const { address, requests, server } = await serve(t, () => {
+    if (replies.length === 1) clock.now += 60_000;
+    return replies.shift();
+  });
+  const mirror = await (await open(t, address)).mirror();
+  while (requests.length < 5) await once(server, "request");
+  assert.deepEqual([`${mirror.get("a")}`, mirror.connected], ["v", false]);
+});
+
+test("a mirror of one tablet needs no checkpoint", async (t) => {
+  const { address, requests } = await serve(t, [shardedStream([1, 1], [2, 1, "a"]), page("a")]);
+  for await (const copy of (await (await open(t, address)).mirror({ prefix: "{a}" })).updates()) {
+    if (`${copy.get("a")}` === "2") break;
+  }
+  assert.equal(requests.length, 2);
+});
+
+// ---- changes of the cluster ----
+
+function ofCluster(id, reply) {
+  const response = cases.responses[reply] ?? reply;
+  return { ...response, headers: { ...response.headers, "trilith-cluster": id } };
+}
+
+const [OLD, NEW] = [ofCluster("a", "ok"), ofCluster("b", "ok")];
+const REFUSAL = ofCluster("b", { status: 410, body: errorLine("wrong_cluster") });
+const intendedBy = (requests) => requests.map(({ headers }) => headers["trilith-intended-cluster"]);
+
+test("an unavailable node of the own cluster prevents a change", async (t) => {
+  const own = await serve(t, [OLD, ofCluster("a", "no_leader"), ofCluster("a", "no_leader"), OLD]);
+  const other = await serve(t, [REFUSAL, REFUSAL]);
+  const db = await open(t, [own.address, other.address]);
+  for (let i = 0; i < 2; i++) await db.put("k", "v");
+  assert.deepEqual(intendedBy(other.requests), ["a", "a"]);
+});
+
+test("the round before a change may span several calls", async (t) => {
+  const clock = stopClock(t);
+  const nodes = [
+    await serve(t, [OLD, REFUSAL, NEW]),
+    await serve(t, () => (clock.now += 60_000) && "lost"),
+    await serve(t, () => "lost"),
+  ];
+  const db = await open(t, nodes.map(({ address }) => address));
+  await db.put("k", "v");
+  for (const error of [UnavailableError, ClusterChangedError]) await assert.rejects(db.get("k"), error);
+  await db.put("k", "v");
+  assert.deepEqual(intendedBy(nodes[0].requests), [undefined, "a", "b"]);
+});
+
+test("an unknown write stays unknown, and is not repeated in the new cluster", async (t) => {
+  const { address, requests } = await serve(t, [OLD, "lost", REFUSAL, NEW]);
+  const db = await open(t, address);
+  await db.get("k");
+  await assert.rejects(db.put("k", "v"), { name: "ClusterChangedError", outcome: "unknown" });
+  await db.get("k");
+  assert.deepEqual(intendedBy(requests), [undefined, "a", "a", "b"]);
+});
+
+test("a transaction and a scan do not continue in the new cluster", async (t) => {
+  const replies = [ofCluster("a", page("a", "a")), NO_SHARDS, checkpoint(1, 1), OLD, REFUSAL];
+  const { address, requests } = await serve(t, replies);
+  const db = await open(t, address);
+  const scan = db.scan();
+  await scan.next();
+  await assert.rejects(db.transact(async (txn) => {
+    txn.put("k", await txn.get("k"));
+    await assert.rejects(txn.get("other"), ClusterChangedError);
+  }), ClusterChangedError);
+  await assert.rejects(scan.next(), ClusterChangedError);
+  assert.equal(requests.length, 5);
+});
+
+test("a position of another cluster changes nothing", async (t) => {
+  const db = await open(t, (await serve(t, [NEW, REFUSAL, NEW])).address);
+  const lock = await db.tryLock("k", { ttl: 1000 });
+  await assert.rejects(db.get("k", { at: "7@a" }), ClusterChangedError);
+  await db.get("k");
+  assert(lock.held);
 });
 
 // ---- locks ----

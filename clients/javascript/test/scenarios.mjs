@@ -13,6 +13,11 @@ function link(links) {
   return db.txn({ then: Object.entries(links).map(([key, value]) => ({ op: "put", key, value })) });
 }
 
+/** @param {string | Buffer} from @param {string} to */
+function transfer(from, to) {
+  return db.txn({ then: [{ op: "incr", key: from, by: -1 }, { op: "incr", key: to }] });
+}
+
 async function walk() {
   await link({ head: "a", a: "b", b: "" });
   console.log(await db.transact(async (t) => {
@@ -40,7 +45,7 @@ async function wait() {
 }
 
 async function mirror() {
-  const copy = await db.mirror({ prefix: "{m}" });
+  const copy = await db.mirror({ prefix: "m/" });
   console.log(copy.size, [...copy].reduce((sum, [, value]) => sum + Number(value), 0));
   for (const state of ["stale", "current"]) {
     while (copy.connected === (state === "stale")) await sleep(50);
@@ -61,5 +66,56 @@ async function count() {
   while (readSync(0, Buffer.alloc(64)) > 0) console.log(`${await db.incr("n")}`);
 }
 
-await [walk, wait, mirror, leases, count].find((mode) => mode.name === name)?.();
+async function pages() {
+  for (const options of [{}, { independentPages: true }]) {
+    let total = 0;
+    for await (const { key, value } of db.scan({ prefix: "account/", ...options })) {
+      if (`${key}` === "account/0000") await transfer(key, "account/1099");
+      total += Number(value);
+    }
+    console.log(total);
+  }
+}
+
+async function sums() {
+  /** @type {number[][]} */
+  const [mirrored, scanned] = [[], []];
+  const write = async () => {
+    for (let i = 0; mirrored.length < 10; i++) await transfer(`account/000${i % 7}`, `account/000${7 + (i % 3)}`);
+  };
+  const writer = write();
+  for await (const copy of (await db.mirror({ prefix: "account/" })).updates()) {
+    mirrored.push([...copy].reduce((sum, [, value]) => sum + Number(value), 0));
+    let total = 0;
+    for await (const { value } of db.scan({ prefix: "account/" })) total += Number(value);
+    if (scanned.push(total) === 10) break;
+  }
+  await writer;
+  console.log(...new Set(mirrored));
+  console.log(...new Set(scanned));
+}
+
+async function mirrors() {
+  const copies = await Promise.all(Array.from({ length: Number(words[0]) }, () => db.mirror({ prefix: "account/" })));
+  console.log("loaded");
+  for (const copy of copies) for await (const { size } of copy.updates()) if (size === 0) break;
+}
+
+async function replaced() {
+  /** @param {Promise<unknown>} call */
+  const show = async (call) =>
+    console.log(await call.then(String, ({ name, code }) => `${name.replace("Error", "")} ${code}`));
+  const [lock, lease] = [await db.lock("lock", { ttl: 600 }), await db.lease({ ttl: 600, tag: "t" })];
+  const [watch, copy] = [await db.watch({ key: "unchanged" }), await db.mirror({ prefix: "new" })];
+  console.log("ready");
+  for await (const { size } of copy.updates()) if (size > 0) break;
+  console.log(lock.signal.aborted && !lease.held ? "lost" : "held");
+  await show(db.incr("n"));
+  await show(db.incr("n"));
+  await show(watch[Symbol.asyncIterator]().next());
+  await show(db.transact(() => {}, { lock }));
+  await show(db.incr("n"));
+}
+
+await [walk, wait, mirror, leases, count, pages, sums, mirrors, replaced].find((mode) => mode.name === name)?.();
 db.close();

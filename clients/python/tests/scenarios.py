@@ -1,6 +1,7 @@
 """The programs that tests/system/clients/test_client_scenarios.py describes and runs."""
 
 import asyncio
+import itertools
 import sys
 
 import trilith
@@ -39,7 +40,7 @@ async def wait(key, ttl):
 
 
 async def mirror():
-    async with trilith.aio.connect(timeout=60) as db, db.mirror(prefix="{m}") as copy:
+    async with trilith.aio.connect(timeout=60) as db, db.mirror(prefix="m/") as copy:
         values = copy.snapshot().values()
         print(len(values), sum(map(int, values)))
         for state in ("stale", "current"):
@@ -63,6 +64,71 @@ async def count():
     async with trilith.aio.connect(timeout=60) as db:
         for _ in sys.stdin:
             print(await db.incr("n"))
+
+
+async def pages():
+    async with trilith.aio.connect(timeout=60) as db:
+        for options in ({}, {"independent_pages": True}):
+            total = 0
+            async for item in db.scan(prefix="account/", **options):
+                if item.key == b"account/0000":
+                    await db.txn(then=[txn.incr(item.key, -1), txn.incr("account/1099")])
+                total += int(item.value)
+            print(total)
+
+
+async def sums():
+    async def transfer():
+        for i in itertools.count():
+            await db.txn(
+                then=[txn.incr(f"account/{i % 7:04}", -1), txn.incr(f"account/{7 + i % 3:04}")]
+            )
+
+    async with trilith.aio.connect(timeout=60) as db:
+        writer, mirrored, scanned = asyncio.create_task(transfer()), [], []
+        async with db.mirror(prefix="account/") as copy:
+            async for snapshot in copy.snapshots():
+                mirrored.append(sum(map(int, snapshot.values())))
+                scanned.append(sum([int(item.value) async for item in db.scan(prefix="account/")]))
+                if len(mirrored) == 10:
+                    break
+        writer.cancel()
+        print(*set(mirrored))
+        print(*set(scanned))
+
+
+async def mirrors(count):
+    async def follow(copy):
+        async for snapshot in copy.snapshots():
+            if not snapshot:
+                break
+
+    async with trilith.aio.connect(timeout=60) as db:
+        copies = await asyncio.gather(*(db.mirror(prefix="account/") for _ in range(int(count))))
+        print("loaded")
+        await asyncio.gather(*map(follow, copies))
+
+
+async def replaced():
+    async def show(call):
+        try:
+            print(await call)
+        except trilith.TrilithError as error:
+            print(type(error).__name__, error.code)
+
+    async with trilith.aio.connect(timeout=60) as db:
+        lock, lease = await db.lock("lock", ttl=600), await db.lease(600, tag="t")
+        watch, copy = await db.watch("unchanged"), await db.mirror(prefix="new")
+        print("ready")
+        async for snapshot in copy.snapshots():
+            if snapshot:
+                break
+        print("lost" if await lock.wait_lost(5) and lease.is_lost else "held")
+        await show(db.incr("n"))
+        await show(db.incr("n"))
+        await show(anext(watch))
+        await show(db.transact(lambda t: asyncio.sleep(0, t.require(lock.held))))
+        await show(db.incr("n"))
 
 
 sys.stdout.reconfigure(line_buffering=True)

@@ -51,6 +51,21 @@ def success(**body):
     return {"status": 200, "body": body}
 
 
+def refusal(code, status=410):
+    error = {"code": code, "message": "test", "outcome": "not_executed"}
+    return {"status": status, "body": {"error": error}}
+
+
+def page(key, next=None, revision=5):
+    response = success(items=[{"key": key, "revision": 1}], count=1, next=next)
+    return {**response, "headers": {"Trilith-Revision": revision}}
+
+
+def of_cluster(id, response):
+    response = CASES["responses"][response] if isinstance(response, str) else response
+    return {**response, "headers": {**response.get("headers", {}), "Trilith-Cluster": id}}
+
+
 def line(position, *keys):
     return {
         "position": str(position),
@@ -584,8 +599,107 @@ class Requests(Base):
         )
         server = await self.server(*pages, *pages)
         db = self.client(server)
-        self.assertEqual(([item.key async for item in db.scan()], await db.count()), ([b"k"], 1))
+        self.assertEqual(
+            ([item.key async for item in db.scan(at="1")], await db.count()), ([b"k"], 1)
+        )
         self.assertEqual(["after=%FF" in target for target in server.targets()], [False, True] * 2)
+
+
+class Scans(Base):
+    async def keys(self, db, **options):
+        return b"".join([item.key async for item in db.scan(**options)])
+
+    def positions(self, server):
+        return [target.partition("at=")[2] for target in server.targets()]
+
+    async def test_the_first_page_sets_the_position(self):
+        server = await self.server(page("a", "a"), page("b", "b", 6), refusal("compacted"))
+        with self.assertRaisesRegex(trilith.Compacted, "trilith backup.*independent_pages"):
+            await self.keys(self.client(server))
+        self.assertEqual(self.positions(server), ["", "5", "5"])
+        self.assertEqual(server.header("Trilith-Keep-History"), ["true", "", ""])
+
+    async def test_only_one_page_is_wasted_with_shards(self):
+        at_checkpoint = success(position="1.2"), page("b", revision=0)
+        server = await self.server(page("a", revision=0), *at_checkpoint * 2)
+        db = self.client(server)
+        self.assertEqual([await self.keys(db), await self.keys(db)], [b"b", b"b"])
+        self.assertEqual(self.positions(server), ["", "", "1.2", "", "1.2"])
+
+    async def test_local_and_independent_pages_have_no_position(self):
+        for options in ({"local": True}, {"independent_pages": True}):
+            server = await self.server(page("a", "a", 0), page("b"))
+            self.assertEqual(await self.keys(self.client(server), **options), b"ab")
+            self.assertEqual(
+                self.positions(server) + server.header("Trilith-Keep-History"), [""] * 4
+            )
+
+
+class Clusters(Base):
+    OLD, NEW = of_cluster("a", "ok"), of_cluster("b", "ok")
+    REFUSAL = of_cluster("b", refusal("wrong_cluster"))
+
+    async def test_an_unavailable_node_of_the_own_cluster_prevents_a_change(self):
+        own = await self.server(self.OLD, *[of_cluster("a", "no_leader")] * 2, self.OLD)
+        other = await self.server(self.REFUSAL, self.REFUSAL)
+        db = self.client(own, other)
+        for _ in range(2):
+            await db.put("k", "v")
+        self.assertEqual(other.header("Trilith-Intended-Cluster"), ["a", "a"])
+
+    async def test_a_round_may_span_several_calls(self):
+        def time_out():
+            self.time += 300
+            return "lost"
+
+        self.stop_clock()
+        first = await self.server(self.OLD, self.REFUSAL, self.NEW, self.NEW)
+        db = self.client(first, await self.server(time_out), await self.server("lost", "lost"))
+        await db.put("k", "v")
+        for error in (trilith.Unavailable, trilith.ClusterChanged):
+            with self.assertRaises(error):
+                await db.get("k")
+        await db.put("k", "v")
+        self.assertEqual(first.header("Trilith-Intended-Cluster"), ["", "a", "b"])
+
+    async def test_an_unknown_write_stays_unknown_and_is_not_repeated(self):
+        server = await self.server(self.OLD, "lost", self.REFUSAL, self.NEW)
+        db = self.client(server)
+        await db.get("k")
+        with self.assertRaisesRegex(trilith.OutcomeUnknown, "wrong_cluster"):
+            await db.put("k", "v")
+        with self.assertRaises(trilith.ClusterChanged):
+            await db.get("k")
+        await db.get("k")
+        self.assertEqual(server.header("Trilith-Intended-Cluster"), ["", "a", "a", "b"])
+
+    async def test_a_transaction_and_a_scan_do_not_continue_in_the_new_cluster(self):
+        async def function(t):
+            t.put("k", await t.get("k"))
+            with self.assertRaises(trilith.ClusterChanged):
+                await t.get("other")
+
+        server = await self.server(
+            of_cluster("a", page("a", "a")),
+            success(tablets=[]),
+            success(position="7"),
+            self.OLD,
+            self.REFUSAL,
+        )
+        db = self.client(server)
+        await anext(scan := db.scan())
+        for call in (db.transact(function), anext(scan)):
+            with self.assertRaises(trilith.ClusterChanged):
+                await call
+        self.assertEqual(len(server.requests), 5)
+
+    async def test_a_position_of_another_cluster_changes_nothing(self):
+        db = self.client(await self.server(self.NEW, self.REFUSAL, self.NEW))
+        lock = await db.lock("k", ttl=1000, wait=0)
+        with self.assertRaises(trilith.ClusterChanged):
+            await db.get("k", at="7@a")
+        await db.get("k")
+        self.assertFalse(lock.is_lost)
 
 
 class Routing(Base):
@@ -667,9 +781,6 @@ class Watches(Base):
         await asyncio.wait_for(server.has_disconnected.wait(), 60)
 
     async def test_a_mirror_reloads_after_compacted_and_fails_without_access(self):
-        def page(key):
-            return success(items=[{"key": key, "revision": 1}], count=1, next=None)
-
         server = await self.server(
             stream(line(1), self.COMPACTED),
             page("old"),
@@ -683,6 +794,59 @@ class Watches(Base):
                 seen.extend(snapshot)
         self.assertEqual((seen, mirror.is_stale), ([b"old", b"new"], True))
         self.assertRegex(" ".join(server.targets()[-2:]), "at=9.*since=9")
+
+
+class Mirrors(Base):
+    """The key `a` is in tablet 22, and `stone` is in tablet 10."""
+
+    @staticmethod
+    def position(a, stone):
+        return ".".join(str({22: a, 10: stone}.get(tablet, 1)) for tablet in range(1, 25))
+
+    def line(self, a, stone, key=None):
+        revision = a if key == "a" else stone
+        events = [{"op": "put", "key": key, "value": str(revision), "revision": revision}]
+        return {"position": self.position(a, stone), "events": events if key else []}
+
+    def checkpoint(self, a, stone):
+        return success(position=self.position(a, stone))
+
+    async def test_exactly_the_changes_up_to_a_checkpoint_are_published(self):
+        lines = (1, 1), (2, 1, "a"), (3, 1, "a"), (3, 2, "stone"), (3, 3, "stone")
+        server = await self.server(
+            stream(*(self.line(*each) for each in lines)),
+            self.checkpoint(1, 1),
+            page("a"),
+            self.checkpoint(2, 2),
+            self.checkpoint(3, 3),
+        )
+        snapshots = (await self.client(server).mirror()).snapshots()
+        self.assertEqual(
+            [await anext(snapshots) for _ in range(3)],
+            [{b"a": b""}, {b"a": b"2", b"stone": b"2"}, {b"a": b"3", b"stone": b"3"}],
+        )
+        self.assertEqual(len(server.requests), 5)
+
+    async def test_without_checkpoints_a_mirror_is_stale_and_reads_no_changes(self):
+        def time_out():
+            self.skip_time(_transport, 300)
+            return "no_leader"
+
+        lines = [self.line(1, 1), *(self.line(a, 1, "a") for a in range(2, 9))]
+        server = await self.server(
+            stream(*lines), self.checkpoint(1, 1), page("a"), time_out, SILENT
+        )
+        mirror = await self.client(server).mirror()
+        await server.wait_for_requests(5)
+        self.assertEqual((mirror.snapshot(), mirror.is_stale), ({b"a": b""}, True))
+        self.assertEqual(mirror._feed.watch.position, self.position(2, 1))
+
+    async def test_a_range_in_one_tablet_needs_no_checkpoint(self):
+        server = await self.server(stream(self.line(1, 1), self.line(2, 1, "a")), page("a"))
+        async for snapshot in (await self.client(server).mirror(prefix="{a}")).snapshots():
+            if snapshot[b"a"]:
+                break
+        self.assertEqual(len(server.requests), 2)
 
 
 class Transactions(Base):

@@ -7,6 +7,7 @@ from ._data import Change, Item, Key, Value
 from ._errors import (
     AccessDenied,
     Closed,
+    ClusterChanged,
     Compacted,
     ConditionFailed,
     Conflict,
@@ -22,6 +23,7 @@ __all__ = [
     "Change",
     "Client",
     "Closed",
+    "ClusterChanged",
     "Compacted",
     "ConditionFailed",
     "Conflict",

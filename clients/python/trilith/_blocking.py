@@ -129,7 +129,7 @@ class Mirror(_Resource[aio.Mirror]):
         return self._inner.get(key)
 
     def snapshot(self) -> dict[bytes, bytes]:
-        """Returns all keys and values in a new dictionary, which has each revision completely or
+        """Returns all keys and values in a new dictionary, which has each transaction completely or
         not at all."""
         self._thread.check_process()
         return self._inner.snapshot()

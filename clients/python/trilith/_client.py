@@ -5,11 +5,12 @@ from typing import Self, TypeVar
 
 from ._data import Key
 from ._leases import Lease, Lock
+from ._mirror import Mirror
 from ._settings import Path, Settings, make_settings
 from ._store import Store
 from ._transact import Runs, Transaction, check_finished
 from ._transport import Transport
-from ._watches import Mirror, Watch
+from ._watches import Watch
 
 T = TypeVar("T")
 

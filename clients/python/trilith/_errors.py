@@ -55,6 +55,11 @@ class Compacted(TrilithError):
     """The position is too old, or belongs to another cluster."""
 
 
+class ClusterChanged(Compacted):
+    """The endpoints lead to another cluster than before, or the position belongs to another
+    cluster."""
+
+
 class Lost(TrilithError):
     """A lock or a lease has ended, or may have ended, before its release."""
 
@@ -75,7 +80,7 @@ _BY_CODE = {
     "no_lease": NotFound,
     "condition_failed": ConditionFailed,
     "compacted": Compacted,
-    "wrong_cluster": Compacted,
+    "wrong_cluster": ClusterChanged,
     "position_ahead": Compacted,
 }
 

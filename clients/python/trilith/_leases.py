@@ -12,6 +12,7 @@ from typing import TypeVar
 from . import txn
 from ._data import Key, key_bytes, key_target, value_bytes
 from ._errors import (
+    ClusterChanged,
     ConditionFailed,
     Conflict,
     Lost,
@@ -28,6 +29,8 @@ from ._transport import Request, Transport, member
 
 T = TypeVar("T")
 
+_UNREACHED_REVISION = 2**63 - 1
+
 
 def _lock_value() -> bytes:
     """Returns a value that names this process, and by which a lock can recognize its key after a
@@ -42,7 +45,8 @@ class Renewed(Resource):
     def __init__(self, transport: Transport, ttl: int, tablet: int) -> None:
         if type(ttl) is not int or ttl < 1:
             raise ValueError("the ttl must be a whole number of seconds, at least 1")
-        self._transport, self._ttl, self._tablet = transport, ttl, tablet
+        self._transport, self._ttl, self._tablet = transport.bound(), ttl, tablet
+        self._background = self._transport.in_background()
         self._renewed_at = -math.inf
         self._renewer: asyncio.Task[None] | None = None
         self._was_lost = False
@@ -64,7 +68,12 @@ class Renewed(Resource):
         """True once the holder can no longer rely on the lock or lease, which includes the time
         after its release."""
         renewer = self._renewer
-        return renewer is None or renewer.done() or now() >= self._renewed_at + self._ttl
+        return (
+            renewer is None
+            or renewer.done()
+            or self._transport.cluster.is_replaced
+            or now() >= self._renewed_at + self._ttl
+        )
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until `is_lost` is true or the timeout has passed, and returns `is_lost`."""
@@ -84,10 +93,10 @@ class Renewed(Resource):
             return
         try:
             await self._release()
-        except (NotFound, ConditionFailed):
+        except (NotFound, ConditionFailed, ClusterChanged):
             self._was_lost = True
         except (Unavailable, OutcomeUnknown):
-            pass
+            self._was_lost |= self._transport.cluster.is_replaced
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         await self.close()
@@ -107,15 +116,16 @@ class Renewed(Resource):
                     "no_response", f"the cluster responds too slowly for a ttl of {self._ttl} s"
                 )
             try:
-                await self._renew()
+                await self._renew(self._transport)
             except (NotFound, ConditionFailed):
                 await self._grant()
         self._renewed_at = sent_at
         self._renewer = self._transport.tasks.start(self._renew_until_lost())
+        self._transport.cluster.cancel_when_replaced(self._renewer)
 
-    async def _renew(self) -> float:
+    async def _renew(self, transport: Transport) -> float:
         """Renews once, and returns the time from which the new TTL counts."""
-        return await self._transport.renew(
+        return await transport.renew(
             self._renewal(), self._ttl, self._tablet, self._renewed_at + self._ttl
         )
 
@@ -125,7 +135,7 @@ class Renewed(Resource):
             await asyncio.sleep(max(self._renewed_at + self._ttl / 3 - now(), next(backoff)))
             try:
                 async with asyncio.timeout(self._renewed_at + self._ttl - now()):
-                    sent_at = await self._renew()
+                    sent_at = await self._renew(self._background)
             except (NotFound, ConditionFailed, TimeoutError):
                 return
             except TrilithError:
@@ -154,22 +164,29 @@ class Lease(Renewed):
         return lease_renewal(self.id)
 
     async def _release(self) -> None:
-        await self._transport.call(lease_revocation(self.id))
+        await self._background.call(lease_revocation(self.id))
 
 
 class Lock(Renewed):
     """A key that only one client at a time can create."""
 
     fence: int  # the fencing token, which rises with each holder
-    held: txn.Condition  # the condition that this holder still has the lock
 
     def __init__(self, transport: Transport, key: Key, ttl: int, wait: float | None) -> None:
-        self._store, self._key, self._wait = Store(transport), key_bytes(key), wait
+        self._key, self._wait = key_bytes(key), wait
         super().__init__(transport, ttl, tablet_of(self._key))
+        self._store = Store(self._transport)
         self._value = b""  # the value of the latest attempt
         self._may_exist = False  # true if an earlier attempt may have created the key
         self._has_reached_cluster = False
-        self._waiter = Waiter(transport, self._key, ttl, _lock_value())
+        self._waiter = Waiter(self._transport, self._key, ttl, _lock_value())
+
+    @property
+    def held(self) -> txn.Condition:
+        """The condition that this holder still has the lock."""
+        # Another cluster may have given the same revision to another holder.
+        is_replaced = self._transport.cluster.is_replaced
+        return txn.has_revision(self._key, _UNREACHED_REVISION if is_replaced else self.fence)
 
     async def close(self) -> None:
         """Releases the lock. If the cluster is unavailable, the lock is left to expire."""
@@ -238,8 +255,7 @@ class Lock(Renewed):
             if item is None or item.value != self._value:
                 raise
             self.fence = item.revision
-            await self._renew()
-        self.held = txn.has_revision(self._key, self.fence)
+            await self._renew(self._transport)
 
     def _renewal(self) -> Request[int]:
         return Request(
@@ -251,4 +267,4 @@ class Lock(Renewed):
         )
 
     async def _release(self) -> None:
-        await self._store.delete(self._key, if_revision=self.fence)
+        await Store(self._background).delete(self._key, if_revision=self.fence)

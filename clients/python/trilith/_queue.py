@@ -8,7 +8,7 @@ break mutual exclusion.
 import asyncio
 import contextlib
 
-from ._errors import Compacted, ConditionFailed, NotFound, TrilithError
+from ._errors import ClusterChanged, Compacted, ConditionFailed, NotFound, TrilithError
 from ._routes import tablet_of, tag_of
 from ._runtime import now
 from ._store import Scan, Store, lease_grant, lease_renewal, lease_revocation
@@ -38,6 +38,7 @@ class Waiter:
 
     def __init__(self, transport: Transport, key: bytes, ttl: int, value: bytes) -> None:
         self._transport, self._store = transport, Store(transport)
+        self._background = transport.in_background()
         self._key, self._value = key, value
         self._ttl = min(max(ttl, _TTL_MIN), _TTL_MAX)
         self._prefix: bytes | None = None  # None if the waiters have no order
@@ -69,6 +70,8 @@ class Waiter:
                 continue
             except NotFound:
                 await self.leave()
+            except ClusterChanged:
+                raise
             except Compacted:
                 pass
             except TrilithError as error:
@@ -96,7 +99,15 @@ class Waiter:
     async def _entries(self, prefix: bytes) -> list[bytes]:
         """Returns the keys of the entries in their order. Other keys do not end with the id of
         their own lease."""
-        scan = Scan(self._transport, None, prefix=prefix, keys_only=True, group=self._group)
+        scan = Scan(
+            self._transport,
+            None,
+            None,
+            is_independent=True,
+            prefix=prefix,
+            keys_only=True,
+            group=self._group,
+        )
         items = [
             item async for item in scan if item.lease and item.key == prefix + item.lease.encode()
         ]
@@ -142,11 +153,11 @@ class Waiter:
         while True:
             await asyncio.sleep(pause)
             try:
-                await self._transport.renew(
+                await self._background.renew(
                     lease_renewal(lease), self._ttl, self._group or 0, now() + self._ttl
                 )
                 pause = self._ttl / 3
-            except NotFound:
+            except (NotFound, ClusterChanged):
                 break
             except TrilithError:
                 pause = PAUSE_SECONDS
@@ -155,4 +166,4 @@ class Waiter:
 
     async def _revoke(self, lease: str) -> None:
         with contextlib.suppress(TrilithError):  # The lease expires anyway.
-            await self._transport.call(lease_revocation(lease))
+            await self._background.call(lease_revocation(lease))

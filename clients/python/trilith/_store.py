@@ -3,7 +3,7 @@ them."""
 
 import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from ._data import (
     Item,
@@ -17,7 +17,7 @@ from ._data import (
     target,
     value_bytes,
 )
-from ._errors import NotFound
+from ._errors import Compacted, NotFound
 from ._http import Response
 from ._transport import Request, Transport, member
 from .txn import Condition, Operation, Result
@@ -27,12 +27,23 @@ T = TypeVar("T")
 PAGE_ITEMS = 1000
 _RANGE_SECONDS = 6.0  # more than the time for which a node works on a count before it responds
 _REVISION = member("revision", int)
+_SCAN_COMPACTED = (
+    "the history does not reach back to the beginning of the scan; use `trilith backup` for a "
+    "consistent copy, or independent_pages=True to read each page at its own moment"
+)
 
 
-def _decode_page(response: Response) -> tuple[list[Item], int, bytes | None]:
+_Page: TypeAlias = tuple[list[Item], int, bytes | None]  # the items, their count, and `next`
+
+
+def _decode_page(response: Response) -> _Page:
     page = json.loads(response.body)
     items = [item_of_json(decode("key", item), item) for item in page.get("items", ())]
     return items, int(page["count"]), None if page["next"] is None else decode("next", page)
+
+
+def _decode_page_and_revision(response: Response) -> tuple[_Page, int]:
+    return _decode_page(response), int(response.headers.get("Trilith-Revision", 0))
 
 
 def lease_grant(ttl: int, tag: Key | None) -> Request[str]:
@@ -48,12 +59,24 @@ def lease_revocation(lease: str) -> Request[int]:
 
 
 class Scan(AsyncIterator[Item]):
-    """The items of a range, which are fetched one page at a time."""
+    """The items of a range, which are fetched one page at a time. Without a position, the scan
+    finds one for all its pages, unless they may be independent."""
 
-    def __init__(self, transport: Transport, limit: int | None, **parameters: Value | None) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        limit: int | None,
+        position: str | None,
+        /,
+        *,
+        is_independent: bool,
+        **parameters: Value | None,
+    ) -> None:
         if limit is not None and limit < 0:
             raise ValueError("the limit must not be negative")
-        self._transport, self._left, self._parameters = transport, limit, parameters
+        self._transport, self._left, self._parameters = transport.bound(), limit, parameters
+        self._position = position
+        self._has_own_position = position is None and not is_independent
         self._after: bytes | None = None
         self._unread: list[Item] = []
 
@@ -61,18 +84,51 @@ class Scan(AsyncIterator[Item]):
         """Returns the next items. The list is empty only at the end of the range."""
         items: list[Item] = []
         while not items and self._left != 0:
-            limit = min(self._left or PAGE_ITEMS, PAGE_ITEMS)
-            url = target(
-                "/v1/kv", limit=limit, after=self._after, content_types=True, **self._parameters
-            )
-            items, _, self._after = await self._transport.call(
-                Request("read", "GET", url, _decode_page)
-            )
+            is_first = self._has_own_position and self._position is None
+            items, _, self._after = await (self._read_first() if is_first else self._read_next())
             if self._after is None:
                 self._left = 0
             elif self._left:
                 self._left -= len(items)
         return items
+
+    async def _read_first(self) -> _Page:
+        """Reads the first page, and sets the position of the others."""
+        cluster = self._transport.cluster
+        if not cluster.has_shards:
+            # Most scans with a low limit end after this page, although more keys follow.
+            may_continue = self._left is None or self._left > PAGE_ITEMS
+            page, revision = await self._read(
+                {"Trilith-Keep-History": "true"} if may_continue else {}
+            )
+            if revision:  # Otherwise the page comes from several tablets.
+                self._position = str(revision)
+                return page
+        self._position = await Store(self._transport).checkpoint()
+        return await self._read_next()
+
+    async def _read_next(self) -> _Page:
+        try:
+            page, _ = await self._read({})
+        except Compacted as error:
+            if self._has_own_position and error.code == "compacted":
+                raise Compacted(error.code, _SCAN_COMPACTED, error.status) from None
+            raise
+        return page
+
+    async def _read(self, headers: dict[str, str]) -> tuple[_Page, int]:
+        """Returns a page and its revision."""
+        url = target(
+            "/v1/kv",
+            limit=min(self._left or PAGE_ITEMS, PAGE_ITEMS),
+            after=self._after,
+            content_types=True,
+            at=self._position,
+            **self._parameters,
+        )
+        return await self._transport.call(
+            Request("read", "GET", url, _decode_page_and_revision, headers=headers)
+        )
 
     async def __anext__(self) -> Item:
         self._unread = self._unread or (await self.next_page())[::-1]
@@ -246,18 +302,21 @@ class Store:
         at: str | None = None,
         local: bool = False,
         delimiter: Key | None = None,
+        independent_pages: bool = False,
     ) -> Scan:
         """Iterates over a range in the order of its keys. With `keys_only` the values are empty.
-        With a `delimiter`, each folder below the prefix is one item."""
+        With a `delimiter`, each folder below the prefix is one item. All items come from one
+        moment, except with `local` or `independent_pages`."""
         return Scan(
             self._transport,
             limit,
+            at,
+            is_independent=independent_pages or local,
             prefix=prefix,
             start=start,
             end=end,
             reverse=reverse,
             keys_only=keys_only,
-            at=at,
             consistency=local and "local",
             delimiter=delimiter,
         )
@@ -272,7 +331,7 @@ class Store:
         local: bool = False,
     ) -> int:
         """Returns the number of keys in a range."""
-        total, after = 0, None
+        transport, total, after = self._transport.bound(), 0, None
         while True:
             url = target(
                 "/v1/kv",
@@ -284,7 +343,7 @@ class Store:
                 after=after,
                 count_only=True,
             )
-            _, count, after = await self._transport.call(
+            _, count, after = await transport.call(
                 Request("read", "GET", url, _decode_page, attempt_seconds=_RANGE_SECONDS)
             )
             total += count
@@ -314,9 +373,12 @@ class Store:
     async def checkpoint(self) -> str:
         """Returns the position of the present moment, for use as `at` in reads and as `since` in
         watches."""
-        return await self._transport.call(
+        cluster = self._transport.cluster
+        position = await self._transport.call(
             Request("read", "POST", "/v1/checkpoints", member("position", str))
         )
+        cluster.has_shards = "." in position  # Only a position with shards has several parts.
+        return position
 
     async def txn(
         self,

@@ -9,7 +9,15 @@ from typing import Any, Self
 
 from . import txn
 from ._data import Item, Key, Value, decode, key_bytes
-from ._errors import Closed, Compacted, ConditionFailed, Conflict, NotFound, TrilithError
+from ._errors import (
+    Closed,
+    ClusterChanged,
+    Compacted,
+    ConditionFailed,
+    Conflict,
+    NotFound,
+    TrilithError,
+)
 from ._runtime import now, pauses
 from ._store import Store
 from ._transport import Transport
@@ -105,11 +113,11 @@ class Draft:
         async with self._beginning:
             if not self._has_begun and not await self._transport.has_shards():
                 self._position = await self.store.checkpoint()
-                if "." in self._position:  # Only a position with shards has several parts.
-                    self._transport.forget_shards()
             self._has_begun = True
         try:
             return await self.store.get_item(key, at=self._position)
+        except ClusterChanged:
+            raise
         except Compacted:
             self._position, self._has_lost_position = None, True
             return await self.store.get_item(key)
@@ -172,9 +180,9 @@ class Runs:
     thread or task."""
 
     def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+        self._transport = transport.bound()
         self._deadline, self._pauses = now() + transport.settings.timeout, pauses()
-        self.draft = Draft(transport, self._deadline)
+        self.draft = Draft(self._transport, self._deadline)
 
     async def finish(self, has_raised: bool) -> bool:
         """Returns whether the function's result or exception stands. Otherwise it prepares the next

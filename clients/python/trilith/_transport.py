@@ -2,18 +2,19 @@
 endpoint in turn."""
 
 import asyncio
+import copy
 import json
 import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Generic, Literal, TypeVar
+from typing import Generic, Literal, Self, TypeVar
 
 from ._admission import Latencies, needed_seconds, overloaded
+from ._cluster import Cluster, ClusterTracker
 from ._endpoints import Endpoint, Endpoints
 from ._errors import MALFORMED, AccessDenied, OutcomeUnknown, TrilithError, Unavailable, error_of
 from ._http import Connection, Pool, Response
 from ._renewals import Renewals
-from ._routes import Routes
 from ._runtime import Tasks, now, pauses
 from ._sessions import Sessions, WriteId
 from ._settings import Settings
@@ -68,13 +69,41 @@ class Transport:
         self.tasks = Tasks()
         self.sessions = Sessions()
         self.pool = Pool(settings.credentials, self.sessions.abandon)
-        self.routes = Routes("https" if settings.credentials.tls else "http")
+        self.tracker = ClusterTracker(
+            "https" if settings.credentials.tls else "http", self.sessions.abandon
+        )
         self.endpoints = Endpoints(settings.endpoints)
-        self._cluster_id: str | None = None
         self._slots = asyncio.Semaphore(CONCURRENCY_MAX)
         self._renewals = Renewals()
         self._latencies = Latencies()  # by the kind of request, and for renewals by tablet
-        self._has_shards: bool | None = None
+        self._bound_cluster: Cluster | None = None
+        self._is_background = False
+
+    @property
+    def cluster(self) -> Cluster:
+        """The cluster for which requests are meant."""
+        return self._bound_cluster or self.tracker.current
+
+    def bound(self) -> Self:
+        """Returns a transport with the same state, whose requests fail once the present cluster is
+        replaced. Whatever consists of several requests needs such a transport."""
+        transport = copy.copy(self)
+        transport._bound_cluster = self.cluster
+        return transport
+
+    def in_background(self) -> Self:
+        """Returns a bound transport for requests whose errors do not reach the application."""
+        transport = self.bound()
+        transport._is_background = True
+        return transport
+
+    def check_cluster(self) -> None:
+        """Raises ClusterChanged if the cluster is replaced, or if this is the application's first
+        call since a change."""
+        if self._is_background:
+            self.cluster.check()
+        else:
+            self.tracker.report(self.cluster)
 
     @property
     def is_busy(self) -> bool:
@@ -83,15 +112,16 @@ class Transport:
 
     async def has_shards(self) -> bool:
         """Returns whether the cluster has shards. The result is cached."""
-        if self._has_shards is None:
-            self._has_shards = await self.call(
+        cluster = self.cluster
+        if cluster.has_shards is None:
+            cluster.has_shards = await self.call(
                 Request("read", "GET", "/v1/tablets", member("tablets", bool))
             )
-        return self._has_shards
+        return cluster.has_shards
 
     def forget_shards(self) -> None:
         """Clears the cached result of has_shards(), because the cluster may have been replaced."""
-        self._has_shards = None
+        self.cluster.has_shards = None
 
     async def renew(self, request: Request[int], ttl: int, tablet: int, deadline: float) -> float:
         """Renews something that expires at the deadline, and returns the time at which the request
@@ -115,14 +145,16 @@ class Transport:
                 "body_too_large", f"the request has more than {_REQUEST_BYTES_MAX} bytes"
             )
         deadline = now() + self.settings.timeout
+        transport = self.bound()
+        transport.check_cluster()
         if request.kind == "stream":
-            return await _Call(self, request, deadline).run()
+            return await _Call(transport, request, deadline).run()
         must_wait = self.is_busy
         async with self._slots:
             latency = self._latencies.get(request.kind)
             if must_wait and deadline - now() < needed_seconds(self.settings.timeout, latency):
                 raise overloaded()
-            return await self._run(request, deadline, request.kind)
+            return await transport._run(request, deadline, request.kind)
 
     async def _run(self, request: Request[T], deadline: float, kind: Hashable) -> T:
         """Executes a request that has had its turn, and records its latency."""
@@ -178,7 +210,10 @@ class Transport:
         deadline: float,
         silence: float = math.inf,
     ) -> T:
+        cluster = self.cluster
         headers = request.headers | write.headers() if write else request.headers
+        if cluster.id:
+            headers = headers | {"Trilith-Intended-Cluster": cluster.id}
         response = await connection.request(
             request.method,
             request.target,
@@ -188,12 +223,20 @@ class Transport:
             request.kind == "stream",
             silence,
         )
+        id = response.headers.get("Trilith-Cluster")
+        is_endpoint = connection.origin in self.settings.endpoints
+        if self.tracker.is_foreign(cluster, id, response.status, is_endpoint):
+            # A request that was sent before the client knew its cluster is not refused.
+            is_refused = error_of(response.status, response.body).outcome == "not_executed"
+            raise (Unavailable if is_refused else OutcomeUnknown)(
+                "other_cluster", f"{connection.origin} belongs to another cluster", response.status
+            )
         if (
             request.key
             and self.settings.routing
             and (leader := response.headers.get("Trilith-Leader"))
         ):
-            self.routes.learn(request.key, leader)
+            cluster.routes.learn(request.key, leader)
         if response.status < 500 and response.status != 401:
             self.settings.credentials.record_success()
         if response.status in (200, 201):
@@ -207,11 +250,12 @@ class Transport:
         """Checks that a leader's address leads to the endpoints' cluster, which it may not in the
         client's network."""
         try:
-            if not (expected := self._cluster_id):
+            if not (expected := self.cluster.long_id):
                 own = self.take_connection(
                     await self.endpoints.resolve(self.endpoints.preferred, deadline)
                 )
-                self._cluster_id = expected = await self.attempt(own, _CLUSTER_ID, None, deadline)
+                expected = await self.attempt(own, _CLUSTER_ID, None, deadline)
+                self.cluster.long_id = expected
             connection.is_verified = (
                 await self._exchange(connection, _CLUSTER_ID, None, deadline) == expected
             )
@@ -219,7 +263,7 @@ class Transport:
             raise Unavailable(error.code, error.message) from None
         self.tasks.check_usable()
         if not connection.is_verified:
-            self._cluster_id = None
+            self.cluster.long_id = None
             raise Unavailable("other_cluster", f"{connection.origin} belongs to another cluster")
 
     async def close(self) -> None:
@@ -245,6 +289,8 @@ class _Call(Generic[T]):
                 self._transport.sessions.end_write(self._write, error.code)
             if self._may_be_executed and error.code not in _RECORDED:
                 raise OutcomeUnknown(error.code, error.message, error.status) from None
+            if self._transport.cluster.is_replaced:
+                self._transport.check_cluster()
             if isinstance(error, OutcomeUnknown) and not self._write:
                 raise Unavailable(error.code, error.message, error.status) from None
             raise
@@ -258,6 +304,7 @@ class _Call(Generic[T]):
         self._endpoint = await transport.endpoints.resolve(
             endpoint, min(began + seconds, self._deadline)
         )
+        transport.cluster.check()
         connection = transport.take_connection(self._endpoint)  # This may abandon the sessions.
         if self._request.kind == "write" and not self._may_be_executed:
             self._write = transport.sessions.begin_write(self._write)
@@ -279,7 +326,7 @@ class _Call(Generic[T]):
             raise Unavailable(error.code, error.message, error.status) from None
 
     async def _try_leader_first(self) -> T:
-        routes = self._transport.routes
+        routes = self._transport.cluster.routes
         if self._request.key and (leader := routes.find(self._request.key)):
             began = now()
             try:
@@ -318,6 +365,8 @@ class _Call(Generic[T]):
                 return await self._attempt(endpoint, seconds)
             except TrilithError as error:
                 transport.tasks.check_usable()
+                transport.tracker.record_failure(transport.cluster, self._endpoint, endpoints.all())
+                transport.cluster.check()
                 codes[self._endpoint] = error.code
                 if not self._may_retry(error, codes):
                     raise

@@ -3,7 +3,8 @@
 
 from ._client import Client, connect
 from ._leases import Lease, Lock
+from ._mirror import Mirror
 from ._transact import Transaction
-from ._watches import Mirror, Watch
+from ._watches import Watch
 
 __all__ = ["Client", "Lease", "Lock", "Mirror", "Transaction", "Watch", "connect"]

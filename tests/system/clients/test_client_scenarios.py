@@ -7,12 +7,21 @@ walk          Walks the linked list a, b in a transaction, reverses the list bef
               event loop, and the code of the error that ends the loop.
 wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each
               fencing token.
-mirror        Prints the number and the sum of the values in its first copy of the prefix {m}. It
+mirror        Prints the number and the sum of the values in its first copy of the prefix m/. It
               then prints `stale` and `current` when the mirror reports these states, and exits when
               the copy is empty.
 leases N TTL  Prints `granted` when it has N leases. At the end of its input it prints how many are
               lost.
 count         Increments the key n for each line of input, and prints the value. It uses one thread.
+pages         Scans the prefix account/, and transfers 1 from its first key to account/1099 after
+              the first item. Prints the sum, and then does the same with independent pages.
+sums          Transfers between ten accounts, and prints the different sums of ten snapshots of a
+              mirror, and then those of ten scans.
+mirrors N     Prints `loaded` when it has N mirrors of account/, and exits when all are empty.
+replaced      Prints `ready` when it has a lock, a lease, a watch and a mirror of the prefix `new`.
+              Once the mirror has a key, it prints `lost` if the lock and the lease are lost, and
+              the results of: two increments of n, the watch, a transaction that requires the lock,
+              and another increment.
 """
 
 import contextlib
@@ -76,6 +85,17 @@ class Scene(contextlib.ExitStack):
 
     def txn(self, operations):
         write(self.cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
+
+    def fill(self, prefix, count):
+        """Writes this number of keys with the value 1."""
+        keys = [f"{prefix}{i:04}" for i in range(count)]
+        for first in range(0, count, 100):
+            self.txn([{"op": "put", "key": key, "value": "1"} for key in keys[first : first + 100]])
+
+    def run(self, *words):
+        started = self.start(*words)
+        started.finish()
+        return started.lines
 
 
 @pytest.fixture(scope="module")
@@ -184,19 +204,19 @@ class InterferingProxy(Balancer):
                 self.positions.add(target)
                 self.scene.txn(
                     [
-                        {"op": "incr", "key": "{m}0000", "by": -1},
-                        {"op": "incr", "key": "{m}1099", "by": 1},
+                        {"op": "incr", "key": "m/0000", "by": -1},
+                        {"op": "incr", "key": "m/1099", "by": 1},
                     ]
                 )
-                for _ in range(20):
-                    write(self.scene.cluster, "PUT", "/v1/kv/filler{m}", bytes(1000000))
+                for _ in range(20):  # The tag selects the tablet of the first key.
+                    write(self.scene.cluster, "PUT", "/v1/kv/filler{m/0000}", bytes(1000000))
         elif target.startswith(b"/v1/kv?"):
             self.pages_count += 1
             self.scene.txn(
                 [
-                    {"op": "incr", "key": "{m}0000", "by": -1},
-                    {"op": "delete", "key": f"{{m}}{self.pages_count:04}"},
-                    {"op": "put", "key": f"{{m}}new{self.pages_count}", "value": "2"},
+                    {"op": "incr", "key": "m/0000", "by": -1},
+                    {"op": "delete", "key": f"m/{self.pages_count:04}"},
+                    {"op": "put", "key": f"m/new{self.pages_count}", "value": "2"},
                 ]
             )
         return super()._begin_request(connection, head)
@@ -213,13 +233,7 @@ def test_mirror_loads_and_notices_a_silent_node(command, options, is_compacted):
     with Scene(command, [*options, "--history", "16MiB"]) as scene, InterferingProxy(
         scene
     ) as proxy:
-        for first in range(0, 1100, 100):
-            scene.txn(
-                [
-                    {"op": "put", "key": f"{{m}}{i:04}", "value": "1"}
-                    for i in range(first, first + 100)
-                ]
-            )
+        scene.fill("m/", 1100)
         mirror = scene.start("mirror", endpoints=is_compacted and proxy.address)
         scene.wait_for(lambda: mirror.lines, "the first copy")
         assert mirror.lines[0] == "1100 1100" and (proxy.pages_count > 1) == is_compacted, (
@@ -233,8 +247,85 @@ def test_mirror_loads_and_notices_a_silent_node(command, options, is_compacted):
         print(f"client_scenarios: a silent node was noticed after {seconds:.1f} s", flush=True)
         limits.at_most("time until a mirror notices a silent node", seconds, 10, " s")
         scene.node.resume()
-        write(scene.cluster, "DELETE", "/v1/kv?prefix={m}")
+        write(scene.cluster, "DELETE", "/v1/kv?prefix=m/")
         mirror.finish()
+
+
+def test_all_pages_of_a_scan_show_one_state(command, options):
+    with Scene(command, options) as scene:
+        scene.fill("account/", 1100)
+        assert scene.run("pages") == ["1100", "1101"]
+
+
+def test_mirrors_and_scans_show_whole_transactions(command):
+    with Scene(command, ["--shards", "1"]) as scene:
+        scene.fill("account/", 10)
+        assert scene.run("sums") == ["10", "10"]
+
+
+def test_mirrors_share_checkpoints(command, options):
+    """Checks that 50 mirrors request few checkpoints with shards, and none without."""
+
+    class CountingProxy(Balancer):
+        def _begin_request(self, connection, head):
+            requests.append(head.split()[1])
+            return super()._begin_request(connection, head)
+
+    requests = []
+    with Scene(command, options) as scene, CountingProxy([scene.node], per_request=True) as proxy:
+        scene.fill("account/", 1)
+        follower = scene.start("mirrors", "50", endpoints=proxy.address)
+        scene.wait_for(lambda: follower.lines, "the first copies")
+        write(scene.cluster, "DELETE", "/v1/kv/account/0000")
+        follower.finish()
+        assert requests.count(b"/v1/checkpoints") in (range(2, 25) if options else [0])
+
+
+def test_a_node_of_another_cluster_is_passed_over(command):
+    with Scene(command, [], 3) as scene, Cluster(1) as other:
+        first, second = scene.cluster.followers()
+        counter = scene.start("count", endpoints=f"{first.address},{other.view},{second.address}")
+        counter.send("")
+        scene.wait_for(lambda: counter.lines, "the first increment")
+        first.kill()
+        counter.send("")
+        counter.finish()
+        assert counter.lines == ["1", "2"] and other.nodes[0].get("n").status == 404
+
+
+def recover(scene):
+    """Forms a new cluster from the data of the first node, and leaves the others down."""
+    scene.node.kill()
+    words = [program("trilith"), "recover", "--yes", f"--dir={scene.node.dir}"]
+    subprocess.run(words, env={}, check=True, capture_output=True)
+
+
+def empty(scene):
+    scene.node.kill()
+    scene.node.empty()
+
+
+@pytest.mark.parametrize(
+    "replace, options, count",
+    [(recover, [], 3), (empty, ["--shards", "1"], 1)],
+    ids=["recovered", "emptied"],
+)
+def test_a_new_cluster_causes_one_error(command, replace, options, count):
+    """Checks that the application gets the error although a mirror has noticed the change first."""
+    with Scene(command, options, count) as scene:
+        application = scene.start("replaced")
+        scene.wait_for(lambda: application.lines, "the program")
+        for node in scene.cluster.nodes[1:]:
+            node.kill()
+        replace(scene)
+        scene.cluster.wait_ready([scene.node.start()])
+        assert scene.node.put("new", "1").status == 201
+        scene.wait_for(lambda: len(application.lines) > 3, "the increments")
+        assert application.lines[1:4] == ["lost", "ClusterChanged wrong_cluster", "1"]
+        application.finish()
+        watch, transaction, increment = application.lines[4:]
+        assert (watch, increment) == ("ClusterChanged wrong_cluster", "2")
+        assert transaction in ("ConditionFailed condition_failed", "Lost lost")
 
 
 @pytest.mark.tier(3)
