@@ -138,7 +138,7 @@ export class Waiter {
 
   /** Continues without order if the cluster does not support this queue, and throws any other error. */
   readonly #onRefusal = (error: unknown): undefined => {
-    if (!hasCode(error, "sharded", "no_group", "key_too_long")) throw error;
+    if (!hasCode(error, "sharded", "no_group")) throw error;
     this.client.cluster.hasShards = undefined;
     this.#prefix = undefined;
   };

@@ -91,7 +91,7 @@ class Waiter:
     def _handle_refusal(self, error: TrilithError) -> None:
         """Continues without order if the cluster does not support this queue, and raises any other
         error."""
-        if not self._prefix or error.code not in ("sharded", "no_group", "key_too_long"):
+        if not self._prefix or error.code not in ("sharded", "no_group"):
             raise error
         self._transport.forget_shards()
         self._prefix = None
