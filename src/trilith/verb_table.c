@@ -59,7 +59,8 @@ static const char recover_notes[] =
 static const char restore_notes[] =
     "The cluster must never have stored a key. Start its nodes with --await-restore,\n"
     "so that they refuse clients until the restore is complete. Of several sources,\n"
-    "the newest state is restored. `trilith recover` needs no running cluster.";
+    "the newest state is restored. Data with tokens needs a secured cluster, or\n"
+    "--open. `trilith recover` needs no running cluster.";
 
 static const char archive_notes[] =
     "The archive is a directory or an rclone remote that keeps scheduled backups\n"

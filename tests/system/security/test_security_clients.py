@@ -761,11 +761,9 @@ def test_a_restore_includes_the_tokens(tmp_path):
             Cluster(1, options) as cluster,
             subprocess.Popen(["cat", early], stdout=subprocess.PIPE) as pipe,
         ):
-            done = run(
-                *at(*cluster.nodes), *options, "-o", "json", "restore", "-", stdin=pipe.stdout
-            )
+            words = *(options or ["--open"]), "-o", "json", "restore", "-"
+            done = run(*at(*cluster.nodes), *words, stdin=pipe.stdout)
             assert done.returncode == 0, done
-            assert ("tokens are not enforced" in done.stderr) == (not options), done
             summary = json.loads(done.stdout)
             assert (summary["tokens_restored"], summary["tokens_kept"]) == (["gone", "shop"], [])
             assert summary["tokens"] == tokens
