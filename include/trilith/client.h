@@ -34,8 +34,9 @@ extern "C" {
 #define TRILITH_MESSAGE_BYTES 512
 
 /* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has an
- * invalid certificate or no TLS, or would expose the token. Repeating such a request is useless. A client for which TLS has
- * worked before treats these failures as an outage, and does not set this code. */
+ * invalid certificate or no TLS, or would expose the token. Repeating such a request is useless. A
+ * client for which TLS has worked before treats these failures as an outage, and does not set this
+ * code. */
 #define TRILITH_CODE_TLS_FAILED "tls_failed"
 /* The `code` of a watch that ends with TRILITH_UNAVAILABLE because some endpoints have discarded
  * the changes after its position, and the others are unavailable. */
@@ -125,7 +126,8 @@ struct trilith_credentials_options {
 /* Fills the fields that are NULL from TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_SECRET_FILE,
  * TRILITH_CLIENT_CERT and TRILITH_CLIENT_KEY, unless secret_file is set. If a token is set, the
  * variables of the certificate are ignored, and vice versa. Empty variables are ignored. Sets
- * allows_plain_token if TRILITH_ALLOW_PLAIN_TOKEN is yes. Returns whether any token or file is set afterwards. No other function reads these variables. */
+ * allows_plain_token if TRILITH_ALLOW_PLAIN_TOKEN is yes. Returns whether any token or file is set
+ * afterwards. No other function reads these variables. */
 bool trilith_credentials_complete(struct trilith_credentials_options *options);
 /* Creates credentials by reading the files. Without a ca_file and a secret_file, the CAs of
  * the system are trusted. Returns NULL after an error; the message never quotes a token or a
@@ -178,8 +180,8 @@ void trilith_client_set_single_attempt(struct trilith_client *client);
 void trilith_client_set_single_round(struct trilith_client *client);
 /* Binds the client to one cluster for good, so that it does not follow a disaster recovery. Before
  * the client sends a request to another endpoint, it also reads the cluster id there. If the id
- * differs, the request ends with TRILITH_CODE_WRONG_CLUSTER. Requests that the first endpoint serves
- * cost nothing extra.
+ * differs, the request ends with TRILITH_CODE_WRONG_CLUSTER. Requests that the first endpoint
+ * serves cost nothing extra.
  *
  * cluster_id  the expected id, or "" to compare all responding endpoints at the first failover */
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id);
@@ -353,7 +355,8 @@ struct trilith_condition {
     enum trilith_condition_kind kind;
     const void *key;
     size_t key_bytes;
-    /* The expected revision or version. 0 and TRILITH_REVISION_ABSENT mean that the key is absent. */
+    /* The expected revision or version. 0 and TRILITH_REVISION_ABSENT mean that the key is
+     * absent. */
     uint64_t number;
     const void *value; /* for TRILITH_IF_VALUE */
     size_t value_bytes;

@@ -802,7 +802,8 @@ static bool is_retry_useless(const struct trilith_client *client,
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
 
-/* Returns whether a failed attempt ends its request because the endpoints lead to another cluster. */
+/* Returns whether a failed attempt ends its request because the endpoints lead to another
+ * cluster. */
 static bool is_in_other_cluster(struct trilith_client *client, enum client_verdict verdict,
                                 struct trilith_response *response)
 {

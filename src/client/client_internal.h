@@ -301,11 +301,12 @@ struct curl_slist;
 const char *client_cluster_of(const struct trilith_client *client);
 /* Sets the client's cluster. `id` may also be a whole id, or "". */
 void client_cluster_expect(struct trilith_client *client, const char *id);
-/* Returns the list with the header that names the client's cluster. The client owns that element. */
+/* Returns the list with the header that names the client's cluster. The client owns that
+ * element. */
 struct curl_slist *client_cluster_add_header(struct trilith_client *client,
                                              struct curl_slist *headers);
-/* Learns from the response to an attempt, and returns the attempt's verdict. A response from another
- * cluster is never final. */
+/* Learns from the response to an attempt, and returns the attempt's verdict. A response from
+ * another cluster is never final. */
 enum client_verdict client_cluster_check(struct trilith_client *client, enum client_verdict verdict,
                                          const struct trilith_response *response);
 /* Counts a failed attempt. Returns true, and sets the response's error, if a whole round of

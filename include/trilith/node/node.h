@@ -172,7 +172,7 @@ struct node_io {
 /* The signs that someone will need more than the newest events (node_demand_history()). */
 enum node_history_reason {
     NODE_HISTORY_COMPACT,  /* a client of etcd expects all revisions since its Compact */
-    NODE_HISTORY_READ,     /* a read or watch has reached far back, or was refused as compacted */
+    NODE_HISTORY_READ,     /* a read or watch needs old events, or has further pages */
     NODE_HISTORY_MEMBER,   /* a member has gone away, so its watchers will resume elsewhere */
     NODE_HISTORY_DELETION, /* the deletion of a range would displace its own beginning */
     NODE_HISTORY_REASONS_COUNT

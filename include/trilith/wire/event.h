@@ -36,8 +36,8 @@ struct event_filter {
     struct bytes end;   /* exclusive; empty for no bound */
     bool has_previous;
     bool has_no_values;
-    /* The revision of etcd's last Compact, or 0. The watch must not see a value that was replaced or
-     * deleted up to this revision. */
+    /* The revision of etcd's last Compact, or 0. The watch must not see a value that was replaced
+     * or deleted up to this revision. */
     uint64_t compacted_revision;
 };
 

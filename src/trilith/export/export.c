@@ -3,9 +3,10 @@
  * It reads one tablet after the other, all at one position: that of the first page, or with shards
  * that of a checkpoint.
  *
- * With --consistency local, there is no common position, so that a cluster that has lost some tablets
- * still yields the others. A tablet that cannot be read through its leader is read from a filled
- * replica. If that fails too, the next replica continues after the last key that was written.
+ * With --consistency local, there is no common position, so that a cluster that has lost some
+ * tablets still yields the others. A tablet that cannot be read through its leader is read from a
+ * filled replica. If that fails too, the next replica continues after the last key that was
+ * written.
  */
 
 #include <inttypes.h>

@@ -604,8 +604,8 @@ static void draw_progress(struct import *import)
     (void)progress_draw(&import->progress, (uint64_t)ftello(import->input.in), import->file_bytes);
 }
 
-/* Refuses keys with a lease, unless the user has decided about them. A lock that never expires would
- * block its users for good. */
+/* Refuses keys with a lease, unless the user has decided about them. A lock that never expires
+ * would block its users for good. */
 static bool check_leases(const struct import *import, uint64_t count)
 {
     return count == 0 || import->cli->options->leased != CLI_LEASED_REFUSE ||

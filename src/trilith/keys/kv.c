@@ -196,8 +196,8 @@ static int finish_write(const struct cli *cli, enum trilith_status status,
     return code;
 }
 
-/* Reads the value from the second argument, or from standard input if that is "-" or missing. Returns
- * an exit code. */
+/* Reads the value from the second argument, or from standard input if that is "-" or missing.
+ * Returns an exit code. */
 static int read_value(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
 {
     if (cli->args_count == 2 && strcmp(cli->args[1], "-") != 0) {

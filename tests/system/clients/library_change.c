@@ -1,6 +1,6 @@
 /* library_change.c - checks what libtrilith does when its cluster is replaced. Its argument is the
- * list of endpoints. It prints a line whenever it needs the test to change the nodes, and then waits
- * for a line. */
+ * list of endpoints. It prints a line whenever it needs the test to change the nodes, and then
+ * waits for a line. */
 
 #undef NDEBUG
 #include <assert.h>

@@ -1,6 +1,6 @@
 /* library_types.c - sends each condition and operation of libtrilith to a real node, with keys and
- * values that are not text, and checks the typed results. Its argument is the endpoint. With a second
- * argument, it only checks scans of several pages. */
+ * values that are not text, and checks the typed results. Its argument is the endpoint. With a
+ * second argument, it only checks scans of several pages. */
 
 #undef NDEBUG
 #include <assert.h>

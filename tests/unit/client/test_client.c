@@ -423,7 +423,7 @@ static uint32_t ask_slow_node(bool count_only, uint32_t silence_s)
     struct trilith_client *client = trilith_client_create(endpoints, 3000);
     trilith_client_set_idle_timeout(client, silence_s);
     struct trilith_response response;
-    const struct trilith_scan_options options = {.count_only = count_only};
+    const struct trilith_scan_options options = {.count_only = count_only, .independent_pages = true};
     enum trilith_status status = trilith_scan(client, &options, &response);
     uint32_t attempts_count = response.attempts_count;
     cr_assert_eq(status == TRILITH_OK, attempts_count == 1);
@@ -689,7 +689,7 @@ Test(client, watch_hides_idle_lines_and_ends_silence_soon, .timeout = 600)
              .lingers = true},
             {.responses = {RESPONSE("200", EVENT("9", "put"))}, .responses_count = 1}}};
     scene_begin(&scene, 2, 60000);
-    cr_assert_eq(watch(&scene, "1", UINT32_MAX), TRILITH_OK);
+    cr_assert_eq(watch(&scene, "1", CLIENT_WATCH_IDLE_MS), TRILITH_OK);
     scene_end(&scene);
     cr_assert_str_eq(scene.seen, "1 2 9* ");
     expect_request(&scene.servers[0], 0, "Trilith-Progress-Interval: 2\r");
