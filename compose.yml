@@ -8,6 +8,7 @@ x-node: &node
   build: {context: ., target: trilith}
   stop_grace_period: 15s
 x-environment: &environment
+  TRILITH_OPEN: "yes"
   TRILITH_VIEW: node1:8080,node2:8080,node3:8080
   TRILITH_ENDPOINTS: node1:8080,node2:8080,node3:8080
 

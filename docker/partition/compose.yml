@@ -7,6 +7,7 @@ x-node: &node
   stop_grace_period: 15s
   cap_add: [NET_ADMIN]
 x-environment: &environment
+  TRILITH_OPEN: "yes"
   TRILITH_ENABLE_FAULT_INJECTION: "yes"
   TRILITH_VIEW: node1:8080,node2:8080,node3:8080,node4:8080,node5:8080
   TRILITH_ENDPOINTS: node1:8080,node2:8080,node3:8080,node4:8080,node5:8080

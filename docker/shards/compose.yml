@@ -8,6 +8,7 @@ x-node: &node
   build: {context: ../.., target: trilith}
   stop_grace_period: 15s
 x-environment: &environment
+  TRILITH_OPEN: "yes"
   TRILITH_SHARDS: "2"
   TRILITH_VIEW: &view node1:8080,node2:8080,node3:8080,node4:8080,node5:8080,node6:8080
   TRILITH_ENDPOINTS: *view
@@ -60,7 +61,7 @@ services:
     profiles: [spare]
     container_name: node7
     hostname: node7
-    environment: {TRILITH_ADDRESS: "node7:8080", TRILITH_JOIN: "node1:8080", TRILITH_ENDPOINTS: *view}
+    environment: {TRILITH_ADDRESS: "node7:8080", TRILITH_JOIN: "node1:8080", TRILITH_OPEN: "yes", TRILITH_ENDPOINTS: *view}
     ports: ["127.0.0.1:8086:8080"]
     volumes: ["node7:/var/lib/trilith"]
 

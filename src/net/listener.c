@@ -87,19 +87,25 @@ static int listen_at_all(struct address_list *list, uint16_t port, struct listen
     return sockets->count > 0 ? 0 : reason;
 }
 
+/* Finds the addresses at which a host is bound. */
+static enum tl_err resolve(const char *name, uint16_t port, struct address_list *out_list,
+                           struct tl_fault *out_fault)
+{
+    const char *host = strcmp(name, LISTEN_EVERYWHERE) == 0 ? NULL : name;
+    int rc = address_list_resolve(host, port, AI_PASSIVE, out_list);
+    if (rc == 0) return TL_OK;
+    tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
+                 (unsigned)port, gai_strerror(rc));
+    return TL_ERR_NOT_FOUND;
+}
+
 enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_sockets *out_sockets,
                                 struct tl_fault *out_fault)
 {
     const char *name = host != NULL ? host : LISTEN_EVERYWHERE;
-    if (strcmp(name, LISTEN_EVERYWHERE) == 0) host = NULL;
-
     struct address_list list = {.count = 0};
-    int rc = address_list_resolve(host, port, AI_PASSIVE, &list);
-    if (rc != 0) {
-        tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
-                     (unsigned)port, gai_strerror(rc));
-        return TL_ERR_NOT_FOUND;
-    }
+    enum tl_err err = resolve(name, port, &list, out_fault);
+    if (err != TL_OK) return err;
 
     struct listen_sockets sockets = {.count = 0};
     list.count = TL_MIN(list.count, LISTEN_SOCKETS_MAX);
@@ -175,15 +181,25 @@ static bool is_loopback(const union socket_address *address)
     return ntohl(address->v4.sin_addr.s_addr) >> 24 == IN_LOOPBACKNET;
 }
 
-/* Returns whether the host resolves, and only to loopback addresses. */
-static bool host_is_loopback(const char *host)
+enum tl_err listen_check_loopback(const char *host, uint16_t port, struct tl_fault *out_fault)
 {
     struct address_list list = {.count = 0};
-    if (address_list_resolve(host, 0, 0, &list) != 0) return false;
+    enum tl_err err = resolve(host, port, &list, out_fault);
+    if (err != TL_OK) return err;
     for (uint32_t i = 0; i < list.count; i++) {
-        if (!is_loopback(&list.at[i])) return false;
+        if (is_loopback(&list.at[i])) continue;
+        char text[LISTEN_ADDRESS_TEXT_BYTES];
+        format_address(&list.at[i], text);
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "%s is not on loopback", text);
+        return TL_ERR_INVALID;
     }
-    return true;
+    return TL_OK;
+}
+
+static bool host_is_loopback(const char *host)
+{
+    struct tl_fault fault;
+    return listen_check_loopback(host, 0, &fault) == TL_OK;
 }
 
 static bool is_literal(const char *host)

@@ -644,35 +644,84 @@ static void widen_listeners(struct options *options)
     }
 }
 
-/* Checks that all ports of the node can be bound now. */
-static enum tl_err try_ports(const struct options *options, struct tl_fault *out_fault)
+/* A place at which the node listens, and the options that determine it. */
+struct place {
+    struct address address;
+    const char *options;
+};
+#define PLACES_MAX 3u
+
+/* Lists the places for HTTP, for peers and for metrics, and returns their number. */
+static size_t list_places(const struct options *options, struct place out_places[PLACES_MAX])
 {
+    const char *main_options = "--address, --listen and --peer-listen";
+    size_t count = 0;
+    out_places[count++] = (struct place){options->listen, main_options};
+
+    /* Without a peer address the port is 0, and the node uses the port that it has stored. */
     struct address peers = options->peer_listen;
-    bool has_peers =
-        peers.port != 0 || address_parse(bytes_of(options->peer_address), &peers) == TL_OK;
+    if (peers.port == 0 && address_parse(bytes_of(options->peer_address), &peers) != TL_OK) {
+        enum tl_err err = address_parse(bytes_of(options->address), &peers);
+        TL_ASSERT(err == TL_OK);
+        peers.port = 0;
+    }
     if (options->peer_listen.host[0] != '\0') {
         memcpy(peers.host, options->peer_listen.host, sizeof peers.host);
     }
+    out_places[count++] = (struct place){peers, main_options};
+
+    if (options->metrics_listen.port != 0)
+        out_places[count++] = (struct place){options->metrics_listen, "--metrics-listen"};
+    return count;
+}
+
+static void add_to_reason(struct tl_fault *fault, const char *text, const char *more)
+{
+    size_t at = strlen(fault->reason);
+    (void)text_format(fault->reason + at, sizeof fault->reason - at, "; %s%s", text, more);
+}
+
+static bool needs_loopback(const struct options *options)
+{
+    return options->secret_file[0] == '\0' && !options->is_open;
+}
+
+/* Checks that a node without a secret listens only on loopback, unless it has --open. */
+static enum tl_err check_exposure(const struct options *options, struct tl_fault *out_fault)
+{
+    if (!needs_loopback(options)) return TL_OK;
+    struct place places[PLACES_MAX];
+    size_t count = list_places(options, places);
+    for (size_t i = 0; i < count; i++) {
+        const struct address *address = &places[i].address;
+        enum tl_err err = listen_check_loopback(address->host, address->port, out_fault);
+        if (err == TL_OK) continue;
+        if (err == TL_ERR_INVALID || options->is_check_only) {
+            add_to_reason(out_fault, "give --secret-file, ",
+                          "or --open to let anyone who reaches it read and change all data");
+        } else {
+            add_to_reason(out_fault, "see ", places[i].options);
+        }
+        return err;
+    }
+    return TL_OK;
+}
+
+/* Checks that all ports of the node can be bound now. */
+static enum tl_err try_ports(const struct options *options, struct tl_fault *out_fault)
+{
+    struct place places[PLACES_MAX];
+    size_t count = list_places(options, places);
 
     /* Bind all at once: a host name and its IP address may denote the same socket address. */
-    const struct address *const places[] = {
-        &options->listen, has_peers ? &peers : NULL,
-        options->metrics_listen.port != 0 ? &options->metrics_listen : NULL};
-    struct listen_sockets sockets[TL_COUNT_OF(places)] = {{.count = 0}};
+    struct listen_sockets sockets[PLACES_MAX] = {{.count = 0}};
     enum tl_err err = TL_OK;
-    const char *advice = "--address, --listen and --peer-listen";
-    for (size_t i = 0; i < TL_COUNT_OF(places) && err == TL_OK; i++) {
-        if (places[i] == NULL) continue;
-        if (places[i] == &options->metrics_listen) advice = "--metrics-listen";
-        err = listen_sockets_open(places[i]->host, places[i]->port, &sockets[i], out_fault);
+    for (size_t i = 0; i < count && err == TL_OK; i++) {
+        const struct address *address = &places[i].address;
+        err = listen_sockets_open(address->host, address->port, &sockets[i], out_fault);
+        if (err != TL_OK) add_to_reason(out_fault, "see ", places[i].options);
     }
-    for (size_t i = 0; i < TL_COUNT_OF(places); i++) listen_sockets_close(&sockets[i]);
-
-    if (err != TL_OK) {
-        size_t at = strlen(out_fault->reason);
-        (void)text_format(out_fault->reason + at, sizeof out_fault->reason - at, "; see %s",
-                          advice);
-    }
+    for (size_t i = 0; i < count; i++) listen_sockets_close(&sockets[i]);
     return err;
 }
 
@@ -729,6 +778,7 @@ static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fa
         bool has_data = data_dir_is_created(options->data_dir);
         widen_listeners(options);
         enum tl_err err = security_open(&program->security, options, out_fault);
+        if (err == TL_OK) err = check_exposure(options, out_fault);
         if (err == TL_OK && !(is_last && has_data)) err = try_ports(options, out_fault);
         if (err == TL_OK) err = open_both(program, out_fault);
         if (is_last || !is_transient(err)) return err;
@@ -813,10 +863,11 @@ static bool arm_crash_point(void)
 }
 
 /* Completes --check-config, and returns the exit code. */
-static int finish_check(const struct options *options)
+static int finish_check(struct options *options)
 {
     struct tl_fault fault;
-    if (security_check(options, &fault) != TL_OK) {
+    if (needs_loopback(options)) widen_listeners(options); /* the others need no name server */
+    if (security_check(options, &fault) != TL_OK || check_exposure(options, &fault) != TL_OK) {
         (void)fprintf(stderr, "trilithd: %s%s%s\n", fault.file, fault.file[0] != '\0' ? ": " : "",
                       fault.reason);
         return EXIT_USAGE;

@@ -693,6 +693,14 @@ static enum tl_err get_security_flag(struct settings *settings, enum setting_id 
     return settings_refuse(settings, "%s: needs --secret-file", settings->all[id].source);
 }
 
+/* Reads --open. It is on by default for the scripts of the older APIs, which cannot pass options. */
+static enum tl_err get_open(struct settings *settings, struct options *options)
+{
+    options->is_open = settings->is_scripted;
+    if (settings->all[SETTING_OPEN].text == NULL) return TL_OK;
+    return get_flag(settings, SETTING_OPEN, &options->is_open);
+}
+
 static enum tl_err get_security(struct settings *settings, struct options *options)
 {
     const struct {
@@ -708,7 +716,7 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     bool has_secret = settings->all[SETTING_SECRET_FILE].text != NULL;
     if (!has_secret && settings->all[SETTING_SECRET_FILE].has_empty_variable) {
         refuse_bootstrap(options, "variable TRILITH_SECRET_FILE is empty; name the file, or unset "
-                                  "the variable to start a node that is open to everyone");
+                                  "the variable to start a node without a secret");
     }
     for (size_t i = 0; i < TL_COUNT_OF(files); i++) {
         const struct setting *file = &settings->all[files[i].id];
@@ -729,6 +737,7 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     if (err == TL_OK) {
         err = get_security_flag(settings, SETTING_ALLOW_CORE_DUMPS, &options->allows_core_dumps);
     }
+    if (err == TL_OK) err = get_open(settings, options);
     return err == TL_OK ? get_aliases(settings, options) : err;
 }
 

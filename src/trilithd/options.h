@@ -55,6 +55,7 @@ struct options {
     char certificate_file[OPTIONS_PATH_BYTES];
     char key_file[OPTIONS_PATH_BYTES];
     char client_ca_file[OPTIONS_PATH_BYTES];
+    bool is_open; /* true if the node may listen beyond loopback without a secret */
     bool allows_plain_http;
     bool allows_p384;
     bool allows_core_dumps;

@@ -26,6 +26,7 @@ enum setting_id {
     SETTING_REMOVE_AFTER,
     SETTING_AWAIT_RESTORE,
     SETTING_SECRET_FILE,
+    SETTING_OPEN,
     SETTING_ALIAS,
     SETTING_TLS_CERT,
     SETTING_TLS_KEY,
@@ -76,6 +77,7 @@ struct setting {
 
 struct settings {
     struct setting all[SETTINGS_COUNT];
+    bool is_scripted;             /* true if the variables of the older APIs start the node */
     const char *ignored_variable; /* see struct options */
     const char *ignored_view;     /* the value of VIEW if that is ignored, or NULL */
     char *message;                /* the first error; a buffer of OPTIONS_MESSAGE_BYTES */

@@ -102,7 +102,12 @@ static const struct {
                              {NULL, NULL},
                              "The cluster's secret, created by `trilith init`. With it, "
                              "both ports use TLS and clients need tokens. Without it, "
-                             "anyone can read and change all data"},
+                             "the node listens only on loopback, unless you give --open"},
+    [SETTING_OPEN] = {"open",
+                      NULL,
+                      {NULL, NULL},
+                      "Let a node without a secret listen beyond loopback, where anyone who "
+                      "reaches it can read and change all data"},
     [SETTING_ALIAS] = {"alias",
                        "HOST,...",
                        {NULL, NULL},
@@ -310,7 +315,7 @@ static const enum setting_id essentials[] = {
 static const char *const headings[SETTINGS_COUNT] = {
     [SETTING_LISTEN] = "Network:",
     [SETTING_SHARDS] = "Shards and members:",
-    [SETTING_ALIAS] = "Security:",
+    [SETTING_OPEN] = "Security:",
     [SETTING_LOG_RETAIN] = "Storage:",
     [SETTING_REQUEST_TIMEOUT] = "Timing:",
     [SETTING_MAX_VALUE_SIZE] = "Limits and memory:",
@@ -416,7 +421,8 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "not serve etcd's API.\n\n"
                "Scripts for the older APIs may start a node with the variables SOCKET_ADDRESS, "
                "ip_port, VIEW, SHARD_COUNT and K. These override the file, but not the TRILITH_ "
-               "variables. If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes "
+               "variables. They imply --open. "
+               "If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes "
                "is on by default. If SOCKET_ADDRESS has port 8080, --list-format also defaults to "
                "string.\n\n"
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"
@@ -494,13 +500,13 @@ static void collect_environment(struct settings *settings, char *const *environm
         }
     }
 
-    bool uses_others = is_scripted(settings, environment);
-    if (!uses_others) settings->ignored_view = variable_find(environment, "VIEW");
+    settings->is_scripted = is_scripted(settings, environment);
+    if (!settings->is_scripted) settings->ignored_view = variable_find(environment, "VIEW");
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
         for (size_t j = 0; j < TL_COUNT_OF(table[i].variables); j++) {
             const char *name = table[i].variables[j];
             const char *text = name == NULL ? NULL : variable_find(environment, name);
-            if (text != NULL && uses_others) {
+            if (text != NULL && settings->is_scripted) {
                 set_borrowed(settings, i, SETTING_OTHER, text, "variable ", name);
             } else if (text != NULL && settings->ignored_variable == NULL) {
                 settings->ignored_variable = name;

@@ -50,6 +50,13 @@ void listen_sockets_describe(const struct listen_sockets *sockets,
  * the client has already reset the connection. */
 void listen_describe_client(const struct uv_tcp_s *tcp, char out_text[LISTEN_ADDRESS_TEXT_BYTES]);
 
+/* Checks that listen_sockets_open() would bind only loopback addresses for this host.
+ *
+ * TL_ERR_NOT_FOUND  the host does not resolve.
+ * TL_ERR_INVALID    the host has another address, which *out_fault names. */
+TL_MUST_CHECK enum tl_err listen_check_loopback(const char *host, uint16_t port,
+                                                struct tl_fault *out_fault);
+
 /* Returns whether a node that listens only at the host of its own address would be unreachable for
  * other members. That is the case if the host is a name that resolves to a loopback address on this
  * machine (Debian's /etc/hosts has "127.0.1.1 HOSTNAME"), while another member's host resolves to

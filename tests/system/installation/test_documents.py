@@ -28,7 +28,7 @@ import tempfile
 import pytest
 
 from lib import transcripts
-from lib.cluster import BUILD, ROOT, base_directory, wait_for
+from lib.cluster import BUILD, ROOT, Keys, base_directory, wait_for
 from lib.namespaces import run
 from lib.server_process import ServerProcess
 
@@ -244,6 +244,9 @@ def read_line(setting, page, line):
         for option in ("--address", "--view", "--data-dir"):
             parser.add_argument(option, required=True)
         known, options = parser.parse_known_args(shlex.split(line)[1:])
+        if "/etc/trilith/secret" in options:
+            keys = Keys(f"{tempfile.mkdtemp(dir=DATA)}/keys")
+            options[options.index("/etc/trilith/secret")] = keys.secret_file
         setting.end()
         setting.form(addresses_of(known.view), options)
         setting.end()

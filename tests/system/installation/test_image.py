@@ -149,6 +149,8 @@ def test_the_compose_files_name_the_image():
             assert os.path.samefile(context, ROOT), (name, service)
             assert service["build"]["target"] in targets, (name, service)
             assert "TRILITH_ADDRESS" in service["environment"], (name, service)
+            access = {"TRILITH_SECRET_FILE", "TRILITH_OPEN"} & set(service["environment"])
+            assert len(access) == 1, (name, service)
 
 
 def test_ports_are_published_on_loopback():

@@ -168,7 +168,7 @@ def test_a_complete_run_leaves_nothing_behind(directory, ports):
         pid, arguments = node_at(process.pid, ports[2])
         check = subprocess.run(
             [
-                *[program("trilithd"), "--check-config", "--address", "a:1", "--view", "a:1"],
+                *[program("trilithd"), "--check-config", "--address", "127.0.0.1:1"],
                 *["--data-dir", directory],
             ],
             capture_output=True,

@@ -33,7 +33,9 @@ def load(settings, architecture):
 def test_a_node_becomes_healthy_and_makes_an_encrypted_backup(settings):
     image = load(settings, "amd64")
     with Network() as network:
-        node = network.run("--hostname", "node", "--env", "TRILITH_ADDRESS=node:8080", image)
+        node = network.run(
+            "--hostname", "node", "--env", "TRILITH_ADDRESS=node:8080", image, "--open"
+        )
         wait_for(
             lambda: docker("inspect", "--format", "{{.State.Health.Status}}", node) == "healthy",
             120,

@@ -260,9 +260,10 @@ class Node:
         )
         command = [*self.wrapper, self.program, "--address", self.address, *where]
         command += ["--data-dir", self.dir, *self.cluster.options, *options]
-        return self.spawn(
-            command, env={**os.environ, **self.cluster.env, **self.env, **(env or {})}
-        )
+        # Other addresses than those of loopback exist only in a test's own namespaces.
+        is_exposed = not self.host.startswith("127.")
+        inherited = {**os.environ, "TRILITH_OPEN": "yes"} if is_exposed else os.environ
+        return self.spawn(command, env={**inherited, **self.cluster.env, **self.env, **(env or {})})
 
     def spawn(self, command, **options):
         """Starts the node with this command and these options of Popen, and returns the node."""

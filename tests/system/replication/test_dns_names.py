@@ -132,7 +132,7 @@ def test_a_name_on_loopback_is_reachable_for_other_nodes(new_cluster, others):
     addresses = "127.0.1.1:{0}" if others == "none" else "0.0.0.0:{0},[::]:{0}"
     if others == "joined":
         node.join = types.SimpleNamespace(address=other)
-    node.start(view=view)
+    node.start([] if others == "none" else ["--open"], view=view)
     line = f"http={addresses.format(node.port)} peers={addresses.format(node.port + 10000)}"
     wait_for(lambda: line in node.log_text(), 10, line, node)
     assert connects("::1", node.port) == ("::" in line)
@@ -155,7 +155,7 @@ def test_a_start_waits_for_its_host_and_says_so_once(new_cluster, host, add):
     cluster = new_cluster(1, start=False)
     (node,) = cluster.nodes
     node.address = f"{host}:{node.port}"
-    node.start(view=node.address)
+    node.start(["--open"] if add is add_address else [], view=node.address)
     wait_for(lambda: " event=start_delayed " in node.log_text(), 20, "the start to wait", node)
     add()
     wait_for(lambda: " event=ready " in node.log_text(), 20, "the node to be ready", node)
