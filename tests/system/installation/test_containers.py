@@ -264,11 +264,14 @@ def check_recovery(place):
     check_keys("node2")
 
     [total_loss] = blocks_of("containers.md")["After a total loss"]
-    assert paste("docker exec node1 trilith backup - > private/last.backup").returncode == 0
+    [back_up] = blocks_of("containers.md")["Making a backup"]
+    assert paste(back_up).returncode == 0
+    total_loss = f"file=$(echo private/*.backup)\n{total_loss}"
     docker("exec", "node1", "trilith", "put", "shop/late", "lost")
     # The procedure must neither replace a living cluster, nor the data of a stopped one.
     assert paste(total_loss).returncode != 0
     assert paste("docker compose stop\n" + total_loss).returncode != 0
+    assert paste(back_up).returncode != 0  # A failed backup leaves the last one as it is.
     assert paste("docker compose down -v\n" + total_loss).returncode == 0
     check_values()
 
