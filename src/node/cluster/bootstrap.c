@@ -524,12 +524,11 @@ struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
     if (store_id_equal(&message.cluster_id, &bootstrap_spare_id)) {
         if (node_can_spare(node, &message.store_id)) status = JOIN_STATUS_SPARE;
     } else if (node->groups_count > 0) {
-        if (is_of_this_cluster(node, &message)) {
+        if (is_of_this_cluster(node, &message))
             (void)node_member_learn_placement(node, message.placement);
-        } else {
-            node_readiness_on_foreign_message(node, &message);
-        }
-        status = join_status_for(node, &message);
+        bool is_named = node_bootstrap_is_foreign(node, &message) &&
+                        node_readiness_on_foreign_message(node, &message);
+        status = is_named ? JOIN_STATUS_WAIT : join_status_for(node, &message);
     } else if (message.placement.count > 0 && !adopt_placement(node, &message)) {
         /* The received member list is invalid or lacks this node's store (data directory) id, but
          * may list an earlier store at this node's address. */
@@ -615,6 +614,8 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
         struct bootstrap_address *address = &node->bootstrap.seeds[i];
         if (address->is_self || strcmp(address->member.peer_address, peer_address) != 0) continue;
         address->is_asked = false;
+        if (node->groups_count > 0)
+            node_readiness_on_view_reply(node, &address->member, has_message ? &message : NULL);
         if (node->groups_count > 0 || node->bootstrap.is_writing) continue;
         address->reply = BOOTSTRAP_SILENT;
         if (has_message) record_reply(node, address, &message);

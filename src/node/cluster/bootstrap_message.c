@@ -77,6 +77,13 @@ struct buf *node_bootstrap_make_probe(const struct node *node)
     return message_frame(&message);
 }
 
+bool node_bootstrap_is_foreign(const struct node *node, const struct bootstrap_message *message)
+{
+    const struct store_id *id = &message->cluster_id;
+    return !store_id_is_zero(id) && !store_id_equal(id, &probe_id) &&
+           !store_id_equal(id, &node->placement->genesis.cluster_id);
+}
+
 const char *node_join_status_text(enum join_status status)
 {
     switch (status) {

@@ -37,6 +37,8 @@ bool node_changes_on_removed(struct node *node);
 void node_changes_close(struct node *node);
 
 /* ---- follow.c ---- */
+/* Sends a bootstrap message to each non-member in --view and --join, and returns their number. */
+uint32_t node_member_ask_named(struct node *node);
 /* Handles a new leader of group 0, the Raft group that stores the member list. */
 void node_member_leader_changed(struct node *node);
 void node_member_step(struct node *node);
@@ -137,13 +139,19 @@ const char *node_join_status_text(enum join_status status);
 /* Returns a frame with a bootstrap message that asks only for the receiver's cluster id and format
  * version. */
 struct buf *node_bootstrap_make_probe(const struct node *node);
+/* Returns whether the sender is a member of another cluster than this node, which has one. */
+bool node_bootstrap_is_foreign(const struct node *node, const struct bootstrap_message *message);
 
 /* ---- readiness.c ---- */
 /* Records and logs when a starting node becomes ready. Called once per event loop iteration. */
 void node_readiness_step(struct node *node);
 uint64_t node_readiness_deadline(const struct node *node);
-/* Handles a bootstrap message from a member of another cluster. */
-void node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message);
+/* Handles a bootstrap message from a member of another cluster. Returns true if this node's view
+ * names the sender. */
+bool node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message);
+/* Handles the reply from an address of the view. `message` is NULL if there is no valid reply. */
+void node_readiness_on_view_reply(struct node *node, const struct member *seed,
+                                  const struct bootstrap_message *message);
 /* Writes a sentence that lists the addresses in --view that are not members; "" if all are
  * members. */
 void node_describe_non_members(const struct node *node, char *out_text, size_t text_bytes);

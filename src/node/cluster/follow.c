@@ -435,10 +435,9 @@ static bool is_peer_address(const struct node *node, const char *peer_address)
     return false;
 }
 
-/* Sends a bootstrap message to the non-members named on the command line, because all members that
- * this node knows may have been removed while it was down. */
-static void ask_named(struct node *node)
+uint32_t node_member_ask_named(struct node *node)
 {
+    uint32_t count = 0;
     for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
         const struct member *member = &node->bootstrap.seeds[i].member;
         bool is_self = strcmp(member->address, node->options.address) == 0;
@@ -446,7 +445,9 @@ static void ask_named(struct node *node)
         if (is_self || !has_port || is_peer_address(node, member->peer_address)) continue;
         node->io.ask(node->io.context, member->peer_address,
                      node_bootstrap_make_message(node, JOIN_STATUS_NONE, true));
+        count++;
     }
+    return count;
 }
 
 /* Asks the first other member at or after index *next, or the first such voter, and advances
@@ -498,7 +499,8 @@ static void ask_members(struct node *node)
         uint32_t others_count = node->peers_count - (node_find_peer(node, node->self) != NULL);
         for (uint32_t i = 0, next = 0; i < others_count; i++) ask_next(node, &next, false);
     }
-    ask_named(node);
+    /* All members that this node knows may have been removed while it was down. */
+    (void)node_member_ask_named(node);
 }
 
 /* ---- entry points ---- */

@@ -18,7 +18,13 @@
  * reported.
  *
  * A node is never ready while it is stopping, its data differs from the other replicas', it waits
- * for a backup to be restored, or another cluster lists its address as a member.
+ * for a backup to be restored, or it is the only member and another cluster claims it.
+ *
+ * Another cluster claims a node if it lists the node's address as a member, or if one of its nodes
+ * and this node name each other in their views. The two were then meant to be one cluster, and each
+ * would grant the same lock. To find that out, a sole member keeps asking the other nodes of its
+ * view. A request shows that its sender names the receiver, and the status JOIN_STATUS_WAIT in the
+ * reply shows the reverse. A claim expires unless it is repeated.
  */
 
 #include "cluster.h"
@@ -35,7 +41,10 @@
  * MEMBER_ASK_INTERVAL_NS. */
 #define CLAIM_WAIT_NS (MEMBER_ASK_INTERVAL_NS * 3 / 2)
 #define CLAIM_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 5)
-/* How long a node warns of such a message. A large cluster calls only a few members at a time. */
+/* The longest time for which a starting sole member serves nothing, because the nodes of its view
+ * may be about to reply. A node that runs replies within two round trips. */
+#define VIEW_WAIT_NS 200000000ull
+/* How long a node warns of another cluster's calls. A large cluster calls only a few members at a time. */
 #define CALL_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 15)
 /* The longest wait of a starting node for votes that are due to it, in probation times. */
 #define VOTE_WAIT_PROBATIONS 3u
@@ -254,6 +263,34 @@ static bool assess_start(const struct node *node, struct wanted wanted,
     return false;
 }
 
+static void set_claim_reason(const struct node *node, struct node_readiness *readiness)
+{
+    /* A restored node may have the only copy of the data, and the caller is its old cluster. */
+    const char *cause = "has this address as a member";
+    const char *remedy =
+        node->membership.restore.stage != RESTORE_NONE
+            ? "this node has recovered data, so stop that machine, keep it off, and save its "
+              "data, which may have newer writes"
+            : "remove the address from that cluster, or save this node's keys with `trilith "
+              "export --consistency local`, empty its data directory and start it with --join";
+    if (node->readiness.is_claimed_by_view) {
+        cause = "names this node in its view, as this node names it";
+        remedy = "choose the cluster to keep, save the keys of the other with `trilith export "
+                 "--consistency local`, stop its nodes, and start them with empty data "
+                 "directories; to keep both clusters, correct --view";
+    }
+    (void)text_format(readiness->reason, sizeof readiness->reason,
+                      "%s belongs to another cluster that %s; %s", node->readiness.claimed_by,
+                      cause, remedy);
+}
+
+/* Returns whether this node is the only member, and its --view or --join names other nodes. */
+static bool is_alone_in_view(const struct node *node)
+{
+    return node->peers_count == 1 && node->peers[0].id == node->self &&
+           node->bootstrap.seeds_count > 1;
+}
+
 /* Decides whether the node is ready, and fills *out_readiness. Returns true if a starting node
  * lacks only leaders of groups outside its own shard (set of nodes). */
 static bool assess(const struct node *node, struct node_readiness *out_readiness)
@@ -268,16 +305,9 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
     if (obstacle != NULL) {
         set_reason(out_readiness, obstacle);
     } else if (node_is_claimed(node)) {
-        /* A restored node may have the only copy of the data, and the caller is its old cluster. */
-        const char *remedy =
-            node->membership.restore.stage != RESTORE_NONE
-                ? "this node has recovered data, so stop that machine, keep it off, and save its "
-                  "data, which may have newer writes"
-                : "remove the address from that cluster, or save this node's keys with `trilith "
-                  "export --consistency local`, empty its data directory and start it with --join";
-        (void)text_format(out_readiness->reason, sizeof out_readiness->reason,
-                          "%s belongs to another cluster that has this address as a member; %s",
-                          node->readiness.claimed_by, remedy);
+        set_claim_reason(node, out_readiness);
+    } else if (is_alone_in_view(node) && !node->readiness.has_checked_view) {
+        set_reason(out_readiness, "asking the other nodes of the view for their cluster");
     } else if ((data_groups & ~out_readiness->without_leader) == 0) {
         set_group_reason(out_readiness, data_groups);
     } else if (node->now_ns < node->readiness.check_ns) {
@@ -342,29 +372,94 @@ static void warn_of_caller(struct node *node, const char *caller, const struct p
     node->readiness.called_until_ns = node->now_ns + CALL_KEPT_NS;
 }
 
-void node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message)
+/* Begins or prolongs the claim of another cluster, to which only a sole member yields. */
+static void claim(struct node *node, const char *address, bool is_by_view)
+{
+    struct node_readiness_state *state = &node->readiness;
+    if (node->peers_count > 1) return;
+    if (!node_is_claimed(node)) {
+        node_log(node, LOG_LEVEL_ERROR, "other_cluster", "member=%s reason=\"%s\"", address,
+                 is_by_view ? "its view and that of this node name each other"
+                            : "its cluster has this address as a member");
+        state->is_claimed_by_view = true;
+    }
+    state->claimed_until_ns = node->now_ns + CLAIM_KEPT_NS;
+
+    /* A cluster that lists this address usually names it too, and the list is the better reason. */
+    if (is_by_view && !state->is_claimed_by_view) return;
+    state->is_claimed_by_view = is_by_view;
+    (void)text_format(state->claimed_by, sizeof state->claimed_by, "%s", address);
+}
+
+bool node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count > 0);
-    if (message->placement.count == 0) return;
+    if (message->placement.count == 0) return false;
     struct placement *theirs = node_placement_copy(node);
     bool is_listed = placement_decode(message->placement, theirs) == TL_OK &&
                      placement_holder(theirs, node->options.address) != NULL;
     if (is_listed) warn_of_caller(node, message->address, theirs);
     free(theirs);
-    if (!is_listed || node->peers_count > 1) return;
-    if (!node_is_claimed(node)) {
-        node_log(node, LOG_LEVEL_ERROR, "other_cluster",
-                 "member=%s reason=\"its cluster has this address as a member\"", message->address);
-    }
-    node->readiness.claimed_until_ns = node->now_ns + CLAIM_KEPT_NS;
-    memcpy(node->readiness.claimed_by, message->address, sizeof message->address);
+
+    bool is_named = false;
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++)
+        is_named |= strcmp(node->bootstrap.seeds[i].member.address, message->address) == 0;
+    if (is_listed || (is_named && is_alone_in_view(node)))
+        claim(node, message->address, !is_listed);
+    return is_named;
+}
+
+void node_readiness_on_view_reply(struct node *node, const struct member *seed,
+                                  const struct bootstrap_message *message)
+{
+    if (node->readiness.view_awaits_count > 0) node->readiness.view_awaits_count--;
+    if (message == NULL || !is_alone_in_view(node)) return;
+    if (message->status == JOIN_STATUS_WAIT && node_bootstrap_is_foreign(node, message))
+        claim(node, seed->address, true);
 }
 
 /* ---- periodic work ---- */
 
+/* Lets a sole member ask the other nodes of its view at intervals. */
+static void check_view(struct node *node)
+{
+    struct node_readiness_state *state = &node->readiness;
+    if (node->groups_count == 0) return;
+    if (is_alone_in_view(node) && !node->is_stopping && node->now_ns >= state->view_ask_ns) {
+        state->view_ask_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
+        uint32_t count = node_member_ask_named(node);
+        if (state->view_wait_ns == 0) {
+            state->view_wait_ns = node->now_ns + VIEW_WAIT_NS;
+            state->view_awaits_count = count;
+        }
+    }
+    if (state->view_awaits_count == 0 || node->now_ns >= state->view_wait_ns)
+        state->has_checked_view = true;
+}
+
+/* Warns if --shards or --replicas differs from the cluster, which only its founders shape. */
+static void warn_of_ignored_shards(struct node *node)
+{
+    const struct node_options *options = &node->options;
+    const struct placement *placement = node->placement;
+    bool has_other_shards =
+        options->shards_count > 0 && options->shards_count != __builtin_popcount(placement->shards);
+    bool has_other_replicas =
+        options->replicas_count > 0 && options->replicas_count != placement->genesis.replicas_count;
+    if (!has_other_shards && !has_other_replicas) return;
+
+    const char *advice = "was formed without shards, and cannot get any";
+    if (node_is_sharded(node))
+        advice = has_other_shards ? "has another number; see `trilith reshard`" : "differs";
+    node_log(node, LOG_LEVEL_WARN, "ignored_option",
+             "name=%s reason=\"the option only forms a new cluster, and this one %s\"",
+             has_other_shards ? "shards" : "replicas", advice);
+}
+
 void node_readiness_step(struct node *node)
 {
     struct node_readiness_state *state = &node->readiness;
+    check_view(node);
     if (state->has_started || node->now_ns < state->check_ns) return;
     state->is_replacing = state->is_replacing || has_predecessor(node);
     struct node_readiness readiness;
@@ -385,6 +480,7 @@ void node_readiness_step(struct node *node)
 
     state->has_started = true;
     node_log(node, LOG_LEVEL_INFO, "ready", NULL);
+    warn_of_ignored_shards(node);
     char non_members[NODE_TEXT_BYTES];
     node_describe_non_members(node, non_members, sizeof non_members);
     if (non_members[0] == '\0') return;
@@ -393,5 +489,6 @@ void node_readiness_step(struct node *node)
 
 uint64_t node_readiness_deadline(const struct node *node)
 {
-    return node->readiness.has_started ? NODE_NEVER : node->now_ns + MEMBER_RETRY_NS;
+    if (!node->readiness.has_started) return node->now_ns + MEMBER_RETRY_NS;
+    return is_alone_in_view(node) && !node->is_stopping ? node->readiness.view_ask_ns : NODE_NEVER;
 }

@@ -147,6 +147,12 @@ struct node_readiness_state {
      * lists its address as a member */
     uint64_t claimed_until_ns;
     char claimed_by[ADDRESS_BYTES_MAX];
+    bool is_claimed_by_view; /* true if claimed_by names this node only in its --view or --join */
+    /* A sole member asks the other nodes of its view whether they name it in turn. */
+    uint64_t view_ask_ns;       /* when to ask them next */
+    uint64_t view_wait_ns;      /* the end of the wait for their first replies */
+    uint32_t view_awaits_count; /* the first replies that are outstanding */
+    bool has_checked_view;      /* true once that wait has ended */
 };
 
 /* The changes of the placement that this node makes by itself (replace.c). */

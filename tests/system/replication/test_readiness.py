@@ -106,6 +106,35 @@ def test_a_view_that_is_ignored_causes_a_warning(new_cluster):
     assert other.address in readiness(node)["warning"]
 
 
+def test_sole_members_that_name_each_other_serve_only_local_reads(new_cluster):
+    cluster = new_cluster(2, start=False)
+    first, second = cluster.nodes
+    for node in cluster.nodes:
+        cluster.wait_ready([node.start(view=node.address)])
+        assert node.put("lock", node.address).status == 201
+        node.kill()
+
+    # An unreachable address and a node that does not name this one are no obstacles.
+    cluster.wait_ready([first.start()])
+    cluster.wait_ready([second.start(view=second.address)])
+    assert first.put("key", "1").status == second.put("key", "1").status == 201
+    second.kill()
+
+    second.start()
+    wait_for(lambda: "event=other_cluster" in second.log_text(), 30, "the conflict", second)
+    for node, other in ((first, second), (second, first)):
+        assert node.put("key", "2", repeats=False).json()["error"]["code"] == "other_cluster"
+        assert node.get("key", repeats=False).status == 503
+        assert other.address in readiness(node)["reason"]
+        assert node.get("lock?consistency=local").body == node.address.encode()
+
+    second.kill()
+    second.empty()
+    second.start()
+    cluster.wait_ready()
+    assert second.get("lock").body == first.address.encode()
+
+
 def test_an_emptied_founder_that_forms_a_new_cluster_is_not_ready(new_cluster):
     cluster = new_cluster(1)
     [founder] = cluster.nodes

@@ -232,6 +232,37 @@ Test(node_readiness, a_recovered_cluster_warns_while_old_members_call)
     cluster_destroy(cluster);
 }
 
+Test(node_readiness, a_sole_member_yields_to_a_larger_cluster_that_names_it)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *sites = cluster->sites;
+    site_start(&sites[0]);
+    await_ready(&sites[0]);
+    site_kill(&sites[0]);
+    sites[1].options.seeds = &sites[0].options.seeds[1];
+    sites[1].options.seeds_count = 1;
+    site_start(&sites[1]);
+    site_join(&sites[2], &sites[1]);
+    site_start(&sites[2]);
+    await_ready(&sites[2]);
+
+    sites[0].options.seeds_count = CLUSTER_NODES;
+    site_kill(&sites[1]);
+    sites[1].options.seeds = sites[0].options.seeds;
+    sites[1].options.seeds_count = CLUSTER_NODES;
+    site_start(&sites[1]);
+    await_ready(&sites[1]);
+    site_start(&sites[0]);
+    cr_assert_neq(node_admit_request(sites[0].node), TL_OK, "not even before the first reply");
+    cr_assert_not(cluster_run(cluster, 30 * CLUSTER_S, is_ready, &sites[0]));
+    cr_assert_eq(node_admit_request(sites[0].node), TL_ERR_OTHER_CLUSTER);
+    cr_assert(is_ready(&sites[1]) && is_ready(&sites[2]));
+
+    site_kill(&sites[1]); /* The remaining node does not name the first. */
+    await_ready(&sites[0]);
+    cluster_destroy(cluster);
+}
+
 Test(node_readiness, a_view_that_names_outsiders_causes_a_warning)
 {
     struct cluster *cluster = cluster_create(1);
