@@ -44,7 +44,6 @@ AC_ARG_VAR([CHART_JS_DIR], [directory with chart.min.js of Chart.js 3, for the d
 : "${CHART_JS_DIR:=/usr/share/javascript/chart.js}"
 AS_IF([test ! -f "$CHART_JS_DIR/chart.min.js"],
     [AC_MSG_ERROR([Chart.js is missing; install libjs-chart.js, or set CHART_JS_DIR])])
-PKG_CHECK_MODULES([INIH], [inih])
 PKG_CHECK_MODULES([EDIT], [libedit])
 AC_CHECK_LIB([unistring], [uc_is_general_category_withtable], [AC_SUBST([UNISTRING_LIBS], [-lunistring])],
     [AC_MSG_ERROR([libunistring is required; on Debian install libunistring-dev])])

@@ -8,8 +8,8 @@ trilithd_SOURCES = src/trilithd/main.c src/trilithd/options.c src/trilithd/setti
 trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h src/trilithd/backoff.c \
     src/trilithd/backoff.h src/trilithd/machine.c src/trilithd/machine.h src/trilithd/write_hooks.c
 trilithd_SOURCES += src/trilithd/heap.c src/trilithd/heap.h
-trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
+trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS)
 trilithd_LDADD = libhttp.a libnet.a libnode.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
     libsecurity.a libbase.a $(OPENSSL_LIBS) \
-    $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(INIH_LIBS) \
+    $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) \
     $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) -lpthread -lm -ldl

@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "trilith/wire/txn.h"
+#include "trilith/base/config_file.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 #include "trilith/store/view.h"
@@ -519,8 +520,7 @@ static enum tl_err get_flag(struct settings *settings, enum setting_id id, bool 
 {
     const struct setting *setting = &settings->all[id];
     const char *text = setting->text != NULL ? setting->text : "no";
-    *out_is_set = strcmp(text, "yes") == 0 || strcmp(text, "true") == 0;
-    if (*out_is_set || strcmp(text, "no") == 0 || strcmp(text, "false") == 0) return TL_OK;
+    if (config_parse_flag(text, out_is_set)) return TL_OK;
     return settings_refuse(settings, "%s: \"%s\" is not yes, no, true or false", setting->source,
                            text);
 }
@@ -601,7 +601,27 @@ static enum tl_err get_data_dir(struct settings *settings, struct options *optio
         return settings_refuse(settings, "%s: empty or too long", dir->source);
     }
     (void)text_format(options->data_dir, sizeof options->data_dir, "%s", dir->text);
-    return TL_OK;
+
+    /* No shell expands --data-dir=~/data, or the variables of a unit or a container. */
+    struct strbuf reason = {.count = 0};
+    enum tl_err err = TL_OK;
+    if (!config_check_path(dir->text, &reason))
+        err = settings_refuse(settings, "%s: %s", dir->source, (const char *)reason.data);
+    strbuf_clear(&reason);
+    return err;
+}
+
+/* Refuses a variable that would silently give a new node another directory, cluster or secret than
+ * its file names. Images set variables, and the command line shares TRILITH_SECRET_FILE. */
+static void check_contradictions(const struct settings *settings, struct options *options)
+{
+    static const enum setting_id ids[] = {SETTING_DATA_DIR, SETTING_VIEW, SETTING_JOIN,
+                                          SETTING_SECRET_FILE};
+    for (size_t i = 0; i < TL_COUNT_OF(ids); i++) {
+        if (!settings->all[ids[i]].contradicts_file) continue;
+        refuse_bootstrap(options, "%s contradicts %s; remove one of the two settings",
+                         settings->all[ids[i]].source, settings->all[SETTING_CONFIG].text);
+    }
 }
 
 static enum tl_err get_log_level(struct settings *settings, enum log_level *out_level)
@@ -696,9 +716,13 @@ static enum tl_err get_security_flag(struct settings *settings, enum setting_id 
 /* Reads --open. It is on by default for the scripts of the older APIs, which cannot pass options. */
 static enum tl_err get_open(struct settings *settings, struct options *options)
 {
+    const struct setting *open = &settings->all[SETTING_OPEN];
     options->is_open = settings->is_scripted;
-    if (settings->all[SETTING_OPEN].text == NULL) return TL_OK;
-    return get_flag(settings, SETTING_OPEN, &options->is_open);
+    if (open->text == NULL) return TL_OK;
+    enum tl_err err = get_flag(settings, SETTING_OPEN, &options->is_open);
+    if (err != TL_OK || !options->is_open || !open->contradicts_file) return err;
+    return settings_refuse(settings, "%s differs from %s; remove one of the two settings",
+                           open->source, settings->all[SETTING_CONFIG].text);
 }
 
 static enum tl_err get_security(struct settings *settings, struct options *options)
@@ -911,6 +935,7 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
         err = get_membership(&settings, &options);
     }
     if (err == TL_OK) {
+        check_contradictions(&settings, &options);
         err = get_data_dir(&settings, &options);
     }
     if (err == TL_OK) {

@@ -13,7 +13,7 @@
 #include "trilith/base/log.h"
 #include "trilith/wire/genesis.h"
 
-#define OPTIONS_MESSAGE_BYTES 512u
+#define OPTIONS_MESSAGE_BYTES 1024u
 #define OPTIONS_PATH_BYTES 1024u
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define OPTIONS_REQUEST_BYTES_DEFAULT (1536u * 1024u)
@@ -107,7 +107,8 @@ struct options {
 
 /* Reads all sources, in ascending order of precedence: file, other variables (SOCKET_ADDRESS and
  * the like), TRILITH_ variables, command line. An empty variable counts as not set, but an empty
- * TRILITH_SECRET_FILE or TRILITH_JOIN that nothing replaces sets bootstrap_refusal.
+ * TRILITH_SECRET_FILE or TRILITH_JOIN that nothing replaces sets bootstrap_refusal. So does a
+ * variable that contradicts the file about the data directory, the members or the secret.
  *
  * environment   NULL-terminated NAME=VALUE texts, borrowed.
  * memory_bytes  the memory that the process may use, from which some defaults follow.

@@ -71,6 +71,7 @@ struct setting {
     /* The variable's name (static) if the rank is SETTING_OTHER; otherwise NULL. */
     const char *other_variable;
     bool has_empty_variable; /* true if the TRILITH_ variable is set but empty */
+    bool contradicts_file;   /* true if the text is from a variable, and the file has another */
     /* The value's origin, for messages: "--view", "variable TRILITH_VIEW" or "node.ini:3: view". */
     char source[OPTIONS_PATH_BYTES + 64];
 };

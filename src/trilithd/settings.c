@@ -4,10 +4,10 @@
 
 #include <argp.h>
 #include <errno.h>
-#include <ini.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "trilith/base/config_file.h"
 #include "trilith/base/hints.h"
 #include "trilith/base/log.h"
 
@@ -517,97 +517,51 @@ static void collect_environment(struct settings *settings, char *const *environm
 
 /* ---- file ---- */
 
-struct file_reading {
-    struct settings *settings;
-    FILE *file;
-    const char *path;
-    unsigned line;
-    unsigned value_line; /* the last line that had an option or a continuation */
-    bool is_indented; /* true for a continuation line, which inih passes under the previous name */
-    bool is_cut;      /* true if a line was longer than inih accepts */
-    bool was_seen[SETTINGS_COUNT];
-};
-
-/* Reads a line like fgets(), counts it, and reports an error if it is too long. */
-static char *read_line(char *out_text, int text_bytes, void *context)
+/* Applies the file's current setting, unless another source overrides it. */
+static bool apply_line(struct settings *settings, struct config_file *file,
+                       bool was_seen[SETTINGS_COUNT])
 {
-    struct file_reading *reading = context;
-    char *text = fgets(out_text, text_bytes, reading->file);
-    if (text == NULL) {
-        return NULL;
-    }
-    reading->line++;
-    reading->is_indented = text[0] == ' ' || text[0] == '\t';
-    if (strchr(text, '\n') == NULL && !feof(reading->file) && !reading->is_cut) {
-        reading->is_cut = true;
-        (void)settings_refuse(reading->settings,
-                              "%s:%u: the line is longer than %d characters (continue it on "
-                              "an indented line)",
-                              reading->path, reading->line, text_bytes - 2);
-    }
-    return text;
-}
-
-/* Returns whether the text has the form of "name = value". */
-static bool is_option(const char *text)
-{
-    size_t count = strspn(text, "abcdefghijklmnopqrstuvwxyz-");
-    return count > 0 && text[count + strspn(text + count, " \t")] == '=';
-}
-
-static int on_pair(void *context, const char *section, const char *name, const char *text)
-{
-    struct file_reading *reading = context;
-    struct settings *settings = reading->settings;
-    if (section[0] != '\0' && strcmp(section, "trilithd") != 0) {
-        (void)settings_refuse(settings, "%s:%u: unknown section [%s]", reading->path, reading->line,
-                              section);
-        return 0;
-    }
-
+    const char *name = (const char *)file->name.data;
     size_t id = 0;
     while (id < SETTINGS_COUNT && strcmp(table[id].name, name) != 0) id++;
     if (id == SETTINGS_COUNT || id == SETTING_CONFIG || id == SETTING_CHECK_CONFIG) {
         char word[SETTING_VARIABLE_BYTES];
         (void)snprintf(word, sizeof word, "--%s", name); /* A truncated name has no hint. */
         const char *hint = hint_find("trilithd", word);
-        (void)settings_refuse(settings, "%s:%u: unknown option \"%s\"%s%s", reading->path,
-                              reading->line, name, hint != NULL ? "; " : "",
-                              hint != NULL ? hint : "");
-        return 0;
+        return config_file_refuse(file, "unknown option \"%s\"%s%s", name, hint != NULL ? "; " : "",
+                                  hint != NULL ? hint : "");
     }
+    if (was_seen[id]) return config_file_refuse(file, "\"%s\" is set twice", name);
+    was_seen[id] = true;
 
-    if (reading->was_seen[id] && !reading->is_indented) {
-        (void)settings_refuse(settings, "%s:%u: \"%s\" is set twice", reading->path, reading->line,
-                              name);
-        return 0;
+    struct setting *setting = &settings->all[id];
+    if (setting_claim(settings, id, SETTING_FILE) == NULL) {
+        setting->contradicts_file = setting->rank != SETTING_OPTION &&
+                                    strcmp(setting->text, (const char *)file->value.data) != 0;
+        return true;
     }
-    /* An option that is indented by mistake would silently become a part of an earlier value. */
-    if (reading->was_seen[id] && (reading->value_line + 1 != reading->line || is_option(text))) {
-        (void)settings_refuse(settings,
-                              "%s:%u: this indented line would continue \"%s\"; an option begins "
-                              "in column 1, and a continuation directly follows its option",
-                              reading->path, reading->line, name);
-        return 0;
-    }
+    if (!config_file_check_value(file)) return false;
+    setting->text = setting->owned = strdup((const char *)file->value.data);
+    TL_ASSERT(setting->owned != NULL);
+    (void)text_format(setting->source, sizeof setting->source, "%s:%u: %s",
+                      settings->all[SETTING_CONFIG].text, file->line, name);
+    return true;
+}
 
-    reading->value_line = reading->line;
-    const char *before = reading->was_seen[id] ? settings->all[id].owned : NULL;
-    reading->was_seen[id] = true;
-    if (settings->all[id].rank > SETTING_FILE) {
-        return 1;
-    }
+static enum tl_err apply_file(struct settings *settings, struct bytes content)
+{
+    struct config_file file;
+    bool was_seen[SETTINGS_COUNT] = {false};
+    config_file_begin(&file, content, CONFIG_NODE);
+    while (config_file_next(&file) && apply_line(settings, &file, was_seen)) continue;
 
-    size_t bytes = strlen(text) + (before == NULL ? 0 : strlen(before)) + 1;
-    char *joined = malloc(bytes);
-    TL_ASSERT(joined != NULL);
-    (void)text_format(joined, bytes, "%s%s", before == NULL ? "" : before, text);
-    struct setting *setting = setting_claim(settings, id, SETTING_FILE);
-    setting->owned = joined;
-    setting->text = joined;
-    (void)text_format(setting->source, sizeof setting->source, "%s:%u: %s", reading->path,
-                      reading->line, name);
-    return 1;
+    enum tl_err err = TL_OK;
+    if (file.error.count > 0) {
+        err = settings_refuse(settings, "%s:%u: %s", settings->all[SETTING_CONFIG].text, file.line,
+                              (const char *)file.error.data);
+    }
+    config_file_end(&file);
+    return err;
 }
 
 /* Reports that the configuration file cannot be read. The file may still appear, so only
@@ -626,21 +580,16 @@ static enum tl_err collect_file(struct settings *settings)
     if (config->text == NULL) {
         return TL_OK;
     }
-    struct file_reading reading = {.settings = settings, .path = config->text};
-    reading.file = fopen(config->text, "re");
-    if (reading.file == NULL) {
+    FILE *in = fopen(config->text, "re");
+    if (in == NULL) {
         return refuse_unreadable(settings, errno);
     }
-    int rc = ini_parse_stream(read_line, &reading, on_pair, &reading);
-    int error = ferror(reading.file) != 0 ? errno : 0;
-    (void)fclose(reading.file); /* the file was only read */
-    if (error != 0) {
-        return refuse_unreadable(settings, error);
-    }
-    if (rc != 0) {
-        return settings_refuse(settings, "%s:%d: not a line of OPTION = VALUE", config->text, rc);
-    }
-    return settings->message[0] == '\0' ? TL_OK : TL_ERR_INVALID;
+    struct strbuf content = {.count = 0};
+    enum tl_err err = config_file_load(in, &content) ? apply_file(settings, strbuf_bytes(&content))
+                                                     : refuse_unreadable(settings, errno);
+    (void)fclose(in); /* the file was only read */
+    strbuf_clear(&content);
+    return err;
 }
 
 enum tl_err settings_collect(struct settings *settings, int argc, char **argv,

@@ -11,16 +11,16 @@
 #include <unistd.h>
 
 #include "../common/report.h"
+#include "trilith/base/config_file.h"
 #include "trilith/base/duration.h"
 
 #define DEFAULT_PATH "/etc/trilith/backup.conf"
 #define RCLONE_PATH "/etc/trilith/rclone.conf"
-#define FILE_BYTES_MAX (1024u * 1024u)
 #define NONE "none"
 
-#define TIME_FORM "^[1-9][0-9]{0,5}[smh]$", "a time such as 30m or 24h"
+#define TIME_FORM "^[1-9][0-9]{0,5}[smhd]$", "a time such as 30m, 12h or 1d"
 #define COUNT_FORM "^(0|[1-9][0-9]{0,5})$", "a number from 0 to 999999"
-#define FLAG_FORM "^(yes|no)$", "yes or no"
+#define FLAG_FORM "^(yes|no|true|false)$", "yes, no, true or false"
 #define TEXT_FORM "^[ -~]{0,400}$", "at most 400 printable ASCII characters"
 #define PATH_FORM "^", "a path"
 
@@ -75,12 +75,7 @@ static bool read_file(const char *path, struct strbuf *out_content, struct hash1
     struct stat status;
     FILE *in = stat(path, &status) == 0 && S_ISREG(status.st_mode) ? fopen(path, "rbe") : NULL;
     if (in == NULL) return false;
-    do {
-        uint8_t block[4096];
-        strbuf_add(out_content, bytes_make(block, fread(block, 1, sizeof block, in)));
-    } while (feof(in) == 0 && ferror(in) == 0 && out_content->count <= FILE_BYTES_MAX);
-
-    bool is_read = feof(in) != 0;
+    bool is_read = config_file_load(in, out_content);
     (void)fclose(in);
     if (is_read) *out_hash = hash_bytes(strbuf_bytes(out_content));
     return is_read;
@@ -108,34 +103,71 @@ bool settings_have_changed(const struct settings *settings)
 
 /* ---- the environment ---- */
 
+/* Returns the value with which the process was started, or NULL if that is missing or empty. */
+static const char *inherited(const struct settings *settings, const char *name)
+{
+    const char *value = getenv(name);
+    bool is_exported = settings != NULL && json_object_get(settings->exported, name) != NULL;
+    return value != NULL && value[0] != '\0' && !is_exported ? value : NULL;
+}
+
 /* Sets a variable, unless the process was started with it. */
 static void export(struct settings *settings, const char *name, const char *value)
 {
-    if (getenv(name) != NULL && json_object_get(settings->exported, name) == NULL) return;
+    if (inherited(settings, name) != NULL) return;
     if (json_object_set_new(settings->exported, name, json_true()) != 0 ||
         setenv(name, value, 1) != 0)
         abort();
 }
 
-static bool export_lines(struct settings *settings, const char *path, struct strbuf *content)
+/* Returns the value of the file's current setting, or NULL after an error. The values for rclone
+ * may be passwords, so only their quotes have a meaning. */
+static const char *read_value(struct config_file *file)
 {
-    char *rest = (char *)content->data, *line;
-    if (strlen(rest) != content->count) return report_error("%s is not a text file", path);
-    for (size_t number = 1; (line = strsep(&rest, "\n")) != NULL; number++) {
-        line += strspn(line, " \t");
-        for (char *end = line + strlen(line); end > line && strchr(" \t\r", end[-1]) != NULL;)
-            *--end = '\0';
-        if (line[0] == '\0' || line[0] == '#') continue;
+    const char *name = (const char *)file->name.data, *literal = (const char *)file->literal.data;
+    if (matches(name, "^(BACKUP|TRILITH)_[A-Z0-9_]+$"))
+        return config_file_check_value(file) ? (const char *)file->value.data : NULL;
 
-        if (!matches(line, "^(BACKUP|RCLONE|TRILITH)_[A-Z0-9_]+=([^\"' ].*)?$")) {
-            return report_error("%s, line %zu: expected NAME=VALUE without quotes, where NAME "
-                                "begins with BACKUP_, RCLONE_ or TRILITH_",
-                                path, number);
-        }
-        const char *name = strsep(&line, "=");
-        export(settings, name, line);
+    if (!matches(name, "^RCLONE_[A-Z0-9_]+$")) {
+        (void)config_file_refuse(file, "expected NAME=VALUE, where NAME begins with BACKUP_, "
+                                       "RCLONE_ or TRILITH_");
+        return NULL;
     }
-    return true;
+    if (file->is_quoted) return (const char *)file->value.data;
+    if (!matches(literal, "(^|[ \t])#[ \t]")) return literal;
+    (void)config_file_refuse(
+        file, "%s: the # may begin a comment or belong to the value; put the value in quotes",
+        name);
+    return NULL;
+}
+
+/* Exports the file's settings. A later line replaces an earlier one. The environment overrides the
+ * default file, but must not contradict a file that the user has named. */
+static bool export_lines(struct settings *settings, const char *path, bool is_named,
+                         struct bytes content)
+{
+    json_t *contradicted = json_object();
+    struct config_file file;
+    config_file_begin(&file, content, CONFIG_VARIABLES);
+    for (const char *value; config_file_next(&file) && (value = read_value(&file)) != NULL;) {
+        const char *name = (const char *)file.name.data, *other = inherited(settings, name);
+        if (is_named && other != NULL && value[0] != '\0' && strcmp(other, value) != 0) {
+            if (json_object_set_new(contradicted, name, json_true()) != 0) abort();
+        } else {
+            (void)json_object_del(contradicted, name); /* the name is usually absent */
+        }
+        export(settings, name, value);
+    }
+
+    bool is_ok = file.error.count == 0 ||
+                 report_error("%s, line %u: %s", path, file.line, (const char *)file.error.data);
+    if (is_ok && json_object_size(contradicted) > 0) {
+        is_ok = report_error("the variable %s contradicts %s; remove one of the two settings",
+                             json_object_iter_key(json_object_iter(contradicted)), path);
+    }
+    config_file_end(&file);
+    json_decref(contradicted);
+    return is_ok;
 }
 
 static bool export_file(struct settings *settings, const char *given_path)
@@ -150,7 +182,7 @@ static bool export_file(struct settings *settings, const char *given_path)
     const char *path = given_path != NULL ? given_path : DEFAULT_PATH;
     struct strbuf content = {.count = 0};
     bool is_ok = watch_file(settings, path, &content)
-                     ? export_lines(settings, path, &content)
+                     ? export_lines(settings, path, given_path != NULL, strbuf_bytes(&content))
                      : (given_path == NULL && access(path, F_OK) != 0) ||
                            report_error("%s is not a file that this user can read", path);
     strbuf_clear(&content);
@@ -194,6 +226,12 @@ static bool parse_time(const char *name, uint64_t most_s, uint64_t *out_s)
 {
     return duration_parse_s(bytes_of(value_of(name)), most_s, out_s) ||
            report_error("%s must be at most %" PRIu64 "s", name, most_s);
+}
+
+static bool flag_of(const char *name)
+{
+    bool is_set;
+    return config_parse_flag(value_of(name), &is_set) && is_set;
 }
 
 static uint32_t count_of(const char *name)
@@ -244,7 +282,7 @@ static bool check_writing(const struct settings *settings)
 
 bool settings_exist(void)
 {
-    return getenv("BACKUP_DESTINATION") != NULL || access(DEFAULT_PATH, F_OK) == 0 ||
+    return inherited(NULL, "BACKUP_DESTINATION") != NULL || access(DEFAULT_PATH, F_OK) == 0 ||
            errno != ENOENT;
 }
 
@@ -264,9 +302,9 @@ bool settings_read(struct settings *out_settings, const char *path, bool is_writ
         settings->token_file = value_of("BACKUP_TOKEN_FILE");
     settings->ends_encryption = strcmp(value_of("BACKUP_RECIPIENTS"), NONE) == 0;
     settings->ends_signatures = strcmp(value_of("BACKUP_SIGNING_KEY"), NONE) == 0;
-    settings->is_append_only = strcmp(value_of("BACKUP_APPEND_ONLY"), "yes") == 0;
-    settings->is_continuous = strcmp(value_of("BACKUP_CONTINUOUS"), "yes") == 0;
-    settings->is_shared = strcmp(value_of("BACKUP_SHARED_DESTINATION"), "yes") == 0;
+    settings->is_append_only = flag_of("BACKUP_APPEND_ONLY");
+    settings->is_continuous = flag_of("BACKUP_CONTINUOUS");
+    settings->is_shared = flag_of("BACKUP_SHARED_DESTINATION");
     settings->retention = (struct retention){.hours_count = count_of("BACKUP_KEEP_HOURLY"),
                                              .days_count = count_of("BACKUP_KEEP_DAILY"),
                                              .weeks_count = count_of("BACKUP_KEEP_WEEKLY")};

@@ -9,7 +9,6 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <glob.h>
-#include <ini.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -17,6 +16,7 @@
 
 #include "trilith/base/address.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/config_file.h"
 #include "trilith/client/client_credentials.h"
 
 __attribute__((format(printf, 2, 3))) static bool refuse(const struct node_config *config,
@@ -38,26 +38,8 @@ static const char *string_of(const struct strbuf *text)
 
 /* ---- the file ---- */
 
-struct reading {
-    struct node_config *config;
-    FILE *file;
-    bool is_indented; /* true for a continuation line, which inih passes under the previous name */
-    bool is_cut;      /* true if a line is longer than inih accepts */
-};
-
-static char *read_line(char *out_text, int text_bytes, void *context)
+static bool apply_line(struct node_config *config, struct config_file *file)
 {
-    struct reading *reading = context;
-    if (fgets(out_text, text_bytes, reading->file) == NULL) return NULL;
-    reading->is_indented = out_text[0] == ' ' || out_text[0] == '\t';
-    reading->is_cut = strchr(out_text, '\n') == NULL && !feof(reading->file);
-    return reading->is_cut ? NULL : out_text;
-}
-
-static int on_pair(void *context, const char *section, const char *name, const char *value)
-{
-    const struct reading *reading = context;
-    struct node_config *config = reading->config;
     const struct {
         const char *name;
         struct strbuf *text;
@@ -69,26 +51,29 @@ static int on_pair(void *context, const char *section, const char *name, const c
                     {"data-dir", &config->data_dir},
                     {"secret-file", &config->secret_file},
                     {"tls-cert", &config->certificate_file}};
-    if (section[0] != '\0' && strcmp(section, "trilithd") != 0) return 0;
-    /* An option that is indented by mistake may be secret-file, and must not be overlooked. */
-    if (reading->is_indented && strchr(value, '=') != NULL) return 0;
     for (size_t i = 0; i < TL_COUNT_OF(settings); i++) {
-        if (strcmp(name, settings[i].name) != 0) continue;
-        if (settings[i].text->data != NULL && !reading->is_indented) return 0;
-        strbuf_add(settings[i].text, bytes_of(value));
+        if (strcmp(string_of(&file->name), settings[i].name) != 0) continue;
+        if (settings[i].text->data != NULL)
+            return config_file_refuse(file, "\"%s\" is set twice", settings[i].name);
+        strbuf_add(settings[i].text, strbuf_bytes(&file->value));
+        return config_file_check_value(file);
     }
-    return 1;
+    return true;
 }
 
-static bool parse_file(struct node_config *config, FILE *file)
+static bool parse_file(struct node_config *config, FILE *in)
 {
-    struct reading reading = {.config = config, .file = file};
-    int line = ini_parse_stream(read_line, &reading, on_pair, &reading);
-    if (ferror(file) != 0) return refuse(config, "%s", strerror(errno));
-    if (reading.is_cut) return refuse(config, "a line is too long; continue it in an indented one");
-    return line == 0 ||
-           refuse(config, "line %d is not valid; `trilithd --config %s --check-config` says why",
-                  line, config->path);
+    struct strbuf content = {.count = 0};
+    bool is_ok = config_file_load(in, &content) || refuse(config, "%s", strerror(errno));
+
+    struct config_file file;
+    config_file_begin(&file, strbuf_bytes(&content), CONFIG_NODE);
+    while (is_ok && config_file_next(&file) && apply_line(config, &file)) continue;
+    if (is_ok && file.error.count > 0)
+        is_ok = refuse(config, "line %u: %s", file.line, string_of(&file.error));
+    config_file_end(&file);
+    strbuf_clear(&content);
+    return is_ok;
 }
 
 /* Checks that only root or the caller can write the file, because its author chooses a secret file
@@ -234,30 +219,55 @@ bool node_config_read(const char *path, struct node_config *out_config)
     return out_config->endpoints.count > 0 || read_instances(out_config);
 }
 
+/* Returns the variable's value, or NULL if the variable is unset or empty. */
+static const char *find_variable(const char *name)
+{
+    const char *value = getenv(name);
+    return value != NULL && value[0] != '\0' ? value : NULL;
+}
+
+/* Replaces settings by their variables. A variable must not silently lead to another node than the
+ * file that the user has named. */
+static bool apply_variables(struct node_config *config, bool is_named)
+{
+    const struct {
+        const char *name;
+        struct strbuf *text;
+        bool identifies_node;
+    } variables[] = {{"TRILITH_ADDRESS", &config->address, true},
+                     {"TRILITH_LISTEN", &config->listen, false},
+                     {"TRILITH_PEER_LISTEN", &config->peer_listen, false},
+                     {"TRILITH_VIEW", &config->view, true},
+                     {"TRILITH_JOIN", &config->join, true},
+                     {"TRILITH_DATA_DIR", &config->data_dir, true}};
+    bool has_any = false;
+    for (size_t i = 0; i < TL_COUNT_OF(variables); i++) {
+        const char *value = find_variable(variables[i].name);
+        struct strbuf *text = variables[i].text;
+        if (value == NULL) continue;
+        if (is_named && variables[i].identifies_node && text->data != NULL &&
+            strcmp(string_of(text), value) != 0) {
+            return refuse(config,
+                          "the variable %s contradicts the file; remove one of the two settings",
+                          variables[i].name);
+        }
+        strbuf_clear(text);
+        strbuf_add(text, bytes_of(value));
+        has_any = true;
+    }
+    if (has_any) (void)snprintf(config->path, sizeof config->path, "the environment");
+    return true;
+}
+
 bool node_config_read_own(const char *path, bool uses_default, struct node_config *out_config)
 {
     struct node_config *config = out_config;
     *config = (struct node_config){.path = ""};
-    if (path == NULL) path = getenv("TRILITH_CONFIG");
+    if (path == NULL) path = find_variable("TRILITH_CONFIG");
     if (path != NULL && !read_file(path, true, config)) return false;
     if (path == NULL && uses_default && !read_file(NODE_CONFIG_PATH, false, config)) return false;
+    if (!apply_variables(config, path != NULL)) return false;
 
-    const struct {
-        const char *name;
-        struct strbuf *text;
-    } variables[] = {{"TRILITH_ADDRESS", &config->address},
-                     {"TRILITH_LISTEN", &config->listen},
-                     {"TRILITH_PEER_LISTEN", &config->peer_listen},
-                     {"TRILITH_VIEW", &config->view},
-                     {"TRILITH_JOIN", &config->join},
-                     {"TRILITH_DATA_DIR", &config->data_dir}};
-    for (size_t i = 0; i < TL_COUNT_OF(variables); i++) {
-        const char *value = getenv(variables[i].name);
-        if (value == NULL || value[0] == '\0') continue;
-        strbuf_clear(variables[i].text);
-        strbuf_add(variables[i].text, bytes_of(value));
-        (void)snprintf(config->path, sizeof config->path, "the environment");
-    }
     strbuf_clear(&config->endpoints);
     return config->address.data == NULL || add_endpoints(config);
 }

@@ -83,6 +83,34 @@ def status_field(process, name):
     return re.search(rf"(?m)^{name}:\s*(\w+)", Path(f"/proc/{process.pid}/status").read_text())[1]
 
 
+# ---- options that would be misread or ignored ----
+
+
+@pytest.mark.parametrize("text", ["data  # it's the big disk", '"data"', "~/data"])
+def test_a_store_under_the_literal_text_of_a_setting_is_not_abandoned(server, tmp_path, text):
+    server.directory = tmp_path / text
+    stop(server.start_and_write())
+    (tmp_path / "node.conf").write_text(f"address = {server.address}\ndata-dir = {text}\n")
+    command = [program("trilithd"), "--config", "node.conf", "--check-config"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 2, done
+
+    move = re.search("mv -T .*", done.stderr)[0].replace("NEW_PATH", "data")
+    subprocess.run(move, shell=True, cwd=tmp_path, check=True)
+    if "~" in text:
+        assert subprocess.run(command, cwd=tmp_path, capture_output=True).returncode == 2
+        (tmp_path / "node.conf").write_text(f"address = {server.address}\ndata-dir = data\n")
+    server.processes.append(ServerProcess(command[:-1], cwd=tmp_path))
+    wait_for(lambda: server.trilith("get", "stone").stdout.strip() == b"granite", 30, "the key")
+
+
+def test_shards_that_a_node_ignores_are_logged(server, tmp_path):
+    stop(server.start_and_write())
+    with open(tmp_path / "log", "wb") as file:
+        server.start("--shards", "1", stderr=file)
+    wait_logged(tmp_path / "log", "ignored_option")
+
+
 # ---- starts that fail ----
 
 

@@ -118,3 +118,44 @@ def test_a_machine_without_a_key_adds_no_file(site, name):
     archiver.stop()
     check_protected(site, site.files())
     site.back_up(**{name: "none"})
+
+
+def run_with(site, text, code=0, message="", **options):
+    """Makes a backup with a file that has this text."""
+    text += f"BACKUP_TOKEN_FILE=token\nTRILITH_CA={site.cluster.keys.ca_file}\n"
+    (site.dir / "named.conf").write_text(text)
+    words = ("archive", "run", "--force", "--backup-config", "named.conf")
+    finish(site.start(*words, **options), code, message)
+
+
+def test_the_environment_cannot_weaken_a_named_file(site):
+    recipient = site.create_identity("age.key")
+    text = f"BACKUP_DESTINATION={site.store}\nBACKUP_RECIPIENTS={recipient}\n"
+    with unchanged(site):
+        for name in ("BACKUP_RECIPIENTS", "BACKUP_TOKEN_FILE", "TRILITH_CA"):
+            run_with(site, text, 2, f"{name} contradicts named.conf", **{name: "none"})
+    run_with(site, text, BACKUP_RECIPIENTS="", BACKUP_DESTINATION="")
+    run_with(site, f"BACKUP_RECIPIENTS=none\n{text}", BACKUP_RECIPIENTS=recipient)
+    backups = list(site.store.rglob("*.backup.zst*"))
+    assert backups and all(".age" in path.name for path in backups)
+
+
+def test_the_file_is_read_as_it_is_meant(site):
+    text = f"\ufeffBACKUP_DESTINATION = {site.store}  # on NFS\r\n  BACKUP_INTERVAL='1d'\n"
+    run_with(site, f"{text}BACKUP_APPEND_ONLY=true\n")
+    assert site.files()
+    run_with(site, "BACKUP_DESTINATION=~/backups\n", 2, "~ is not expanded")
+    site.store.rename(f"{site.store}  # on NFS")
+    site.store.mkdir()
+    run_with(site, text, 2, f"mv -T -- '{site.store}  # on NFS' '{site.store}'")
+
+
+def test_the_passwords_of_remotes_stay_as_they_are(site):
+    passwords = ["a#b c", "a #b", "#a", "~a", "$a ;b", "a'b\"", '{"key": "a #b"}']
+    text = f"BACKUP_DESTINATION=disk:{site.store}\nRCLONE_CONFIG=rclone.conf\n"
+    text += "".join(f"RCLONE_X{i}={password}\n" for i, password in enumerate(passwords))
+    faults = [("rclone", "*", "env >variables; real")]
+    run_with(site, f"{text}RCLONE_Q='a # b' # c\n", faults=faults)
+    expected = {f"RCLONE_X{i}={password}" for i, password in enumerate(passwords)}
+    assert {*expected, "RCLONE_Q=a # b"} <= set((site.dir / "variables").read_text().splitlines())
+    run_with(site, f"{text}RCLONE_Q=hunter2 # b\n", 2, "put the value in quotes")

@@ -96,11 +96,12 @@ MISTAKES = {
     "is not the HOST:PORT": ["address = http://a:1", SECURED],
     "view": ["address = a:1", "view = a:1,"],
     "line 4": ["address = a:1", "address = b:1"],
-    "line 5": ["address = a:1", "log-level = info", f" {SECURED}"],
+    "line 5": ["address = a:1", "log-level = info", "secret-file"],
+    "~ is not expanded": ["address = a:1", "secret-file = ~/secret"],
     "listen": ["address = a:1", "listen = x"],
     "absolute": ["address = a:1", "secret-file = secret"],
     "No such file": ["address = a:1", "secret-file = /etc/absent"],
-    "too long": ["view = " + "a:1," * 9999],
+    "too large": ["view = " + "a:1," * 300000],
 }
 
 
@@ -111,11 +112,25 @@ def test_invalid_file_is_refused(reason):
 
 
 def test_file_is_not_read_offline_or_with_endpoints():
-    configure(*MISTAKES["too long"])
+    configure(*MISTAKES["too large"])
     trilith("init", "/etc/keys")
     trilith("inspect", "/etc/keys", code=3)
     trilith("-e", "127.0.0.1:1", "get", "k", code=5)
     assert "exclude each other" in trilith("-e", "a:1", "--config", CONFIG, "status", code=2)
+
+
+def test_file_may_have_comments_and_quotes(cluster):
+    configure(f"address = {cluster.nodes[0].address}  # this node", f'  secret-file = "{SECRET}"')
+    assert "Secrets of every node" in trilith("status")
+
+
+def test_recover_refuses_a_variable_that_contradicts_the_named_file():
+    configure("address = 127.0.0.1:1")
+    words = ("recover", "--no-archive", "--yes")
+    other = {"TRILITH_CONFIG": CONFIG, "TRILITH_DATA_DIR": "/etc/other"}
+    assert "TRILITH_DATA_DIR contradicts" in trilith(*words, code=1, env=other)
+    empty = {"TRILITH_CONFIG": "", "TRILITH_DATA_DIR": ""}
+    assert "/nowhere" in trilith(*words, code=1, env=empty)
 
 
 def test_file_that_others_can_change_must_be_named():

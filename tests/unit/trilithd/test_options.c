@@ -623,6 +623,45 @@ Test(options, file_may_have_comments_a_section_and_continued_lines)
     cr_assert_eq(options.log_retain_bytes, 1u << 20);
 }
 
+Test(options, comments_and_quotes_are_no_part_of_a_value)
+{
+    static const struct {
+        const char *text, *value;
+    } cases[] = {
+        {"data-dir = data  # the big disk", "data"},
+        {"data-dir\t=\tdata\t#\n", "data"},
+        {"data-dir = \"data\"\n", "data"},
+        {"data-dir = 'a # \"b\" ; c' # it's big\n", "a # \"b\" ; c"},
+        {"data-dir = my disk#2;~$it's\n", "my disk#2;~$it's"},
+        {"data-dir: data ; comment\n", "data"},
+        {"data-dir = /a # first\n  /b # second\n", "/a/b"},
+        {"zone = a\n  data-dir = data\n", "data"},
+        {"zone = a\n  data-dir: data\n", "data"},
+        {"\ufeff[trilithd] # comment\r\ndata-dir = data\r\n", "data"},
+        {"# comment\rdata-dir = data\r", "data"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        cr_assert_eq(parse_file(A, "", cases[i].text), TL_OK, "%s: %s", cases[i].text, message);
+        cr_expect_str_eq(options.data_dir, cases[i].value);
+    }
+    cr_assert_eq(parse(A "--data-dir=~/data"), TL_ERR_INVALID);
+    cr_assert_eq(parse_in(A, "TRILITH_DATA_DIR=\"/data\""), TL_ERR_INVALID);
+    cr_assert_eq(parse(A "--config /dev/zero"), TL_ERR_NOT_FOUND);
+}
+
+Test(options, a_variable_must_not_contradict_the_file_about_data_or_access)
+{
+    const char *file = "data-dir = /a\nopen = no\nlog-level = info\n";
+    cr_assert_eq(parse_file(A, "TRILITH_DATA_DIR=/b", file), TL_OK);
+    cr_assert_not_null(strstr(options.bootstrap_refusal, "TRILITH_DATA_DIR contradicts"));
+    cr_assert_eq(parse_file(A, "TRILITH_OPEN=yes", file), TL_ERR_INVALID);
+
+    cr_assert_eq(parse_file(A, "TRILITH_DATA_DIR=/a TRILITH_LOG_LEVEL=warn", file), TL_OK);
+    cr_assert_str_eq(options.bootstrap_refusal, "");
+    cr_assert_eq(parse_file(A "--data-dir /b --open", "", file), TL_OK);
+    cr_assert(options.is_open && options.bootstrap_refusal[0] == '\0');
+}
+
 Test(options, mistakes_in_the_file_are_refused_with_their_line)
 {
     static const struct {
@@ -633,12 +672,18 @@ Test(options, mistakes_in_the_file_are_refused_with_their_line)
         {"address = a:1\nadress = b:1\n", ":2: unknown option \"adress\""},
         {"address = a:1\n\nconfig = other\n", ":3: unknown option \"config\""},
         {"address = a:1\naddress = b:1\n", ":2: \"address\" is set twice"},
-        {"[server]\naddress = a:1\n", ":2: unknown section [server]"},
-        {"address = a:1\nnonsense\n", ":2: not a line"},
+        {"[server]\naddress = a:1\n", ":1: unknown section [server]"},
+        {"address = a:1\nnonsense\n", ":2: expected NAME=VALUE"},
         {"address = a:1\nlog-retain = much\n", ":2: log-retain: \"much\""},
         {"address = nowhere\n", ":1: address"},
-        {"data-dir = d\n secret-file = s\n", ":2: this indented line would continue \"data-dir\""},
-        {"view = a:1,\n# comment\n  b:2\n", ":3: this indented line"},
+        {"view = a:1,\n# comment\n  b:2\n", ":3: expected NAME=VALUE; a continuation"},
+        {"data-dir = ~/data\n", ":1: data-dir: ~ is not expanded"},
+        {"secret-file = '~/secret'\n", ":1: secret-file: ~ is not expanded"},
+        {"data-dir = $HOME/data\n", ":1: data-dir: $ is not expanded"},
+        {"data-dir = \u201cdata\u201d\n", ":1: data-dir: remove the quotes"},
+        {"data-dir = \"data\n", ":1: data-dir: a value that begins with a quote"},
+        {"data-dir = \"da\"ta\n", ":1: data-dir: a value that begins with a quote"},
+        {"address = a:1\ndata-dir = # later\n", ":2: data-dir: empty"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         cr_expect_eq(parse_file("", "", cases[i].text), TL_ERR_INVALID, "%s", cases[i].text);

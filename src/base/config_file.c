@@ -1,0 +1,274 @@
+/* config_file.c - see config_file.h.
+ *
+ * The libraries for INI files know no quotes, and limit a line to fewer bytes than a list of keys
+ * or the credentials of a remote need.
+ */
+
+#include "trilith/base/config_file.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <stdarg.h>
+
+#define BYTE_ORDER_MARK "\xef\xbb\xbf"
+#define SECTION "[trilithd]"
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
+#define BLANKS " \t"
+
+bool config_file_load(FILE *in, struct strbuf *content)
+{
+    do {
+        uint8_t block[4096];
+        strbuf_add(content, bytes_make(block, fread(block, 1, sizeof block, in)));
+    } while (feof(in) == 0 && ferror(in) == 0 && content->count <= CONFIG_FILE_BYTES_MAX);
+    if (feof(in) == 0 && ferror(in) == 0) errno = EFBIG;
+    return feof(in) != 0;
+}
+
+bool config_file_refuse(struct config_file *file, const char *format, ...)
+{
+    char text[256];
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args); /* truncation is acceptable */
+    va_end(args);
+    strbuf_add(&file->error, bytes_of(text));
+    return false;
+}
+
+/* ---- pieces of a line ---- */
+
+/* Returns whether the text has a byte at this index, and the byte is in the set. */
+static bool has_at(struct bytes text, size_t index, const char *set)
+{
+    return index < text.count && text.data[index] != '\0' && strchr(set, text.data[index]) != NULL;
+}
+
+/* Returns the number of bytes at the start of the text that are in the set. */
+static size_t span(struct bytes text, const char *set)
+{
+    size_t count = 0;
+    while (has_at(text, count, set)) count++;
+    return count;
+}
+
+static struct bytes trim(struct bytes text)
+{
+    text = bytes_skip(text, span(text, BLANKS));
+    while (text.count > 0 && has_at(text, text.count - 1, BLANKS)) text.count--;
+    return text;
+}
+
+/* Returns the trimmed text before the first of the characters `marks` that follows white space. */
+static struct bytes before_comment(struct bytes text, const char *marks)
+{
+    size_t count = 0;
+    while (count < text.count && !(has_at(text, count, BLANKS) && has_at(text, count + 1, marks)))
+        count++;
+    return trim(bytes_make(text.data, count));
+}
+
+static bool is_blank_or_comment(struct bytes line)
+{
+    return trim(line).count == 0 || has_at(trim(line), 0, "#;");
+}
+
+/* Returns the next line without its end, and leaves it in the file. */
+static struct bytes peek_line(const struct config_file *file)
+{
+    size_t count = 0;
+    while (count < file->rest.count && !has_at(file->rest, count, "\r\n")) count++;
+    return bytes_make(file->rest.data, count);
+}
+
+static struct bytes read_line(struct config_file *file)
+{
+    struct bytes line = peek_line(file);
+    file->rest = bytes_skip(file->rest, line.count);
+    if (has_at(file->rest, 0, "\r")) file->rest = bytes_skip(file->rest, 1);
+    if (has_at(file->rest, 0, "\n")) file->rest = bytes_skip(file->rest, 1);
+    file->lines_count++;
+    return line;
+}
+
+/* Divides a line into the name and the text after the separator. Returns false if the line is no
+ * setting. An indented HOST:PORT is none, because it continues a list. */
+static bool split_setting(const struct config_file *file, struct bytes line, struct bytes *out_name,
+                          struct bytes *out_text)
+{
+    struct bytes text = trim(line);
+    *out_name = bytes_make(text.data, span(text, NAME_CHARACTERS));
+    text = trim(bytes_skip(text, out_name->count));
+    bool has_colon = file->syntax == CONFIG_NODE && has_at(text, 0, ":") &&
+                     (!has_at(line, 0, BLANKS) || has_at(text, 1, BLANKS));
+    if (out_name->count == 0 || !(has_colon || has_at(text, 0, "="))) return false;
+    *out_text = bytes_skip(text, 1);
+    return true;
+}
+
+/* ---- settings ---- */
+
+/* Appends the part of a value that is on one line. */
+static bool add_to_value(struct config_file *file, struct bytes text)
+{
+    bool is_node = file->syntax == CONFIG_NODE;
+    const char *marks = is_node ? "#;" : "#";
+    strbuf_add(&file->literal, before_comment(text, is_node ? ";" : ""));
+    if (!has_at(trim(text), 0, "\"'")) {
+        strbuf_add(&file->value, before_comment(text, marks));
+        return true;
+    }
+
+    struct bytes inside = bytes_skip(trim(text), 1);
+    const uint8_t *end = memchr(inside.data, trim(text).data[0], inside.count);
+    size_t count = end != NULL ? (size_t)(end - inside.data) : 0;
+    if (end == NULL || before_comment(bytes_skip(inside, count + 1), marks).count > 0) {
+        return config_file_refuse(file, "%s: a value that begins with a quote must end with it",
+                                  (const char *)file->name.data);
+    }
+    strbuf_add(&file->value, bytes_make(inside.data, count));
+    file->is_quoted = true;
+    return true;
+}
+
+static bool is_continued(const struct config_file *file)
+{
+    struct bytes line = peek_line(file), name, text;
+    return file->syntax == CONFIG_NODE && has_at(line, 0, BLANKS) && !is_blank_or_comment(line) &&
+           !split_setting(file, line, &name, &text);
+}
+
+static bool read_setting(struct config_file *file, struct bytes line)
+{
+    struct bytes name, text;
+    if (!split_setting(file, line, &name, &text)) {
+        bool may_continue = file->syntax == CONFIG_NODE && has_at(line, 0, BLANKS);
+        return config_file_refuse(file, "expected NAME=VALUE%s",
+                                  may_continue ? "; a continuation directly follows its option"
+                                               : "");
+    }
+
+    strbuf_add(&file->name, name);
+    bool is_valid = add_to_value(file, text);
+    while (is_valid && is_continued(file)) is_valid = add_to_value(file, read_line(file));
+    return is_valid;
+}
+
+static void clear_setting(struct config_file *file)
+{
+    strbuf_clear(&file->name);
+    strbuf_clear(&file->value);
+    strbuf_clear(&file->literal);
+    file->is_quoted = false;
+}
+
+void config_file_begin(struct config_file *file, struct bytes content, enum config_syntax syntax)
+{
+    *file = (struct config_file){.syntax = syntax, .rest = content, .line = 1};
+    if (bytes_have_prefix(content, bytes_of(BYTE_ORDER_MARK)))
+        file->rest = bytes_skip(content, strlen(BYTE_ORDER_MARK));
+    if (content.count > 0 && memchr(content.data, '\0', content.count) != NULL)
+        (void)config_file_refuse(file, "the file is not text; save it as UTF-8");
+}
+
+bool config_file_next(struct config_file *file)
+{
+    clear_setting(file);
+    while (file->error.count == 0 && file->rest.count > 0) {
+        struct bytes line = read_line(file);
+        file->line = file->lines_count;
+        if (is_blank_or_comment(line)) continue;
+        if (file->syntax != CONFIG_NODE || !has_at(trim(line), 0, "["))
+            return read_setting(file, line);
+
+        struct bytes section = before_comment(line, "#;");
+        if (bytes_equal(section, bytes_of(SECTION))) continue;
+        return config_file_refuse(file, "unknown section %.*s", (int)section.count,
+                                  (const char *)section.data);
+    }
+    return false;
+}
+
+void config_file_end(struct config_file *file)
+{
+    clear_setting(file);
+    strbuf_clear(&file->error);
+}
+
+/* ---- values ---- */
+
+static bool is_directory_with_files(const char *path)
+{
+    DIR *dir = opendir(path);
+    if (dir == NULL) return false;
+    const struct dirent *entry;
+    do {
+        entry = readdir(dir);
+    } while (entry != NULL &&
+             (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0));
+    bool has_files = entry != NULL;
+    (void)closedir(dir); /* the directory was only read */
+    return has_files;
+}
+
+/* Appends a space and the text as one word of a shell command. */
+static void add_word(struct strbuf *command, const char *text)
+{
+    strbuf_add(command, bytes_of(" '"));
+    for (; *text != '\0'; text++)
+        strbuf_add(command, *text == '\'' ? bytes_of("'\\''") : bytes_make(text, 1));
+    strbuf_add_byte(command, '\'');
+}
+
+/* Returns why the value cannot be meant as it stands, or NULL. */
+static const char *find_mistake(const char *value)
+{
+    if (value[0] == '~') return "~ is not expanded; write the full path";
+    if (value[0] == '$') return "$ is not expanded; write the value itself";
+    /* The typographic quotes, U+2018 to U+201F, begin with these bytes. */
+    struct bytes text = bytes_of(value);
+    bool is_typographic = bytes_have_prefix(text, bytes_of("\xe2\x80")) &&
+                          has_at(text, 2, "\x98\x99\x9a\x9b\x9c\x9d\x9e\x9f");
+    return is_typographic || has_at(text, 0, "\"'") ? "remove the quotes" : NULL;
+}
+
+/* Data in the directory that `literal` names would be abandoned if `value` were used instead. */
+static bool check_reading(const char *value, const char *literal, struct strbuf *error)
+{
+    const char *mistake = find_mistake(value);
+    if (mistake == NULL && strcmp(value, literal) == 0) return true;
+    if (mistake != NULL) strbuf_add(error, bytes_of(mistake));
+    if (!is_directory_with_files(literal)) return mistake == NULL;
+
+    strbuf_printf(error,
+                  "%sthere is data in a directory whose name is this whole text; stop the programs "
+                  "that use it, and move it with: mv -T --",
+                  mistake != NULL ? "; " : "");
+    add_word(error, literal);
+    add_word(error, mistake == NULL && value[0] != '\0' ? value : "NEW_PATH");
+    return false;
+}
+
+bool config_file_check_value(struct config_file *file)
+{
+    struct strbuf reason = {.count = 0};
+    bool is_valid =
+        check_reading((const char *)file->value.data, (const char *)file->literal.data, &reason);
+    if (!is_valid) {
+        strbuf_printf(&file->error, "%s: %s", (const char *)file->name.data,
+                      (const char *)reason.data);
+    }
+    strbuf_clear(&reason);
+    return is_valid;
+}
+
+bool config_check_path(const char *path, struct strbuf *error)
+{
+    return check_reading(path, path, error);
+}
+
+bool config_parse_flag(const char *text, bool *out_is_set)
+{
+    *out_is_set = strcmp(text, "yes") == 0 || strcmp(text, "true") == 0;
+    return *out_is_set || strcmp(text, "no") == 0 || strcmp(text, "false") == 0;
+}
