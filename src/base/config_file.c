@@ -9,6 +9,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <stdarg.h>
+#include <strings.h>
 
 #define BYTE_ORDER_MARK "\xef\xbb\xbf"
 #define SECTION "[trilithd]"
@@ -142,10 +143,14 @@ static bool read_setting(struct config_file *file, struct bytes line)
 {
     struct bytes name, text;
     if (!split_setting(file, line, &name, &text)) {
-        bool may_continue = file->syntax == CONFIG_NODE && has_at(line, 0, BLANKS);
-        return config_file_refuse(file, "expected NAME=VALUE%s",
-                                  may_continue ? "; a continuation directly follows its option"
-                                               : "");
+        const char *hint = "";
+        struct bytes rest = trim(bytes_skip(trim(line), name.count));
+        if (rest.count > 0 && rest.data[0] > 0x7f) {
+            hint = "; a character that is not ASCII, perhaps a space, is in the way";
+        } else if (file->syntax == CONFIG_NODE && has_at(line, 0, BLANKS)) {
+            hint = "; a continuation directly follows its option";
+        }
+        return config_file_refuse(file, "expected NAME=VALUE%s", hint);
     }
 
     strbuf_add(&file->name, name);
@@ -269,6 +274,6 @@ bool config_check_path(const char *path, struct strbuf *error)
 
 bool config_parse_flag(const char *text, bool *out_is_set)
 {
-    *out_is_set = strcmp(text, "yes") == 0 || strcmp(text, "true") == 0;
-    return *out_is_set || strcmp(text, "no") == 0 || strcmp(text, "false") == 0;
+    *out_is_set = strcasecmp(text, "yes") == 0 || strcasecmp(text, "true") == 0;
+    return *out_is_set || strcasecmp(text, "no") == 0 || strcasecmp(text, "false") == 0;
 }

@@ -713,7 +713,7 @@ static enum tl_err get_security_flag(struct settings *settings, enum setting_id 
     return settings_refuse(settings, "%s: needs --secret-file", settings->all[id].source);
 }
 
-/* Reads --open. It is on by default for the scripts of the older APIs, which cannot pass options. */
+/* Reads --open. It is the default for the scripts of the older APIs, which pass no options. */
 static enum tl_err get_open(struct settings *settings, struct options *options)
 {
     const struct setting *open = &settings->all[SETTING_OPEN];

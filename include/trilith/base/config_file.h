@@ -54,7 +54,7 @@ void config_file_end(struct config_file *file);
 /* Checks a path that does not come from a file, as config_file_check_value() does. Appends the
  * reason to *error if it returns false. */
 bool config_check_path(const char *path, struct strbuf *error);
-/* Parses yes, true, no or false. Returns false for any other text. */
+/* Parses yes, true, no or false, in any case. Returns false for any other text. */
 bool config_parse_flag(const char *text, bool *out_is_set);
 
 #endif

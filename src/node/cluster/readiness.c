@@ -44,7 +44,8 @@
 /* The longest time for which a starting sole member serves nothing, because the nodes of its view
  * may be about to reply. A node that runs replies within two round trips. */
 #define VIEW_WAIT_NS 200000000ull
-/* How long a node warns of another cluster's calls. A large cluster calls only a few members at a time. */
+/* How long a node warns of another cluster's calls. A large cluster calls only a few members at a
+ * time. */
 #define CALL_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 15)
 /* The longest wait of a starting node for votes that are due to it, in probation times. */
 #define VOTE_WAIT_PROBATIONS 3u

@@ -20,7 +20,7 @@
 
 #define TIME_FORM "^[1-9][0-9]{0,5}[smhd]$", "a time such as 30m, 12h or 1d"
 #define COUNT_FORM "^(0|[1-9][0-9]{0,5})$", "a number from 0 to 999999"
-#define FLAG_FORM "^(yes|no|true|false)$", "yes, no, true or false"
+#define FLAG_FORM "^", "a flag" /* parse_flag() checks the value */
 #define TEXT_FORM "^[ -~]{0,400}$", "at most 400 printable ASCII characters"
 #define PATH_FORM "^", "a path"
 
@@ -228,10 +228,10 @@ static bool parse_time(const char *name, uint64_t most_s, uint64_t *out_s)
            report_error("%s must be at most %" PRIu64 "s", name, most_s);
 }
 
-static bool flag_of(const char *name)
+static bool parse_flag(const char *name, bool *out_is_set)
 {
-    bool is_set;
-    return config_parse_flag(value_of(name), &is_set) && is_set;
+    return config_parse_flag(value_of(name), out_is_set) ||
+           report_error("%s must be yes, no, true or false", name);
 }
 
 static uint32_t count_of(const char *name)
@@ -302,13 +302,13 @@ bool settings_read(struct settings *out_settings, const char *path, bool is_writ
         settings->token_file = value_of("BACKUP_TOKEN_FILE");
     settings->ends_encryption = strcmp(value_of("BACKUP_RECIPIENTS"), NONE) == 0;
     settings->ends_signatures = strcmp(value_of("BACKUP_SIGNING_KEY"), NONE) == 0;
-    settings->is_append_only = flag_of("BACKUP_APPEND_ONLY");
-    settings->is_continuous = flag_of("BACKUP_CONTINUOUS");
-    settings->is_shared = flag_of("BACKUP_SHARED_DESTINATION");
     settings->retention = (struct retention){.hours_count = count_of("BACKUP_KEEP_HOURLY"),
                                              .days_count = count_of("BACKUP_KEEP_DAILY"),
                                              .weeks_count = count_of("BACKUP_KEEP_WEEKLY")};
-    return parse_time("BACKUP_INTERVAL", SCHEDULE_INTERVAL_S_MAX, &settings->interval_s) &&
+    return parse_flag("BACKUP_APPEND_ONLY", &settings->is_append_only) &&
+           parse_flag("BACKUP_CONTINUOUS", &settings->is_continuous) &&
+           parse_flag("BACKUP_SHARED_DESTINATION", &settings->is_shared) &&
+           parse_time("BACKUP_INTERVAL", SCHEDULE_INTERVAL_S_MAX, &settings->interval_s) &&
            parse_time("BACKUP_STALL_TIMEOUT", UINT32_MAX, &settings->stall_s) &&
            parse_time("BACKUP_SEGMENT_INTERVAL", 60, &settings->segment_interval_s) &&
            parse_recipients(settings) && read_keys(settings, true) && read_keys(settings, false) &&

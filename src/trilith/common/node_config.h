@@ -30,8 +30,8 @@ struct node_config {
  * none. Returns false after it has printed an error. The caller clears the result in both cases. */
 bool node_config_read(const char *path, struct node_config *out_config);
 /* Reads the settings of this machine's node as trilithd would: from the file, which the variables
- * override unless they contradict a named file. Without `path` or TRILITH_CONFIG the file is NODE_CONFIG_PATH, or none. The rest is as
- * for node_config_read(). */
+ * override, unless they contradict a named file. Without `path` or TRILITH_CONFIG the file is
+ * NODE_CONFIG_PATH, or none. The rest is as for node_config_read(). */
 bool node_config_read_own(const char *path, bool uses_default, struct node_config *out_config);
 /* Sets cli->credentials from the file's secret, unless the node is open. `ca_file` may be NULL, and
  * otherwise replaces the file's CAs. The credentials are only for config->endpoints. Returns false

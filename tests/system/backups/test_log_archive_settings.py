@@ -142,7 +142,7 @@ def test_the_environment_cannot_weaken_a_named_file(site):
 
 def test_the_file_is_read_as_it_is_meant(site):
     text = f"\ufeffBACKUP_DESTINATION = {site.store}  # on NFS\r\n  BACKUP_INTERVAL='1d'\n"
-    run_with(site, f"{text}BACKUP_APPEND_ONLY=true\n")
+    run_with(site, f"{text}BACKUP_APPEND_ONLY=True\n")
     assert site.files()
     run_with(site, "BACKUP_DESTINATION=~/backups\n", 2, "~ is not expanded")
     site.store.rename(f"{site.store}  # on NFS")
