@@ -63,7 +63,7 @@ libcli_a_SOURCES += src/client/client_grpc.c include/trilith/client/client_grpc.
 nodist_libcli_a_SOURCES = src/http/etcd/etcd.pb-c.c
 $(libcli_a_OBJECTS): | src/http/etcd/etcd.pb-c.c
 libcli_a_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
-    $(INIH_CFLAGS) $(OPENSSL_CFLAGS) $(CURL_CFLAGS) $(PROTOBUF_C_CFLAGS)
+    $(OPENSSL_CFLAGS) $(CURL_CFLAGS) $(PROTOBUF_C_CFLAGS)
 
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/command_sources.c \
@@ -74,7 +74,7 @@ trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c sr
     src/trilith/shell/shell_verbs.c
 trilith_CPPFLAGS = $(libcli_a_CPPFLAGS)
 trilith_LDADD = libcli.a libbackup.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
-    $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(INIH_LIBS) \
+    $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) \
     $(OPENSSL_LIBS) $(PROTOBUF_C_LIBS) -lm
 
 dist_man_MANS += docs/trilith.1

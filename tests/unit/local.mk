@@ -249,8 +249,8 @@ check_PROGRAMS += tests/unit/test_options
 tests_unit_test_options_SOURCES = src/trilithd/options.c src/trilithd/settings.c \
     tests/unit/trilithd/test_options.c
 tests_unit_test_options_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    $(INIH_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_options_LDADD = libwire.a libbase.a $(INIH_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
+    $(CRITERION_CFLAGS)
+tests_unit_test_options_LDADD = libwire.a libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_machine
 tests_unit_test_machine_SOURCES = src/trilithd/backoff.c src/trilithd/machine.c \
     tests/unit/trilithd/test_machine.c tests/lib/tmpdir.c

@@ -133,8 +133,8 @@ static inline bool node_peer_votes(const struct node_peer *peer)
 /* Returns whether the cluster layout says that this node's replica is being removed from the group.
  * Returns false if the layout, which may be outdated, does not list this node yet. */
 bool node_group_is_leaving(const struct node_group *group);
-/* Returns whether this is a one-node cluster, and another cluster that lists this node's address as
- * a member has recently contacted it. The node's disk was then probably emptied by mistake. */
+/* Returns whether this is a one-node cluster, and another cluster has recently claimed it
+ * (readiness.c). The node was then probably emptied or started alone by mistake. */
 bool node_is_claimed(const struct node *node);
 /* Returns whether a majority of the voters is connected, counting this node. */
 bool node_reaches_quorum(const struct node *node);

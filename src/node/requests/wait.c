@@ -23,7 +23,12 @@ enum tl_err node_admit_request(const struct node *node)
     if (node->is_failed || node->is_stopping) return TL_ERR_STOPPING;
     if (node->groups_count == 0) return TL_ERR_STARTING;
     if (node->digests.is_diverged) return TL_ERR_DIVERGED;
-    return node_is_claimed(node) ? TL_ERR_OTHER_CLUSTER : TL_OK;
+    if (node_is_claimed(node)) return TL_ERR_OTHER_CLUSTER;
+
+    /* The first replies from its view tell a sole member whether it is claimed (readiness.c). */
+    bool may_be_claimed = node->peers_count == 1 && node->bootstrap.seeds_count > 1 &&
+                          !node->readiness.has_checked_view;
+    return may_be_claimed ? TL_ERR_STARTING : TL_OK;
 }
 
 /* ---- tenants ---- */

@@ -74,7 +74,7 @@ def test_wrong_settings_are_reported_early(site):
     repeats a credential."""
     (site.dir / "fstab").write_text(f"server:/backups {site.dir.resolve()} nfs defaults 0 0\n")
     (site.dir / "wrong.token").write_text("trl_" + "0" * 64)
-    (site.dir / "quoted.conf").write_text('RCLONE_CONFIG_PASS="hunter2"')
+    (site.dir / "quoted.conf").write_text('RCLONE_CONFIG_PASS="hunter2')
     with unchanged(site):
         for name, *values in (
             (

@@ -118,12 +118,23 @@ class Site:
             f"the {action} of {holder}",
         )
 
-    def command(self, *words):
+    def config_without(self, names, directory):
+        """Returns the path of backup.conf, or of a copy in the directory without the settings that
+        have these names, because a variable must not contradict the file."""
+        original = self.dir / "backup.conf"
+        lines = original.read_text().splitlines() if original.exists() else []
+        kept = [line for line in lines if line.split("=")[0] not in names]
+        if kept == lines:
+            return "backup.conf"
+        (directory / "backup.conf").write_text("\n".join(kept))
+        return str(directory / "backup.conf")
+
+    def command(self, *words, config="backup.conf"):
         """Returns the command for a verb. One that uses the archive gets the site's backup.conf."""
         uses_archive = words[0] in ("archive", "recover") or "--archive" in words
         if not uses_archive or "--no-archive" in words or "--backup-config" in words:
             return ["trilith", *words]
-        return ["trilith", *words, "--backup-config", "backup.conf"]
+        return ["trilith", *words, "--backup-config", config]
 
     def start(self, *words, faults=(), options=None, wrapper=(), **settings):
         """Starts `trilith`, and returns its process. `options` are those of Popen."""
@@ -136,10 +147,11 @@ class Site:
                 f'case "$*" in {cases}*) exec {name} "$@" ;; esac\n'
             )
             (scripts / name).chmod(0o755)
+        variables = {**self.settings, **settings}
         return subprocess.Popen(
-            [*wrapper, *self.command(*words)],
+            [*wrapper, *self.command(*words, config=self.config_without(variables, scripts))],
             cwd=self.dir,
-            env={"PATH": f"{scripts}:{path}", **self.settings, **settings},
+            env={"PATH": f"{scripts}:{path}", **variables},
             **{"stdout": PIPE, "stderr": PIPE, "start_new_session": True, **(options or {})},
         )
 
