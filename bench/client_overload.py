@@ -40,7 +40,7 @@ def report(outcome):
 def serve_c(timeout):
     """Puts through libtrilith, which has no queue: each thread has a client, and reads the next
     line when it is idle."""
-    library, reading = ctypes.CDLL(program("libtrilith.so.1")), threading.Lock()
+    library, reading = ctypes.CDLL(program("libtrilith.so.2")), threading.Lock()
     library.trilith_client_create.restype = ctypes.c_void_p
     endpoints, size = os.environb[b"TRILITH_ENDPOINTS"], ctypes.c_size_t
 

@@ -2651,6 +2651,8 @@ paths:
       tags: [tokens]
       summary: Creates an access token
       security: [{AccessToken: []}]
+      parameters:
+        - {name: Trilith-All-Keys, in: header, description: Permits the empty prefix, schema: {type: string, enum: ['true']}}
       requestBody:
         required: true
         content:

@@ -15,8 +15,8 @@ static const char *const names[] = {
     "SECRET_FILE", "SHARDS", "SKIP_START_CHECK", "START_TIMEOUT", "TENTATIVE_WRITES", "TLS_CERT",
     "TLS_CLIENT_CA", "TLS_KEY", "VIEW", "WATCH_PROGRESS_INTERVAL", "ZONE",
     /* The command line and scripts/lab use these. */
-    "CA", "CLIENT_CERT", "CLIENT_KEY", "ENDPOINTS", "FENCE", "SHELL_HISTORY", "TOKEN_FILE", "BUILD",
-    "LAB"};
+    "ALLOW_PLAIN_TOKEN", "CA", "CLIENT_CERT", "CLIENT_KEY", "ENDPOINTS", "FENCE", "SHELL_HISTORY",
+    "TOKEN_FILE", "BUILD", "LAB"};
 
 /* Prefixes of further known names. The tests use TEST_, and Kubernetes sets the others for a
  * service with the name trilith. */

@@ -215,6 +215,16 @@ static void add_token(struct exchange *exchange)
     }
 }
 
+/* An empty prefix covers all keys, but may be an unset variable of a script. The confirmation is a
+ * header, because nodes of the previous release would refuse a further field. */
+static bool has_empty_prefix(const struct token *token)
+{
+    for (uint32_t i = 0; i < token->grants_count; i++) {
+        if (token->grants[i].prefix.count == 0) return true;
+    }
+    return false;
+}
+
 static void serve_create(struct exchange *exchange)
 {
     if (!exchange_expect_query(exchange, NULL, 0)) return;
@@ -222,10 +232,12 @@ static void serve_create(struct exchange *exchange)
     struct token token;
     uint64_t lifetime_ms;
     struct token_change *change = NULL;
-    if (parse_token(root, &token, &lifetime_ms)) {
-        change = create_change(exchange, bytes_of_json(json_object_get(root, "name")), add_token);
-    } else {
+    if (!parse_token(root, &token, &lifetime_ms)) {
         respond_refusal(exchange, REFUSAL_TOKEN_BODY);
+    } else if (has_empty_prefix(&token) && !exchange_has_flag(exchange, "trilith-all-keys")) {
+        respond_refusal(exchange, REFUSAL_TOKEN_ALL_KEYS);
+    } else {
+        change = create_change(exchange, bytes_of_json(json_object_get(root, "name")), add_token);
     }
 
     if (change != NULL) {

@@ -150,6 +150,15 @@ bool exchange_accepts(const struct exchange *exchange, const char *media_type)
     return false;
 }
 
+bool exchange_has_flag(const struct exchange *exchange, const char *name)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, name) && text_is(text_trim(field->value), "true")) return true;
+    }
+    return false;
+}
+
 bool exchange_has_etag(const struct exchange *exchange, uint64_t tag)
 {
     for (size_t i = 0; i < exchange->request.fields_count; i++) {

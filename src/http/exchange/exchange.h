@@ -781,6 +781,8 @@ void exchange_cancel(struct exchange *exchange);
 void exchange_on_client_gone(struct exchange *exchange);
 /* Returns whether an Accept header names the media type. */
 bool exchange_accepts(const struct exchange *exchange, const char *media_type);
+/* Returns whether the request has the header `name`, given in lower case, with the value true. */
+bool exchange_has_flag(const struct exchange *exchange, const char *name);
 /* Returns whether an If-None-Match header matches the ETag with this number. */
 bool exchange_has_etag(const struct exchange *exchange, uint64_t tag);
 /* Returns whether the request comes from a browser that opens a page. */

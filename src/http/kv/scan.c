@@ -209,10 +209,7 @@ static bool is_time_up(void *context)
 /* Returns whether the client reads the following pages at the position of this page. */
 static bool stays_at_position(const struct exchange *exchange)
 {
-    for (size_t i = 0; i < exchange->request.fields_count; i++) {
-        if (text_is(exchange->request.fields[i].name, "trilith-keep-history")) return true;
-    }
-    return false;
+    return exchange_has_flag(exchange, "trilith-keep-history");
 }
 
 /* Writes the end of the response, after the items. */

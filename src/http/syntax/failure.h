@@ -76,6 +76,8 @@ struct failure {
     X(REFUSAL_TOKEN_ROOT, 400, "bad_request",                                                      \
       "the token root is derived from the secret; only a certificate or a password can be added "  \
       "to it or removed")                                                                          \
+    X(REFUSAL_TOKEN_ALL_KEYS, 400, "bad_request",                                                  \
+      "an empty prefix grants all keys, which requires the header Trilith-All-Keys: true")         \
     X(REFUSAL_TOKEN_BODY, 400, "bad_request",                                                      \
       "the body must be a JSON object with name, and optionally read and write (together at "      \
       "most 32 prefixes of at most 480 bytes), admin, backup, either certificate or "              \

@@ -75,9 +75,14 @@ static json_t *send_once(const struct cli *cli, const char *verb, const char *me
 static json_t *post_once(const struct cli *cli, const char *verb, const char *path,
                          const char *body, int *out_code)
 {
+    const struct cli_rights *rights = &cli->options->token.rights;
+    const struct trilith_header headers[] = {
+        cli_json_headers[0],
+        {rights->reads_all || rights->writes_all ? "Trilith-All-Keys" : NULL, "true"},
+        {NULL, NULL}};
     struct trilith_response response;
-    enum trilith_status status = trilith_request_once(cli->client, "POST", path, body, strlen(body),
-                                                      cli_json_headers, &response);
+    enum trilith_status status =
+        trilith_request_once(cli->client, "POST", path, body, strlen(body), headers, &response);
     return parse_response(&response, status, verb, out_code);
 }
 

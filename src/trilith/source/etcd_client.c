@@ -7,6 +7,7 @@
 #include "../common/endpoints.h"
 #include "../common/retry.h"
 #include "../common/report.h"
+#include "trilith/client/client_credentials.h"
 
 #define USER_VARIABLE "ETCDCTL_USER"
 
@@ -44,9 +45,19 @@ int etcd_client_open(struct etcd_client *out_client, struct cli *cli, const char
     bool has_credentials =
         options->ca_file != NULL || options->certificate_file != NULL || options->key_file != NULL;
     if (has_credentials && !cli_load_credentials(cli, options)) return TRILITH_USAGE;
+
+    const char *endpoint = (const char *)out_client->endpoint.data;
+    struct trilith_credentials *credentials = has_credentials ? cli->credentials : NULL;
+    if (get_user() != NULL && !client_uses_tls(endpoint, credentials) &&
+        !client_is_loopback(endpoint) && !cli_allows_plain_token(cli)) {
+        (void)report_error(
+            "--etcd: %s would get the password in plain text; " CLIENT_ADVICE_EXPOSED, endpoint);
+        return TRILITH_USAGE;
+    }
+
     out_client->channel = client_grpc_create(&(struct client_grpc_settings){
-        .endpoint = (const char *)out_client->endpoint.data,
-        .credentials = has_credentials ? cli->credentials : NULL,
+        .endpoint = endpoint,
+        .credentials = credentials,
         .timeout_ms = cli->timeout_ms,
         .is_stopped = cli_is_interrupted,
     });

@@ -186,7 +186,7 @@ def test_the_raw_log_has_only_committed_entries():
             )
 
         site.node = leader = site.cluster.leader()
-        assert get(site.trilith("token", "add", "reader", "--read", "")).status == 403
+        assert get(site.trilith("token", "add", "reader", "--read-all")).status == 403
         assert leader.put("key", "committed value").status == 201
         for follower in site.cluster.followers():
             assert follower.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200

@@ -47,6 +47,9 @@ def test_an_empty_prefix_grants_nothing(option):
 
 def test_all_keys_are_granted_by_options_of_their_own(new_cluster):
     node = new_cluster(1, secured=True).nodes[0]
+    refusal = node.request("POST", "/v1/tokens", json.dumps({"name": "shop", "write": ["a", ""]}))
+    assert refusal.status == 400 and b"Trilith-All-Keys" in refusal.body, refusal
+
     secret = ["--secret-file", node.cluster.keys.secret_file]
     for option, status in (("--read-all", 403), ("--write-all", 201)):
         token = online(node, *secret, "token", "add", option.strip("-"), option).strip()
@@ -84,6 +87,13 @@ def test_a_token_goes_in_plain_text_only_to_loopback_or_on_request(tmp_path):
             assert (done.returncode, done.stderr) == (0, ""), done
     finally:
         fake.close()
+
+
+def test_the_password_for_etcd_needs_the_same_permission(monkeypatch):
+    monkeypatch.setenv("ETCDCTL_USER", "root:password")
+    words = ["verify", "--etcd", "http://127.1:1"]
+    assert "--allow-plain-token" in offline(*words, code=2)
+    offline(*words, "--allow-plain-token", code=5)
 
 
 def etcd_entry(key, **more):

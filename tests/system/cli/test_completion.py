@@ -132,10 +132,10 @@ COMMANDS = [
     "lock k",
 ]
 COMMON_OPTIONS = "--timeout --config --token-file --ca --secret-file --client-cert".split()
-COMMON_OPTIONS += "--client-key --endpoints --output --usage --help --version".split()
+COMMON_OPTIONS += "--client-key --endpoints --output --usage --help --version --allow-plain-token".split()
 # Valid values for the options that do not accept 1.
 VALUES = {"--consistency": "local", "--mode": "get", "--stop-before": "1:2", "--idempotency": "key"}
-VALUES |= {"--prefix": "a", "--start": "a", "--end": "z", "--format": "json"}
+VALUES |= {"--prefix": "a", "--start": "a", "--end": "z", "--format": "json", "--leased": "skip"}
 VALUES |= {"--until": "now", "--cluster": "0123456789abcdef", "--backup-config": "/nowhere"}
 
 # The arguments are the completion script, the path of its program, and the words of the line.
@@ -180,7 +180,7 @@ def options():
         for name, has_value in re.findall(r"(--[a-z0-9-]+)(=?)", usage)
         if name not in COMMON_OPTIONS
     }
-    assert len(found) == 75
+    assert len(found) == 81
     return found
 
 

@@ -262,9 +262,9 @@ def can_run(setting, page, command):
 
 
 def normal(text):
-    """Returns the JSON text with uniform spacing and with each number replaced by N, for
-    comparison."""
-    return re.sub(r"\d+", "N", json.dumps(json.loads(text)))
+    """Returns the JSON text with uniform spacing and with each number and cluster id replaced by N,
+    for comparison."""
+    return re.sub(r"(?<=@)[0-9a-f]{16}|\d+", "N", json.dumps(json.loads(text)))
 
 
 def check_fence(body, wanted):

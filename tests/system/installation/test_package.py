@@ -64,7 +64,7 @@ class Settings:
 def packages(settings):
     """The paths of the server's package and of the library's two packages."""
     with packages_to_test(settings.packages) as directory:
-        names = ("trilith", "libtrilith1", "libtrilith-dev")
+        names = ("trilith", "libtrilith2", "libtrilith-dev")
         yield [find_package(directory, name) for name in names]
 
 
@@ -579,7 +579,7 @@ def test_the_examples_in_c_build_with_the_library(machine, packages):
     for source in machine.run("ls /usr/share/doc/trilith/examples/*.c").split():
         machine.run(
             f"gcc -o example {source} $(pkg-config --cflags --libs trilith); ldd example | "
-            "grep 'libtrilith.so.1 => /'"
+            "grep 'libtrilith.so.2 => /'"
         )
 
 

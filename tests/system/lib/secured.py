@@ -177,9 +177,8 @@ def requests_for(key):
 def add_token(node, name, **fields):
     """Creates an access token, waits until every running node knows it, and returns the token
     string."""
-    made = expect(
-        ask(node, node.cluster.headers, "POST", "/v1/tokens", {"name": name, **fields}), 201
-    ).json()
+    headers = {**node.cluster.headers, "Trilith-All-Keys": "true"}
+    made = expect(ask(node, headers, "POST", "/v1/tokens", {"name": name, **fields}), 201).json()
     for late in node.cluster.nodes:
         if late.address in made["lagging"] and late.running:
             wait_for(lambda: name in token_names(late), 20, f"the token {name}", late)

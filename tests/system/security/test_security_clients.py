@@ -677,7 +677,7 @@ def test_common_certificate_algorithms_work(new_cluster, tmp_path):
         [node.start(["--tls-cert", path, "--tls-key", path, "--tls-client-ca", root.file])]
     )
     token = b'{"name": "app", "write": [""], "certificate": true}'
-    assert node.request("POST", "/v1/tokens", token).status == 201
+    assert node.request("POST", "/v1/tokens", token, {"Trilith-All-Keys": "true"}).status == 201
     for name, text in chains:
         since = len(node.log_text())
         write(path, text)

@@ -423,7 +423,8 @@ static uint32_t ask_slow_node(bool count_only, uint32_t silence_s)
     struct trilith_client *client = trilith_client_create(endpoints, 3000);
     trilith_client_set_idle_timeout(client, silence_s);
     struct trilith_response response;
-    const struct trilith_scan_options options = {.count_only = count_only, .independent_pages = true};
+    const struct trilith_scan_options options = {.count_only = count_only,
+                                                 .independent_pages = true};
     enum trilith_status status = trilith_scan(client, &options, &response);
     uint32_t attempts_count = response.attempts_count;
     cr_assert_eq(status == TRILITH_OK, attempts_count == 1);

@@ -243,7 +243,7 @@ Test(http_shards, a_checkpoint_has_the_revisions_of_all_tablets_and_no_unknown_o
     struct response *response = request("POST", "/v1/checkpoints", "", "");
     cr_assert_eq(response->status, 201);
     cr_assert_not_null(strstr(body_of(response), "{\"position\":\"7.8.0."));
-    cr_assert_not_null(strstr(body_of(response), ".0.9\"}"));
+    cr_assert_not_null(strstr(body_of(response), ".0.9@0000000000000000\"}"));
     fake.write_err = TL_ERR_UNKNOWN;
     response = request("POST", "/v1/checkpoints", "", "");
     cr_assert_eq(response->status, 503);
