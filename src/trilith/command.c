@@ -687,8 +687,9 @@ bool command_set_option(struct cli_command *command, int key, const char *text, 
     TL_ASSERT(option->name != NULL);
     const struct value value = {command, option->name, text};
     /* The user may expect that both values count, or have overlooked the first. */
-    const option_set single = OPTIONS_POINT | BIT(OPTION_CLUSTER) | BIT(OPTION_TIMELINE) |
-                              BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) | BIT(OPTION_SINCE);
+    const option_set single = OPTIONS_POINT | OPTIONS_RANGE | BIT(OPTION_CLUSTER) |
+                              BIT(OPTION_TIMELINE) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) |
+                              BIT(OPTION_SINCE);
     if (key > OPTION_TIMEOUT && (command->given & single & BIT(key)) != 0)
         return command_refuse(command, "--%s is given twice", option->name);
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);

@@ -97,7 +97,8 @@ enum tl_err security_open(struct security *security, const struct options *optio
     if (security->files.secret_file != NULL) return open_credentials(security, out_fault);
     if (!data_dir_is_secured(options->data_dir)) return TL_OK;
     tl_fault_set(out_fault, "", UINT32_MAX, 0,
-                 "--secret-file is missing, but the data directory was used with a secret");
+                 "--secret-file is missing, but the data directory was used with a secret; to "
+                 "serve it to anyone, give a secret file whose first line is `open`");
     return TL_ERR_INVALID;
 }
 

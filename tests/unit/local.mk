@@ -303,8 +303,7 @@ tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_li
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_literal_LDADD = libbase.a $(UNIT_LIBS) $(UNISTRING_LIBS) -lm
 check_PROGRAMS += tests/unit/test_output_file
-tests_unit_test_output_file_SOURCES = src/trilith/common/output_file.c \
-    src/trilith/common/output_file.h tests/unit/trilith/test_output_file.c
+tests_unit_test_output_file_SOURCES = tests/unit/trilith/test_output_file.c
 tests_unit_test_output_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
-tests_unit_test_output_file_LDADD = libbase.a $(UNIT_LIBS)
+tests_unit_test_output_file_LDADD = libcli.a libbase.a $(UNIT_LIBS)
 endif

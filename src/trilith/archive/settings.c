@@ -141,8 +141,9 @@ static const char *read_value(struct config_file *file)
     return NULL;
 }
 
-/* Exports the file's settings. A later line replaces an earlier one. The environment overrides the
- * default file, but must not contradict a file that the user has named. */
+/* Exports the file's settings. A later line replaces an earlier one, unless it is empty. The
+ * environment overrides the default file, but must not contradict a file that the user has
+ * named. */
 static bool export_lines(struct settings *settings, const char *path, bool is_named,
                          struct bytes content)
 {
@@ -151,7 +152,8 @@ static bool export_lines(struct settings *settings, const char *path, bool is_na
     config_file_begin(&file, content, CONFIG_VARIABLES);
     for (const char *value; config_file_next(&file) && (value = read_value(&file)) != NULL;) {
         const char *name = (const char *)file.name.data, *other = inherited(settings, name);
-        if (is_named && other != NULL && value[0] != '\0' && strcmp(other, value) != 0) {
+        if (value[0] == '\0' && getenv(name) != NULL) continue;
+        if (is_named && other != NULL && strcmp(other, value) != 0) {
             if (json_object_set_new(contradicted, name, json_true()) != 0) abort();
         } else {
             (void)json_object_del(contradicted, name); /* the name is usually absent */
@@ -210,6 +212,12 @@ static bool check_rules(void)
 {
     for (char **variable = environ; *variable != NULL; variable++) {
         struct bytes name = bytes_make(*variable, strcspn(*variable, "="));
+        /* With the prefix of the other variables, BACKUP_RECIPIENTS would encrypt nothing. */
+        const struct bytes prefix = bytes_of("TRILITH_");
+        if (bytes_have_prefix(name, prefix) && default_of(bytes_skip(name, prefix.count)) != NULL) {
+            return report_error("%.*s is not a setting; remove the prefix TRILITH_",
+                                (int)name.count, *variable);
+        }
         if (!bytes_have_prefix(name, bytes_of("BACKUP_")) || default_of(name) != NULL) continue;
         return report_error("%.*s is not a setting; see trilith(1)", (int)name.count, *variable);
     }

@@ -458,12 +458,17 @@ static bool is_cut_off(const struct cli_survey *survey, long long group)
     return has_endpoint;
 }
 
-static bool is_restoring(const struct cli_survey *survey)
+/* Returns whether a member refuses all clients for the sake of its whole cluster: during a restore,
+ * or as a sole member that another cluster claims. */
+static bool is_closed(const struct cli_survey *survey)
 {
-    static const char reason[] = "restoring:";
+    static const char restoring[] = "restoring:";
     for (size_t i = 0; i < survey->members_count; i++) {
         const char *text = cli_json_text(survey->members[i].status, "reason");
-        if (strncmp(text, reason, strlen(reason)) == 0) return true;
+        if (strncmp(text, restoring, strlen(restoring)) == 0 ||
+            strstr(text, " belongs to another cluster that ") != NULL) {
+            return true;
+        }
     }
     return false;
 }
@@ -474,7 +479,7 @@ static enum refusal find_refusal(const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
     if (json_array_size(json_object_get(cluster, "groups")) == 0 || cli_is_full(cluster) ||
-        is_restoring(survey)) {
+        is_closed(survey)) {
         return WRITES_REFUSED;
     }
 

@@ -4,9 +4,11 @@
 
 #include <inttypes.h>
 #include <jansson.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "../backup/backup.h"
+#include "../common/report.h"
 #include "trilith/wire/lease.h"
 
 static bool write_line(struct export_file *file, const json_t *object)
@@ -95,6 +97,21 @@ static int finish_incomplete(struct export_file *file)
     return TRILITH_ERROR;
 }
 
+/* Commits a complete export. If that has no keys, the cluster may have lost its data, so an earlier
+ * export with keys is kept. */
+static bool commit(struct export_file *file)
+{
+    struct output_file *output = &file->output;
+    struct stat status;
+    bool drops_all_keys = file->keys_count == 0 && !output->is_stream &&
+                          stat(output->path, &status) == 0 && status.st_size > ftello(output->out);
+    if (!drops_all_keys) return output_file_commit(output);
+    if (!output_file_commit_keeping(output, "previous")) return false;
+    report_warning("the export has no keys, so the earlier %s is kept as %s", output->path,
+                   output->other_path);
+    return true;
+}
+
 int export_file_end(struct export_file *file, int code)
 {
     if (code == TRILITH_OK && !write_end(file)) code = TRILITH_ERROR;
@@ -103,7 +120,7 @@ int export_file_end(struct export_file *file, int code)
         return code;
     }
     if (file->missing != 0) return finish_incomplete(file);
-    if (!output_file_commit(&file->output)) return TRILITH_ERROR;
+    if (!commit(file)) return TRILITH_ERROR;
     print_summary(file);
     return TRILITH_OK;
 }

@@ -604,10 +604,22 @@ static void draw_progress(struct import *import)
     (void)progress_draw(&import->progress, (uint64_t)ftello(import->input.in), import->file_bytes);
 }
 
+/* Refuses the output of `etcdctl get --keys-only`, in which each value looks like an empty one. */
+static bool check_values(const struct import *import)
+{
+    const struct import_input *input = &import->input;
+    return input->format != IMPORT_ETCD || input->position == 0 || input->values_count > 0 ||
+           report_error("no entry of %s has a value, as with etcdctl get --keys-only; nothing was "
+                        "written. If all values are meant to be empty, convert the input with "
+                        "jq '.kvs[].value = \"\"'",
+                        import->name);
+}
+
 /* Refuses keys with a lease, unless the user has decided about them. A lock that never expires
  * would block its users for good. */
-static bool check_leases(const struct import *import, uint64_t count)
+static bool check_leases(const struct import *import)
 {
+    uint64_t count = import->input.leases_count;
     return count == 0 || import->cli->options->leased != CLI_LEASED_REFUSE ||
            report_error("%s has %" PRIu64 " key%s with a lease, such as locks, which cannot be "
                         "imported; nothing was written. Use --leased skip to leave such keys out, "
@@ -630,12 +642,12 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
         draw_progress(import);
     } while ((step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED) &&
              (copy == NULL || ferror(copy) == 0));
-    uint64_t leases_count = import->input.leases_count;
-    import_input_deinit(&import->input);
     progress_clear(&import->progress);
+    bool is_accepted = step == IMPORT_STEP_END && check_values(import) && check_leases(import);
+    import_input_deinit(&import->input);
 
     if (copy != NULL && (fflush(copy) != 0 || ferror(copy) != 0)) return fail_copy();
-    if (step == IMPORT_STEP_END) return check_leases(import, leases_count);
+    if (step == IMPORT_STEP_END) return is_accepted;
     (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
     if (ferror(in) == 0) print_formats();
     return false;

@@ -269,6 +269,7 @@ static enum import_step convert_entry(struct import_input *input, struct import_
 
     /* The entry is converted into a line of an export, so that it gets the same checks. */
     bool has_value = entry[ENTRY_VALUE].count > 0;
+    input->values_count += has_value;
     const struct bytes line[IMPORT_MEMBERS_COUNT] = {
         [IMPORT_KEY] = entry[ENTRY_KEY],
         [IMPORT_KEY_ENCODING] = bytes_of(is_etcd ? "\"base64\"" : "\"utf-8\""),

@@ -27,6 +27,7 @@ struct import_input {
     uint64_t position;      /* the number of the last line or entry read, from 1 */
     uint32_t missing_count; /* the number of tablets that the export lacks */
     uint64_t leases_count;  /* the rows that had a lease in etcd */
+    uint64_t values_count;  /* the rows of etcd or Consul that had a value */
     uint64_t flags_count;   /* the rows that had flags in Consul */
     /* The remaining fields are private. */
     uint8_t buffer[IMPORT_BUFFER_BYTES]; /* the last block that was read */

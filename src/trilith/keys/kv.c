@@ -206,11 +206,12 @@ static int read_value(const struct cli *cli, uint8_t **out_data, size_t *out_byt
         return *out_data != NULL ? TRILITH_OK : TRILITH_ERROR;
     }
     if (!cli_read_input("-", out_data, out_bytes)) return TRILITH_ERROR;
-    if (*out_bytes > 0) return TRILITH_OK;
+    if (*out_bytes > 1 || (*out_bytes == 1 && **out_data != '\n')) return TRILITH_OK;
 
-    /* This is what an unset variable or a failed command before the pipe looks like. */
+    /* An unset variable, its echo, or a failed command before the pipe gives such an input. */
     free(*out_data);
-    (void)fputs("trilith: the value is missing, and standard input is empty; pass '' as VALUE to "
+    (void)fputs("trilith: the value is missing, and standard input is empty or an empty line; pass "
+                "'' as VALUE to "
                 "store an empty value\n",
                 stderr);
     return TRILITH_USAGE;

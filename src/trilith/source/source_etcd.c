@@ -19,6 +19,7 @@
 
 /* etcd limits a page only by its number of keys, and counts all remaining keys for each page. So
  * pages begin small, and grow while they are below PAGE_BYTES. */
+#define QUIET_MS 1000u /* the shortest time in which etcd must not change */
 #define PAGE_KEYS_FIRST 16
 #define PAGE_KEYS_MAX 4096
 #define PAGE_BYTES (4u * 1024u * 1024u)
@@ -38,6 +39,7 @@ struct conversion {
     struct strbuf next;      /* the lowest key that may follow */
     struct strbuf lease_ids; /* an array of uint64_t, with duplicates */
     struct strbuf deferred;  /* an array of struct deferred_item */
+    uint64_t begun_ms;       /* the start of the copy, on the monotonic clock */
     bool has_auth;           /* true if etcd requires logins */
 
     /* These fields describe etcd after the copy. */
@@ -247,6 +249,8 @@ static bool read_keys(struct conversion *conversion)
     const struct client_grpc_response *response = &conversion->client.response;
     strbuf_add_byte(&conversion->next, 0);
 
+    conversion->begun_ms = clock_monotonic_ms();
+
     /* The first page fixes the revision, at which all later pages are read. */
     int64_t limit = PAGE_KEYS_FIRST;
     for (bool has_more = true; has_more;) {
@@ -429,6 +433,9 @@ static bool read_last_revision(struct conversion *conversion)
  * missing keys. A client may still have deleted such keys itself, and written others with them. */
 static bool check_changes(struct conversion *conversion, bool allows_changes)
 {
+    /* A small copy would fit between two writes of a running client. */
+    uint64_t elapsed_ms = clock_monotonic_ms() - conversion->begun_ms;
+    if (!allows_changes && elapsed_ms < QUIET_MS) clock_sleep_ms((uint32_t)(QUIET_MS - elapsed_ms));
     if (!read_last_revision(conversion)) return false;
     if (conversion->last_revision == conversion->revision) return true;
     if (allows_changes) {

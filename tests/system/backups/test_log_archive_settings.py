@@ -134,7 +134,8 @@ def test_the_environment_cannot_weaken_a_named_file(site):
     with unchanged(site):
         for name in ("BACKUP_RECIPIENTS", "BACKUP_TOKEN_FILE", "TRILITH_CA"):
             run_with(site, text, 2, f"{name} contradicts named.conf", **{name: "none"})
-    run_with(site, text, BACKUP_RECIPIENTS="", BACKUP_DESTINATION="")
+        run_with(site, text.replace("BACKUP_REC", "TRILITH_BACKUP_REC"), 2, "remove the prefix")
+    run_with(site, f"{text}BACKUP_RECIPIENTS=\n", BACKUP_RECIPIENTS="", BACKUP_DESTINATION="")
     run_with(site, f"BACKUP_RECIPIENTS=none\n{text}", BACKUP_RECIPIENTS=recipient)
     backups = list(site.store.rglob("*.backup.zst*"))
     assert backups and all(".age" in path.name for path in backups)

@@ -30,14 +30,33 @@ def feed(node, text, *words):
 def test_an_empty_standard_input_changes_nothing(node):
     node.put("config", "precious")
     for words in (["put", "config"], ["put", "config", "-"], ["append", "absent"]):
-        done = feed(node, "", *words)
-        assert done.returncode == 2 and "pass '' as VALUE" in done.stderr, done
+        for text in ("", "\n"):
+            done = feed(node, text, *words)
+            assert done.returncode == 2 and "pass '' as VALUE" in done.stderr, done
     for words in (["txn"], ["import", "-"], ["verify", "-"], ["restore", "-"]):
         assert feed(node, "", *words).returncode != 0, words
     assert (node.get("config").body, node.get("absent").status) == (b"precious", 404)
 
     online(node, "put", "config", "")
     assert node.get("config").body == b""
+
+
+def test_a_second_range_does_not_replace_the_first():
+    assert "given twice" in offline("export", "--prefix", "a/", "--prefix", "b/", "-", code=2)
+
+
+def test_an_export_without_keys_keeps_the_earlier_one(node, tmp_path):
+    path = tmp_path / "keys.jsonl"
+    node.put("lost", "v")
+    online(node, "export", "--prefix", "lost", path)
+    earlier = path.read_text()
+    online(node, "delete", "lost")
+    for _ in range(2):
+        online(node, "export", "--prefix", "lost", path)
+    assert {file.name: file.read_text() for file in tmp_path.iterdir()} == {
+        "keys.jsonl": '{"keys":0}\n',
+        "keys.jsonl.previous": earlier,
+    }
 
 
 @pytest.mark.parametrize("option", ["--read", "--write"])
@@ -111,6 +130,14 @@ def test_an_import_makes_leased_keys_permanent_only_on_request(node):
     assert feed(node, text, "import", "--leased", "keep", "-").returncode == 0
     assert node.get("etcd/lock").body == b"v"
     assert "skip or keep" in offline("import", "--leased", "drop", "-", code=2)
+
+
+def test_an_import_invents_no_values_for_a_list_of_keys(node):
+    done = feed(node, '{"kvs":[{"key":"bGlzdGVk"}]}', "import", "-")
+    assert done.returncode == 1 and "--keys-only" in done.stderr, done
+    assert node.get("listed").status == 404
+    assert feed(node, '{"kvs":[{"key":"bGlzdGVk","value":""}]}', "import", "-").returncode == 0
+    assert node.get("listed").status == 200
 
 
 @pytest.mark.parametrize("step", [1, 1100], ids=["adjacent", "far_apart"])

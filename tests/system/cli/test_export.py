@@ -687,9 +687,9 @@ def test_output_of_etcdctl_is_imported(new_cluster, dump):
     }
     done = trilith(cluster.nodes, "import", "-", text=dump(cluster, rows))
     assert b"3 created" in done.stdout and b"backup --etcd" in done.stderr, done
-    keys_only = json.dumps(
-        {"header": {}, "kvs": [{"key": encode(key)} for key in rows], "count": 3}
-    ).encode()
+    entries = [{"key": encode(key)} for key in rows]
+    entries[1]["value"] = ""  # An input without any value would be refused as a whole.
+    keys_only = json.dumps({"header": {}, "kvs": entries, "count": 3}).encode()
     assert (
         trilith(cluster.nodes, "import", "-", text=keys_only, code=1).stderr.count(b"--keys-only")
         == 2

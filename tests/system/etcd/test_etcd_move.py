@@ -222,6 +222,19 @@ def test_only_the_end_of_leases_may_change_etcd_during_the_copy(new_cluster):
             assert int(re.search(rb"start at revision (\d+)", messages)[1]) > 10**10
 
 
+def test_a_short_copy_does_not_fit_between_the_writes_of_a_client(new_cluster):
+    cluster = new_cluster(1, start=False)
+    with running_etcd(cluster) as etcd, Grpc(etcd) as old:
+        path = os.path.join(cluster.dir, "backup")
+        command = [program("trilith"), "backup", "--etcd", f"http://{etcd.address}", path]
+        with subprocess.Popen(command, stderr=subprocess.DEVNULL) as copy:
+            while copy.poll() is None:
+                old.must("put", key=b"heartbeat")
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    copy.wait(0.2)
+        assert copy.returncode == 1 and not os.path.exists(path)
+
+
 def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
     """Checks TLS, client certificates and users, on an etcd without the JSON gateway."""
     cluster = new_cluster(1, start=False)

@@ -126,6 +126,7 @@ def test_sole_members_that_name_each_other_serve_only_local_reads(new_cluster):
         assert node.put("key", "2", repeats=False).json()["error"]["code"] == "other_cluster"
         assert node.get("key", repeats=False).status == 503
         assert other.address in readiness(node)["reason"]
+        assert run_trilith([node], "status").returncode == 5
         assert node.get("lock?consistency=local").body == node.address.encode()
 
     second.kill()

@@ -71,7 +71,7 @@ Test(output_file, a_commit_replaces_a_regular_file_with_a_private_one)
     make_file("out.part", "other");
     begin(&file, "out");
     cr_assert_not(file.is_stream);
-    cr_assert(stat(file.temporary, &status) == 0 && (status.st_mode & 0777) == 0600);
+    cr_assert(fstat(file.temporary.fd, &status) == 0 && (status.st_mode & 0777) == 0600);
     expect_file("out", "old");
     cr_assert(output_file_commit(&file));
     output_file_discard(&file);
