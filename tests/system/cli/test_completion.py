@@ -132,7 +132,9 @@ COMMANDS = [
     "lock k",
 ]
 COMMON_OPTIONS = "--timeout --config --token-file --ca --secret-file --client-cert".split()
-COMMON_OPTIONS += "--client-key --endpoints --output --usage --help --version --allow-plain-token".split()
+COMMON_OPTIONS += (
+    "--client-key --endpoints --output --usage --help --version --allow-plain-token".split()
+)
 # Valid values for the options that do not accept 1.
 VALUES = {"--consistency": "local", "--mode": "get", "--stop-before": "1:2", "--idempotency": "key"}
 VALUES |= {"--prefix": "a", "--start": "a", "--end": "z", "--format": "json", "--leased": "skip"}
