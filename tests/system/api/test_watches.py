@@ -562,7 +562,7 @@ def save(cluster):
 
 
 def restore_leases(source, target, leases):
-    done = run_trilith(target.nodes, "restore", save(source)[0])
+    done = run_trilith(target.nodes, "restore", "--open", save(source)[0])
     assert done.returncode == 0, done.stderr
     expect_leases(target, leases)
 
@@ -605,7 +605,7 @@ def test_leases_with_shards_survive_restores_and_a_move(new_cluster):
     assert done.returncode == 1, done.stderr
     assert f"lease {lease} has a key without its tag".encode() in done.stderr
     with Cluster(1, ["--replicas", "1"]) as third:
-        done = run_trilith(third.nodes, "restore", "-", input=content)
+        done = run_trilith(third.nodes, "restore", "--open", "-", input=content)
         assert done.returncode == 1 and b"has a key without its tag" in done.stderr
     write(plain, "DELETE", "/v1/kv/stray")
     restore_leases(plain, second, leases)

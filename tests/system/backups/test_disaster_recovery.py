@@ -444,7 +444,7 @@ def test_data_of_one_moment_needs_no_option(seed):
 
         for survivors in ([], [back_up_directory(node) for node in site.cluster.nodes[:2]]):
             with restore_target(1) as new:
-                expect(0, "Restored", new.nodes, "restore", archive, *survivors)
+                expect(0, "Restored", new.nodes, "restore", "--open", archive, *survivors)
                 rows = values(new.nodes[0])
         assert len(rows) > 4 * 20 * 3
         for client in clients:

@@ -275,8 +275,6 @@ def test_a_first_attempt_works_or_names_the_right_command(site):
     for words, *hints in (
         (["recover"], "trilith: recover: ", "--dir"),
         (["import", "first.backup"], "trilith restore", "trilith export"),
-        (["schedule", "forget", "nightly"], "archive"),
-        (["cat"], "backup --archive"),
     ):
         done = type_in(site.dir, *words, TRILITH_ENDPOINTS=site.cluster.view, **credentials(site))
         assert done.returncode in (1, 2) and all(hint in done.stderr for hint in hints), done

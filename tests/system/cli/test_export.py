@@ -588,7 +588,7 @@ def test_export_and_import_continue_after_an_outage():
     node = outage(
         lambda _, method, path, body: page_of(path) if path.startswith("/v1/kv") else cluster
     )
-    assert exported_keys(trilith([node], "export", "-")) == "abc"
+    assert exported_keys(trilith([node], "export", "--independent-pages", "-")) == "abc"
     node.close()
     node = outage(lambda *_: cluster)
     done = trilith(

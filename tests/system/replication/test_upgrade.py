@@ -404,7 +404,9 @@ def old_command(*words):
 def test_each_version_continues_and_restores_the_archive_of_the_other(old):
     with new_site(server=os.path.join(old, "trilithd")) as site:
         new, site.programs, new_command = site.programs, old, site.command
-        site.command = lambda *words: (old_command if site.programs == old else new_command)(*words)
+        site.command = lambda *words, config: (
+            old_command(*words) if site.programs == old else new_command(*words, config=config)
+        )
         site.begin().stop()
         for number, programs in enumerate((new, old, new)):
             archiver = Archiver(site)
