@@ -2,7 +2,7 @@
 
 import pytest
 
-from lib.cluster import run_trilith, wait_for
+from lib.cluster import run_trilith
 from lib.etcd_api import Gateway
 from lib.watches import Watch
 
@@ -24,11 +24,7 @@ def revisions(cluster):
     with Gateway(node) as client:
         client.must("compact", revision=revisions["deletion"])
     for each in cluster.nodes:
-        wait_for(
-            lambda: cluster.data_group(each)["history_first"] > revisions["deletion"],
-            10,
-            "the Compact",
-        )
+        assert each.get("quiet").status == 200  # The node has then applied the Compact.
     return revisions
 
 
