@@ -50,6 +50,7 @@ FILES = (
 )
 # A commit whose package has the program trilith-backup, which its units run.
 OLD_REVISION = "d03f39e1"
+OLD_DEPENDS = ["libinih1"]  # the dependencies that only this package has
 
 
 class Settings:
@@ -70,7 +71,7 @@ def packages(settings):
 
 @pytest.fixture(scope="module")
 def image(packages):
-    return build_machine_image(packages)
+    return build_machine_image(packages, OLD_DEPENDS)
 
 
 @pytest.fixture

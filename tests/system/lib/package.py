@@ -86,9 +86,9 @@ def build_image(stage, depends=(), suite=None):
     return image
 
 
-def build_machine_image(packages):
-    """Builds a Docker image in which the given Debian packages, their recommended packages and the
-    test's tools can be installed offline."""
+def build_machine_image(packages, more=()):
+    """Builds a Docker image in which the given Debian packages, their recommended packages, the
+    test's tools and the packages named in `more` can be installed offline."""
     depends = {
         entry
         for package in packages
@@ -96,7 +96,7 @@ def build_machine_image(packages):
         for entry in field(package, name).split(", ")
         if entry and "trilith" not in entry
     }
-    return build_image("machine", depends | {*COMPILER.split(), *SESSION_TOOLS.split()})
+    return build_image("machine", depends | {*COMPILER.split(), *SESSION_TOOLS.split(), *more})
 
 
 def build_packages(commands, directory):
