@@ -128,12 +128,15 @@ static bool sees_later_change(struct trilith_client *client, struct trilith_scan
     assert(put_text(client, "{a}/2", "old", 0, NULL) == TRILITH_OK);
     struct trilith_response first, second;
     assert(trilith_scan(client, &options, &first) == TRILITH_OK);
-    assert(put_text(client, "{a}/2", "new", 0, NULL) == TRILITH_OK);
+    /* A causal scan may begin before the puts above, so no earlier call may have used the value. */
+    static char later[] = "later0";
+    later[5]++;
+    assert(put_text(client, "{a}/2", later, 0, NULL) == TRILITH_OK);
 
     options.after = trilith_scan_result(&first)->next;
     options.after_bytes = trilith_scan_result(&first)->next_bytes;
     assert(trilith_scan(client, &options, &second) == TRILITH_OK);
-    bool is_new = strcmp(trilith_scan_result(&second)->items[0].value, "new") == 0;
+    bool is_new = strcmp(trilith_scan_result(&second)->items[0].value, later) == 0;
     trilith_response_clear(&first);
     trilith_response_clear(&second);
     return is_new;
