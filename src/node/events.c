@@ -30,7 +30,7 @@ static void table_switched(struct node_group *group)
 
 static void measure_commit(struct node *node, const struct node_batch *batch)
 {
-    uint64_t spent_us = (node->now_ns - batch->log.issued_ns) / 1000;
+    uint64_t spent_us = (node->now_ns - node_batch_began_ns(node, batch)) / 1000;
     histogram_add(node_is_flushing(node) ? &node->metrics.log_commit_flush_us
                                          : &node->metrics.log_commit_idle_us,
                   spent_us);
@@ -457,11 +457,13 @@ void node_on_peer_down(struct node *node, raft_id id, enum peer_class class, boo
     if (class == PEER_CLASS_BULK) node_send_link_lost(node, id);
 
     /* A refused connection shows that the peer's process has ended, so its followers need not wait
-     * for an election timeout. */
-    if (class != PEER_CLASS_RAFT || !is_refused) return;
+     * for an election timeout. A closed one shows at least that the peer has not merely paused. */
+    if (class != PEER_CLASS_RAFT) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct raft *raft = node_group_input(node->groups[i]);
         if (raft == NULL) return;
-        raft_peer_lost(raft, node_group_replica(node->groups[i], id));
+        raft_id replica = node_group_replica(node->groups[i], id);
+        raft_end_patience(raft, replica);
+        if (is_refused) raft_peer_lost(raft, replica);
     }
 }

@@ -43,6 +43,7 @@ libnode_a_SOURCES += \
     src/node/host/history_demand.c \
     src/node/host/host.c src/node/host/host.h \
     src/node/host/log_batch.c \
+    src/node/host/patience.c \
     src/node/host/prefetch.c \
     src/node/host/retention.c \
     src/node/host/state.h

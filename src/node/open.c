@@ -21,6 +21,7 @@ void node_options_init(struct node_options *options)
         .table_map_bytes = (size_t)1024 * 1024 * 1024 * 1024,
         .map_headroom_bytes = (size_t)64 * 1024 * 1024 * 1024,
         .election_timeout_ns = 300000000,
+        .patience_ns = 1200000000,
         .heartbeat_interval_ns = 50000000,
         .memtable_age_ns = 5000000000,
         .flush_bytes = 256ull * 1024 * 1024,
@@ -314,6 +315,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->deletions.base_bytes = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
     node->deletions.block_bytes = node->histories.block_bytes;
     node->backfill.check_ns = NODE_NEVER;
+    node->patience.due_ns = NODE_NEVER;
     node_enter(node);
     node_histories_step(node);
 

@@ -40,6 +40,8 @@ static void update_leader(struct node_group *group)
     raft_id leader = leader_of(group);
     if (leader == group->leader.id) return;
     node_group_leader_ends(group);
+    struct node_peer *previous = node_find_peer(node, group->leader.id);
+    if (previous != NULL) previous->led_until_ns = node->now_ns;
     group->leader.id = leader;
     group->leader.since_ns = node->now_ns;
     const struct member *member = node_member(node, leader);
@@ -348,7 +350,9 @@ void node_turn(struct node *node)
 
     if (node->is_failed) return;
     node_check(node);
-    node->io.set_timer(node->io.context, next_deadline(node));
+    uint64_t due_ns = next_deadline(node);
+    node->io.set_timer(node->io.context, due_ns);
     node_enter(node);
+    node->patience.due_ns = due_ns;
     histogram_add(&node->metrics.turn_us, (node->now_ns - began_ns) / 1000);
 }

@@ -298,8 +298,8 @@ void raft_advance(struct raft *raft, uint64_t now_ns)
     /* The role is tested again, because a leader with a stalled disk may just have stepped down. */
     if (raft->role == RAFT_LEADER) {
         raft_advance_leader(raft);
-    } else if (raft->now_ns >= raft->election_deadline_ns && raft->ops.count == 0 &&
-               raft_can_campaign(raft)) {
+    } else if (raft->now_ns >= raft->election_deadline_ns + raft_grace_ns(raft) &&
+               raft->ops.count == 0 && raft_can_campaign(raft)) {
         /* A node does not campaign while a local write is in flight: a node with a slow disk should
          * not lead, and its own delay does not mean that the leader is silent (LogCabin #200). */
         raft_campaign(raft);
@@ -566,7 +566,7 @@ static uint64_t deadline_of(const struct raft *raft)
             deadline_ns = TL_MIN(deadline_ns, raft->commit_notify_ns);
         }
     } else if (raft->ops.count == 0 && raft_can_campaign(raft)) {
-        deadline_ns = TL_MIN(deadline_ns, raft->election_deadline_ns);
+        deadline_ns = TL_MIN(deadline_ns, raft->election_deadline_ns + raft_grace_ns(raft));
     }
     return deadline_ns;
 }

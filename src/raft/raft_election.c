@@ -10,6 +10,11 @@
  * follower when it adopts a higher term. A leader also steps down when it has not heard from a
  * quorum for an election timeout ("CheckQuorum").
  *
+ * A node may be patient, because it expects a silence to be a pause. Such a follower campaigns
+ * later, and until then withholds its votes as if it still heard the leader, so that an impatient
+ * minority cannot depose that leader. Such a leader steps down later. Patience affects only
+ * liveness, because no read relies on a lease.
+ *
  * A pre-vote asks whether a node would get the votes, and changes no node's term or vote. Both
  * pre-votes and CheckQuorum are needed: with only one of them, a partial network partition can keep
  * a cluster without a leader (Cloudflare's outage of 2020-11-02).
@@ -48,6 +53,43 @@ bool raft_has_active_quorum(const struct raft *raft)
     return raft_has_quorum(raft, raft_is_active);
 }
 
+void raft_set_patience(struct raft *raft, uint64_t patience_ns, uint64_t paused_ns)
+{
+    TL_ASSERT(paused_ns >= raft->paused_ns);
+    raft->patience_ns = patience_ns;
+    /* Without a leader the timer skips pauses too. Otherwise nodes that resume together would
+     * campaign together, and split the vote after every pause. */
+    if (patience_ns > 0 && raft_grace_ns(raft) == 0)
+        raft->election_deadline_ns += paused_ns - raft->paused_ns;
+    raft->paused_ns = paused_ns;
+}
+
+void raft_record_contact(struct raft *raft)
+{
+    raft->leader_heard_ns = raft->now_ns;
+    raft->heard_paused_ns = raft->paused_ns;
+    raft->has_patience_ended = false;
+}
+
+uint64_t raft_grace_ns(const struct raft *raft)
+{
+    if (raft->patience_ns == 0 || raft->leader == RAFT_ID_NONE || raft->has_patience_ended)
+        return 0;
+    return raft->patience_ns + (raft->paused_ns - raft->heard_paused_ns);
+}
+
+void raft_end_patience(struct raft *raft, raft_id peer)
+{
+    if (raft->role != RAFT_FOLLOWER || raft->leader != peer) return;
+    /* All followers lose their patience at the same moment, and must not campaign together. */
+    if (raft_grace_ns(raft) > 0 && raft->election_deadline_ns <= raft->now_ns) {
+        raft->election_deadline_ns =
+            raft->now_ns +
+            prng_between(&raft->prng, RAFT_LOST_JITTER_MIN_NS, RAFT_LOST_JITTER_MAX_NS);
+    }
+    raft->has_patience_ended = true;
+}
+
 bool raft_has_live_leader(const struct raft *raft)
 {
     if (raft->role == RAFT_LEADER) {
@@ -55,7 +97,7 @@ bool raft_has_live_leader(const struct raft *raft)
     }
     TL_ASSERT(raft->leader_heard_ns <= raft->now_ns);
     return raft->leader != RAFT_ID_NONE &&
-           raft->now_ns - raft->leader_heard_ns < raft->election_timeout_ns;
+           raft->now_ns - raft->leader_heard_ns < raft->election_timeout_ns + raft_grace_ns(raft);
 }
 
 void raft_reset_election_timer(struct raft *raft)
@@ -118,7 +160,7 @@ void raft_hear_leader(struct raft *raft, raft_id leader)
     TL_ASSERT(raft->leader == RAFT_ID_NONE || raft->leader == leader);
     raft_become_follower(raft, raft->term, leader);
     TL_ASSERT(raft->leader == leader);
-    raft->leader_heard_ns = raft->now_ns;
+    raft_record_contact(raft);
     raft_reset_election_timer(raft);
 }
 
@@ -126,7 +168,7 @@ void raft_hear_partial(struct raft *raft, raft_id peer, uint64_t now_ns)
 {
     raft->now_ns = TL_MAX(raft->now_ns, now_ns);
     if (raft->role == RAFT_FOLLOWER && raft->leader == peer && peer != RAFT_ID_NONE) {
-        raft->leader_heard_ns = raft->now_ns;
+        raft_record_contact(raft);
         raft_reset_election_timer(raft);
     }
 }
@@ -222,6 +264,7 @@ static void become_leader(struct raft *raft)
     raft->leading_began_ns = raft->now_ns;
     raft->leading_last_time_us = raft_log_last_time_us(&raft->log);
     set_leader(raft, raft->self);
+    raft_record_contact(raft);
     raft_start_leading(raft);
 }
 
@@ -316,6 +359,8 @@ static void step_vote(struct raft *raft, const struct raft_message *request)
 
 void raft_step_vote_request(struct raft *raft, const struct raft_message *message)
 {
+    /* A leader that campaigns has stepped down. */
+    if (message->term > raft->term) raft_end_patience(raft, message->from);
     if (message->type == RAFT_PREVOTE) {
         step_prevote(raft, message);
     } else {

@@ -307,8 +307,13 @@ struct raft {
     enum raft_role role;
     raft_id leader;
     raft_id leader_last; /* the last known leader, for counting leader changes */
-    /* Time of the leader's last message; valid while `leader` is another node. */
+    /* Time of the leader's last message, or on the leader the last time that it had an active
+     * quorum; valid while there is a `leader`. */
     uint64_t leader_heard_ns;
+    uint64_t patience_ns;     /* the setting of raft_set_patience() */
+    uint64_t paused_ns;       /* the total length of the process's pauses */
+    uint64_t heard_paused_ns; /* the value of paused_ns at leader_heard_ns */
+    bool has_patience_ended;  /* true from raft_end_patience() until a leader is heard */
     raft_index leader_commit;
     /* The index up to which appends of this term have shown that the log matches the leader's. */
     raft_index verified;
@@ -475,6 +480,10 @@ bool raft_has_live_leader(const struct raft *raft);
  * `context` is a struct raft *. */
 bool raft_is_heard(const void *context, raft_id id);
 bool raft_has_active_quorum(const struct raft *raft);
+/* Records that the leader, or on the leader a quorum, is in contact now. */
+void raft_record_contact(struct raft *raft);
+/* Returns how much longer than usual the silence since the last contact may last. */
+uint64_t raft_grace_ns(const struct raft *raft);
 void raft_reset_election_timer(struct raft *raft);
 void raft_become_follower(struct raft *raft, raft_term term, raft_id leader);
 /* Records that a message from this term's leader has arrived. */

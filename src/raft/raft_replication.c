@@ -738,7 +738,9 @@ static void notify_commit(struct raft *raft)
 void raft_advance_leader(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
-    if (!raft_has_active_quorum(raft)) {
+    if (raft_has_active_quorum(raft)) {
+        raft_record_contact(raft);
+    } else if (raft->now_ns >= raft->leader_heard_ns + raft_grace_ns(raft)) {
         /* A leader without a quorum sends no further heartbeats, because they would keep the nodes
          * that receive them from electing another leader (openraft #2080). */
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);

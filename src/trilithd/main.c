@@ -495,6 +495,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.flush_bytes = options->flush_bytes;
     pump_options.node.small_flush_bytes = options->small_flush_bytes;
     pump_options.node.election_timeout_ns = options->election_timeout_ns;
+    if (options->is_scripted) pump_options.node.patience_ns = 0;
     pump_options.node.history_bytes = (size_t)options->history_bytes;
     pump_options.node.history_extra_bytes = (size_t)options->history_extra_bytes;
     pump_options.node.scrub_interval_ns = options->scrub_interval_ns;

@@ -717,6 +717,7 @@ static enum tl_err get_security_flag(struct settings *settings, enum setting_id 
 static enum tl_err get_open(struct settings *settings, struct options *options)
 {
     const struct setting *open = &settings->all[SETTING_OPEN];
+    options->is_scripted = settings->is_scripted;
     options->is_open = settings->is_scripted;
     if (open->text == NULL) return TL_OK;
     enum tl_err err = get_flag(settings, SETTING_OPEN, &options->is_open);

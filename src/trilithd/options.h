@@ -56,6 +56,9 @@ struct options {
     char key_file[OPTIONS_PATH_BYTES];
     char client_ca_file[OPTIONS_PATH_BYTES];
     bool is_open; /* true if the node may listen beyond loopback without a secret */
+    /* True if the variables of the older APIs start the node. The clients of such a node expect a
+     * response within a second. */
+    bool is_scripted;
     bool allows_plain_http;
     bool allows_p384;
     bool allows_core_dumps;

@@ -296,6 +296,7 @@ static void io_log(void *context, enum log_level level, const char *event, const
     if (format != NULL) (void)vsnprintf(text, sizeof text, format, args);
     sim_trace(sim_of, "n%u log %d %s %s", node->number, (int)level, event, text);
     if (strcmp(event, "tentative_write_dropped") == 0) tentative_on_log(sim_of, node, text);
+    sim_of->result->counters.pauses_noticed += strcmp(event, "pause_noticed") == 0;
     /* Reports of diverged replicas are expected from any node once the simulator has altered a log
      * entry. Otherwise they violate invariant 26. */
     if (sim_of->result->counters.entries_altered > 0) return;
@@ -570,6 +571,12 @@ static void set_member(struct member *member, const struct sim_node *node)
 
 /* Fills in the options with which a node starts. `view` must have space for all machines. For a
  * joining node it receives the node itself, followed by the member to contact. */
+uint64_t host_patience_ns(const struct sim *sim, const struct sim_node *node)
+{
+    uint32_t step = sim->swarm.patient_step;
+    return step != 0 && node->number % step == 0 ? 4 * sim->swarm.election_timeout_ns : 0;
+}
+
 static void fill_options(struct sim *sim, struct sim_node *node, struct member *view,
                          struct node_options *options)
 {
@@ -598,6 +605,7 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .table_map_bytes = SIM_MAP_BYTES,
         .map_headroom_bytes = SIM_MAP_HEADROOM_BYTES,
         .election_timeout_ns = sim->swarm.election_timeout_ns,
+        .patience_ns = host_patience_ns(sim, node),
         .heartbeat_interval_ns = sim->swarm.election_timeout_ns / 6,
         .memtable_age_ns = sim->swarm.memtable_age_ns,
         /* Compare the replicas' state hashes often, so that even short runs do so many times. */

@@ -271,7 +271,11 @@ static void check_quorum_contact(struct sim *sim, struct sim_node *node, raft_gr
         seen->led_conf = seen->conf_index;
         seen->led_since_ns = sim->now_ns;
     }
-    uint64_t span_ns = DEAF_TIMEOUTS * sim->swarm.election_timeout_ns;
+    /* A leader's own pause does not use up its patience. */
+    uint64_t patience_ns = host_patience_ns(sim, node);
+    if (patience_ns > 0 && node->paused_until_ns > seen->led_since_ns)
+        seen->led_since_ns = TL_MIN(node->paused_until_ns, sim->now_ns);
+    uint64_t span_ns = DEAF_TIMEOUTS * sim->swarm.election_timeout_ns + patience_ns;
     if (sim->now_ns - seen->led_since_ns < span_ns) return;
     struct contact contact = {.sim = sim, .node = node, .since_ns = sim->now_ns - span_ns};
     if (conf_holds(host_newest_conf(node, group), is_heard, &contact)) return;

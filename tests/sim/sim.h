@@ -27,6 +27,7 @@
     X(starts)                   \
     X(pauses)                   \
     X(pauses_again)             \
+    X(pauses_noticed)           \
     X(clock_jumps)              \
     X(sleeps)                   \
     X(late_repeats)             \

@@ -129,6 +129,7 @@ struct swarm {
     uint32_t depose_ppm;     /* the chance of isolating a leader at its election or transfer */
     uint32_t absent_ppm;     /* the chance per snapshot frame that its receiver is isolated */
     uint64_t pause_max_ns;
+    uint32_t patient_step;    /* every node whose number this divides may be patient; 0 for none */
     uint32_t pause_again_ppm; /* the chance that a resumed process is paused again at once */
     bool isolates;            /* true if partitions isolate only nodes that lead no group */
     bool wipes_most;          /* true if all disks but one are emptied after the faults */
@@ -792,6 +793,8 @@ void swarm_draw(struct swarm *swarm, const struct sim_options *options);
 /* ---- simulated machines and processes (host.c) ---- */
 void host_init(struct sim *sim);
 void host_deinit(struct sim *sim);
+/* Returns the node's option patience_ns. */
+uint64_t host_patience_ns(const struct sim *sim, const struct sim_node *node);
 void host_start(struct sim *sim, struct sim_node *node);
 void host_crash(struct sim *sim, struct sim_node *node);
 /* Stops the node cleanly, after it has finished its requests. */

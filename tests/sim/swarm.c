@@ -1067,6 +1067,9 @@ void swarm_draw(struct swarm *swarm, const struct sim_options *options)
     if (swarm->full_weight > 0) swarm->free_bytes_min = 16u << 20;
     if (profile == NULL) maybe_cross(swarm, seed);
     maybe_mirror(swarm, seed);
+    struct draw patience;
+    prng_init(&patience.prng, seed ^ 0x70617469656e74);
+    swarm->patient_step = (uint32_t)PICK(&patience, 0, 0, 1, 1, 2);
     swarm->has_prefetch = seed % 4 == 3;
     /* The rebuild of a table delays its leader. */
     if (profile == NULL && seed % 7 == 5 && !swarm->is_punctual) swarm->page_full_ppm = 100000;

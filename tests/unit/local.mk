@@ -166,6 +166,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_archives.c \
     tests/unit/node/test_node_records.c tests/unit/node/test_node_replicas.c \
     tests/unit/node/test_node_locks.c tests/unit/node/test_node_pace.c \
+    tests/unit/node/test_node_patience.c \
     tests/unit/node/test_node_drain.c tests/unit/node/test_node_overload.c \
     tests/unit/node/test_node_recheck.c tests/unit/node/test_node_replace.c \
     tests/unit/node/test_node_report.c tests/unit/node/test_node_shards.c \

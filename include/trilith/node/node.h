@@ -204,6 +204,9 @@ struct node_options {
     size_t table_map_bytes;       /* size limit of each table (--map-size); default 1 TiB */
     size_t map_headroom_bytes;    /* size of each LMDB map beyond its limit; default 64 GiB */
     uint64_t election_timeout_ns; /* Raft's election timeout; default 300 ms */
+    /* How much longer a node that has seen pauses waits for a silent leader; default 1.2 s. With 0
+     * it is never patient. */
+    uint64_t patience_ns;
     uint64_t heartbeat_interval_ns; /* Raft's heartbeat interval; default 50 ms */
     /* The time from a memtable's first entry until it is frozen; default 5 s. Under load the time
      * is up to 6 times as long. */

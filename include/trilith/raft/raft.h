@@ -391,6 +391,15 @@ void raft_verified(struct raft *raft);
  * the leader, a pre-vote follows after 5-50 ms, which is safe because no lease depends on it. */
 void raft_peer_lost(struct raft *raft, raft_id peer);
 
+/* Sets how much longer than an election timeout a follower waits for a silent leader, and a leader
+ * for a silent quorum; initially 0. paused_ns is the total time in which the process has not run so
+ * far, which does not use up that patience. Call it before raft_advance(). */
+void raft_set_patience(struct raft *raft, uint64_t patience_ns, uint64_t paused_ns);
+
+/* Hints that the peer's silence is no pause, for example because its connection has closed. If the
+ * peer is the leader, this node has no patience until it hears a leader again. */
+void raft_end_patience(struct raft *raft, raft_id peer);
+
 /* Returns the output of this turn. Valid until the next call of any function but the queries
  * below. */
 const struct raft_output *raft_output(struct raft *raft);

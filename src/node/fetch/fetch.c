@@ -350,21 +350,6 @@ static bool is_responsive(struct node *node, raft_id store)
     return node->now_ns < silent_from_ns(node, store);
 }
 
-static bool hears_quorum(struct node *node, raft_group group)
-{
-    /* If the voters are unknown, a majority of the replicas is reason enough to wait. */
-    struct voters voters = node_group_voters(node_find_route(node, group));
-    voters.is_unknown = false;
-
-    struct member_set all = voters_all(&voters), heard = {0};
-    MEMBER_SET_FOR_EACH (member, all) {
-        raft_id store = node->peers[member].id;
-        if (store == node->self || is_responsive(node, store) || node_pace_is_awaited(node, store))
-            member_set_add(&heard, member);
-    }
-    return !quorum_judge(&voters, heard, heard, NULL).is_lost;
-}
-
 static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id store)
 {
     const struct node_peer *peer = node_find_peer(node, store);
@@ -538,14 +523,15 @@ static void read_here(struct node *node, struct node_fetch *fetch)
     if (err != TL_OK) finish_later(node, fetch, err);
 }
 
-/* Returns true if the read request should fail because it has waited NODE_LEADER_WAIT_NS and a
+/* Returns true if the read request should fail because it has waited long enough and a
  * majority of the group's voters is unreachable. */
 static bool should_abort(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
     if (fetch->awaits_leader || fetch->is_inbound) return false;
-    return node->now_ns >= fetch->submitted_ns + NODE_LEADER_WAIT_NS &&
-           !hears_quorum(node, fetch->query.group);
+    const struct node_group *group = node_find_route(node, fetch->query.group);
+    return node->now_ns >= node_group_leader_wait_end_ns(group, fetch->submitted_ns) &&
+           !node_group_hears_voters(group);
 }
 
 /* Returns true if the local replica can serve a request for the key changes after a given

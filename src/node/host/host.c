@@ -104,7 +104,10 @@ void node_enter(struct node *node)
 {
     TL_ASSERT(node != NULL);
     uint64_t now_ns = node->io.now_ns(node->io.context);
-    if (now_ns > node->now_ns) node->now_ns = now_ns;
+    if (now_ns <= node->now_ns) return;
+    uint64_t ran_ns = node->now_ns;
+    node->now_ns = now_ns;
+    node_note_gap(node, ran_ns);
 }
 
 uint64_t node_monotonic_ns(const struct node *node)

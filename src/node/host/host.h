@@ -188,6 +188,14 @@ void node_note_backfill(struct node *node, size_t piece_bytes);
  * added_before_bytes is the pool's added_bytes before that entry. */
 void node_group_note_deletion(struct node_group *group, uint64_t added_before_bytes);
 
+/* ---- patience.c ---- */
+/* Returns how much longer than an election timeout the node waits for a silent leader now. */
+uint64_t node_patience_ns(const struct node *node);
+/* Notices whether the process has paused since it last ran, which was at ran_ns. */
+void node_note_gap(struct node *node, uint64_t ran_ns);
+/* Notices whether a peer that is heard again after an election timeout was a paused leader. */
+void node_note_silence_ended(struct node *node, const struct node_peer *peer);
+
 /* ---- retention.c ---- */
 /* Sets the fields of an op of the group's Raft core that govern the deletion of old entries. */
 void node_group_set_retention(struct node_group *group, struct log_op *op);
@@ -199,6 +207,9 @@ uint64_t node_trim_deadline(const struct node *node);
 /* ---- log_batch.c ---- */
 struct node_batch *node_take_batch(struct node *node);
 void node_issue_batch(struct node *node, struct node_batch *batch);
+/* Returns when the batch was issued, plus the pauses of the process since then, which are no sign
+ * of a slow disk. */
+uint64_t node_batch_began_ns(const struct node *node, const struct node_batch *batch);
 uint32_t node_log_commit_age_ms(const struct node *node);
 /* Logs a warning if the oldest log write is slow, and stops the node if that write hangs. */
 void node_check_log_commit(struct node *node);

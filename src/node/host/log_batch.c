@@ -64,6 +64,7 @@ void node_issue_batch(struct node *node, struct node_batch *batch)
     for (uint32_t i = 0; i < batch->log.ops_count; i++) batch->log.ops[i].formats = formats;
 
     batch->log.issued_ns = node->now_ns;
+    batch->paused_ns = node->patience.paused_ns;
     batch->log.sequence = ++node->commits.sequence;
     if (node->commits.newest != NULL) {
         node->commits.newest->next = batch;
@@ -75,11 +76,16 @@ void node_issue_batch(struct node *node, struct node_batch *batch)
     node->io.log_commit(node->io.context, &batch->log);
 }
 
+uint64_t node_batch_began_ns(const struct node *node, const struct node_batch *batch)
+{
+    return batch->log.issued_ns + (node->patience.paused_ns - batch->paused_ns);
+}
+
 uint32_t node_log_commit_age_ms(const struct node *node)
 {
     if (node->commits.oldest == NULL) return 0;
     TL_ASSERT(node->now_ns >= node->commits.oldest->log.issued_ns);
-    uint64_t age_ms = (node->now_ns - node->commits.oldest->log.issued_ns) / 1000000;
+    uint64_t age_ms = (node->now_ns - node_batch_began_ns(node, node->commits.oldest)) / 1000000;
     return (uint32_t)TL_MIN(age_ms, UINT32_MAX);
 }
 
@@ -91,7 +97,7 @@ void node_check_log_commit(struct node *node)
     if (node->commits.oldest == NULL) return;
 
     const struct node_log_batch *oldest = &node->commits.oldest->log;
-    uint64_t age_ns = node->now_ns - oldest->issued_ns;
+    uint64_t age_ns = node->now_ns - node_batch_began_ns(node, node->commits.oldest);
     if (age_ns > NODE_LOG_COMMIT_SLOW_NS && oldest->sequence > node->commits.slow_sequence) {
         node->commits.slow_sequence = oldest->sequence;
         node->metrics.log_commits_slow_count++;
@@ -99,6 +105,8 @@ void node_check_log_commit(struct node *node)
                  (unsigned long long)(age_ns / 1000000));
     }
 
+    /* This limit includes pauses, because a hung disk can also cause them. */
+    age_ns = node->now_ns - oldest->issued_ns;
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
     /* A log write that has timed out gets a grace period before the node exits. A long gap since
      * the last check suggests that the process was suspended. Restart the grace period then,
@@ -127,6 +135,8 @@ uint64_t node_log_commit_deadline(const struct node *node)
         uint64_t end_ns = node->commits.overdue_ns + NODE_LOG_COMMIT_GRACE_NS;
         return TL_MIN(end_ns, node->commits.overdue_check_ns + NODE_LOG_COMMIT_CHECK_NS);
     }
-    bool is_reported = oldest->sequence <= node->commits.slow_sequence;
-    return oldest->issued_ns + (is_reported ? NODE_LOG_COMMIT_MAX_NS : NODE_LOG_COMMIT_SLOW_NS + 1);
+    uint64_t limit_ns = oldest->issued_ns + NODE_LOG_COMMIT_MAX_NS;
+    if (oldest->sequence <= node->commits.slow_sequence) return limit_ns;
+    uint64_t began_ns = node_batch_began_ns(node, node->commits.oldest);
+    return TL_MIN(limit_ns, began_ns + NODE_LOG_COMMIT_SLOW_NS + 1);
 }

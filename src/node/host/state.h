@@ -47,6 +47,7 @@ struct node_batch {
     bool is_genesis;
     bool is_trim; /* true if the batch only deletes old entries (host/retention.c) */
     uint32_t entries_count;
+    uint64_t paused_ns;      /* node_patience.paused_ns when the batch was issued */
     struct node_batch *next; /* the next newer batch in flight, or the next in the free list */
 };
 
@@ -151,6 +152,14 @@ struct node_commits {
     uint32_t next_trimmed; /* the position in `groups` (modulo) that is examined next */
 };
 
+/* What the node has seen of pauses (host/patience.c). */
+struct node_patience {
+    uint64_t due_ns;     /* when the next turn is due; NODE_NEVER before the first one */
+    uint64_t paused_ns;  /* the total length of this process's pauses */
+    uint64_t resumed_ns; /* when the last of them ended */
+    uint64_t until_ns;   /* the time until which the node is patient */
+};
+
 /* This node's data directory, its Raft log store, and its free disk space (host/host.c). */
 struct node_store {
     struct store_id id;
@@ -206,7 +215,8 @@ struct node_peer {
     uint32_t log_commit_age_ms;
     /* the peer's last reported free space; unused in this node's own entry */
     struct node_space space;
-    uint64_t heard_ns; /* when the peer's last frame arrived, or when it became a member */
+    uint64_t heard_ns;     /* when the peer's last frame arrived, or when it became a member */
+    uint64_t led_until_ns; /* when the peer last ceased to be the known leader of a local group */
     struct peer_pace pace;
     /* when the connection for Raft messages to the peer came up; 0 while it is down */
     uint64_t up_since_ns;
@@ -344,6 +354,7 @@ struct node {
     uint64_t replayed_count;
     uint32_t first_applied; /* the position in `groups` (modulo) at which applying begins */
 
+    struct node_patience patience;
     struct node_commits commits;
     struct node_archives archives;
     struct node_jobs jobs;

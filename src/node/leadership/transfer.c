@@ -232,7 +232,7 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
         finish(transfer, TL_ERR_NOT_LEADER);
     } else if (group->leader.id == RAFT_ID_NONE || group->leader.id == node->self) {
         /* An election may be under way, so the request waits before it fails. */
-        if (node->now_ns - transfer->begun_ns < NODE_LEADER_WAIT_NS) return;
+        if (node->now_ns < node_group_leader_wait_end_ns(group, transfer->begun_ns)) return;
         finish(transfer, node_reaches_quorum(node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM);
     } else if (group->leader.id == transfer->target) {
         transfer->report.from = group->leader.id;
@@ -350,7 +350,9 @@ uint64_t node_leader_transfers_deadline(const struct node *node)
          transfer != NULL; transfer = transfer->next) {
         deadline_ns = TL_MIN(deadline_ns, transfer->deadline_ns);
         if (transfer->state != TRANSFER_STATE_SEEKING) continue;
-        const uint64_t waits_ns[] = {transfer->retry_ns, transfer->begun_ns + NODE_LEADER_WAIT_NS,
+        const struct node_group *group = node_find_route(node, transfer->group);
+        const uint64_t waits_ns[] = {transfer->retry_ns,
+                                     node_group_leader_wait_end_ns(group, transfer->begun_ns),
                                      transfer->begun_ns + node->options.election_timeout_ns};
         for (uint32_t i = 0; i < TL_COUNT_OF(waits_ns); i++) {
             if (waits_ns[i] > node->now_ns) deadline_ns = TL_MIN(deadline_ns, waits_ns[i]);

@@ -198,6 +198,11 @@ bool node_group_has_healthy_peer(const struct node_group *group);
  * node's replica, which may not be committed. If neither is current, the result has is_unknown and
  * every replica that may still vote. The group need not have a replica on this node. */
 struct voters node_group_voters(const struct node_group *group);
+/* Returns true if a quorum of the group's voters is connected and was heard recently. */
+bool node_group_hears_voters(const struct node_group *group);
+/* Returns when a request that began to wait for the group's leader at began_ns should fail. The
+ * result can rise when that time has come, so the caller asks again then. */
+uint64_t node_group_leader_wait_end_ns(const struct node_group *group, uint64_t began_ns);
 /* Returns the voters in the newest configuration of this node's replica, if there is one. */
 struct voters node_group_own_voters(const struct node_group *group);
 /* Returns whether the member can store and serve new data. Other members still vote. */

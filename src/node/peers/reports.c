@@ -221,7 +221,8 @@ bool node_tablet_lacks_quorum(const struct node *node, raft_group tablet)
 {
     const struct node_group *group = node_find_route(node, tablet);
     uint64_t known_ns = TL_MAX(group->leader.since_ns, group->report.current_ns);
-    return node->now_ns >= known_ns + node->options.election_timeout_ns + NODE_LEADER_WAIT_NS &&
+    return node->now_ns >=
+               node_group_leader_wait_end_ns(group, known_ns + node->options.election_timeout_ns) &&
            !node_group_reaches_leader(group);
 }
 
@@ -611,8 +612,10 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
 
 void node_peer_hear(struct node *node, struct node_peer *peer)
 {
-    if (node->now_ns >= node_peer_current_ns(peer) + node->options.election_timeout_ns)
+    if (node->now_ns >= node_peer_current_ns(peer) + node->options.election_timeout_ns) {
         peer->is_report_awaited = true;
+        node_note_silence_ended(node, peer);
+    }
     peer->heard_ns = node->now_ns;
     peer->is_refusing = false;
     peer->is_present = true;

@@ -9,6 +9,9 @@
 /* A voter counts as caught up if it lacks at most this many entries. The leader sends them from
  * memory, so the voter can complete a quorum after one round trip. */
 #define CAUGHT_UP_ENTRIES_MAX 1024u
+#define ELECTION_NS 200000000ull /* the time that an election is given after its timeout */
+#define WAIT_STEP_NS \
+    100000000ull /* how often a waiting request checks that a leader may still come */
 
 static void add_voters(struct voters *voters, uint32_t half, struct node *node, const raft_id *ids,
                        uint32_t count)
@@ -158,4 +161,41 @@ struct quorum node_group_judge(const struct node_group *group, const uint8_t *zo
 struct quorum node_get_quorum(const struct node *node, raft_group group)
 {
     return node_group_judge(node_find_route(node, group), NULL);
+}
+
+/* ---- waiting for a leader ---- */
+
+bool node_group_hears_voters(const struct node_group *group)
+{
+    struct node *node = group->node;
+    /* If the voters are unknown, a majority of the replicas is reason enough to wait. */
+    struct voters voters = node_group_voters(group);
+    voters.is_unknown = false;
+
+    struct member_set all = voters_all(&voters), heard = {0};
+    MEMBER_SET_FOR_EACH (member, all) {
+        const struct node_peer *peer = &node->peers[member];
+        bool is_heard = peer->is_up[PEER_CLASS_RAFT] &&
+                        node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
+        if (peer->id == node->self || is_heard || node_pace_is_awaited(node, peer->id))
+            member_set_add(&heard, member);
+    }
+    return !quorum_judge(&voters, heard, heard, NULL).is_lost;
+}
+
+uint64_t node_group_leader_wait_end_ns(const struct node_group *group, uint64_t began_ns)
+{
+    const struct node *node = group->node;
+    began_ns = TL_MAX(began_ns, node->patience.resumed_ns);
+    if (node->now_ns < began_ns + NODE_LEADER_WAIT_NS) return began_ns + NODE_LEADER_WAIT_NS;
+
+    /* Voters that can be heard will elect a leader, and silent ones may have paused. */
+    bool may_have_paused = node_patience_ns(node) > 0 && node_reaches_quorum(node);
+    if (!may_have_paused && !node_group_hears_voters(group)) return node->now_ns;
+
+    /* The voters may be patient even if this node is not. A leader's patience with its quorum can
+     * precede that of its followers, so it counts twice. */
+    const struct node_options *options = &node->options;
+    uint64_t longest_ns = 2 * (options->election_timeout_ns + options->patience_ns) + ELECTION_NS;
+    return TL_MIN(began_ns + longest_ns, node->now_ns + WAIT_STEP_NS);
 }

@@ -363,8 +363,9 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
     for (struct node_read *read = list->first; read != NULL; read = next) {
         next = read->next;
         TL_ASSERT(read->state != READ_ENDING);
-        uint64_t abort_ns =
-            read->awaits_leader ? read->deadline_ns : read->submitted_ns + NODE_LEADER_WAIT_NS;
+        uint64_t abort_ns = read->awaits_leader
+                                ? read->deadline_ns
+                                : node_group_leader_wait_end_ns(group, read->submitted_ns);
 
         /* Serving without a quorum is tried before the missing leader is reported. */
         if (node->now_ns >= read->deadline_ns) {

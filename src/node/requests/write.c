@@ -298,7 +298,7 @@ static uint64_t leaderless_abort_ns(const struct node_group *group)
 {
     if (group->raft == NULL || group->leader.caught_up_ns == 0 || !node_group_lacks_leader(group))
         return NODE_NEVER;
-    return group->leader.since_ns + NODE_LEADER_WAIT_NS;
+    return node_group_leader_wait_end_ns(group, group->leader.since_ns);
 }
 
 enum tl_err node_write_submit(struct node *node, struct node_write *write)
@@ -815,6 +815,9 @@ void node_group_push_writes(struct node_group *group)
     }
     /* During a leadership transfer the writes wait for the next leader. */
     if (is_leader && raft_transfer_target(group->raft) != RAFT_ID_NONE) return;
+    /* A patient leader may have been replaced. While the writes are in no log, they can still fail
+     * as not executed, or go to the next leader. */
+    if (is_leader && !raft_hears_quorum(group->raft)) return;
     /* A leader with a damaged table proposes nothing, and transfers its leadership if possible. */
     if (is_leader && group->repair.is_damaged) return;
 
@@ -1042,7 +1045,8 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
-        uint64_t abort_ns = write->submitted_ns + write->peer_wait_ns + NODE_LEADER_WAIT_NS;
+        uint64_t abort_ns =
+            node_group_leader_wait_end_ns(group, write->submitted_ns + write->peer_wait_ns);
         /* A write that may be in a log must not fail with "no leader", which means "not
          * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;

@@ -591,11 +591,16 @@ static void deliver_ask(struct cluster *cluster, const struct packet *packet, st
 
 static bool deliver_all(struct cluster *cluster)
 {
-    uint32_t count = cluster->packets_count;
+    uint32_t count = cluster->packets_count, held_count = 0;
     for (uint32_t i = 0; i < count; i++) {
         struct packet packet = cluster->packets[cluster->packets_first];
         cluster->packets_first = (cluster->packets_first + 1) % CLUSTER_QUEUE_MAX;
         cluster->packets_count--;
+        if (cluster->sites[packet.to].is_paused) {
+            post(cluster, packet);
+            held_count++;
+            continue;
+        }
         struct bytes payload;
         enum frame_type type;
         payload_frame_check(packet.frame, &payload, &type);
@@ -612,7 +617,7 @@ static bool deliver_all(struct cluster *cluster)
         }
         buf_release(packet.frame);
     }
-    return count > 0;
+    return count > held_count;
 }
 
 /* ---- executing the nodes' disk jobs ---- */
@@ -729,6 +734,11 @@ static bool work(struct site *site)
 
 /* ---- running the cluster in virtual time ---- */
 
+static bool is_running(const struct site *site)
+{
+    return site->node != NULL && !site->is_paused;
+}
+
 /* Gives every node a turn in the next step, because a test may have called any of them. */
 static void wake_all(struct cluster *cluster)
 {
@@ -742,12 +752,12 @@ static bool step(struct cluster *cluster)
 {
     bool has_worked = connect_all(cluster);
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
-        if (cluster->sites[i].node != NULL) has_worked |= work(&cluster->sites[i]);
+        if (is_running(&cluster->sites[i])) has_worked |= work(&cluster->sites[i]);
     }
     has_worked |= deliver_all(cluster);
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
         struct site *site = &cluster->sites[i];
-        if (site->node == NULL) continue;
+        if (!is_running(site)) continue;
         bool is_due = site->timer_ns <= cluster->now_ns && site->failures_count == 0;
         has_worked |= is_due;
         if (is_due || site->needs_turn) node_turn(site->node);
@@ -767,7 +777,7 @@ static uint64_t next_timer(const struct cluster *cluster, uint64_t end_ns)
     uint64_t next_ns = end_ns;
     for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
         const struct site *site = &cluster->sites[i];
-        if (site->node != NULL && site->failures_count == 0 && site->timer_ns < next_ns) {
+        if (is_running(site) && site->failures_count == 0 && site->timer_ns < next_ns) {
             next_ns = site->timer_ns;
         }
     }

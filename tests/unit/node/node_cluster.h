@@ -60,6 +60,7 @@ struct site {
     struct node_prefetch_job *prefetches[NODE_PREFETCH_JOBS_MAX];
 
     /* A test sets the following fields to inject delays and faults. */
+    bool is_paused; /* whether the node does not run, while its connections stay open */
     bool holds_log;
     bool holds_flush;
     bool holds_reads;
