@@ -253,6 +253,8 @@ static bool may_be_compacted(const struct watcher *watcher)
     bool is_stored =
         counters->disks_near_full + counters->disks_full + counters->leaders_filled == 0;
     for (uint32_t place = 0; place < watcher->watch.groups_count; place++) {
+        /* A Compact hides the values that were replaced up to its revision. */
+        if (watcher->positions[place] < model_of(watcher, place)->compacted_revision) return true;
         if (is_stored && is_kept_by_all(watcher, place)) continue;
         if (is_stored && watcher->is_opened_at_rest && is_provable(watcher, place)) continue;
         if (!watcher->is_opened_at_rest ||
