@@ -174,6 +174,14 @@ class Trilith:
     def terms(self):
         return volumes.terms(self.cluster.nodes)
 
+    @property
+    def processes(self) -> list[subprocess.Popen]:
+        return [node.process for node in self.cluster.nodes]
+
+    def restart(self, number: int) -> None:
+        self.cluster.nodes[number].kill()
+        self.cluster.nodes[number].start()
+
     def settle(self):
         """Waits until the nodes have flushed their tables, so that the flush does not slow down the
         next measurement."""
@@ -221,6 +229,13 @@ class Other:
 
     def pids(self):
         return [p.pid for p in self.processes]
+
+    def restart(self, number: int) -> None:
+        old = self.processes[number]
+        old.kill()
+        old.wait()
+        self.run(old.args)
+        self.processes[number] = self.processes.pop()
 
     def settle(self):
         """Does nothing, because etcd and Redis have no deferred work to wait for."""

@@ -392,6 +392,7 @@ ON_REQUEST = [
     Step("bench-links", "bench/links.py --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd"),
     Step("bench-memory", "bench/memory.py"),
     Step("bench-overload", f"{IN_MEMORY}bench/client_overload.py"),
+    Step("bench-pauses", "bench/pauses.py"),
     Step("bench-rest", "bench/rest.py"),
     Step("bench-scale", f"{IN_MEMORY}bench/scale_cost.py"),
     Step("bench-timing", "bench/timing.py", after=("build-old",)),
