@@ -391,13 +391,15 @@ enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_
  * of the longest. */
 static uint32_t report_group_bytes(const struct report *report)
 {
-    uint32_t replicas_count = 0;
+    uint32_t bytes = 0;
     for (uint32_t i = 0; i < report->groups_count; i++) {
         const struct report_group *group = &report->groups[i];
-        replicas_count = TL_MAX(replicas_count, group->voters_count + group->learners_count);
+        uint32_t replicas_count = group->voters_count + group->learners_count;
+        TL_ASSERT(replicas_count <= RAFT_MEMBERS_MAX);
+        uint32_t words_count = replicas_count + (group->history_demand_ms != 0 ? 2 : 1);
+        bytes = TL_MAX(bytes, REPORT_GROUP_BYTES + 8 * words_count);
     }
-    TL_ASSERT(replicas_count <= RAFT_MEMBERS_MAX);
-    return report->groups_count > 0 ? REPORT_GROUP_BYTES + 8 * (replicas_count + 1) : 0;
+    return bytes;
 }
 
 static void write_report_group(struct buf *frame, const struct report_group *group,
@@ -417,6 +419,7 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
     write_u32(frame, group->learners_count);
     for (uint32_t i = 0; i < replicas_count; i++) write_u64(frame, group->replicas[i]);
     write_u64(frame, group->revision);
+    if (group->history_demand_ms != 0) write_u64(frame, group->history_demand_ms);
     while (frame->count < end) write_u64(frame, 0);
 }
 
@@ -567,6 +570,7 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     uint32_t replicas_count = out_group->voters_count + out_group->learners_count;
     for (uint32_t i = 0; i < replicas_count; i++) out_group->replicas[i] = read_u64(&entry);
     out_group->revision = read_u64(&entry);
+    if (reader_left(&entry) >= 8) out_group->history_demand_ms = read_u32(&entry);
     return !entry.failed;
 }
 

@@ -175,6 +175,7 @@ enum node_history_reason {
     NODE_HISTORY_READ,     /* a read or watch needs old events, or has further pages */
     NODE_HISTORY_MEMBER,   /* a member has gone away, so its watchers will resume elsewhere */
     NODE_HISTORY_DELETION, /* the deletion of a range would displace its own beginning */
+    NODE_HISTORY_PEER,     /* a peer has had the sign NODE_HISTORY_READ, and its readers may move */
     NODE_HISTORY_REASONS_COUNT
 };
 

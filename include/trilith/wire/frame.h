@@ -193,6 +193,7 @@ struct report_group {
     uint32_t learners_count;
     raft_id replicas[RAFT_MEMBERS_MAX]; /* the voters, then the learners */
     uint16_t lagging; /* the replicas that do not follow the log; bit n is for replicas[n] */
+    uint32_t history_demand_ms; /* how long the sender's readers may need the long history, or 0 */
 };
 
 /* The rates of client requests for the keys of a tablet. */
@@ -247,7 +248,8 @@ struct report {
     /* The next two fields are not encoded if both are 0. */
     uint32_t unchecked;   /* the groups whose table the sender has yet to verify */
     raft_group rewriting; /* the group whose table the sender rewrites or is about to, or 0 */
-    /* The tablets that the sender leads; none in a cluster without shards. */
+    /* The tablets that the sender leads. Without shards, there is at most an entry that carries
+     * history_demand_ms. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];
 };

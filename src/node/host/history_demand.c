@@ -5,8 +5,9 @@
  * those events are still there. Therefore distances are measured in bytes of newer events, as
  * fractions of the pool's base, which makes them independent of the rate of writes.
  *
- * Each node decides for itself, and stores nothing. The demand changes only how far back the
- * histories reach, which differs between replicas anyway.
+ * All nodes see most signs. Only one sees a reader, whose next request may go to any other, so
+ * without shards it passes that demand on in its reports. No demand is stored, because it changes
+ * only how far back the histories reach, which differs between replicas anyway.
  */
 
 #include "host.h"
@@ -24,10 +25,9 @@
 const char *node_history_reason_name(enum node_history_reason reason)
 {
     static const char *const names[NODE_HISTORY_REASONS_COUNT] = {
-        [NODE_HISTORY_COMPACT] = "compact",
-        [NODE_HISTORY_READ] = "read",
-        [NODE_HISTORY_MEMBER] = "member",
-        [NODE_HISTORY_DELETION] = "deletion",
+        [NODE_HISTORY_COMPACT] = "compact", [NODE_HISTORY_READ] = "read",
+        [NODE_HISTORY_MEMBER] = "member",   [NODE_HISTORY_DELETION] = "deletion",
+        [NODE_HISTORY_PEER] = "peer",
     };
     return names[reason];
 }
@@ -38,12 +38,32 @@ static uint64_t duration_ns(const struct node *node)
     return chosen_ns != 0 ? chosen_ns : HISTORY_DEMAND_NS;
 }
 
-void node_demand_history(struct node *node, enum node_history_reason reason)
+static void extend(struct node *node, enum node_history_reason reason, uint64_t span_ns)
 {
     if (node->histories.extra_bytes == 0) return;
-    node->history_demand.until_ns[reason] = node->now_ns + duration_ns(node);
-    node->history_demand.reason = reason;
+    struct node_history_demand *demand = &node->history_demand;
+    demand->until_ns[reason] = TL_MAX(demand->until_ns[reason], node->now_ns + span_ns);
+    if (demand->until_ns[reason] >= demand->until_ns[demand->reason]) demand->reason = reason;
     node->histories.is_extended = true;
+}
+
+void node_demand_history(struct node *node, enum node_history_reason reason)
+{
+    if (reason == NODE_HISTORY_READ)
+        node->history_demand.shared_until_ns = node->now_ns + duration_ns(node);
+    extend(node, reason, duration_ns(node));
+}
+
+uint32_t node_shared_history_demand_ms(const struct node *node)
+{
+    uint64_t until_ns = node->history_demand.shared_until_ns;
+    return (uint32_t)((until_ns - TL_MIN(until_ns, node->now_ns)) / 1000000);
+}
+
+void node_note_peer_history_demand(struct node *node, uint32_t demand_ms)
+{
+    if (demand_ms != 0)
+        extend(node, NODE_HISTORY_PEER, TL_MIN(demand_ms * 1000000ull, duration_ns(node)));
 }
 
 void node_history_demand_step(struct node *node)

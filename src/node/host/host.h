@@ -178,6 +178,10 @@ bool node_is_low_on_space(struct node *node);
 uint64_t node_memtable_bytes_max(const struct node *node, const struct node_space *space);
 
 /* ---- history_demand.c ---- */
+/* Returns how much longer the peers should keep the long history for this node's readers, or 0. */
+uint32_t node_shared_history_demand_ms(const struct node *node);
+/* Keeps the long history for the time that a peer has asked for. */
+void node_note_peer_history_demand(struct node *node, uint32_t demand_ms);
 /* Ends a demand that has expired, and reports a history that has grown. */
 void node_history_demand_step(struct node *node);
 /* Records that the node has started with the replicas of an earlier process. */

@@ -305,7 +305,8 @@ struct recent_deletion {
 /* The demand for the long history (history_demand.c). */
 struct node_history_demand {
     uint64_t until_ns[NODE_HISTORY_REASONS_COUNT];
-    enum node_history_reason reason; /* the newest reason, which lasts longest */
+    enum node_history_reason reason; /* the reason that lasts longest */
+    uint64_t shared_until_ns;        /* the end of the demand that is passed on to the peers */
     bool has_grown;                  /* true from the log line until the history has shrunk */
     uint64_t restart_until_ns;       /* the time until which a backfill belongs to the restart */
     struct recent_deletion deletions[NODE_RECENT_DELETIONS_MAX];

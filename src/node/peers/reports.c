@@ -404,6 +404,16 @@ uint32_t node_peer_write_rate(const struct node *node, const struct node_peer *p
 
 /* ---- sending and receiving ---- */
 
+/* Adds the demand for the long history. Older versions refuse new flags, but ignore the entry of a
+ * tablet that the cluster does not have. */
+static void report_history_demand(const struct node *node, struct report *report)
+{
+    uint32_t demand_ms = node_shared_history_demand_ms(node);
+    if (demand_ms == 0 || node_find_route(node, TABLETS_COUNT) != NULL) return;
+    report->groups[report->groups_count++] =
+        (struct report_group){.group = TABLETS_COUNT, .history_demand_ms = demand_ms};
+}
+
 static void report_tablets(struct node *node, struct report *report)
 {
     if (!node_is_sharded(node)) return;
@@ -563,6 +573,7 @@ void node_reports_step(struct node *node)
     check_presence(node, &report);
     node_report_health(node, &report);
     report_tablets(node, &report);
+    report_history_demand(node, &report);
     report_write_rates(node, &report.write_rates);
     memcpy(report.rates, reports->rates, sizeof report.rates);
 
@@ -606,6 +617,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     node_pace_on_report(node, peer, &report);
     for (uint32_t i = 0; i < report.groups_count; i++) {
         on_tablet_report(node, peer, &report.groups[i]);
+        node_note_peer_history_demand(node, report.groups[i].history_demand_ms);
     }
     return TL_OK;
 }

@@ -16,6 +16,7 @@ enum {
     READ = 1u << NODE_HISTORY_READ,
     MEMBER = 1u << NODE_HISTORY_MEMBER,
     DELETION = 1u << NODE_HISTORY_DELETION,
+    PEER = 1u << NODE_HISTORY_PEER,
 };
 
 static struct cluster *cluster;
@@ -307,8 +308,36 @@ Test(node_history_demand, a_refused_watch_is_a_sign_on_the_replicas_that_were_as
     form(3);
     put('a', 2 * BASE_PUTS);
     open_watch("a", 1, true);
-    expect_reasons(READ);
+    expect_reasons(READ | PEER);
     cr_assert_eq(watch_err, TL_ERR_COMPACTED);
+}
+
+Test(node_history_demand, the_peers_keep_the_history_for_the_readers_of_one_node)
+{
+    form(3);
+    node_demand_history(sites[0].node, NODE_HISTORY_READ);
+    cluster_pass(cluster, 200 * CLUSTER_MS);
+    put('a', 3 * BASE_PUTS);
+    site_kill(&sites[2]);
+    site_start(&sites[2]);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    for (uint32_t i = 0; i < 3; i++) {
+        cr_assert_eq(first_of(&sites[i]), 1);
+        cr_assert_eq(reasons_of(&sites[i]) & (READ | PEER), i == 0 ? READ : PEER);
+    }
+}
+
+Test(node_history_demand, a_demand_that_was_passed_on_ends_with_the_original)
+{
+    create(3, 0);
+    for (uint32_t i = 0; i < 3; i++) sites[i].options.history_demand_ns = 5 * CLUSTER_S;
+    /* A node with a fixed size also has readers that may move. */
+    sites[0].options.history_extra_bytes = 0;
+    cluster_form(cluster);
+    node_demand_history(sites[0].node, NODE_HISTORY_READ);
+    cluster_pass(cluster, 4900 * CLUSTER_MS);
+    cr_assert(reasons_of(&sites[1]) == PEER && reasons_of(&sites[2]) == PEER);
+    expect_reasons(0);
 }
 
 Test(node_history_demand, a_watch_is_a_sign_if_it_resumes_far_back_but_not_if_it_keeps_up)

@@ -452,6 +452,24 @@ Test(report, carries_the_rate_and_the_members_that_are_down)
     buf_release(frame);
 }
 
+Test(report, a_demand_for_the_history_is_at_the_end_of_an_entry)
+{
+    struct report report = {.groups_count = 1, .groups[0].group = TABLETS_COUNT};
+    struct buf *plain = report_encode(&report);
+    report.groups[0].history_demand_ms = 900000;
+    struct buf *frame = report_encode(&report);
+    cr_assert_eq(frame->count, plain->count + 8);
+    cr_assert_eq(get_u32(payload_of(frame).data + 24 + 64), 900000);
+
+    struct report read;
+    cr_assert_eq(report_decode(payload_of(frame), &read), TL_OK);
+    cr_assert_eq(read.groups[0].history_demand_ms, 900000);
+    cr_assert_eq(report_decode(payload_of(plain), &read), TL_OK);
+    cr_assert_eq(read.groups[0].history_demand_ms, 0);
+    buf_release(plain);
+    buf_release(frame);
+}
+
 Test(report, is_the_documented_one_and_read_back)
 {
     struct buf *frame = sample_report();
