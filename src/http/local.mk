@@ -30,6 +30,7 @@ libhttp_a_SOURCES += \
     src/http/etcd/auth.c \
     src/http/etcd/call.c src/http/etcd/call.h \
     src/http/etcd/cluster.c \
+    src/http/etcd/deadline.c \
     src/http/etcd/election.c \
     src/http/etcd/errors.c \
     src/http/etcd/etcd.h \

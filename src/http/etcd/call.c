@@ -227,8 +227,9 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     *out_count = 0;
     if (!etcd_is_grpc(exchange)) return NULL;
     /* Count and audit by the gRPC code, because the HTTP status is always 200. GRPC_UNKNOWN, such
-     * as an election without a leader, is no failure of the node. */
-    if (error.code != GRPC_UNKNOWN) respond_count_error(exchange, grpc_http_status(error.code));
+     * as an election without a leader, is no failure of the node, nor is a client's deadline. */
+    if (error.code != GRPC_UNKNOWN && error.code != GRPC_DEADLINE_EXCEEDED)
+        respond_count_error(exchange, grpc_http_status(error.code));
     exchange_audit(exchange, grpc_http_status(error.code));
 
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
@@ -483,7 +484,7 @@ void etcd_serve(struct exchange *exchange)
     exchange->is_position_hidden = true;
     exchange->is_head_minimal = call->encoding == ENCODING_PROTOBUF;
 
-    enum etcd_status status = admit(exchange, method);
+    enum etcd_status status = call_start_deadline(call) ? admit(exchange, method) : ETCD_DEADLINE;
     if (status == ETCD_OK) {
         call->request_type = method->request_type;
         /* The handler of a gRPC stream reads all requests itself, as they arrive. */

@@ -32,6 +32,7 @@ enum grpc_code {
     GRPC_OK = 0,
     GRPC_UNKNOWN = 2,
     GRPC_INVALID_ARGUMENT = 3,
+    GRPC_DEADLINE_EXCEEDED = 4,
     GRPC_NOT_FOUND = 5,
     GRPC_PERMISSION_DENIED = 7,
     GRPC_RESOURCE_EXHAUSTED = 8,
@@ -61,6 +62,7 @@ struct etcd_error {
     X(ETCD_SORT_OPTION, GRPC_INVALID_ARGUMENT, "etcdserver: invalid sort option")                  \
     X(ETCD_AUTH_FAILED, GRPC_INVALID_ARGUMENT,                                                     \
       "etcdserver: authentication failed, invalid user ID or password")                            \
+    X(ETCD_DEADLINE, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded")                          \
     X(ETCD_NO_LEASE, GRPC_NOT_FOUND, "etcdserver: requested lease not found")                      \
     X(ETCD_DENIED, GRPC_PERMISSION_DENIED, "etcdserver: permission denied")                        \
     X(ETCD_OVERLOADED, GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests")                   \
@@ -180,6 +182,7 @@ struct etcd_call {
     Etcd__Header header;    /* the header of the response */
     /* True if a write may have taken effect, so that a later error has an unknown outcome. */
     bool has_written;
+    bool is_overdue;  /* true once the client's deadline has passed */
     bool is_wrapped;  /* true to wrap the gateway's response in {"result":...}, like a stream's */
     struct text rows; /* the encoded elements of the response, see message.h */
     struct reads *reads;
@@ -222,6 +225,12 @@ void call_fail_with(struct etcd_call *call, enum tl_err err);
  * otherwise returns NULL. */
 const struct http_field *call_conclude(struct exchange *exchange, struct etcd_error error,
                                        uint32_t *out_count);
+
+/* ---- deadline.c ---- */
+
+/* Arranges for the call to end at its client's deadline, if it has one. Returns false if that
+ * deadline has already passed. */
+bool call_start_deadline(struct etcd_call *call);
 
 /* ---- stream.c: calls with streams of requests and responses ---- */
 

@@ -38,6 +38,7 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
     };
     const struct etcd_call *call = call_of(exchange);
     bool has_written = call != NULL && call->has_written;
+    if (call != NULL && call->is_overdue && promises_no_effect(status)) status = ETCD_DEADLINE;
     if (has_written && promises_no_effect(status)) status = ETCD_UNKNOWN;
     if (has_written && status == ETCD_RESPONSE_LARGE) status = ETCD_EXECUTED_LARGE;
     if (status == ETCD_DENIED && exchange_precedes_confirmation(exchange))
@@ -133,6 +134,7 @@ int grpc_http_status(enum grpc_code code)
         [GRPC_OK] = 200,
         [GRPC_UNKNOWN] = 500,
         [GRPC_INVALID_ARGUMENT] = 400,
+        [GRPC_DEADLINE_EXCEEDED] = 504,
         [GRPC_NOT_FOUND] = 404,
         [GRPC_PERMISSION_DENIED] = 403,
         [GRPC_RESOURCE_EXHAUSTED] = 429,

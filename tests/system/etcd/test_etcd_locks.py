@@ -6,11 +6,13 @@ expectations.
 """
 
 import signal
+import time
 
 import pytest
 
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (
+    DEADLINE,
     DENIED,
     INVALID,
     NOT_FOUND,
@@ -194,6 +196,22 @@ def test_locks_work_through_the_gateway(node, client):
         assert gateway.open("observe", {"name": b"json"}).read()["kv"]["key"] == held
         gateway.must("unlock", key=held)
         assert gateway.receive("lock", waiter)["key"] == key_of(b"json", leases[2])
+
+
+@pytest.mark.parametrize("name", ["lock", "campaign"])
+def test_a_contender_leaves_the_queue_at_its_deadline(node, client, name):
+    """The clients never cancel their calls, as if they were paused."""
+    queue, holder = f"late-{name}".encode(), grant(client)
+    client.must(name, name=queue, lease=holder)
+    with Grpc(node) as raw, Gateway(node) as gateway:
+        raw.metadata.append(("grpc-timeout", "200m"))
+        gateway.headers["Grpc-Timeout"] = "200000u"
+        for late in (raw, gateway):
+            began = time.monotonic()
+            expect_error(late.call(name, name=queue, lease=grant(client)), DEADLINE)
+            assert time.monotonic() - began >= 0.2
+            wait_for_queue(client, queue, [holder])
+        assert gateway.status == 504
 
 
 def test_a_release_wakes_only_the_next_waiter(node, client):

@@ -18,7 +18,7 @@ from lib.http2 import DATA, END_STREAM, FRAME_BYTES, REFUSED_STREAM, Client, fie
 from lib.secured import MIB, PATIENCE, TIMEOUT
 
 # The status codes of gRPC.
-INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION = 3, 5, 7, 8, 9
+INVALID, DEADLINE, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION = 3, 4, 5, 7, 8, 9
 OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = 11, 12, 14, 16
 NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
 NOT_CAUGHT_UP = "this node has not caught up with its cluster; `trilith status` shows its state"
