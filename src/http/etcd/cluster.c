@@ -111,16 +111,21 @@ static void await_defrag(struct exchange *exchange)
     }
 }
 
+/* Audits a call that maintains the node, and returns whether the caller may make it. Otherwise it
+ * responds with an error. The scripts that make such calls also call Compact, so they need the same
+ * right. */
+static bool authorize_maintenance(struct exchange *exchange)
+{
+    const struct scan_range all_keys = {.is_reverse = false};
+    exchange_begin_audit(exchange, !exchange_allows_range(exchange, RIGHT_WRITE, &all_keys));
+    return exchange_authorize_range(exchange, RIGHT_WRITE, &all_keys);
+}
+
 /* Serves Defragment. If a rewrite is already running, the call shares its outcome. */
 void serve_defragment(struct etcd_call *call)
 {
     struct exchange *exchange = call->exchange;
-    bool is_admin = exchange_is_admin(exchange);
-    exchange_begin_audit(exchange, !is_admin);
-    if (!is_admin) {
-        respond_denial(exchange, REFUSAL_ADMIN_RIGHT);
-        return;
-    }
+    if (!authorize_maintenance(exchange)) return;
     struct node_status status;
     node_get_status(exchange->server->node, &status);
     enum tl_err err =

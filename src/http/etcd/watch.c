@@ -349,10 +349,27 @@ static void maybe_respond_progress(struct watches *watches)
 
 static void proceed(struct etcd_call *call);
 
+static const char full_reason[] =
+    "rpc error: code = ResourceExhausted desc = etcdserver: too many requests";
+
 static void open_watch(struct watches *watches, struct etcd_watch *watch)
 {
     struct node *node = node_of(watches);
     const struct group_state *state = node_applied_state(node, NODE_DATA_GROUP);
+    if (watch->start == 0) watch->start = (int64_t)state->revision + 1;
+    bool is_compacted = watch->start < 0 || (uint64_t)watch->start < state->compacted_revision;
+    uint64_t position = TL_MAX((uint64_t)watch->start - 1, 1u); /* revision 1 has no events */
+    enum tl_err err = is_compacted ? TL_OK : node_watch_open(node, &watch->node_watch, &position);
+    if (err != TL_OK) {
+        destroy_watch(watch);
+        if (err == TL_ERR_FULL) {
+            refuse_create(watches, full_reason);
+        } else {
+            call_stream_end(watches->call, ETCD_NOT_EXECUTED);
+        }
+        return;
+    }
+
     if (!watch->has_id) {
         while (find_watch(watches, watches->next_id) != NULL) watches->next_id++;
         watch->id = watches->next_id++;
@@ -362,24 +379,18 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
     h2o_linklist_insert(&watches->all, &watch->link);
 
     watch->sent_ns = clock_boottime_ns();
-    if (watch->start == 0) watch->start = (int64_t)state->revision + 1;
     Etcd__WatchResponse response = make_response(watches, watch->id, state->revision);
     response.created = true;
     call_stream_send(watches->call, &response);
     if (watches->stream.is_stopped) return;
 
-    if (watch->start < 0 || (uint64_t)watch->start < state->compacted_revision) {
+    if (is_compacted) {
         node_demand_history(node, NODE_HISTORY_READ);
         cancel_compacted(watch, state->compacted_revision);
         return;
     }
     watch->compacted_revision = state->compacted_revision;
-    uint64_t position = TL_MAX((uint64_t)watch->start - 1, 1u); /* revision 1 has no events */
-    if (node_watch_open(node, &watch->node_watch, &position) == TL_OK) {
-        resume(watch);
-    } else {
-        call_stream_end(watches->call, ETCD_NOT_EXECUTED);
-    }
+    resume(watch);
 }
 
 static void on_read_ready(struct node_read *read, enum tl_err err)

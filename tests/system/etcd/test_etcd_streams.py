@@ -14,6 +14,7 @@ import pytest
 from lib import npm
 from lib.cluster import ROOT, Cluster, wait_for
 from lib.etcd_api import (
+    DEADLINE,
     DENIED,
     INVALID,
     NOT_FOUND,
@@ -338,6 +339,37 @@ def test_liveness_needs_a_cluster_but_no_quorum(new_cluster):
         expect_error(stream.read(), UNAVAILABLE)
 
 
+def test_a_call_ends_at_its_deadline(node):
+    with Grpc(node) as client:
+        client.metadata = [("grpc-timeout", "0n")]
+        expect_error(client.call("put", key=b"overdue"), DEADLINE)
+        for timeout in ("1H", "99999999H", "123456789n", "1", "S", "1s", "-1S"):
+            client.metadata = [("grpc-timeout", timeout)]
+            assert "kvs" not in client.must("range", key=b"overdue")
+        client.metadata = [("grpc-timeout", "100m")]
+        for name in ("watch", "keepalive"):
+            expect_error(client.open(name).read(), DEADLINE)
+
+
+@pytest.mark.tier(3)
+def test_a_watch_beyond_the_limit_is_refused_alone(new_cluster):
+    [node] = new_cluster(1, ["--client-memory", "256MiB"]).nodes
+    create = {"create_request": {"key": b"quiet"}}
+    with Grpc(node) as client:
+        stream = client.watch(key=b"loud")
+        for count in [999] + [1000] * 99:
+            client.send_data(stream.number, message_of("watch", create) * count)
+            assert not any("canceled" in stream.read() for _ in range(count))
+        stream.send(create)
+        refused = stream.read()
+        assert refused.get("canceled") and "too many requests" in refused["cancel_reason"]
+        client.must("put", key=b"loud")
+        assert stream.read()["events"][0]["kv"]["key"] == b"loud"
+        stream.send({"cancel_request": {"watch_id": 1}})
+        stream.send(create)
+        assert stream.read()["canceled"] and "canceled" not in stream.read()
+
+
 def test_a_secured_node_allows_probes_and_restricts_defragment(new_cluster):
     cluster = new_cluster(1, secured=True)
     node = cluster.nodes[0]
@@ -347,13 +379,14 @@ def test_a_secured_node_allows_probes_and_restricts_defragment(new_cluster):
         assert "code" in client.call("members")
     for token, code in (
         (None, INVALID),
-        (add_token(node, "writer", write=[""]), DENIED),
+        (add_token(node, "shop", write=["shop/"], read=[""]), DENIED),
+        (add_token(node, "writer", write=[""]), None),
         (cluster.keys.root, None),
     ):
         with Grpcio(node, token) as client:
             assert client.call("defragment").get("code") == code
     defrag = node.request("GET", "/v1/status").json()["defrag"]
-    assert (defrag["number"], defrag["running"]) == (1, False), defrag
+    assert (defrag["number"], defrag["running"]) == (2, False), defrag
     wait_logged(node, "name=root method=POST path=/etcdserverpb.Maintenance/Defragment status=200")
     stop(node)
 

@@ -519,6 +519,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
 {
     (void)node;
     (void)positions;
+    if (fake.watch_err != TL_OK) return fake.watch_err;
     fake.watch = watch;
     fake.is_watch_resumed = false;
     return TL_OK;

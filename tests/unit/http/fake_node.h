@@ -158,6 +158,7 @@ struct fake_node {
     bool is_watch_resumed;
     /* The following fields hold the pending requests, oldest first. */
     struct node_watch *watch; /* the most recently opened watch */
+    enum tl_err watch_err;    /* the result of node_watch_open() */
     struct node_write *writes;
     struct node_read *reads;
     struct node_fetch *fetches;

@@ -1,6 +1,8 @@
 /* Tests that the errors of the etcd API tell a client whether its call may have had an effect. The
  * tests send JSON requests, and script errors that a real cluster rarely produces. */
 
+#include <unistd.h>
+
 #include "http_client.h"
 #include "tests/lib/unit.h"
 
@@ -69,4 +71,29 @@ Test(http_etcd, defragment_reports_why_it_cannot_start)
     expect_error("/v3/maintenance/defragment", "{}", 429, "database space exceeded");
     fake.maintenance_err = TL_ERR_BUSY;
     expect_error("/v3/maintenance/defragment", "{}", 503, "etcdserver: no leader");
+}
+
+Test(http_etcd, a_write_that_waits_is_canceled_at_its_deadline)
+{
+    fake.is_held = true;
+    json_decref(json_of(request("POST", "/v3/kv/put", "Grpc-Timeout: 20m\r\n", PUT), 504));
+    cr_assert_eq(fake.writes_cancelled_count, 1);
+}
+
+Test(http_etcd, a_watch_beyond_the_limit_does_not_end_its_stream)
+{
+    static const char head[] = "POST /v3/watch HTTP/1.0\r\nContent-Length: 66\r\n\r\n";
+    static const char create[] = "{\"create_request\":" PUT "}";
+    fake.watch_err = TL_ERR_FULL;
+    fake.read_is_ready = false;
+    int fd = client_connect();
+    client_send(fd, head, strlen(head));
+    for (int i = 0; i < 2; i++) client_send(fd, create, strlen(create));
+
+    char text[4096] = "";
+    (void)client_receive_bytes(fd, text, sizeof text - 1);
+    const char *first = strstr(text, "too many requests");
+    cr_assert(first != NULL && strstr(first + 1, "too many requests") != NULL, "%s", text);
+    cr_assert_null(strstr(text, "\"error\""));
+    close(fd);
 }
