@@ -19,7 +19,7 @@ libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/tr
     src/trilith/common/retry.c src/trilith/common/retry.h src/trilith/common/spelling.c \
     src/trilith/common/spelling.h src/trilith/common/system.c src/trilith/common/timestamp.c \
     src/trilith/common/timestamp.h src/trilith/common/token_table.c src/trilith/common/temporary.c \
-    src/trilith/common/temporary.h
+    src/trilith/common/temporary.h src/trilith/common/init_process.c src/trilith/common/init_process.h
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c src/trilith/keys/txn.c \
     src/trilith/keys/watch.c

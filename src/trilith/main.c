@@ -7,6 +7,8 @@
 #include <unistd.h>
 
 #include "command.h"
+#include "common/init_process.h"
+#include "common/temporary.h"
 #include "version.h"
 
 #include "trilith/base/assert.h"
@@ -178,6 +180,11 @@ static void warn_of_unknown_variables(void)
 int main(int argc, char **argv)
 {
     if (std_streams_hold() != TL_OK) return TRILITH_ERROR;
+    if (!init_process_leave()) {
+        perror("trilith: fork");
+        return TRILITH_ERROR;
+    }
+    temporary_set_fallback();
     static_program_init();
     warn_of_unknown_variables();
     struct cli cli = {

@@ -43,6 +43,16 @@ static bool join(char out_path[PATH_MAX], const char *first, const char *separat
     return false;
 }
 
+void temporary_set_fallback(void)
+{
+    const char *chosen = getenv("TMPDIR");
+    if ((chosen != NULL && chosen[0] != '\0') || access("/tmp", W_OK) == 0) return;
+
+    /* Every container has /dev/shm, but it is small and in memory. */
+    const char *dir = access("/var/tmp", W_OK) == 0 ? "/var/tmp" : "/dev/shm";
+    if (access(dir, W_OK) == 0 && setenv("TMPDIR", dir, 1) != 0) abort();
+}
+
 /* ---- the files of killed runs ---- */
 
 static bool is_temporary_name(const char *name)

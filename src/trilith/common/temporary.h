@@ -14,6 +14,10 @@
 #include <limits.h>
 #include <stdbool.h>
 
+/* Sets TMPDIR to a writable directory if it is not set and /tmp is not writable, as in a container
+ * with a read-only root. The programs that a verb starts then find that directory too. */
+void temporary_set_fallback(void);
+
 struct temporary_file {
     int fd;              /* the descriptor that holds the lock */
     char path[PATH_MAX]; /* empty while the file has no name */

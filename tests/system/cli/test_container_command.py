@@ -1,0 +1,69 @@
+"""Tests `trilith` as the command of a container, which namespaces imitate: it is process 1, and has
+a read-only root and no home."""
+
+import contextlib
+import os
+import signal
+import subprocess
+
+import pytest
+
+from lib.cluster import Cluster, program, wait_for
+from lib.needs import USER_NAMESPACE, has_user_namespaces
+from lib.secured import PATIENCE, TIMEOUT
+
+pytestmark = pytest.mark.needs("namespaces")
+
+# The directories are not hidden, because the programs may be in one of them.
+SETUP = """for dir in /tmp /var/tmp; do mount --rbind $dir $dir; mount -o remount,bind,ro $dir; done
+    exec "$@" """
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Cluster(1) as cluster:
+        yield cluster.nodes[0]
+
+
+@contextlib.contextmanager
+def container(node, *words):
+    command = ["unshare", *USER_NAMESPACE * has_user_namespaces(), "--pid", "--kill-child"]
+    command += ["--mount-proc", "sh", "-ec", SETUP, "sh", program("trilith"), "-e", node.address]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([*command, *words], env={"PATH": os.environ["PATH"]}, **pipes) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def stop(process, number=signal.SIGTERM):
+    """Sends a signal to process 1, and returns its exit code."""
+    with open(f"/proc/{process.pid}/task/{process.pid}/children") as file:
+        os.kill(int(file.read()), number)
+    return process.wait(PATIENCE)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["term", "int"])
+def test_a_verb_without_a_handler_ends_at_a_signal(node, number):
+    wait_for(lambda: node.metrics()["trilith_watches"] == 0, PATIENCE, "no watch", node)
+    with container(node, "watch", "quiet") as process:
+        wait_for(lambda: node.metrics()["trilith_watches"] == 1, PATIENCE, "the watch", node)
+        assert stop(process, number) == 128 + number
+
+
+def test_a_verb_with_a_handler_cleans_up(node):
+    script = "trap 'exit 7' TERM; echo held; while sleep 0.1; do :; done"
+    with container(node, "lock", "door", "--", "sh", "-c", script) as process:
+        assert process.stdout.readline() == "held\n"
+        assert stop(process) == 7
+    assert node.get("door").status == 404
+
+
+@pytest.mark.parametrize("save, load", [("export", "import"), ("backup", "verify")])
+def test_verbs_find_a_place_for_temporary_files(node, save, load):
+    assert node.put("stone", "granite").status in (200, 201)
+    with container(node, save, "-") as saving, container(node, load, "-") as loading:
+        loading.stdin.buffer.write(saving.stdout.buffer.read())
+        loading.stdin.close()
+        assert (saving.wait(TIMEOUT), loading.wait(TIMEOUT)) == (0, 0)
