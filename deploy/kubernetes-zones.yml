@@ -52,6 +52,8 @@ items:
         replicas: 2
         # By default the second pod would wait for the first to be ready, which needs the others.
         podManagementPolicy: Parallel
+        # A new pod counts as available only when DNS has told all nodes its address.
+        minReadySeconds: 35
         # A rolling update would restart a node of every zone at the same time.
         updateStrategy: {type: OnDelete}
         volumeClaimTemplates:
@@ -162,9 +164,13 @@ items:
                   - {name: data, mountPath: /var/lib/trilith}
                   # With subPath, a change of the Secret would not reach the node.
                   - {name: secret, mountPath: /etc/trilith, readOnly: true}
+                  # Verbs such as `import` and `restore` need space for a copy of their input.
+                  - {name: tmp, mountPath: /tmp}
             volumes:
               - name: secret
                 secret: {secretName: trilith, defaultMode: 0440}
+              - name: tmp
+                emptyDir: {}
   - apiVersion: apps/v1
     kind: StatefulSet
     metadata:

@@ -47,6 +47,9 @@ spec:
   replicas: 3
   # By default the second pod would wait for the first to be ready, which needs the second.
   podManagementPolicy: Parallel
+  # A new pod is ready once it reaches the leader, but DNS may hide its address from the
+  # other nodes for 30 seconds more. If the leader stopped then, they might have no quorum.
+  minReadySeconds: 35
   selector:
     matchLabels: {app.kubernetes.io/name: trilith}
   template:
@@ -154,9 +157,13 @@ spec:
             - {name: data, mountPath: /var/lib/trilith}
             # With subPath, a change of the Secret would not reach the node.
             - {name: secret, mountPath: /etc/trilith, readOnly: true}
+            # Verbs such as `import` and `restore` need space for a copy of their input.
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - name: secret
           secret: {secretName: trilith, defaultMode: 0440}
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

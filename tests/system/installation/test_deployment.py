@@ -15,6 +15,7 @@ import subprocess
 import pytest
 
 from lib.cluster import ROOT, program, wait_for
+from lib.engine import blocks_of
 from lib.kubernetes import ZONE, environment_of
 from lib.needs import optional_module
 
@@ -238,6 +239,21 @@ def test_the_manifest_with_zones_matches_the_basic_one(cluster):
     assert sorted(view.split(",")) == sorted(zones) and len(set(zones.values())) == 3
     assert len(zones) == 3 * int(variables["TRILITH_SHARDS"])
     check_variables(cluster, variables)
+
+
+def test_restarts_wait_until_dns_has_the_new_address():
+    *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    pause = nodes["spec"]["minReadySeconds"]
+    assert pause > 30, "the time for which CoreDNS caches a name"
+    [loop] = blocks_of("kubernetes.md")["Restarting the nodes of three zones"]
+    assert loop.endswith(f"    sleep {pause}\ndone\n")
+
+
+def test_a_node_has_a_directory_for_temporary_files():
+    *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    pod = nodes["spec"]["template"]["spec"]
+    assert {"name": "tmp", "mountPath": "/tmp"} in pod["containers"][0]["volumeMounts"]
+    assert {"name": "tmp", "emptyDir": {}} in pod["volumes"]
 
 
 def backup_pod():

@@ -6,10 +6,13 @@ with the pod's variables, user, volumes and readiness probe. Docker's name serve
 services. By default it builds and keeps the image trilith-test-node.
 """
 
+import datetime
 import json
 import os
+import shutil
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -31,6 +34,7 @@ BATCH = f"/apis/batch/v1/namespaces/{NAMESPACE}"
 NODE_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith"
 ALL_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name+in+(trilith,trilith-recover)"
 STATEFULSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/trilith"
+PAUSE_S = 8  # replaces the pause of 35 seconds between two restarts
 # This shell code emulates `kubectl -n NAMESPACE exec [-i] POD -- COMMAND...`, which would otherwise
 # need a real kubelet.
 SHELL = """
@@ -60,6 +64,7 @@ class Kubelet(threading.Thread):
         self.containers = {}  # by the uids of their pods
         self.volumes = set()
         self.stop_hooks = {}  # the lifecycle hooks of each pod, by its uid
+        self.ready_since = {}  # the time at which each ready pod became ready, by its uid
         self.crashed = set()  # the uids of the pods whose containers are not started again
         self.is_over, self.paused, self.error = threading.Event(), threading.Lock(), None
 
@@ -230,8 +235,16 @@ class Kubelet(threading.Thread):
             *["--max-time", "2"],
             *urls,
         )
+        condition = {"type": "Ready", "status": str(is_ready)}
+        if is_ready:
+            condition["lastTransitionTime"] = self.ready_since.setdefault(
+                pod["metadata"]["uid"], time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+            )
+        else:
+            self.ready_since.pop(pod["metadata"]["uid"], None)
+
         # The uid keeps this status update from affecting a newer pod with the same name.
-        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+        status = {"phase": "Running", "conditions": [condition]}
         response = self.plane.request(
             "PATCH",
             f"{CORE}/pods/{pod['metadata']['name']}/status",
@@ -244,7 +257,8 @@ class Page:
     def __init__(self, plane, kubelet):
         self.plane, self.kubelet, self.blocks = plane, kubelet, blocks_of("kubernetes.md")
         del self.blocks["Before you start"]
-        os.symlink(os.path.join(ROOT, "deploy"), os.path.join(plane.dir, "deploy"))
+        shutil.copytree(os.path.join(ROOT, "deploy"), os.path.join(plane.dir, "deploy"))
+        self.run(f"sed -i 's/minReadySeconds: 35/minReadySeconds: {PAUSE_S}/' deploy/*")
 
     def run(self, commands):
         variables = {**os.environ, "KUBECONFIG": "config", "NETWORK": self.kubelet.network.name}
@@ -262,7 +276,7 @@ class Page:
         return done.stdout.strip()
 
     def follow(self, heading):
-        self.run("".join(self.blocks.pop(heading)))
+        self.run("".join(self.blocks.pop(heading)).replace("sleep 35", f"sleep {PAUSE_S}"))
 
     def client(self, *words):
         """Runs `trilith` in a separate container that has only a client's Kubernetes Secret and the
@@ -301,7 +315,7 @@ class Page:
                 and not uids & set(without)
             )
 
-        self.plane.wait_for(paced(is_settled), 60, f"{count} pods")
+        self.plane.wait_for(paced(is_settled), 60 + count * PAUSE_S, f"{count} pods")
 
     def check_cluster(self, count):
         """Checks that the test key is readable, and that the cluster has exactly `count` members,
@@ -455,17 +469,31 @@ def check_zones(page):
         )
 
 
+def check_pauses(page):
+    """Checks that the rollout has paused after each pod."""
+    times = sorted(
+        datetime.datetime.fromisoformat(pod["metadata"]["creationTimestamp"]).timestamp()
+        for pod in page.plane.get(NODE_PODS)["items"]
+    )
+    assert all(later - earlier >= PAUSE_S for earlier, later in zip(times, times[1:])), times
+
+
 def check_page(page):
     page.follow("Starting a cluster")
     page.follow("Clients")
     page.client("put", "shop/stone", "granite")
     page.check_cluster(3)
+    page.run(
+        """kubectl -n trilith exec trilith-0 -- trilith export - |
+        kubectl -n trilith exec -i trilith-0 -- trilith import -"""
+    )
     check_backup(page)
     check_budget(page)
 
     before = list(page.kubelet.containers)
     page.follow("Restarting and upgrading")
     page.wait_pods(3, without=before)
+    check_pauses(page)
     page.check_cluster(3)
 
     page.follow("Stopping all nodes")
