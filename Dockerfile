@@ -33,6 +33,8 @@ FROM root AS base
 EXPOSE 8080 18080
 # HTTP comes in through published ports, whatever the node's address is.
 ENV TRILITH_LISTEN=0.0.0.0 TRILITH_DATA_DIR=/var/lib/trilith
+# The user's home is the data directory, which a new node refuses if a shell has left its history there.
+ENV HOME=/tmp
 VOLUME /var/lib/trilith
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s \
     CMD a=${TRILITH_ADDRESS:-${SOCKET_ADDRESS:-$ip_port}}; \

@@ -3,7 +3,8 @@
 
 x-node: &node
   image: trilith-lab
-  build: {context: ../.., target: lab}
+  # Only node1 builds the image, because concurrent builds of one tag can fail.
+  pull_policy: never
   stop_grace_period: 15s
   cap_add: [NET_ADMIN]
 x-environment: &environment
@@ -15,6 +16,7 @@ x-environment: &environment
 services:
   node1:
     <<: *node
+    build: {context: ../.., target: lab}
     container_name: node1
     hostname: node1
     environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}

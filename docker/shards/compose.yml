@@ -5,7 +5,8 @@
 
 x-node: &node
   image: trilith
-  build: {context: ../.., target: trilith}
+  # Only node1 builds the image, because concurrent builds of one tag can fail.
+  pull_policy: never
   stop_grace_period: 15s
 x-environment: &environment
   TRILITH_OPEN: "yes"
@@ -16,6 +17,7 @@ x-environment: &environment
 services:
   node1:
     <<: *node
+    build: {context: ../.., target: trilith}
     container_name: node1
     hostname: node1
     environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}

@@ -140,17 +140,25 @@ def test_the_image_has_the_tools_for_backups():
 
 
 def test_the_compose_files_name_the_image():
-    """Checks that the compose files build a target of the Dockerfile, and set TRILITH_ADDRESS,
+    """Checks that the compose files build a target of the Dockerfile once, and set TRILITH_ADDRESS,
     because SOCKET_ADDRESS would let nodes accept writes without a quorum."""
     targets = [arguments.split()[-1] for arguments in instructions("FROM")]
     for name in COMPOSE_FILES:
-        for service in yaml.safe_load(read(name))["services"].values():
-            context = os.path.join(ROOT, os.path.dirname(name), service["build"]["context"])
-            assert os.path.samefile(context, ROOT), (name, service)
-            assert service["build"]["target"] in targets, (name, service)
+        first, *others = yaml.safe_load(read(name))["services"].values()
+        context = os.path.join(ROOT, os.path.dirname(name), first["build"]["context"])
+        assert os.path.samefile(context, ROOT), name
+        assert first["build"]["target"] in targets, name
+        assert not any("build" in service for service in others), name
+        for service in (first, *others):
+            assert (service["image"], service["pull_policy"]) == (first["image"], "never"), name
             assert "TRILITH_ADDRESS" in service["environment"], (name, service)
             access = {"TRILITH_SECRET_FILE", "TRILITH_OPEN"} & set(service["environment"])
             assert len(access) == 1, (name, service)
+
+
+def test_the_home_directory_is_not_the_data_directory():
+    variables = dict(word.split("=", 1) for word in " ".join(instructions("ENV")).split())
+    assert not variables["HOME"].startswith(variables["TRILITH_DATA_DIR"])
 
 
 def test_ports_are_published_on_loopback():
