@@ -1,4 +1,4 @@
-/* etcd_metrics.c - the metrics that etcd's standard alerts and dashboard read, under etcd's names.
+/* etcd_metrics.c - the metrics that common alerts and dashboards for etcd read, under etcd's names.
  *
  * A metric is exported only if it has the same meaning here; docs/etcd.md lists the others.
  */
@@ -20,6 +20,9 @@ static void add_server(struct text *text, const struct http_server *server,
                 group.raft.role == RAFT_LEADER ? 1 : 0);
     metrics_add(text, "etcd_server_leader_changes_seen_total", "counter", "New leaders seen.",
                 group.raft.leader_changes_count);
+    metrics_add_head(text, "etcd_server_id", "gauge", "Always 1; the label has the member's id.");
+    text_printf(text, "etcd_server_id{server_id=\"%llx\"} 1\n",
+                (unsigned long long)node_self(server->node));
 
     metrics_add(text, "etcd_server_proposals_committed_total", "counter", "Commit index.",
                 group.raft.commit);
@@ -37,6 +40,20 @@ static void add_server(struct text *text, const struct http_server *server,
                 "Size of the table's file, including free pages.", group.file_bytes);
     metrics_add(text, "etcd_mvcc_db_total_size_in_use_in_bytes", "gauge",
                 "Bytes of the table's pages in use.", group.map_used_bytes);
+    metrics_add(text, "etcd_debugging_mvcc_db_total_size_in_bytes", "gauge",
+                "The older name of etcd_mvcc_db_total_size_in_bytes.", group.file_bytes);
+    metrics_add(text, "etcd_disk_defrag_inflight", "gauge", "Whether a table is being rewritten.",
+                node->defrag.is_running ? 1 : 0);
+
+    /* promtool rejects a gauge whose name ends in _total. */
+    metrics_add(text, "etcd_debugging_mvcc_keys_total", "untyped", "Number of keys.",
+                group.state.rows_count);
+    metrics_add(text, "etcd_debugging_mvcc_current_revision", "gauge", "Current revision.",
+                group.state.revision);
+    metrics_add(text, "etcd_debugging_mvcc_compact_revision", "gauge",
+                "Revision of the last Compact.", group.state.compacted_revision);
+    metrics_add(text, "etcd_debugging_mvcc_watcher_total", "untyped", "Open watches.",
+                metrics->watches_count);
 
     const char *name = "etcd_disk_wal_fsync_duration_seconds";
     metrics_add_head(text, name, "histogram", "Duration of synced log commits.");
