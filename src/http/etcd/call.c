@@ -57,6 +57,8 @@ static const struct method methods[] = {
     {METHOD("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", alarm_request, serve_alarm)},
     {METHOD("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", empty,
             serve_defragment)},
+    {METHOD("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership",
+            move_leader_request, serve_move_leader)},
     {METHOD("/grpc.health.v1.Health/Check", NULL, health_request, serve_health_check),
      .is_public = true, .is_health_check = true},
     {METHOD("/grpc.health.v1.Health/Watch", NULL, health_request, serve_health_watch),
@@ -444,8 +446,6 @@ static enum etcd_status refuse_unknown(const struct exchange *exchange)
     } calls[] = {
         {"/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", ETCD_USE_BACKUP},
         {"/etcdserverpb.Maintenance/Hash", "maintenance/hash", ETCD_USE_VERIFY},
-        {"/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership",
-         ETCD_USE_TRANSFER},
         {"/etcdserverpb.Cluster/Member", "cluster/member/", ETCD_USE_MEMBERS},
     };
     bool is_grpc = etcd_is_grpc(exchange);

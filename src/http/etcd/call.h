@@ -69,6 +69,7 @@ struct etcd_error {
     X(ETCD_NO_SPACE, GRPC_RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")         \
     X(ETCD_LEASE_EXISTS, GRPC_FAILED_PRECONDITION, "etcdserver: lease already exists")             \
     X(ETCD_AUTH_OFF, GRPC_FAILED_PRECONDITION, "etcdserver: authentication is not enabled")        \
+    X(ETCD_BAD_TRANSFEREE, GRPC_FAILED_PRECONDITION, "etcdserver: bad leader transferee")          \
     X(ETCD_COMPACTED, GRPC_OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted") \
     X(ETCD_FUTURE, GRPC_OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision")  \
     X(ETCD_TTL_LARGE, GRPC_OUT_OF_RANGE, "etcdserver: too large lease TTL")                        \
@@ -136,8 +137,6 @@ struct etcd_error {
       "Trilith does not implement this call; use `trilith backup`")                                \
     X(ETCD_USE_VERIFY, GRPC_UNIMPLEMENTED,                                                         \
       "Trilith does not implement this call; use `trilith log verify --all`")                      \
-    X(ETCD_USE_TRANSFER, GRPC_UNIMPLEMENTED,                                                       \
-      "Trilith does not implement this call; use `trilith leader transfer`")                       \
     X(ETCD_USE_MEMBERS, GRPC_UNIMPLEMENTED,                                                        \
       "Trilith does not implement this call; use `trilith members`")                               \
     X(ETCD_NOT_GRPC, GRPC_UNIMPLEMENTED,                                                           \
@@ -405,6 +404,7 @@ void serve_members(struct etcd_call *call);
 void serve_status(struct etcd_call *call);
 void serve_alarm(struct etcd_call *call);
 void serve_defragment(struct etcd_call *call);
+void serve_move_leader(struct etcd_call *call);
 void serve_health_check(struct etcd_call *call);
 void serve_health_watch(struct etcd_call *call);
 void serve_authenticate(struct etcd_call *call);

@@ -1,4 +1,4 @@
-/* cluster.c - the calls MemberList, Status, Alarm and Defragment, and /version. */
+/* cluster.c - the calls MemberList, Status, Alarm, Defragment and MoveLeader, and /version. */
 
 #include "call.h"
 
@@ -135,6 +135,40 @@ void serve_defragment(struct etcd_call *call)
     } else {
         call_fail(call, err == TL_ERR_NO_SPACE ? ETCD_NO_SPACE : ETCD_NOT_EXECUTED);
     }
+}
+
+static void on_leader_moved(struct exchange *exchange, enum tl_err err)
+{
+    struct etcd_call *call = call_of(exchange);
+    const struct node_leader_transfer_report *report = &exchange->transfer->report;
+    if (err != TL_OK) {
+        call_fail_with(call, err);
+    } else if (report->refusal != NULL) {
+        const struct failure failure = {
+            .status = 409, .code = report->refusal_code, .message = report->refusal};
+        etcd_respond_failure(exchange, &failure);
+    } else {
+        Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
+        response.header = call_local_header(call);
+        call_respond(call, &response);
+    }
+}
+
+void serve_move_leader(struct etcd_call *call)
+{
+    struct exchange *exchange = call->exchange;
+    const Etcd__MoveLeaderRequest *request = call->request;
+    if (!authorize_maintenance(exchange)) return;
+    const struct member *target = node_member(exchange->server->node, request->targetid);
+    if (target == NULL) {
+        call_fail(call, ETCD_BAD_TRANSFEREE);
+        return;
+    }
+
+    struct node_leader_transfer *transfer = exchange_alloc(exchange, sizeof *transfer);
+    *transfer = (struct node_leader_transfer){.group = NODE_DATA_GROUP};
+    (void)text_format(transfer->address, sizeof transfer->address, "%s", target->address);
+    exchange_transfer(exchange, transfer, on_leader_moved);
 }
 
 /* ---- GET /version ---- */

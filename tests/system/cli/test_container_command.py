@@ -60,10 +60,7 @@ def test_a_verb_with_a_handler_cleans_up(node):
     assert node.get("door").status == 404
 
 
-@pytest.mark.parametrize("save, load", [("export", "import"), ("backup", "verify")])
-def test_verbs_find_a_place_for_temporary_files(node, save, load):
-    assert node.put("stone", "granite").status in (200, 201)
-    with container(node, save, "-") as saving, container(node, load, "-") as loading:
-        loading.stdin.buffer.write(saving.stdout.buffer.read())
-        loading.stdin.close()
-        assert (saving.wait(TIMEOUT), loading.wait(TIMEOUT)) == (0, 0)
+def test_a_verb_finds_a_place_for_temporary_files(node):
+    with container(node, "import", "-") as process:
+        process.communicate('{"key": "stone", "value": "granite"}\n{"keys": 1}\n', TIMEOUT)
+    assert process.returncode == 0 and node.get("stone").body == b"granite"

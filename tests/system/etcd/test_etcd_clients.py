@@ -29,7 +29,7 @@ from lib.etcd_api import (
 )
 from lib.etcdctl import Etcdctl, client_environment
 from lib.http2 import DATA, END_STREAM, frame
-from lib.secured import TIMEOUT, Certificate, add_token, ask, stop
+from lib.secured import TIMEOUT, Certificate, add_token, ask, bearer, stop
 
 pytestmark = pytest.mark.needs("etcdctl", "py:hpack")
 
@@ -161,6 +161,29 @@ def test_status_has_the_fields_of_etcd_3_6(nodes, transport):
     assert status["dbSize"] > 0  # etcdctl 3.6 divides by the size.
 
 
+def test_a_job_maintains_a_cluster_without_the_admin_right(new_cluster):
+    cluster = new_cluster(3, secured=True)
+    first = cluster.nodes[0]
+    ctl = Etcdctl(cluster.nodes, "--user", "job:" + add_token(first, "job", write=[""]))
+    ctl("put", "stone", "granite")
+    ctl("endpoint", "--cluster", "health")
+    ctl("compact", "--physical", str(ctl.revision()))
+    ctl("defrag", "--cluster")
+    ctl("alarm", "disarm")
+
+    def statuses():
+        return [each["Status"] for each in ctl.json("endpoint", "--cluster", "status")]
+
+    before = statuses()
+    target = min({each["header"]["member_id"] for each in before} - {before[0]["leader"]})
+    path, body = "/v3/maintenance/transfer-leadership", {"targetID": target}
+    shop = bearer(add_token(first, "shop", write=["shop/"]))
+    assert ask(first, shop, "POST", path, body).status == 403
+    ctl.fails("bad leader transferee", "move-leader", "1")
+    ctl("move-leader", f"{target:x}")
+    wait_for(lambda: {each["leader"] for each in statuses()} == {target}, 30, "the new leader")
+
+
 def test_a_refused_call_names_its_replacement(nodes, tmp_path):
     ctl = Etcdctl(nodes[:1])
     ctl.fails("`trilith backup`", "snapshot", "save", str(tmp_path / "snapshot"))
@@ -168,7 +191,6 @@ def test_a_refused_call_names_its_replacement(nodes, tmp_path):
     ctl.fails("`trilith log verify --all`", "endpoint", "hashkv")
     for name, advice in (
         ("maintenance/snapshot", "`trilith backup`"),
-        ("maintenance/transfer-leadership", "`trilith leader transfer`"),
         ("maintenance/downgrade", "docs/etcd.md"),
     ):
         response = nodes[0].request("POST", f"/v3/{name}", "{}")
