@@ -183,6 +183,11 @@ def test_a_job_maintains_a_cluster_without_the_admin_right(new_cluster):
     ctl("move-leader", f"{target:x}")
     wait_for(lambda: {each["leader"] for each in statuses()} == {target}, 30, "the new leader")
 
+    other = next(each for each in ctl.json("member", "list")["members"] if each["ID"] != target)
+    assert first.request("PUT", f"/v1/cluster/drains/{other['name']}").status in (200, 202)
+    move = ("move-leader", f"{other['ID']:x}")
+    wait_for(lambda: "is drained" in ctl.run(*move).stderr, 30, "a refusal with its reason")
+
 
 def test_a_refused_call_names_its_replacement(nodes, tmp_path):
     ctl = Etcdctl(nodes[:1])
