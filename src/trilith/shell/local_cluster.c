@@ -103,9 +103,13 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd >= 0) (void)dup2(fd, STDERR_FILENO);
 
-    /* The command line ignores an empty variable, which a new node would refuse. */
-    const char *secret_file = getenv("TRILITH_SECRET_FILE");
-    if (secret_file != NULL && secret_file[0] == '\0') (void)unsetenv("TRILITH_SECRET_FILE");
+    /* In the container of a real node, these variables describe that node and its cluster. */
+    static const char *const foreign[] = {
+        "TRILITH_AWAIT_RESTORE",  "TRILITH_CONFIG",      "TRILITH_JOIN",   "TRILITH_LISTEN",
+        "TRILITH_METRICS_LISTEN", "TRILITH_NON_VOTING",  "TRILITH_OPEN",   "TRILITH_PEER_LISTEN",
+        "TRILITH_REPLICAS",       "TRILITH_SECRET_FILE", "TRILITH_SHARDS", "TRILITH_TLS_CERT",
+        "TRILITH_TLS_CLIENT_CA",  "TRILITH_TLS_KEY"};
+    for (size_t k = 0; k < TL_COUNT_OF(foreign); k++) (void)unsetenv(foreign[k]);
 
     const char *optional[2] = {NULL, NULL}; /* the first NULL ends the arguments */
     size_t count = 0;

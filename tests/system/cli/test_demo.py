@@ -98,6 +98,16 @@ def test_piped_demo_avoids_ports_in_use(directory):
     assert is_nothing_left(directory)
 
 
+def test_demo_ignores_the_variables_of_a_real_node(directory):
+    """The variables are those of the image, of the compose files and of the manifests."""
+    node = {"LISTEN": "0.0.0.0", "PEER_LISTEN": "0.0.0.0:18080", "OPEN": "yes", "SHARDS": "2"}
+    node["SECRET_FILE"] = "/etc/trilith/secret"
+    variables = {f"TRILITH_{name}": value for name, value in node.items()}
+    with demo(env={**os.environ, **variables}) as process:
+        responses, messages = process.communicate("put 'stone' 1\n", timeout=120)
+    assert process.returncode == 0 and responses == "success\n", messages
+
+
 def test_failed_start_leaves_nothing(directory):
     with demo("--nodes", "3", "--shards", "2") as process:
         _, messages = process.communicate("", timeout=120)
