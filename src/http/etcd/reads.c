@@ -442,6 +442,8 @@ static void end_read(struct reads *reads)
         maybe_remember_count(reads, rows_count);
         response->count = (int64_t)rows_count;
         response->more = reads->matched_count > reads->added_count;
+        if (response->more)
+            node_demand_history(reads->call->exchange->server->node, NODE_HISTORY_READ);
     }
     free_read(reads);
     if (++reads->done_count == reads->comparisons_count) reads->on_compared(reads->call);

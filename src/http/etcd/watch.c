@@ -301,6 +301,9 @@ static void maybe_notify(struct watches *watches)
     uint64_t now_ns = clock_boottime_ns();
     if (now_ns < watches->notify_ns) return;
     watches->notify_ns = now_ns + NOTIFY_NS;
+    /* A client of etcd expects to resume a watch, however long it has been open. */
+    if (!h2o_linklist_is_empty(&watches->all))
+        node_demand_history(node_of(watches), NODE_HISTORY_READ);
     if (!check_caller(watches->call) || !check_rights(watches)) return;
     for (h2o_linklist_t *link = watches->all.next; link != &watches->all; link = link->next) {
         struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
@@ -384,8 +387,8 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
     call_stream_send(watches->call, &response);
     if (watches->stream.is_stopped) return;
 
+    node_demand_history(node, NODE_HISTORY_READ);
     if (is_compacted) {
-        node_demand_history(node, NODE_HISTORY_READ);
         cancel_compacted(watch, state->compacted_revision);
         return;
     }

@@ -149,13 +149,13 @@ def test_a_kubernetes_that_has_not_compacted_yet_lists_under_churn_and_restarts(
         list_and_watch(nodes, version, lambda _: None)
 
 
-def test_a_refused_range_is_a_sign_and_a_short_list_is_not():
+def test_a_refused_range_is_a_sign_and_a_whole_list_is_not():
     with limited_cluster(1, 2 * GIB) as cluster:
         [node] = cluster.nodes
         revision = update_pods(node, [0])
         update_pods(node, range(1, 18))
         with Grpc(node) as client:
-            assert client.must("range", **PODS, limit=10)["more"]
+            assert not client.must("range", **PODS, keys_only=True).get("more")
             assert "read" not in history_reasons(node)
             expect_error(client.call("range", **next_page(revision)), OUT_OF_RANGE, "compacted")
         assert "read" in history_reasons(node)
@@ -198,3 +198,39 @@ def test_the_history_stays_within_an_eighth_of_the_memory():
             client.must("compact", revision=update_pods(node, [0]))
         update_pods(node, range(20))
         assert 63 * MIB < node.metrics()["trilith_history_bytes"] <= 64 * MIB
+
+
+@pytest.mark.parametrize("sign", ["list", "watch"])
+def test_a_client_that_moves_to_another_node_finds_its_revision(sign):
+    with limited_cluster(3, 2 * GIB) as cluster:
+        first, *others = cluster.nodes
+        revision = update_pods(first, [0])
+        with Grpc(first) as client:
+            assert not client.must("range", **PODS, limit=100).get("more")
+            assert "read" not in history_reasons(first)
+            if sign == "list":
+                assert client.must("range", **PODS, limit=10)["more"]
+            else:
+                client.watch(**PODS)
+        for node in others:
+            wait_for(lambda: "peer" in history_reasons(node), 5, "the demand")
+
+        versions = range(1, 26)  # With the previous values, these are 100 MB of changes.
+        update_pods(first, versions)
+        with Grpc(others[0]) as client:
+            check_page(client.call("range", **next_page(revision)))
+        with Grpc(others[1]) as client:
+            check_events(client.watch(**PODS, prev_kv=True, start_revision=revision + 1), versions)
+
+
+def test_a_watch_is_a_sign_for_as_long_as_it_is_open():
+    series = 'trilith_history_demand_seconds{reason="read"}'
+    with limited_cluster(1, 2 * GIB) as cluster, Grpc(cluster.nodes[0]) as client:
+        client.watch(**PODS)
+        seen = []
+
+        def is_renewed():
+            seen.append(cluster.nodes[0].metrics()[series])
+            return len(seen) > 1 and seen[-1] > seen[-2]
+
+        wait_for(is_renewed, 5, "a renewed demand")

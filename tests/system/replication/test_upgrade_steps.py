@@ -6,6 +6,8 @@ import signal
 import pytest
 
 from lib.cluster import program, wait_for, wait_output
+from lib.etcd_api import Gateway
+from lib.memory import history_reasons
 from lib.old_version import build_old, replace, wait_equal
 from lib.upgrade_writer import Writer
 from lib.watches import Watch
@@ -79,3 +81,21 @@ def check_refusal_without_the_variable(cluster):
     node.program = previous
     node.start()
     cluster.wait_ready()
+
+
+def test_old_nodes_accept_the_reports_that_ask_for_the_long_history(old, new_cluster):
+    cluster = new_cluster(3, start=False)
+    aged, watched, other = cluster.nodes
+    aged.program = os.path.join(old, "trilithd")
+    cluster.wait_ready([node.start() for node in cluster.nodes])
+    with Gateway(watched) as client:
+        client.watch(key=b"key")
+        wait_for(lambda: "peer" in history_reasons(other), 10, "the demand")
+        frames = aged.metrics()["trilith_frames_received_total"]
+        wait_for(
+            lambda: aged.metrics()["trilith_frames_received_total"] > frames + 200,
+            30,
+            "many reports",
+        )
+    assert aged.metrics()["trilith_frames_invalid_total"] == 0
+    assert aged.put("key", "value").status == 201 and not history_reasons(aged)
