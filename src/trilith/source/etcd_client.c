@@ -97,11 +97,28 @@ static void *attempt_call(struct etcd_client *client, const char *path,
     return message;
 }
 
-/* Gets a token if a user is named and the client has none. Returns false after an error. */
+/* Returns whether the last call has failed with this text. etcd's own client also compares the
+ * texts, because these errors share their codes with others. */
+static bool has_failed_with(const struct etcd_client *client, const char *text)
+{
+    return client->response.code != CLIENT_GRPC_OK && strstr(client->response.reason, text) != NULL;
+}
+
+/* Returns whether a new login may solve the last error. Each change of users or roles outdates a
+ * JWT, which etcd 3.4 reports in other words, and authentication may have been enabled. */
+static bool needs_login(const struct etcd_client *client)
+{
+    return client->response.code == CLIENT_GRPC_UNAUTHENTICATED ||
+           has_failed_with(client, "revision of auth store is old") ||
+           has_failed_with(client, "revision in header is old") ||
+           (client->is_auth_off && has_failed_with(client, "user name is empty"));
+}
+
+/* Gets a token if a user is named and etcd needs one. Returns false after an error. */
 static bool maybe_authenticate(struct etcd_client *client)
 {
     const char *user = get_user();
-    if (user == NULL || client->token.count > 0) return true;
+    if (user == NULL || client->token.count > 0 || client->is_auth_off) return true;
     Etcd__AuthenticateRequest request = ETCD__AUTHENTICATE_REQUEST__INIT;
     request.password = strdup(user);
     TL_ASSERT(request.password != NULL);
@@ -110,7 +127,8 @@ static bool maybe_authenticate(struct etcd_client *client)
         attempt_call(client, "/etcdserverpb.Auth/Authenticate", &request.base,
                      &etcd__authenticate_response__descriptor);
     free(request.name);
-    if (response == NULL) return false;
+    client->is_auth_off = has_failed_with(client, "authentication is not enabled");
+    if (response == NULL) return client->is_auth_off;
     strbuf_add(&client->token, bytes_of("token: "));
     strbuf_add(&client->token, bytes_make(response->token, strcspn(response->token, "\r\n")));
     etcd_free(response);
@@ -126,10 +144,13 @@ void *etcd_client_call(struct etcd_client *client, const char *path,
     for (bool is_first = true;; is_first = false) {
         void *response =
             maybe_authenticate(client) ? attempt_call(client, path, request, type) : NULL;
-        bool has_token_expired = client->response.code == CLIENT_GRPC_UNAUTHENTICATED;
-        if (!has_token_expired && client->response.code != CLIENT_GRPC_UNAVAILABLE) return response;
+        bool is_login_due = needs_login(client);
+        if (!is_login_due && client->response.code != CLIENT_GRPC_UNAVAILABLE) return response;
         if (is_first) retry = retry_begin(client->timeout_ms);
-        if (has_token_expired) strbuf_clear(&client->token);
+        if (is_login_due) {
+            strbuf_clear(&client->token);
+            client->is_auth_off = false;
+        }
         if (!client->has_connected || cli_is_interrupted() || !retry_pause(&retry)) return NULL;
     }
 }

@@ -18,6 +18,7 @@ struct etcd_client {
     struct strbuf endpoint;
     struct strbuf token; /* the metadata with the result of Authenticate; empty without a user */
     uint32_t timeout_ms;
+    bool is_auth_off;                     /* true if etcd has said that it needs no login */
     bool has_connected;                   /* true once a call has succeeded */
     struct client_grpc_response response; /* the outcome of the last call */
 };

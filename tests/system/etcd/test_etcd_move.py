@@ -298,6 +298,35 @@ def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
         backup(words[0], path, *words[1:], code=2)
 
 
+def test_a_user_is_ignored_while_authentication_is_off(new_cluster):
+    cluster = new_cluster(1, start=False)
+    path = os.path.join(cluster.dir, "backup")
+    with running_etcd(cluster, "--bcrypt-cost=4") as etcd, Grpc(etcd) as old:
+        put_all(old, KEYS[:100])
+        messages = backup(f"http://{etcd.address}", path, ETCDCTL_USER="root:a")
+        assert "Saved 100 keys" in messages and "Authentication is disabled" in messages
+
+
+@pytest.mark.parametrize("change", ["role add late", "auth disable", "auth enable"])
+def test_a_backup_logs_in_again_after_a_change_of_authentication(new_cluster, change):
+    cluster = new_cluster(1, start=False)
+    path, key = os.path.join(cluster.dir, "backup"), os.path.join(cluster.dir, "jwt.key")
+    with open(key, "w") as file:
+        file.write("a key for the tokens of this test")
+    options = "--bcrypt-cost=4", f"--auth-token=jwt,priv-key={key},sign-method=HS256"
+    with running_etcd(cluster, *options) as etcd, Grpc(etcd) as old:
+        put_all(old, KEYS[:100])
+        etcdctl = Etcdctl([etcd], "--user=root:a")
+        for words in ("user add root:a", "role add root", "user grant-role root root"):
+            etcdctl(*words.split())
+        if change != "auth enable":
+            etcdctl("auth", "enable")
+        with intercepting(etcd, lambda: etcdctl(*change.split())) as url:
+            messages = backup(url, path, ETCDCTL_USER="root:a")
+        state = "disabled" if change == "auth disable" else "enabled"
+        assert "Saved 100 keys" in messages and f"Authentication is {state}" in messages
+
+
 def call_auth(etcd, call, **request):
     with contextlib.closing(etcd.connection(TIMEOUT)) as connection:
         body = json.dumps(request, default=lambda data: base64.b64encode(data).decode())
