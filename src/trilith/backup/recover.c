@@ -63,10 +63,11 @@ struct recover {
     struct temporary_folder temp; /* this run's folder for temporary files */
 
     /* These fields are used only by the child process. */
-    json_t *others;  /* the set of the other members' addresses */
-    json_t *foreign; /* the set of the addresses at which another program responds */
-    json_t *unused;  /* the set of the recorded destinations that are not read */
-    bool is_secured; /* true if the data of a source was secured */
+    json_t *others;            /* the set of the other members' addresses */
+    json_t *foreign;           /* the set of the addresses at which another program responds */
+    json_t *unused;            /* the set of the recorded destinations that are not read */
+    bool is_secured;           /* true if the data of a source was secured */
+    uint64_t source_bytes_max; /* the size of the largest source */
     struct key_files keys;
     char listeners[2][32]; /* the temporary node's addresses for clients and for peers */
 };
@@ -349,6 +350,7 @@ static bool describe_source(struct recover *recover, struct source *source)
     if (is_read) {
         const struct backup_summary *summary = backup_reader_summary(input.reader);
         add_first_members(recover, summary);
+        recover->source_bytes_max = TL_MAX(recover->source_bytes_max, summary->bytes);
 
         uint64_t keys_count = backup_keys_count(summary);
         char time[BACKUP_TIME_TEXT_BYTES];
@@ -527,6 +529,10 @@ static bool prepare_store(struct recover *recover)
     for (uint32_t i = 0; i < recover->sources.count; i++) {
         if (!describe_source(recover, &recover->sources.all[i])) return false;
     }
+
+    /* The directory has told nothing about the size of the other sources. */
+    const char *dir = data_dir_path(recover->dir);
+    if (!check_free(dir, dir, recover->source_bytes_max + NODE_RESERVE_BYTES)) return false;
 
     /* The sources may have named further members, and a member may return at any time. */
     return check_silent(recover) && confirm(recover) && build_store(recover) &&

@@ -225,3 +225,20 @@ def test_the_directory_of_the_package_belongs_to_its_user(site, machines):
     """
     with tempfile.TemporaryDirectory(dir="/tmp") as volume:
         subprocess.run(["unshare", "--mount", "sh", "-exc", script, volume], check=True)
+
+
+@pytest.mark.needs("root", "mount")
+def test_the_space_is_checked_against_the_sources(new_cluster, machines, tmp_path):
+    """The volume has the reserve of 256 MiB, but only half of the source's size besides."""
+    source, node = new_cluster(1).leader(), machines[0]
+    for number in range(8):
+        assert source.put(f"key/{number}", "x" * 2**20).status == 201
+    expect(0, "Saved", [source], "backup", tmp_path / "saved")
+    source.kill()
+
+    os.mkdir(node.dir)
+    mount = 'mount -t tmpfs -o size=260m,mode=700 volume "$0"; exec "$@"'
+    command = ["unshare", "--mount", "sh", "-ec", mount, node.dir, program("trilith"), "recover"]
+    command += ["--without-data", "--no-archive", "--config", node.config, tmp_path / "saved"]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=60)
+    assert done.returncode == 1 and "of free space, and needs 264" in done.stderr, done
