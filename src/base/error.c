@@ -4,6 +4,7 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 
 const char *tl_err_text(enum tl_err err)
 {
@@ -47,7 +48,11 @@ void tl_fault_set(struct tl_fault *fault, const char *file, uint32_t group, uint
     if (fault == NULL) {
         return;
     }
-    (void)snprintf(fault->file, sizeof fault->file, "%s", file);
+    /* The end of a long path is kept, because that names the file. */
+    size_t count = strlen(file);
+    bool is_long = count >= sizeof fault->file;
+    (void)snprintf(fault->file, sizeof fault->file, "%s%s", is_long ? "..." : "",
+                   is_long ? file + count - (sizeof fault->file - sizeof "...") : file);
     fault->group = group;
     fault->index = index;
     fault->is_confined = false;

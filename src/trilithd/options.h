@@ -14,7 +14,7 @@
 #include "trilith/wire/genesis.h"
 
 #define OPTIONS_MESSAGE_BYTES 1024u
-#define OPTIONS_PATH_BYTES 1024u
+#define OPTIONS_PATH_BYTES 4064u /* PATH_MAX, less the space for a name in the directory */
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define OPTIONS_REQUEST_BYTES_DEFAULT (1536u * 1024u)
 #define OPTIONS_ALIASES_MAX 16u

@@ -24,8 +24,7 @@
 #include "trilith/backup/replay.h"
 #include "trilith/base/current_entry.h"
 
-#define EXIT_NOT_OURS 3      /* The same code is used by inspect and trilithd. */
-#define TEMPORARY_BYTES 220u /* short enough for the field `file` of struct tl_fault */
+#define EXIT_NOT_OURS 3 /* The same code is used by inspect and trilithd. */
 #define COPY_DIR_BYTES (PATH_MAX + 16u)
 /* The message about an entry that cannot be applied, with the given placeholders. */
 #define ENTRY_MESSAGE(group, index)                                                       \
@@ -70,11 +69,7 @@ static bool fail_fault(const struct tl_fault *fault)
 static bool make_temporary(struct rescue *rescue)
 {
     const char *base = output_file_temp_dir();
-    if (temporary_folder_create(&rescue->temporary, base)) {
-        if (strlen(rescue->temporary.path) < TEMPORARY_BYTES) return true;
-        temporary_folder_remove(&rescue->temporary);
-        errno = ENAMETOOLONG;
-    }
+    if (temporary_folder_create(&rescue->temporary, base)) return true;
     return report_error("%s: %s; TMPDIR must name a directory for temporary tables", base,
                         strerror(errno));
 }
@@ -161,8 +156,8 @@ static bool handle_failure(struct rescue *rescue, raft_group group, int status)
     }
 
     /* A wrong --stop-before, an unreadable log and a failure in TMPDIR are not defects of this
-     * group, so omitting the group would not help. */
-    bool is_copy = bytes_have_prefix(bytes_of(fault.file), bytes_of(rescue->temporary.path));
+     * group, so omitting the group would not help. A fault has only the end of a long path. */
+    bool is_copy = strstr(fault.file, basename(rescue->temporary.path)) != NULL;
     raft_index index = report->result.applying_index;
     if (report->result.is_past_stop) return fail_fault(&fault);
     rescue->has_damage |= !is_copy && index == 0;

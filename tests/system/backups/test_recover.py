@@ -240,3 +240,14 @@ def test_a_kill_at_any_step_loses_nothing(site, settings, seed):
         assert further_keys(site) == (set() if outcome == "old" else {"archived"})
         [old] = Path(site.node.dir, "recovery").iterdir()
         assert outcome == "old" or contents(old) == contents(site.dir / "original")
+
+
+@pytest.mark.parametrize("length", [166, 350])
+def test_a_directory_with_a_long_path_is_recovered(site, length):
+    path = str(site.dir / f"long{length}")
+    while len(path) < length:
+        path += "/" + "x" * min(200, length - len(path) - 1)
+    shutil.move(site.node.dir, path)
+    recover(site, "--yes", TRILITH_DATA_DIR=path)
+    os.rename(path, site.node.dir)
+    assert further_keys(site) == {"archived"}

@@ -1,5 +1,7 @@
 /* Tests of the formatting of error messages. */
 
+#include <string.h>
+
 #include "tests/lib/unit.h"
 #include "trilith/base/error.h"
 
@@ -16,4 +18,15 @@ Test(error, fault_can_stand_in_quotes)
 Test(error, fault_without_a_destination_is_not_set)
 {
     tl_fault_set(NULL, "file", 0, 0, "reason");
+}
+
+Test(error, a_fault_keeps_the_end_of_a_long_path)
+{
+    char path[1000];
+    memset(path, 'x', sizeof path);
+    memcpy(path + sizeof path - sizeof "/data.mdb", "/data.mdb", sizeof "/data.mdb");
+    struct tl_fault fault;
+    tl_fault_set(&fault, path, 0, 0, "reason");
+    cr_assert_eq(strncmp(fault.file, "...x", 4), 0);
+    cr_assert_str_eq(fault.file + sizeof fault.file - sizeof "/data.mdb", "/data.mdb");
 }
