@@ -54,6 +54,7 @@
 #define WAITED_MS_MIN 400u
 /* Timeout for reading the cluster id of an endpoint that is not in use yet. */
 #define COMPARE_MS_MAX 500u
+#define STOP_CHECK_MS 1000u /* the longest wait for a name without a call of is_stopped */
 #define RENEWAL_MS_MIN 500u /* minimum timeout of one attempt to renew a lease or a lock */
 /* Replaces RENEWAL_MS_MIN if there is only one endpoint, whose node may merely be slow. */
 #define RENEWAL_SINGLE_MS_MIN 1000u
@@ -602,6 +603,18 @@ static enum client_verdict send_to_node(struct trilith_client *client, struct re
     return may_be_executed ? CLIENT_FINAL : CLIENT_NOT_EXECUTED;
 }
 
+/* Waits for an endpoint's name like client_names_await(), but not after the client is stopped. */
+static bool await_endpoint(struct trilith_client *client, uint64_t deadline_ms)
+{
+    for (;;) {
+        uint64_t until_ms = clock_monotonic_ms() + (client_is_stopped(client) ? 0 : STOP_CHECK_MS);
+        if (until_ms > deadline_ms) until_ms = deadline_ms;
+        if (client_names_await(client->names, &client->endpoint, until_ms)) return true;
+        bool has_failed = clock_monotonic_ms() < until_ms;
+        if (has_failed || until_ms == deadline_ms || client_is_stopped(client)) return false;
+    }
+}
+
 static enum client_verdict attempt(struct trilith_client *client, const struct request *whole,
                                    struct trilith_response *response)
 {
@@ -611,7 +624,7 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
     response_begin(response);
 
-    if (!client_names_await(client->names, &client->endpoint, request->deadline_ms)) {
+    if (!await_endpoint(client, request->deadline_ms)) {
         (void)snprintf(response->message, sizeof response->message, "%s: cannot resolve the name",
                        client->endpoints[client->endpoint]);
         return CLIENT_NOT_EXECUTED;
@@ -1063,7 +1076,7 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
     /* The time of this lookup does not count toward the request's timeout. */
     if (client->lookup_s > 0) {
         uint64_t until_ms = clock_monotonic_ms() + (uint64_t)client->lookup_s * 1000u;
-        (void)client_names_await(client->names, &client->endpoint, until_ms);
+        (void)await_endpoint(client, until_ms);
     }
     request->begin_ms = clock_monotonic_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;

@@ -47,6 +47,7 @@ static void on_signal(int number)
 {
     (void)number;
     is_interrupted = 1;
+    cli_limit_requests();
 }
 
 /* Sets the handler of the ending signals. A signal that is ignored, as under nohup, stays so. */

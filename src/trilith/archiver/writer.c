@@ -84,6 +84,7 @@ static uint64_t claim_ms(const struct writer *writer)
 void writer_close(struct writer *writer)
 {
     /* After a failure, the claim expires. */
+    cli_begin_cleanup();
     if (writer->cluster_id[0] != '\0') (void)writer_post(writer, "release", describe_claim(writer));
     trilith_response_clear(&writer->response);
     catalog_close(&writer->catalog);

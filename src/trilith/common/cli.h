@@ -266,6 +266,14 @@ void cli_postpone_signals(void);
 bool cli_is_interrupted(void);
 /* Restores the previous handlers, and raises the postponed signal, if there is any. */
 void cli_raise_postponed(void);
+/* Makes all clients of cli_connect() give up shortly, so that no node can delay the end of the
+ * process. The handler of an ending signal calls this function. */
+void cli_limit_requests(void);
+/* Gives the requests that release something on the nodes a time of their own after such a signal.
+ * Only the first call after the signal has an effect. */
+void cli_begin_cleanup(void);
+/* Returns whether the time for requests has ended. Any thread may call this function. */
+bool cli_is_past_limit(void *context);
 /* Makes new files private, and disables core dumps. Called before a private key is read. */
 void cli_protect_process(void);
 /* Checks that no file system which /etc/fstab lists for the path or its parents is missing. The

@@ -29,6 +29,7 @@ struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
     struct trilith_client *client = trilith_client_create(endpoints, timeout_ms);
     if (client == NULL) return NULL;
     trilith_client_set_routing(client, !cli->is_unrouted);
+    trilith_client_set_stop(client, cli_is_past_limit, NULL);
     if (trilith_client_set_credentials(client, cli->credentials)) return client;
     trilith_client_destroy(client);
     return NULL;

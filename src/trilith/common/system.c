@@ -17,10 +17,17 @@
 #include "cli.h"
 #include "report.h"
 #include "trilith/base/buf.h"
+#include "trilith/base/clock.h"
+
+/* The time after a signal in which a request may still complete. Its response may name a snapshot
+ * or a claim that has to be released. */
+#define GRACE_MS 500u
+#define CLEANUP_MS 2000u
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
 static atomic_int caught_signal;
+static _Atomic uint64_t limit_ms; /* when all requests end; 0 before a signal */
 
 static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *place)
 {
@@ -102,6 +109,25 @@ void cli_find_server(char *out_path)
     if (!cli_find_beside_program(name, out_path)) memcpy(out_path, name, sizeof name);
 }
 
+void cli_limit_requests(void)
+{
+    if (limit_ms == 0) limit_ms = clock_monotonic_ms() + GRACE_MS;
+}
+
+void cli_begin_cleanup(void)
+{
+    static bool has_begun;
+    if (limit_ms == 0 || has_begun) return;
+    has_begun = true;
+    limit_ms = clock_monotonic_ms() + CLEANUP_MS;
+}
+
+bool cli_is_past_limit(void *context)
+{
+    (void)context;
+    return limit_ms != 0 && clock_monotonic_ms() >= limit_ms;
+}
+
 static void restore_handlers(void)
 {
     for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
@@ -109,10 +135,22 @@ static void restore_handlers(void)
     }
 }
 
+static void on_alarm(int number)
+{
+    (void)number;
+    (void)alarm(1);
+}
+
 static void on_signal(int number)
 {
     caught_signal = number;
+    cli_limit_requests();
     restore_handlers();
+
+    /* A signal only shortens a write that has moved some bytes, and stdio then blocks with the
+     * rest. Further signals interrupt that write, and any other call that begins too late. */
+    (void)sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_alarm}, NULL);
+    (void)alarm(1);
 }
 
 /* The handlers have no SA_RESTART, so that a signal also interrupts a write that is blocked on a

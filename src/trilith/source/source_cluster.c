@@ -32,9 +32,10 @@
 #define REQUEST_TIMEOUT_SHARE 3u
 #define ELECTION_WAIT_MS 5000u /* the time for a group to regain its quorum before it is omitted */
 #define QUICK_FAILURE_MS 1000u
-#define REPEATS_MAX 2u  /* the retries of a request after a lost connection */
-#define RENEWALS_MAX 8u /* the failed snapshots of a group that may extend its deadline */
-#define RENEW_MS 10000u /* far below the minute after which an unused snapshot expires */
+#define REPEATS_MAX 2u   /* the retries of a request after a lost connection */
+#define RENEWALS_MAX 8u  /* the failed snapshots of a group that may extend its deadline */
+#define RENEW_MS 10000u  /* far below the minute after which an unused snapshot expires */
+#define EXPIRY_MS 60000u /* that minute */
 /* The longest total wait for the pauses between checkpoints, which --timeout does not cover. */
 #define PAUSES_MS_MAX 120000u
 #define PAUSE_POLL_MS 500u
@@ -89,6 +90,7 @@ struct fetch {
     uint64_t progress_ms;     /* when the current attempt last made progress, or 0 */
     bool is_denied;           /* true if a node has refused the token */
     bool is_busy;             /* true if the last failed request was refused as `busy` */
+    bool has_found_full;      /* true if a node has had no place for another snapshot */
     bool lacks_checkpoint;    /* true if the current attempt has requested its checkpoint in vain */
     atomic_bool is_abandoned; /* true once the current attempt has ended */
     char error[1024];
@@ -119,6 +121,7 @@ static void record_failure(struct fetch *fetch, const struct provider *provider,
                            const struct trilith_response *response)
 {
     fetch->is_busy = strcmp(response->code, "busy") == 0;
+    fetch->has_found_full |= strcmp(response->code, "overloaded") == 0;
     if ((fetch->is_busy || strcmp(response->code, "no_group") == 0) && fetch->error[0] != '\0')
         return;
     fetch->is_denied |= response->http_status == 401 || response->http_status == 403;
@@ -141,6 +144,8 @@ static bool request(struct provider *provider, const char *method, const char *p
         trilith_request(provider->client, method, path, json, json != NULL ? strlen(json) : 0,
                         cli_json_headers, false, out_response);
     if (out_response->http_status == 0) provider->is_checked = false;
+    /* A request that a signal has ended does not show whether the node responds. */
+    if (cli_is_past_limit(NULL)) return status == TRILITH_OK;
     provider->is_silent =
         out_response->http_status == 0 && clock_monotonic_ms() - begun_ms >= QUICK_FAILURE_MS;
     return status == TRILITH_OK;
@@ -263,6 +268,7 @@ static void notify(const struct held *held, const char *method)
  * after a minute. */
 static void release(struct held *held)
 {
+    cli_begin_cleanup();
     if (held->provider != NULL && !held->provider->is_silent) notify(held, "DELETE");
     held->provider = NULL;
 }
@@ -631,6 +637,7 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
     fetch->group = group;
     fetch->written_count = 0;
     fetch->error[0] = '\0';
+    fetch->has_found_full = false;
     for (size_t i = 0; i < fetch->providers_count; i++) fetch->providers[i].failures_count = 0;
 
     /* A snapshot that was requested early is not used if its node has stopped responding since. */
@@ -667,7 +674,10 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
             deadline_ms += spent_ms;
         }
 
-        if (outcome == OUTCOME_BROKEN || clock_monotonic_ms() >= deadline_ms) {
+        /* The snapshots of killed backups keep their places until they expire. The default
+         * timeout alone would end before that. */
+        uint64_t expiry_ms = fetch->has_found_full && !fetch->cli->has_timeout ? EXPIRY_MS : 0;
+        if (outcome == OUTCOME_BROKEN || clock_monotonic_ms() >= deadline_ms + expiry_ms) {
             return report_group(fetch, outcome);
         }
     }

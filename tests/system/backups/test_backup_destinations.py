@@ -1,7 +1,6 @@
 """Tests the archive at destinations that are full, refuse operations, or have misleading files."""
 
 import shutil
-import subprocess
 import time
 
 import pytest
@@ -13,13 +12,13 @@ from lib.backup_site import (
     WRITE_ONCE,
     Site,
     finish,
+    preloading,
     replaced,
     unchanged,
     with_manifests,
 )
 from lib.backups import read, rows_of_export
 from lib.cluster import wait_for
-from lib.shim import ALLOW_PRELOAD
 
 pytestmark = [
     pytest.mark.needs("age", "cc", "openssl", "promtool", "rclone", "zstd"),
@@ -40,15 +39,6 @@ NO_FOLDER_FLUSHES = """int fsync(int fd) {
 @pytest.fixture
 def site(new_cluster):
     return Site(new_cluster(1, secured=True))
-
-
-def preloading(site, function):
-    """Returns an environment in which the function replaces that of the C library."""
-    library = site.dir / "fault.so"
-    headers = "".join(f"#include <{name}.h>\n" for name in ("errno", "fcntl", "string", "unistd"))
-    command = ["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"]
-    subprocess.run(command, input=headers + function, text=True, check=True)
-    return {"LD_PRELOAD": library, **ALLOW_PRELOAD}
 
 
 def listed_names(site):

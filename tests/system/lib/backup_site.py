@@ -13,7 +13,7 @@ from subprocess import PIPE
 
 from lib.backups import read
 from lib.cluster import BUILD, Cluster, run_trilith, wait_for
-from lib.shim import Clock
+from lib.shim import ALLOW_PRELOAD, Clock
 
 TIMEOUT = 180
 KEEP_NOTHING = {f"BACKUP_KEEP_{period}": "0" for period in ("HOURLY", "DAILY", "WEEKLY")}
@@ -40,6 +40,15 @@ def finish(process, code=0, message=""):
     )
     assert b"hunter2" not in errors, errors
     return output
+
+
+def preloading(site, function):
+    """Returns an environment in which the function replaces that of the C library."""
+    library = site.dir / "fault.so"
+    headers = "".join(f"#include <{name}.h>\n" for name in ("errno", "fcntl", "string", "unistd"))
+    command = ["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"]
+    subprocess.run(command, input=headers + function, text=True, check=True)
+    return {"LD_PRELOAD": library, **ALLOW_PRELOAD}
 
 
 def manifest_of(path):

@@ -98,7 +98,8 @@ class Proxy:
     """A proxy in front of a node that injects one fault. Before it forwards the first request whose
     path matches, it calls `action`. If that returns "drop", the response is lost; if it returns
     "flip", a bit of the response is changed; if it returns "plain", the request loses its
-    checkpoint; and if it returns "later", it is called again for the next such request."""
+    checkpoint; if it returns "hang", no response comes until the client leaves; and if it returns
+    "later", it is called again for the next such request."""
 
     def __init__(self, node, pattern, action):
         proxy, lock = self, threading.Lock()
@@ -122,7 +123,9 @@ class Proxy:
                         {"Content-Type": self.headers["Content-Type"]},
                         30,
                     )
-                    if effect != "drop":
+                    if effect == "hang":
+                        self.rfile.read()
+                    elif effect != "drop":
                         self.send_response(response.status)
                         self.send_header("Trilith-Node", response.headers["Trilith-Node"])
                         self.send_header("Content-Length", str(len(response.body)))
