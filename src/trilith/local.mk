@@ -35,6 +35,7 @@ libcli_a_SOURCES += src/trilith/archive/archive.c src/trilith/archive/archive.h 
     src/trilith/archive/checksum.h src/trilith/archive/destination.c src/trilith/archive/destination.h \
     src/trilith/archive/directory.c src/trilith/archive/download.c src/trilith/archive/list.c \
     src/trilith/archive/pipeline.c src/trilith/archive/pipeline.h src/trilith/archive/reader.c \
+    src/trilith/archive/rclone_config.c src/trilith/archive/rclone_config.h \
     src/trilith/archive/reader.h src/trilith/archive/settings.c src/trilith/archive/settings.h
 libcli_a_SOURCES += src/trilith/source/backup_output.c src/trilith/source/backup_output.h \
     src/trilith/source/backup_report.c src/trilith/source/backup_spool.c src/trilith/source/etcd_client.c \

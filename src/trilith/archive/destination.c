@@ -1,6 +1,8 @@
 /* destination.c - see destination.h.
  *
- * Without --no-traverse, rclone would list a whole folder to find one file.
+ * Without --no-traverse, rclone would list a whole folder to find one file. Without
+ * --ignore-checksum, it would hash a file after its transfer, which shows no progress and may take
+ * longer than a stall. The callers check the SHA-256 of each file themselves.
  */
 
 #include "destination.h"
@@ -17,15 +19,22 @@
 #define RCLONE_NO_FOLDER 3              /* an exit code of rclone */
 #define WATCH_PAUSE_MS 50u
 
-void destination_init(struct destination *out_destination, const struct settings *settings)
+void destination_init(struct destination *out_destination, const struct settings *settings,
+                      const char *temp_dir)
 {
     const char *text = settings->destination;
     *out_destination = (struct destination){.is_remote = text[0] != '/',
+                                            .rclone_config = rclone_config_create(temp_dir),
                                             .supervisor.stall_ms = 1000u * settings->stall_s};
     char last = text[strlen(text) - 1];
     bool has_separator = last == '/' || (last == ':' && out_destination->is_remote);
     (void)snprintf(out_destination->base, sizeof out_destination->base, "%s%s", text,
                    has_separator ? "" : "/");
+}
+
+void destination_deinit(struct destination *destination)
+{
+    rclone_config_destroy(TL_TAKE(&destination->rclone_config));
 }
 
 static const char *locate(struct destination *destination, const char *path)
@@ -39,7 +48,9 @@ static const char *locate(struct destination *destination, const char *path)
 static struct stage choose(struct destination *destination, int (*run)(void *context),
                            struct stage remote)
 {
-    return destination->is_remote ? remote : (struct stage){.run = run, .context = destination};
+    if (!destination->is_remote) return (struct stage){.run = run, .context = destination};
+    remote.variables = rclone_config_prepare(destination->rclone_config);
+    return remote;
 }
 
 static int run_short(struct destination *destination, struct pipeline *pipeline, const char *what,
@@ -104,7 +115,8 @@ struct stage destination_reader(struct destination *destination, const char *pat
 
 struct stage destination_writer(struct destination *destination, const char *path)
 {
-    const struct stage remote = {.words = {"rclone", "rcat", locate(destination, path)}};
+    const struct stage remote = {
+        .words = {"rclone", "rcat", "--ignore-checksum", locate(destination, path)}};
     return choose(destination, directory_write, remote);
 }
 
@@ -133,8 +145,8 @@ static int remote_fetch(void *context)
 {
     const struct destination *destination = context;
     struct pipeline pipeline = {
-        {{.words = {"rclone", "copy", "--files-from-raw", "-", "--no-traverse", "--transfers", "16",
-                    destination->base, destination->local_dir}}},
+        {{.words = {"rclone", "copy", "--files-from-raw", "-", "--no-traverse", "--ignore-checksum",
+                    "--transfers", "16", destination->base, destination->local_dir}}},
         .count = 1};
     pipeline_start(&pipeline, STDIN_FILENO, -1);
     while (!pipeline_has_ended(&pipeline)) {

@@ -10,6 +10,7 @@
 #define TRILITH_DESTINATION_H
 
 #include "pipeline.h"
+#include "rclone_config.h"
 #include "settings.h"
 
 #define DESTINATION_BYTES (SCHEDULE_NAME_BYTES_MAX + 2u)
@@ -18,12 +19,16 @@ struct destination {
     char base[DESTINATION_BYTES]; /* the prefix of all locations */
     bool is_remote;
     struct supervisor supervisor;
+    struct rclone_config *rclone_config; /* owned, and shared with copies of this struct */
     /* These fields are private, and are the arguments of the current operation. */
     char location[DESTINATION_BYTES + FILE_PATH_BYTES + sizeof MANIFEST_SUFFIX];
     const char *local_dir;
 };
 
-void destination_init(struct destination *out_destination, const struct settings *settings);
+/* The borrowed `temp_dir` is the place for the copy of rclone's configuration. */
+void destination_init(struct destination *out_destination, const struct settings *settings,
+                      const char *temp_dir);
+void destination_deinit(struct destination *destination);
 
 /* Fails if a directory does not exist, or if its files would not reach the intended disk. Listings
  * and writes include this check. */

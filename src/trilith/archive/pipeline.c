@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <poll.h>
 #include <signal.h>
+#include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
@@ -170,6 +171,9 @@ static int run_stage(const struct stage *stage, int input, int output)
         if (!is_inherited[fd]) (void)close(fd);
     }
     closefrom(INHERITED_FDS_MAX);
+    for (size_t i = 0; stage->variables != NULL && stage->variables[i] != NULL; i++) {
+        if (putenv(stage->variables[i]) != 0) return NOT_STARTED;
+    }
 
     if (stage->run != NULL) {
         int code = stage->run(stage->context);

@@ -25,6 +25,7 @@ struct stage {
     const char *words[STAGE_WORDS_MAX]; /* the program and its arguments, followed by NULL */
     int (*run)(void *context);
     void *context;
+    char *const *variables; /* additions to the environment, followed by NULL; may be NULL */
 };
 
 /* All zeros is an empty pipeline. */

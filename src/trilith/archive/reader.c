@@ -249,17 +249,18 @@ static int run_task(void *context)
     plan_clear(&reader->plan);
     catalog_close(&reader->catalog);
     free(reader->histories);
+    destination_deinit(&reader->destination);
     return cli_flush(code);
 }
 
 int reader_run(struct archive_reader *reader, bool (*run)(struct archive_reader *reader),
                int output)
 {
-    struct temporary_folder folder;
+    struct temporary_folder folder = {.path = ""};
     const struct settings *settings = reader->cli->settings;
     reader->options = &reader->cli->options->archive;
     reader->dir = folder.path;
-    destination_init(&reader->destination, settings);
+    destination_init(&reader->destination, settings, reader->dir);
     reader->source = (struct catalog_source){list_folder, read_manifest, reader, &settings->keys};
 
     pipeline_catch_signals();
@@ -275,6 +276,7 @@ int reader_run(struct archive_reader *reader, bool (*run)(struct archive_reader 
         (void)report_error("no directory can be created in %s (--temp-dir or TMPDIR): %s",
                            output_file_temp_dir(), strerror(errno));
     }
+    destination_deinit(&reader->destination);
     reader->dir = NULL;
     pipeline_release_signals();
 

@@ -68,8 +68,7 @@ static bool matches(const char *text, const char *pattern)
 
 /* ---- files ---- */
 
-/* Reads a regular file into an empty text. The hash is zeros if that fails. */
-static bool read_file(const char *path, struct strbuf *out_content, struct hash128 *out_hash)
+bool settings_read_file(const char *path, struct strbuf *out_content, struct hash128 *out_hash)
 {
     *out_hash = (struct hash128){.low = 0};
     struct stat status;
@@ -86,7 +85,7 @@ static bool watch_file(struct settings *settings, const char *path, struct strbu
 {
     TL_ASSERT(settings->files_count < SETTINGS_FILES_MAX);
     settings->files[settings->files_count].path = path;
-    return read_file(path, out_content, &settings->files[settings->files_count++].hash);
+    return settings_read_file(path, out_content, &settings->files[settings->files_count++].hash);
 }
 
 bool settings_have_changed(const struct settings *settings)
@@ -94,7 +93,7 @@ bool settings_have_changed(const struct settings *settings)
     for (uint32_t i = 0; i < settings->files_count; i++) {
         struct strbuf content = {.count = 0};
         struct hash128 hash;
-        (void)read_file(settings->files[i].path, &content, &hash);
+        (void)settings_read_file(settings->files[i].path, &content, &hash);
         strbuf_clear(&content);
         if (!hash_equal(hash, settings->files[i].hash)) return true;
     }
@@ -178,6 +177,12 @@ static bool export_file(struct settings *settings, const char *given_path)
     if (settings->has_rclone_file) export(settings, "RCLONE_CONFIG", RCLONE_PATH);
     /* An S3 object has at most 10,000 parts, so rclone's default would limit a stream to 48 GiB. */
     export(settings, "RCLONE_S3_CHUNK_SIZE", "32M");
+    /* Oracle's storage has the same limit, and Azure's 50,000 blocks would end at 195 GiB. With
+     * four parts at a time, as for S3, the larger parts fit into memory. */
+    export(settings, "RCLONE_OOS_CHUNK_SIZE", "32M");
+    export(settings, "RCLONE_OOS_UPLOAD_CONCURRENCY", "4");
+    export(settings, "RCLONE_AZUREBLOB_CHUNK_SIZE", "32M");
+    export(settings, "RCLONE_AZUREBLOB_UPLOAD_CONCURRENCY", "4");
     /* For some backends, rclone would otherwise rename each file after its upload. */
     export(settings, "RCLONE_INPLACE", "true");
 

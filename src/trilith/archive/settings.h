@@ -53,5 +53,7 @@ bool settings_read(struct settings *out_settings, const char *path, bool is_writ
 /* Returns whether a file that settings_read() has tried to read is different now. */
 bool settings_have_changed(const struct settings *settings);
 void settings_clear(struct settings *settings);
+/* Reads a regular file into an empty text. The hash is zeros if that fails. */
+bool settings_read_file(const char *path, struct strbuf *out_content, struct hash128 *out_hash);
 
 #endif

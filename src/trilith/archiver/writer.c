@@ -7,6 +7,7 @@
 #include <sys/random.h>
 #include <sys/utsname.h>
 
+#include "../common/output_file.h"
 #include "../common/report.h"
 
 #define BACKUP_CLAIM_S 60u
@@ -53,7 +54,7 @@ bool writer_open(struct writer *out_writer, const struct cli *command, bool is_a
     const struct settings *settings = command->settings;
     *writer = (struct writer){
         .settings = settings, .is_archiver = is_archiver, .source.cli = &writer->cli};
-    destination_init(&writer->destination, settings);
+    destination_init(&writer->destination, settings, output_file_temp_dir());
     writer->destination.supervisor.on_tick = on_tick;
     writer->destination.supervisor.context = writer;
 
@@ -88,6 +89,7 @@ void writer_close(struct writer *writer)
     if (writer->cluster_id[0] != '\0') (void)writer_post(writer, "release", describe_claim(writer));
     trilith_response_clear(&writer->response);
     catalog_close(&writer->catalog);
+    destination_deinit(&writer->destination);
     log_source_deinit(&writer->source);
     cli_close(&writer->cli);
 }

@@ -10,11 +10,13 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/random.h>
 #include <sys/stat.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "cli.h"
@@ -177,6 +179,36 @@ bool temporary_folder_create(struct temporary_folder *out_folder, const char *di
     }
     temporary_file_close(&out_folder->lock);
     return false;
+}
+
+/* Waits until the run has released its lock, and removes what it has left. */
+_Noreturn static void guard(const char *lock_path)
+{
+    sigset_t signals;
+    (void)sigfillset(&signals);
+    (void)sigprocmask(SIG_BLOCK, &signals, NULL);
+    closefrom(0); /* An inherited descriptor would keep the lock, or the run's pipes. */
+    int fd = open(lock_path, O_RDWR | O_NOFOLLOW);
+    if (fd >= 0 && flock(fd, LOCK_EX) == 0 && close(fd) == 0) maybe_remove(lock_path);
+    _exit(0);
+}
+
+bool temporary_folder_guard(const struct temporary_folder *folder)
+{
+    /* The guard is an orphan in its own session, so a signal for the run's group misses it. */
+    pid_t child = fork();
+    if (child == 0) {
+        (void)setsid();
+        pid_t orphan = fork();
+        if (orphan == 0) guard(folder->lock.path);
+        _exit(orphan > 0 ? 0 : errno);
+    }
+    if (child < 0) return false;
+
+    int status = 0;
+    while (waitpid(child, &status, 0) < 0 && errno == EINTR) continue;
+    errno = WEXITSTATUS(status);
+    return status == 0;
 }
 
 void temporary_folder_remove(struct temporary_folder *folder)

@@ -37,6 +37,8 @@ struct temporary_folder {
 
 /* Creates a folder of mode 0700 in a directory. After a success, the caller removes the folder. */
 bool temporary_folder_create(struct temporary_folder *out_folder, const char *dir);
+/* Starts a process that removes the folder as soon as this run has ended, even by SIGKILL. */
+bool temporary_folder_guard(const struct temporary_folder *folder);
 /* Removes the folder with its contents, and reports a failure. */
 void temporary_folder_remove(struct temporary_folder *folder);
 
