@@ -14,6 +14,7 @@
 #include "writer.h"
 
 #define DISCARD_STALL_MS 10000u
+#define DISCARD_ENDING_MS 5000u /* the time after a signal; half of what `docker stop` allows */
 
 /* The memory that an upload shares with its stages. */
 struct findings {
@@ -155,12 +156,24 @@ static void choose_path(const struct writer *writer, struct upload *upload)
     (void)snprintf(upload->path, sizeof upload->path, "%s%s%s", writer->catalog.folder, day, name);
 }
 
+/* Ends a discard that is still running long after a signal. The context is its deadline, or 0. */
+static bool on_discard_tick(void *context)
+{
+    uint64_t *deadline_ms = context;
+    if (!pipeline_is_interrupted()) return true;
+    if (*deadline_ms == 0) *deadline_ms = clock_monotonic_ms() + DISCARD_ENDING_MS;
+    return clock_monotonic_ms() < *deadline_ms ||
+           report_error("the incomplete file is left for the next run to delete");
+}
+
 static void discard(const struct writer *writer, const struct upload *upload)
 {
     if (writer->settings->is_append_only) return;
     /* This also runs after a signal or the loss of the claim. The next run removes what remains. */
     struct destination destination = writer->destination;
-    destination.supervisor = (struct supervisor){.stall_ms = DISCARD_STALL_MS};
+    uint64_t deadline_ms = 0;
+    destination.supervisor = (struct supervisor){
+        .stall_ms = DISCARD_STALL_MS, .on_tick = on_discard_tick, .context = &deadline_ms};
     struct strbuf paths = {.count = 0};
     strbuf_printf(&paths, "%s" MANIFEST_SUFFIX "\n%s\n", upload->path, upload->path);
     (void)destination_remove(&destination, strbuf_bytes(&paths));

@@ -12,7 +12,7 @@ import threading
 
 import pytest
 
-from lib.backup_site import preloading
+from lib.backup_site import BACKUP_UPLOAD, WAIT, preloading
 from lib.backups import CHUNK, Proxy, command, expect, filled_cluster
 from lib.cluster import wait_for
 from lib.log_archive import new_site
@@ -66,6 +66,19 @@ def test_a_signal_ends_the_wait_for_a_name_server(site, verb):
     settings = {"TRILITH_ENDPOINTS": "https://node.invalid:1", **preloading(site, HUNG_LOOKUP)}
     with terminated(site.start(*VERBS[verb], *PATIENT, **settings)):
         wait_for((site.dir / "looking").exists, 30, "the lookup")
+
+
+@pytest.mark.needs("rclone")
+def test_a_signal_ends_the_wait_for_a_silent_remote(site):
+    """The deletion of the incomplete file hangs like its upload."""
+    faults = [
+        ("rclone", BACKUP_UPLOAD, WAIT),
+        ("rclone", "delete*", "[ -e paused ] && sleep 60; real"),
+    ]
+    with terminated(site.start("archive", "run", "--force", faults=faults, **site.remote)):
+        wait_for((site.dir / "paused").exists, 30, "the upload")
+    site.schedule("claim", "next")
+    site.schedule("release", "next")
 
 
 def unread_bytes(pipe):
