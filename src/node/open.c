@@ -115,7 +115,7 @@ static enum tl_err open_stores(struct node *node, raft_index out_stopped[NODE_GR
     node->self = store_id_raft(&node->store.id);
     /* data_dir_sub() flushes the directory, so the deleted file cannot return after a crash. */
     data_dir_take_stopped(node->store.data_dir, out_stopped, NODE_GROUPS_MAX);
-    char dir[512];
+    char dir[PATH_MAX];
     err = data_dir_sub(node->store.data_dir, "log", dir, sizeof dir, out_fault);
     if (err != TL_OK) return err;
 

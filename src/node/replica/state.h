@@ -3,6 +3,8 @@
 #ifndef TL_NODE_REPLICA_STATE_H
 #define TL_NODE_REPLICA_STATE_H
 
+#include <limits.h>
+
 #include "../rules/flush_costs.h"
 #include "trilith/node/admin.h"
 #include "trilith/store/view.h"
@@ -21,7 +23,7 @@ struct group_replica {
 struct group_storage {
     /* the last <number> used in the name kv.<group>.<number> of an LMDB table's directory */
     uint64_t table_number;
-    char table_dir[512];
+    char table_dir[PATH_MAX];
     struct table *table;
     struct views *views;
     struct kv_table *kv;

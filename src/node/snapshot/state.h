@@ -3,6 +3,8 @@
 #ifndef TL_NODE_SNAPSHOT_STATE_H
 #define TL_NODE_SNAPSHOT_STATE_H
 
+#include <limits.h>
+
 #include "../rules/send_rate.h"
 #include "trilith/node/admin.h"
 #include "trilith/store/file_check.h"
@@ -103,7 +105,7 @@ struct node_snapshot_job {
     size_t map_headroom_bytes;
     /* The path of the data directory if the job takes a snapshot; otherwise the path of the table's
      * directory, which a SNAPSHOT_JOB_STAGE fills in. */
-    char dir[512];
+    char dir[PATH_MAX];
 };
 
 enum sending_state {

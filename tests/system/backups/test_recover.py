@@ -242,7 +242,7 @@ def test_a_kill_at_any_step_loses_nothing(site, settings, seed):
         assert outcome == "old" or contents(old) == contents(site.dir / "original")
 
 
-@pytest.mark.parametrize("length", [166, 350])
+@pytest.mark.parametrize("length", [166, 1000, 3900])
 def test_a_directory_with_a_long_path_is_recovered(site, length):
     path = str(site.dir / f"long{length}")
     while len(path) < length:
