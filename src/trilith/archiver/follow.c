@@ -11,7 +11,6 @@
 
 #include <inttypes.h>
 #include <jansson.h>
-#include <sys/wait.h>
 
 #include "../common/report.h"
 #include "trilith/wire/command.h"
@@ -612,9 +611,7 @@ int cli_archive_follow(struct cli *cli)
 
     bool is_valid = true;
     while (!pipeline_is_interrupted() && (settings->is_continuous || !is_valid)) {
-        /* As process 1 of a container, the archiver inherits the children of stopped stages. */
         (void)collect_backup(&service);
-        while (service.backup.count == 0 && waitpid(-1, NULL, WNOHANG) > 0) continue;
 
         /* The longer pause after a tenure lets a machine without the problem take over. */
         bool has_archived = is_valid && try_claim(&service);
