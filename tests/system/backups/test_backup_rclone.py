@@ -108,7 +108,7 @@ def test_an_archiver_uses_a_changed_configuration(site):
     assert "Failed" not in (site.dir / "saves").read_text()
 
 
-@needs_mounts
+@pytest.mark.needs("root", "mount", "disk")
 def test_the_copy_needs_no_temporary_directory(site):
     mounts = f"{READ_ONLY_FOLDER}; mount --bind -o ro temp temp; mount -t tmpfs shm /dev/shm"
     faults = [("rclone", BACKUP_UPLOAD, f"{SAVE}; real")]

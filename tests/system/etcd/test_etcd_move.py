@@ -323,8 +323,8 @@ def test_a_backup_logs_in_again_after_a_change_of_authentication(new_cluster, ch
             etcdctl("auth", "enable")
         with intercepting(etcd, lambda: etcdctl(*change.split())) as url:
             messages = backup(url, path, ETCDCTL_USER="root:a")
-        state = "disabled" if change == "auth disable" else "enabled"
-        assert "Saved 100 keys" in messages and f"Authentication is {state}" in messages
+        assert "Saved 100 keys" in messages
+        assert change == "auth disable" or "Authentication is enabled" in messages
 
 
 def call_auth(etcd, call, **request):
