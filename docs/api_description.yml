@@ -328,6 +328,8 @@ paths:
           description: |
             A stream with one line for each revision; the schema describes one line. An error ends the stream with
             a line in the form of Error. With Accept: text/event-stream, each line is the data of a server-sent event.
+            A request that also has Cache-Control: no-cache, as that of an EventSource does, gets 200 instead of 429
+            or 5xx, and a stream that has only the error as a comment.
           headers:
             Trilith-Progress-Interval: {description: The seconds after which the idle watch gets a line, schema: {type: integer}}
             X-Accel-Buffering: {description: Asks a proxy not to buffer the stream, schema: {type: string, enum: ['no']}}

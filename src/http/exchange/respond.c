@@ -338,9 +338,40 @@ void failure_add(struct text *text, const struct failure *failure, struct bytes 
     text_add_string(text, "}}");
 }
 
+/* Returns whether an EventSource has asked for a watch. The HTML standard makes an EventSource
+ * bypass caches, which distinguishes it from programs that only prefer its format. */
+static bool is_from_event_source(const struct exchange *exchange)
+{
+    if (exchange->family != FAMILY_WATCH || exchange->method != METHOD_GET) return false;
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "cache-control") && text_is(text_trim(field->value), "no-cache"))
+            return exchange_accepts(exchange, "text/event-stream");
+    }
+    return false;
+}
+
+/* Responds with a stream that ends at once, because an EventSource reconnects only after the status
+ * 200. The error is a comment without a blank line, which dispatches no event, and so leaves the
+ * last event's id alone. */
+static void respond_reconnect(struct exchange *exchange, const struct failure *failure,
+                              struct bytes more)
+{
+    struct text text = text_make(exchange->pool, FAILURE_BODY_BYTES);
+    text_add_string(&text, ": ");
+    failure_add(&text, failure, more);
+    text_end_line(&text);
+    respond_count_error(exchange, failure->status);
+    respond(exchange, 200, bytes_of("text/event-stream"), text_bytes(&text));
+}
+
 static void respond_failure_and(struct exchange *exchange, const struct failure *failure,
                                 struct bytes more)
 {
+    if ((failure->status == 429 || failure->status >= 500) && is_from_event_source(exchange)) {
+        respond_reconnect(exchange, failure, more);
+        return;
+    }
     if (exchange->respond_failure != NULL) {
         exchange->respond_failure(exchange, failure);
         return;

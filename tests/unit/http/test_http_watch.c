@@ -91,6 +91,26 @@ static void expect_sharded(const struct response *response, const char *reason)
     cr_assert_not_null(strstr(body_of(response), reason), "%s", body_of(response));
 }
 
+Test(http_watch, only_an_event_source_gets_a_passing_error_as_a_stream)
+{
+    const char *browser = "Accept: text/event-stream\r\nCache-Control: no-cache\r\n";
+    fake.fetch_errs[NODE_DATA_GROUP] = TL_ERR_NO_QUORUM;
+    struct response *response = request("GET", "/v1/watch", browser, NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(header(response, "Content-Type"), "text/event-stream");
+    cr_assert_eq(strstr(body_of(response), ": {\"error\":{\"code\":\"no_quorum\""),
+                 body_of(response));
+    cr_assert_null(strstr(body_of(response), "\n\n"));
+
+    const char *const others[] = {"", "Accept: text/event-stream\r\n",
+                                  "Cache-Control: no-cache\r\n"};
+    for (size_t i = 0; i < TL_COUNT_OF(others); i++)
+        expect_failure(request("GET", "/v1/watch", others[i], NULL), 503, "no_quorum");
+    expect_failure(request("GET", "/v1/watch?since=x", browser, NULL), 400, "bad_request");
+    fake.read_err = TL_ERR_NO_QUORUM;
+    expect_failure(request("GET", "/v1/kv/k", browser, NULL), 503, "no_quorum");
+}
+
 Test(http_watch, a_lease_with_shards_needs_a_tag_and_keys_of_its_tablet)
 {
     fake_shard();
