@@ -106,7 +106,9 @@ bool key_value_store_parse_body(struct exchange *exchange, struct body_field *fi
         return false;
     }
     if (!json_is_valid_envelope(body) || !is_object(body)) {
-        key_value_store_refuse(exchange, 400, "Body is not valid JSON");
+        bool is_deep = json_is_too_deep(body, JSON_DEPTH_MAX + 1);
+        key_value_store_refuse(exchange, 400,
+                               is_deep ? "Value " JSON_TOO_DEEP : "Body is not valid JSON");
         return false;
     }
     read_fields(body, fields, fields_count);

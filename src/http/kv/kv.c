@@ -199,10 +199,12 @@ static bool set_value(struct exchange *exchange, struct command *command)
     bool is_append = command->type == COMMAND_APPEND;
     command->value_is_json =
         is_append ? json_is_valid_element(command->value) : json_is_valid(command->value);
-    if (!command->value_is_json) {
-        respond_refusal(exchange, is_append ? REFUSAL_JSON_ELEMENT : REFUSAL_JSON);
-    }
-    return command->value_is_json;
+    if (command->value_is_json) return true;
+
+    enum refusal refusal = is_append ? REFUSAL_JSON_ELEMENT : REFUSAL_JSON;
+    if (!is_append && json_is_too_deep(command->value, JSON_DEPTH_MAX)) refusal = REFUSAL_JSON_DEEP;
+    respond_refusal(exchange, refusal);
+    return false;
 }
 
 static void serve_key_put(struct exchange *exchange)

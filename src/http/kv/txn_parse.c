@@ -257,7 +257,9 @@ static bool parse_content_type(struct parse *parse, const struct object *object,
     op->value_is_json = json_is_valid(op->value);
     return op->value_is_json ||
            refuse_as(parse, 400, "invalid_json",
-                     "content_type is application/json, but the value is not valid JSON");
+                     json_is_too_deep(op->value, JSON_DEPTH_MAX)
+                         ? "the value " JSON_TOO_DEEP
+                         : "content_type is application/json, but the value is not valid JSON");
 }
 
 static bool parse_value(struct parse *parse, const struct object *object, struct txn_op *op)
@@ -402,7 +404,9 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
 {
     struct parse parse = {.pool = pool, .value_bytes_max = value_bytes_max, .failure = out_failure};
     if (!json_is_valid(body)) {
-        (void)refuse_as(&parse, 400, "invalid_json", "the body is not valid JSON");
+        (void)refuse_as(&parse, 400, "invalid_json",
+                        json_is_too_deep(body, JSON_DEPTH_MAX) ? "the body " JSON_TOO_DEEP
+                                                               : "the body is not valid JSON");
         return NULL;
     }
 

@@ -8,6 +8,7 @@
 #ifndef TL_HTTP_FAILURE_H
 #define TL_HTTP_FAILURE_H
 
+#include "json.h"
 #include "trilith/wire/command.h"
 
 struct failure {
@@ -193,6 +194,7 @@ struct failure {
       "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
     X(REFUSAL_JSON, 400, "invalid_json",                                                           \
       "the Content-Type is application/json, but the body is not valid JSON")                      \
+    X(REFUSAL_JSON_DEEP, 400, "invalid_json", "the body " JSON_TOO_DEEP)                           \
     X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \
       "the value to append must be JSON with at most 2,047 levels of nesting")                     \
     X(REFUSAL_CONTENT_TYPE, 415, "unsupported_media_type",                                         \

@@ -11,6 +11,7 @@ struct scan {
     const uint8_t *end;
     uint32_t depth;
     uint32_t depth_max; /* at most JSON_DEPTH_MAX + 1 */
+    bool is_too_deep;   /* true if the scan has ended at that limit */
     /* One bit per level: 1 for an object, 0 for an array. */
     uint8_t is_object[JSON_DEPTH_MAX / 8 + 1];
 };
@@ -119,7 +120,8 @@ static bool is_in_object(const struct scan *scan)
 
 static bool push(struct scan *scan, bool is_object)
 {
-    if (scan->depth == scan->depth_max) return false;
+    scan->is_too_deep = scan->depth == scan->depth_max;
+    if (scan->is_too_deep) return false;
     uint8_t bit = (uint8_t)(1u << (scan->depth % 8));
     uint8_t *at = &scan->is_object[scan->depth / 8];
     if (scan->depth % 8 == 0) *at = 0; /* no open level uses this byte yet */
@@ -169,32 +171,41 @@ static bool scan_value_end(struct scan *scan, bool *out_is_done)
 }
 
 /* Returns the length of the first JSON text with the blanks around it, or 0 if it is invalid. */
-static size_t measure(struct bytes text, uint32_t depth_max)
+static size_t measure(struct scan *scan, struct bytes text, uint32_t depth_max)
 {
+    scan->is_too_deep = false;
     if (text.count == 0) return 0;
-    struct scan scan;
-    scan.at = text.data;
-    scan.end = text.data + text.count;
-    scan.depth_max = depth_max;
-    scan.depth = 0; /* is_object needs no initialization, because push() sets each bit */
+    scan->at = text.data;
+    scan->end = text.data + text.count;
+    scan->depth_max = depth_max;
+    scan->depth = 0; /* is_object needs no initialization, because push() sets each bit */
     for (;;) {
         bool is_whole = false;
-        if (!scan_value_begin(&scan, &is_whole)) return 0;
+        if (!scan_value_begin(scan, &is_whole)) return 0;
         if (!is_whole) continue;
         bool is_done = false;
-        if (!scan_value_end(&scan, &is_done)) return 0;
-        if (is_done) return (size_t)(scan.at - text.data);
+        if (!scan_value_end(scan, &is_done)) return 0;
+        if (is_done) return (size_t)(scan->at - text.data);
     }
 }
 
 static bool is_valid(struct bytes text, uint32_t depth_max)
 {
-    return text.count > 0 && measure(text, depth_max) == text.count;
+    struct scan scan;
+    return text.count > 0 && measure(&scan, text, depth_max) == text.count;
+}
+
+bool json_is_too_deep(struct bytes text, uint32_t depth_max)
+{
+    TL_ASSERT(depth_max <= JSON_DEPTH_MAX + 1);
+    struct scan scan;
+    return measure(&scan, text, depth_max) == 0 && scan.is_too_deep;
 }
 
 struct bytes json_split_first(struct bytes texts, struct bytes *out_rest)
 {
-    size_t count = measure(texts, JSON_DEPTH_MAX);
+    struct scan scan;
+    size_t count = measure(&scan, texts, JSON_DEPTH_MAX);
     if (count == 0) count = texts.count;
     *out_rest = bytes_skip(texts, count);
     return bytes_make(texts.data, count);

@@ -11,6 +11,8 @@
 #include "trilith/base/buf.h"
 
 #define JSON_DEPTH_MAX 2048u
+/* The end of a message about a text that exceeds this limit. */
+#define JSON_TOO_DEEP "has more than 2,048 levels of nesting, which is the limit for JSON"
 
 /* Returns whether the bytes are one JSON text (RFC 8259) of any type, in UTF-8, without unpaired
  * surrogates, nested at most JSON_DEPTH_MAX deep. Numbers are not interpreted. The check needs one
@@ -22,6 +24,8 @@ bool json_is_valid_element(struct bytes text);
 /* Like json_is_valid(), for a request body that contains a value, and therefore may have one more
  * level. */
 bool json_is_valid_envelope(struct bytes text);
+/* Returns whether the first fault of the text is that it has more than `depth_max` levels. */
+bool json_is_too_deep(struct bytes text, uint32_t depth_max);
 
 /* Splits a sequence of JSON texts into the first text, which is returned, and the rest. If the
  * first text is invalid, all bytes are returned. */

@@ -226,7 +226,9 @@ enum import_kind import_row_parse(const char *line, size_t line_bytes, struct im
     json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, &error);
     enum import_kind kind;
     *out_row = (struct import_row){.position = 0};
-    if (object == NULL) {
+    if (json_is_too_deep(bytes_make(line, line_bytes), JSON_DEPTH_MAX)) {
+        kind = damaged(out_reason, "it " JSON_TOO_DEEP);
+    } else if (object == NULL) {
         /* Jansson's text would quote the input, which may have escapes for a terminal. */
         bool is_duplicate = json_error_code(&error) == json_error_duplicate_key;
         (void)snprintf(out_reason, IMPORT_REASON_BYTES, "it %s at byte %d",

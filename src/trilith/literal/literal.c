@@ -387,7 +387,7 @@ static bool read_value(struct literal_reader *reader)
 {
     if (reader->depth > 0) literal_skip_space(reader);
     if (reader->depth == LITERAL_DEPTH_MAX) {
-        return literal_fail(reader, reader->at, "there are too many brackets within brackets");
+        return literal_fail(reader, reader->at, "brackets may be nested at most 100 levels deep");
     }
     reader->depth++;
     bool is_ok = read_inner(reader);

@@ -218,7 +218,7 @@ Test(http_key_value_store, bodies_that_are_no_json_objects)
     static char deep[TEST_VALUE_BYTES_MAX + 64];
     int count = snprintf(deep, sizeof deep, "{\"value\":");
     memset(deep + count, '[', TEST_VALUE_BYTES_MAX);
-    expect_json("PUT", KEY, deep, 400, ERROR_OF("PUT", "Body is not valid JSON"));
+    expect_json("PUT", KEY, deep, 400, ERROR_OF("PUT", "Value " JSON_TOO_DEEP));
     expect_untouched();
 }
 

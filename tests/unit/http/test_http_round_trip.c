@@ -61,6 +61,28 @@ Test(http_round_trip, key_value_store_accepts_the_deepest_value_that_it_returns)
     cr_assert_eq(request("PUT", "/key-value-store/k", "", body)->status, 201);
 }
 
+static void expect_limit(const struct response *response)
+{
+    cr_assert_eq(response->status, 400);
+    cr_assert_not_null(strstr(body_of(response), "2,048 levels"), "%s", body_of(response));
+}
+
+Test(http_round_trip, the_refusal_of_deep_json_names_the_limit)
+{
+    char body[3 * JSON_DEPTH_MAX];
+    const char *deep = nested(JSON_DEPTH_MAX + 1);
+    expect_limit(request("PUT", "/v1/kv/k", JSON_TYPE, deep));
+    expect_limit(request("POST", "/v1/txn", "", deep));
+    (void)snprintf(body, sizeof body,
+                   "{\"then\":[{\"op\":\"put\",\"key\":\"k\",\"value\":\"%s\","
+                   "\"content_type\":\"application/json\"}]}",
+                   deep);
+    expect_limit(request("POST", "/v1/txn", "", body));
+    (void)snprintf(body, sizeof body, "{\"value\":%s}", deep);
+    expect_limit(request("PUT", "/key-value-store/k", "", body));
+    cr_assert_null(strstr(body_of(request("PUT", "/v1/kv/k", JSON_TYPE, "[[}")), "levels"));
+}
+
 /* A transaction must trim its content types. With a leading blank, the state machine would not
  * recognize the JSON type and would append raw bytes to the value. */
 Test(http_round_trip, a_transaction_stores_a_content_type_as_a_header_would)
