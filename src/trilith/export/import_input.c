@@ -33,14 +33,21 @@ __attribute__((format(printf, 3, 4))) static enum import_step explain(enum impor
 
 /* ---- bytes ---- */
 
+static bool is_endless(const struct import_input *input)
+{
+    return input->copied_bytes > IMPORT_COPY_BYTES_MAX;
+}
+
 /* Moves past `count` bytes of the buffer, and reads the next block if none is left. */
 static void advance(struct import_input *input, size_t count)
 {
     input->buffer_at += count;
     if (input->buffer_at == input->buffer_count) {
         input->buffer_at = 0;
-        input->buffer_count = fread(input->buffer, 1, sizeof input->buffer, input->in);
-        if (input->copy != NULL) (void)fwrite(input->buffer, 1, input->buffer_count, input->copy);
+        input->buffer_count =
+            is_endless(input) ? 0 : fread(input->buffer, 1, sizeof input->buffer, input->in);
+        if (input->copy != NULL)
+            input->copied_bytes += fwrite(input->buffer, 1, input->buffer_count, input->copy);
     }
     input->next = input->buffer_count > 0 ? input->buffer[input->buffer_at] : EOF;
 }
@@ -386,6 +393,7 @@ void import_input_deinit(struct import_input *input)
 enum import_step import_input_next(struct import_input *input, struct import_row *out_row,
                                    char out_reason[IMPORT_REASON_BYTES])
 {
+    uint64_t position = input->position + 1;
     enum import_step step;
     if (input->format == IMPORT_UNKNOWN) {
         step = explain(IMPORT_STEP_FAILED, out_reason, "%s",
@@ -396,12 +404,18 @@ enum import_step import_input_next(struct import_input *input, struct import_row
         step = next_of_document(input, out_row, out_reason);
     }
 
-    /* To the parsers, a read error looks like the end of the file, so their reason is replaced. */
-    if (step == IMPORT_STEP_ROW) {
+    /* To the parsers, a read error and the limit of the copy look like the end of the file, so
+     * their reason is replaced. */
+    if (is_endless(input)) {
+        if (step == IMPORT_STEP_ROW) import_row_clear(out_row);
+        step = explain(IMPORT_STEP_FAILED, out_reason, "%s %" PRIu64 " does not end within %u MiB",
+                       import_input_unit(input), position, IMPORT_COPY_BYTES_MAX >> 20);
+    } else if (step == IMPORT_STEP_ROW) {
         out_row->position = input->position;
     } else if (ferror(input->in) != 0) {
         step = explain(IMPORT_STEP_FAILED, out_reason, "%s", strerror(errno));
     }
+    input->copied_bytes = 0;
     return step;
 }
 

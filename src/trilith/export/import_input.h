@@ -16,6 +16,8 @@
 
 /* The largest value fits even if each byte is written as \u0000. */
 #define IMPORT_ITEM_BYTES_MAX (16u * 1024u * 1024u)
+/* The most bytes that are copied for one line or entry. A stream may never end either of them. */
+#define IMPORT_COPY_BYTES_MAX (2 * IMPORT_ITEM_BYTES_MAX)
 #define IMPORT_BUFFER_BYTES 16384u
 
 enum import_format { IMPORT_LINES, IMPORT_ETCD, IMPORT_CONSUL, IMPORT_UNKNOWN };
@@ -33,6 +35,7 @@ struct import_input {
     uint8_t buffer[IMPORT_BUFFER_BYTES]; /* the last block that was read */
     size_t buffer_count;
     size_t buffer_at;    /* the index of the next byte */
+    size_t copied_bytes; /* the bytes that were copied since the last line or entry */
     int next;            /* the next byte, or EOF */
     struct strbuf item;  /* the current line or JSON value */
     bool is_too_long;    /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */

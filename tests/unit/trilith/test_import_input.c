@@ -150,3 +150,31 @@ Test(import_input, an_oversized_entry_is_skipped_in_bounded_memory)
     expect(text, "!1 a= end", "longer than any key");
     free(text);
 }
+
+/* Reads from a stream that has the text of `cookie`, and then repeats its last byte for 64 MiB. */
+static ssize_t read_repeating(void *cookie, char *data, size_t count)
+{
+    const char **text = cookie;
+    if (ftello(input.copy) > 4 * IMPORT_ITEM_BYTES_MAX) return 0;
+    for (size_t i = 0; i < count; i++) {
+        data[i] = **text;
+        if ((*text)[1] != '\0') ++*text;
+    }
+    return (ssize_t)count;
+}
+
+Test(import_input, an_endless_line_or_entry_is_not_copied_for_ever)
+{
+    const char *texts[] = {"{\"key\":\"a", "{\"keys\":0}\n ", "[{\"key\":\"a", "[ ", "{\"kvs\":[["};
+    for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
+        FILE *in = fopencookie(&texts[i], "r", (cookie_io_functions_t){.read = read_repeating});
+        FILE *copy = tmpfile();
+        struct import_row row;
+        import_input_init(&input, in, copy);
+        cr_assert_eq(import_input_next(&input, &row, reason), IMPORT_STEP_FAILED);
+        cr_assert_not_null(strstr(reason, " 1 does not end within 32 MiB"), "%s", reason);
+        cr_assert_lt(ftello(copy), 3 * IMPORT_ITEM_BYTES_MAX);
+        import_input_deinit(&input);
+        cr_assert(fclose(in) == 0 && fclose(copy) == 0);
+    }
+}
