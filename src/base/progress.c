@@ -63,10 +63,11 @@ static void draw(const struct progress *progress, uint64_t part, uint64_t all, i
     int cells = (int)(share * cells_count);
     char left[TIME_LEFT_BYTES];
     format_time_left(progress->drawn_ms - progress->begun_ms, part, all, left);
-    (void)fprintf(stderr, "\r%-*s [%.*s%*s] %3d %%%s%s%s\033[K", what_columns, progress->what,
-                  cells, "########################################", cells_count - cells, "",
-                  (int)(share * 100), progress->note[0] != '\0' ? "  " : "", progress->note, left);
-    (void)fflush(stderr); /* A failure affects only the display. */
+    /* The command line masks control characters in `stderr`. A failure affects only the display. */
+    (void)dprintf(STDERR_FILENO, "\r%-*s [%.*s%*s] %3d %%%s%s%s\033[K", what_columns,
+                  progress->what, cells, "########################################",
+                  cells_count - cells, "", (int)(share * 100),
+                  progress->note[0] != '\0' ? "  " : "", progress->note, left);
 }
 
 bool progress_draw(void *context, uint64_t done, uint64_t end)
@@ -90,5 +91,5 @@ void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end)
 
 void progress_clear(const struct progress *progress)
 {
-    if (progress->is_terminal) (void)fprintf(stderr, "\r\033[K");
+    if (progress->is_terminal) (void)fputs(PROGRESS_CLEAR, stderr);
 }

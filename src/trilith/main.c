@@ -8,6 +8,7 @@
 
 #include "command.h"
 #include "common/init_process.h"
+#include "common/report.h"
 #include "common/temporary.h"
 #include "version.h"
 
@@ -186,6 +187,7 @@ int main(int argc, char **argv)
     }
     temporary_set_fallback();
     static_program_init();
+    report_mask_stderr();
     warn_of_unknown_variables();
     struct cli cli = {
         .format = isatty(STDOUT_FILENO) != 0 ? CLI_FORMAT_TABLE : CLI_FORMAT_RAW,

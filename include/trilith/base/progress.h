@@ -11,6 +11,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#define PROGRESS_CLEAR "\r\033[K" /* erases a bar */
+
 struct progress {
     char what[64];
     char note[64]; /* text shown after the bar; may be changed at any time */

@@ -11,13 +11,18 @@
 
 #include "trilith/base/assert.h"
 #include "trilith/base/utf8.h"
+#include "trilith/wire/row.h"
 
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
 
 int cli_report(const struct trilith_response *response, enum trilith_status status,
                const char *what)
 {
-    (void)fprintf(stderr, "trilith: %s: %s", what, response->message);
+    /* `what` may be a key, whose newlines would pass the mask of stderr. */
+    char subject[KEY_BYTES_MAX + 1];
+    (void)snprintf(subject, sizeof subject, "%s", what);
+    utf8_mask_unprintable(subject);
+    (void)fprintf(stderr, "trilith: %s: %s", subject, response->message);
     if (response->code[0] != '\0' && response->http_status != 0) {
         (void)fprintf(stderr, " (%s, HTTP %d)", response->code, response->http_status);
     }

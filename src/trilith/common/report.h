@@ -9,6 +9,11 @@
 
 #include <stdbool.h>
 
+/* Replaces `stderr` with a stream that masks control characters and invalid UTF-8, so that no key,
+ * file name or argument in any message can control the terminal. Only newlines pass, and
+ * PROGRESS_CLEAR at the beginning of a write. */
+void report_mask_stderr(void);
+
 /* Sets the verb that the messages name; the text is borrowed. `is_json` reserves standard output
  * for JSON. */
 void report_begin(const char *verb, bool is_json);

@@ -251,9 +251,7 @@ static void report_literal(const struct strbuf *text, const struct literal_error
     while (begin > 0 && is_within_character(line[begin])) begin--;
     while (end < text->count && is_within_character(line[end])) end++;
     (void)fprintf(stderr, "trilith: %s\n  ", error->message);
-    for (size_t i = begin; i < end; i++) {
-        (void)fputc(line[i] < 0x20 || line[i] == 0x7f ? ' ' : line[i], stderr);
-    }
+    (void)fwrite(line + begin, 1, end - begin, stderr);
     (void)fprintf(stderr, "\n  ");
     for (size_t i = begin; i < error->at; i++) {
         if (!is_within_character(line[i])) (void)fputc(' ', stderr);

@@ -55,6 +55,29 @@ def test_list_ends_before_a_key_with_a_separator(node, separator):
     assert shell.stdout.decode().splitlines() == list(map(repr, keys))
 
 
+def test_no_message_has_the_control_characters_of_a_user(node, tmp_path):
+    text = b"\x1b]0;title\x07\r\x1b[K\xc2\x9b2J\x9b\x7f\xc3\xa9"
+    commands = [["get", text], ["put", text, "v", "--keep-expiry"], ["incr", "k", "--by", text]]
+    commands += [[text], [b"--" + text], ["import", text], ["restore", text], ["inspect", text]]
+    commands += [["members", "add", text], ["lock", "k", "--", text], ["export", text + b"/file"]]
+    runs = [run_trilith([node], *words, cwd=tmp_path) for words in commands]
+    for line in (b"%s", b"get '%s", b"incr k %s", b"get k --%s", b"help %s"):
+        runs.append(run_trilith([node], "shell", input=line % text.replace(b"\r", b"") + b"\n"))
+    for done in runs:
+        shown = (done.stdout + done.stderr).decode()
+        assert shown and shown.replace("\n", "").isprintable(), done
+
+    done = run_trilith([node], "get", "a\ntrilith: \xe9\x1b")
+    assert done.stderr.decode().startswith("trilith: a?trilith: \xe9?: "), done
+
+
+def test_messages_name_the_limits_of_nesting(node):
+    deep = b"[" * 2049 + b"]" * 2049
+    done = run_trilith([node], "import", "-", input=b'{"key":"k","value":%s}\n' % deep)
+    assert b"2,048 levels" in done.stderr, done
+    assert b"100 levels" in run_trilith([node], "shell", input=b"put k %s\n" % deep).stderr
+
+
 def test_json_of_v1_ends_with_one_newline(node):
     for method, path, body in (
         ("PUT", "/v1/kv/json", "{}"),
