@@ -75,6 +75,11 @@ export class Transaction {
   readonly #client: Client;
   readonly #transport: Transport;
   #deadline: number;
+  readonly #deadlineMax: number;
+  /** The number of pending reads that had to wait for their turn. */
+  #delayedCount = 0;
+  /** The time up to which their delay has been added to the deadline. */
+  #delayedSince = 0;
   readonly #options: TransactOptions;
   readonly #reads = new Map<string, Promise<Item | undefined>>();
   readonly #writes = new Map<string, Write>();
@@ -98,6 +103,7 @@ export class Transaction {
     this.#client = client;
     this.#transport = transport;
     this.#deadline = deadline;
+    this.#deadlineMax = deadline + transport.timeoutMs;
     this.#options = options;
   }
 
@@ -227,11 +233,25 @@ export class Transaction {
     }
   }
 
+  /**
+   * Fetches a key, and postpones the deadline meanwhile. Otherwise an overloaded client would abort every run after it
+   * has served its reads. Concurrent delays count only once.
+   */
+  async #fetchDelayed(key: Buffer): Promise<Item | undefined> {
+    if (this.#delayedCount++ === 0) this.#delayedSince = performance.now();
+    try {
+      return await this.#fetch(key);
+    } finally {
+      const now = performance.now();
+      this.#deadline = Math.min(this.#deadline + now - this.#delayedSince, this.#deadlineMax);
+      this.#delayedSince = now;
+      this.#delayedCount--;
+    }
+  }
+
   #read(key: Buffer): Promise<Item | undefined> {
-    const [began, mustWait] = [performance.now(), this.#transport.isBusy];
-    const read = this.#reads.get(keyId(key)) ?? this.#fetch(key).then((item) => {
-      // Otherwise an overloaded client would abort every run after it has served its reads.
-      if (mustWait) this.#deadline += performance.now() - began;
+    const fetch = () => (this.#transport.isBusy ? this.#fetchDelayed(key) : this.#fetch(key));
+    const read = this.#reads.get(keyId(key)) ?? fetch().then((item) => {
       this.#conditions.push({ key, revision: item?.revision ?? 0 });
       return item;
     });

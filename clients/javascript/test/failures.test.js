@@ -222,6 +222,26 @@ test("the wait of a read for its turn does not abort a transaction", async (t) =
   });
 });
 
+for (const [name, groups, thenMs] of [
+  ["concurrent waits extend a transaction only once", ["abcdefgh"], 60_001],
+  ["waits extend a transaction to at most twice the timeout", "abcdefgh", 0],
+]) {
+  test(name, async (t) => {
+    const clock = stopClock(t);
+    const replies = { "/v1/tablets": SHARDS, "/v1/txn": { body: { succeeded: true, revision: 9, results: [] } } };
+    const { address, behindOthers } = await serveQueue(t, clock, ({ url }) => replies[url] ?? "ok");
+    const db = await open(t, address);
+    t.mock.method(globalThis, "setTimeout", (callback) => setInterval(callback, 2 ** 30).unref()); // No attempt times out.
+    await assert.rejects(db.transact(async (txn) => {
+      for (const keys of groups) {
+        await behindOthers(() => db.get("other"), () => Promise.all([...keys].map((key) => txn.get(key))), 18_000);
+      }
+      clock.now += thenMs;
+      await txn.get("a");
+    }), { name: "ConflictError", code: "timeout" });
+  });
+}
+
 // ---- routing ----
 
 const CLOSING = { ...cases.responses.ok, headers: { ...cases.responses.ok.headers, connection: "close" } };

@@ -882,6 +882,31 @@ class Transactions(Base):
         await db.transact(function)
         self.assertEqual(server.responses, [])
 
+    async def check_timeout(self, groups_of_keys, wait_seconds, then_seconds):
+        """Checks that a run times out after the concurrent reads of each group have waited."""
+
+        async def read(t, keys):
+            await asyncio.gather(*map(t.get, keys))
+
+        async def function(t):
+            for keys in groups_of_keys:
+                await self.behind_others(server, lambda: db.get("k"), read(t, keys), wait_seconds)
+            await self.advance(then_seconds)
+            await t.get("a")
+
+        self.stop_clock()
+        self.patch(_transact, "CHECK_SECONDS", 10_000)
+        server = await self.server(success(tablets=[{}]), *["ok"] * 20)
+        db = self.client(server, timeout=300)
+        with self.assertRaisesRegex(trilith.Conflict, "timeout"):
+            await db.transact(function)
+
+    async def test_concurrent_waits_extend_a_run_only_once(self):
+        await self.check_timeout(["abcdefgh"], 90, 301)
+
+    async def test_waits_extend_a_run_to_at_most_twice_the_timeout(self):
+        await self.check_timeout("abcdefgh", 90, 0)
+
 
 class Renewals(Base):
     async def test_a_renewal_that_has_waited_until_its_expiry_is_near_is_refused(self):

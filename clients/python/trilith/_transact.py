@@ -68,6 +68,9 @@ class Draft:
     def __init__(self, transport: Transport, deadline: float) -> None:
         self.store = Store(transport)
         self._transport, self._deadline = transport, deadline
+        self._deadline_max = deadline + transport.settings.timeout
+        self._delayed_count = 0  # the number of pending reads that had to wait for their turn
+        self._delayed_since = 0.0  # the time up to which their delay has been added to the deadline
         self._beginning = asyncio.Lock()
         self._has_begun = False
         self._position: str | None = None  # the checkpoint of all reads so far
@@ -96,18 +99,28 @@ class Draft:
         if name in self.reads or (write and write.json["op"] != "incr") or self.failure:
             await asyncio.sleep(0)  # A loop over cached values must not block other tasks.
         else:
-            began, must_wait = now(), self._transport.is_busy
+            read = self._read_delayed if self._transport.is_busy else self._read
             # A concurrent read may finish first.
-            self.reads.setdefault(name, await self._read(name))
-            # Otherwise an overloaded client would abort every run after it has served its reads.
-            if must_wait:
-                self._deadline += now() - began
+            self.reads.setdefault(name, await read(name))
         await self._check_run()
         if write and write.json["op"] != "incr":
             return decode("value", write.json) if write.json["op"] == "put" else None
         item = self.reads[name]
         value = item.value if item else None
         return _add(value, write.json["by"]) if write else value
+
+    async def _read_delayed(self, key: bytes) -> Item | None:
+        """Reads a key, and postpones the deadline meanwhile. Otherwise an overloaded client would
+        abort every run after it has served its reads. Concurrent delays count only once."""
+        if self._delayed_count == 0:
+            self._delayed_since = now()
+        self._delayed_count += 1
+        try:
+            return await self._read(key)
+        finally:
+            self._delayed_count -= 1
+            since, self._delayed_since = self._delayed_since, now()
+            self._deadline = min(self._deadline + self._delayed_since - since, self._deadline_max)
 
     async def _read(self, key: bytes) -> Item | None:
         async with self._beginning:
