@@ -28,6 +28,7 @@
 #include <fcntl.h>
 #include <jansson.h>
 #include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -59,8 +60,9 @@
 /* Replaces RENEWAL_MS_MIN if there is only one endpoint, whose node may merely be slow. */
 #define RENEWAL_SINGLE_MS_MIN 1000u
 #define CHECK_MS_MAX 1000u /* timeout for resolving a leader's name and reading its cluster id */
-/* Timeout of an attempt sent directly to a leader instead of to a configured endpoint. */
-#define ROUTED_MS_MAX 2000u
+/* Idle timeout of an attempt sent directly to a leader instead of to a configured endpoint. */
+#define ROUTED_IDLE_S_MAX 2u
+#define UNSENT_BYTES_MAX 32768 /* the part of an upload that may wait in the kernel */
 #define NAME_SHARES_MAX 3u /* the number of a name's addresses among which a timeout is divided */
 #define KEPT_MS_MAX 60000u /* less than the time after which libcurl replaces an idle connection */
 
@@ -187,6 +189,11 @@ static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
     (void)purpose;
     if (client->is_routed) return CURL_SOCKOPT_ERROR;
     (void)fcntl(fd, F_SETFD, FD_CLOEXEC); /* cannot fail with an open descriptor */
+
+    /* The kernel would otherwise accept megabytes at once, and a slow link would then look idle
+     * while it carries them. A failure has only that effect. */
+    const int unsent_bytes = UNSENT_BYTES_MAX;
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
     return CURL_SOCKOPT_OK;
 }
 
@@ -218,6 +225,13 @@ static void response_begin(struct trilith_response *response)
     uint32_t attempts_count = response->attempts_count + 1;
     free(response->body);
     *response = (struct trilith_response){.attempts_count = attempts_count};
+}
+
+/* Returns the longest idle timeout at a leader, which leaves half of the time for the endpoints. */
+static uint32_t routed_idle_s(const struct trilith_client *client)
+{
+    uint32_t half_s = client->timeout_ms / 2000;
+    return half_s < ROUTED_IDLE_S_MAX ? half_s : ROUTED_IDLE_S_MAX;
 }
 
 /* Returns how long a node may send nothing before the client tries the next endpoint. */
@@ -330,6 +344,9 @@ static void set_request(struct trilith_client *client, const struct request *req
     } else if (request->stream == NULL && shares_count(client) > 1) {
         client->idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
     }
+    uint64_t routed_ms = request->is_routed ? routed_idle_s(client) * 1000u : 0;
+    if (routed_ms != 0 && (client->idle_ms == 0 || client->idle_ms > routed_ms))
+        client->idle_ms = routed_ms;
 
     (void)curl_easy_setopt(curl, CURLOPT_HTTPHEADER, request->headers);
     (void)curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, client_on_body);
@@ -718,8 +735,8 @@ static enum client_verdict send_to_leader(struct trilith_client *client,
     return transfer(client, target, request, response);
 }
 
-/* Sends the request directly to the cached Raft leader of its key, if any, for at most half of the
- * timeout. Unless CLIENT_FINAL is returned, the caller must then try the configured endpoints. */
+/* Sends the request directly to the cached Raft leader of its key, if any. Unless CLIENT_FINAL is
+ * returned, the caller must then try the configured endpoints. */
 static enum client_verdict attempt_routed(struct trilith_client *client,
                                           const struct request *whole,
                                           struct trilith_response *response)
@@ -729,11 +746,11 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
     struct client_leader *leader = client_routes_find(&client->routes, whole->tablet, begin_ms);
     if (leader == NULL) return CLIENT_NOT_EXECUTED;
 
-    uint64_t half_ms = client->timeout_ms / 2;
     struct request request = *whole;
     request.is_routed = true;
     request.headers = client_cluster_add_header(client, request.headers);
-    request.deadline_ms = begin_ms + (half_ms < ROUTED_MS_MAX ? half_ms : ROUTED_MS_MAX);
+    /* libcurl reports idleness only once a second, so a shorter limit has to be a deadline. */
+    if (routed_idle_s(client) == 0) request.deadline_ms = begin_ms + client->timeout_ms / 2;
     enum client_verdict verdict = send_to_leader(client, leader, &request, response);
 
     int status = response->http_status;
@@ -843,6 +860,11 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
 
     struct refusal refusal = {.waited_ms = 0};
     bool is_unknown = request->is_write && routed == CLIENT_MAYBE_EXECUTED;
+    if (routed == CLIENT_MAYBE_EXECUTED &&
+        client_is_over(clock_monotonic_ms() - request->begin_ms, client->timeout_ms, is_unknown)) {
+        return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
+    }
+
     uint32_t pause = PAUSE_MS_MIN;
     char tls_failure[TRILITH_MESSAGE_BYTES] = "";
     if (!client->is_single_attempt) memset(client->tls_failures, 0, sizeof client->tls_failures);

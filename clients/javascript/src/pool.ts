@@ -11,6 +11,7 @@ import tls from "node:tls";
 import { Client } from "undici";
 import type { Credentials } from "./credentials.js";
 import type { Address } from "./settings.js";
+import { watchUpload } from "./upload.js";
 
 const BODY_BYTES_MAX = 64 * 1024 * 1024;
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
@@ -143,6 +144,8 @@ export class Pool {
       this.closeIdle();
     };
     let timer = setTimeout(onTimer, silenceMs);
+    const onProgress = () => (movedAt = performance.now());
+    let stopWatching;
     request.signal?.addEventListener("abort", abort);
     try {
       if (!idle) {
@@ -150,7 +153,8 @@ export class Pool {
         await this.check?.((probe) => this.#exchange(connection, probe));
       }
       wasSent = true;
-      const response = await this.#exchange(connection, request, () => (movedAt = performance.now()));
+      stopWatching = watchUpload(socket, request.body?.length ?? 0, silenceMs / 4, onProgress);
+      const response = await this.#exchange(connection, request, onProgress);
       if (!response.stream) this.#release(connection, response);
       if (response.status >= 500) this.closeIdle();
       return response;
@@ -164,6 +168,7 @@ export class Pool {
       return { code: kind, message: `${this.address.name}: ${reason}`, wasSent };
     } finally {
       clearTimeout(timer);
+      stopWatching?.();
       request.signal?.removeEventListener("abort", abort);
     }
   }

@@ -19,9 +19,16 @@ from ._endpoints import Endpoint
 from ._errors import OutcomeUnknown, TrilithError, Unavailable
 from ._native import original
 
+if sys.platform == "linux":
+    import fcntl
+    import termios
+
 BODY_BYTES_MAX = 256 << 20  # the limit of a response, and of one line of a stream
 _KEEPALIVE_SECONDS = 60  # less than the time after which a node closes an idle connection
 _PART_BYTES = 64 << 10  # A larger body is sent in parts, each of which counts as progress.
+_WATCHED_BYTES = 8 << 10  # A larger body may need more than a moment to leave the kernel.
+_WATCH_SECONDS = 0.25  # the interval at which such a body is checked
+_SLOW_BYTES_PER_SECOND = 64 << 10  # the assumed speed of an upload that cannot be observed
 _FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 
 
@@ -105,6 +112,7 @@ class Connection:
         self._timeout: asyncio.Timeout | None = None  # the timeout of the request in progress
         self._deadline = self._silence = math.inf  # the limits of that request, on the loop's clock
         self._is_uploading = False  # true while parts of a request's body are unsent
+        self._upload_check: asyncio.TimerHandle | None = None
 
     @property
     def is_reusable(self) -> bool:
@@ -150,6 +158,8 @@ class Connection:
             headers, data = {**headers, "Content-Length": str(len(body))}, self._parts_of(body)
             self._is_uploading = True
         self._deadline, self._silence = asyncio.get_running_loop().time() + seconds, silence
+        if body and len(body) > _WATCHED_BYTES:
+            self._watch_upload(len(body), None)
         try:
             async with asyncio.timeout(min(seconds, silence)) as self._timeout:
                 # An encoded URL is not normalized, so keys such as `a/../b` stay as they are.
@@ -168,6 +178,8 @@ class Connection:
             error = self._error_of(failure)
         finally:
             self._timeout = None
+            if self._upload_check is not None:
+                self._upload_check.cancel()
         raise error  # The exceptions of aiohttp may contain the token, so they are not chained.
 
     async def next_line(self, seconds: float) -> bytes | None:
@@ -182,6 +194,29 @@ class Connection:
         if self._timeout is not None and not self._timeout.expired():
             end = asyncio.get_running_loop().time() + self._silence
             self._timeout.reschedule(min(end, self._deadline))
+
+    def _watch_upload(self, estimate: int, previous: int | None) -> None:
+        """Records progress while the body leaves the kernel's buffer, which accepts megabytes at
+        once. `estimate` is what a slow link would have left to send."""
+        count = None
+        if self._connector.has_sent:
+            count = self._queued_bytes(estimate)
+            estimate = max(0, estimate - int(_SLOW_BYTES_PER_SECOND * _WATCH_SECONDS))
+        if previous is not None and count != previous:
+            self._record_progress()
+        self._upload_check = asyncio.get_running_loop().call_later(
+            _WATCH_SECONDS, self._watch_upload, estimate, count
+        )
+
+    def _queued_bytes(self, estimate: int) -> int:
+        """Returns the number of bytes that the other side has not acknowledged yet, or the estimate
+        if the system does not tell."""
+        transport = self._connector.socket
+        raw = transport.get_extra_info("socket") if transport else None
+        if sys.platform == "linux" and raw is not None and raw.fileno() >= 0:
+            with contextlib.suppress(OSError):
+                return int.from_bytes(fcntl.ioctl(raw, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        return estimate
 
     async def _parts_of(self, body: bytes) -> AsyncIterator[bytes]:
         for start in range(0, len(body), _PART_BYTES):

@@ -15,6 +15,7 @@
 #include "tests/lib/net_names.h"
 #include "tests/lib/unit.h"
 #include "trilith/client/client_credentials.h"
+#include "trilith/wire/tablet.h"
 
 Test(client, scan_path_has_what_is_asked_for_and_no_more)
 {
@@ -448,6 +449,65 @@ Test(client, silence_that_was_set_counts_instead_of_a_share, .timeout = 600)
 Test(client, silence_that_was_set_counts_for_a_count_too, .timeout = 600)
 {
     cr_assert_gt(ask_slow_node(true, 1), 1);
+}
+
+#define UPLOAD_BYTES (2u << 20)
+
+/* Serves one connection as a leader behind a slow link, which needs 3.2 s for the upload. */
+static void *serve_slowly(void *context)
+{
+    static const char reply[] = "HTTP/1.1 200 OK\r\nContent-Length: 18\r\nETag: \"7\"\r\n\r\n"
+                                "{\"cluster_id\":\"a\"}";
+    static char data[UPLOAD_BYTES / 64];
+    const struct server *server = context;
+    int connection = accept(server->listener, NULL, NULL);
+    while (recv(connection, data, 3, MSG_PEEK | MSG_WAITALL) == 3) {
+        bool is_upload = memcmp(data, "PUT", 3) == 0;
+        for (uint32_t i = 0; i < (is_upload ? 64 : 0); i++) {
+            (void)recv(connection, data, sizeof data, MSG_WAITALL);
+            (void)usleep(50000);
+        }
+        (void)recv(connection, data, sizeof data, 0); /* as many bytes as the head has */
+        (void)send(connection, reply, strlen(reply), MSG_NOSIGNAL);
+    }
+    close(connection);
+    return NULL;
+}
+
+/* Checks that an upload needs one attempt, although it takes longer than the idle timeout. */
+static void expect_slow_upload(bool is_routed)
+{
+    struct server server = {.responses_count = 0};
+    pthread_t thread;
+    server_start(&server, &thread);
+    cr_assert_eq(pthread_join(thread, NULL), 0);
+    const int buffer_bytes = 65536;
+    cr_assert_eq(
+        setsockopt(server.listener, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes), 0);
+    cr_assert_eq(pthread_create(&thread, NULL, serve_slowly, &server), 0);
+
+    struct trilith_client *client = trilith_client_create(server.endpoint, 20000);
+    if (!is_routed) trilith_client_set_idle_timeout(client, 1);
+    for (uint32_t i = 0; is_routed && i < CLIENT_HOPS_MIN; i++)
+        client_routes_learn(&client->routes, tablet_of_key(bytes_of("k")), server.endpoint);
+
+    static char value[UPLOAD_BYTES];
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, value, sizeof value, NULL, &response), TRILITH_OK);
+    cr_assert_eq(response.attempts_count, 1);
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+    server_stop(&server, thread);
+}
+
+Test(client, slow_upload_is_not_abandoned, .timeout = 600)
+{
+    expect_slow_upload(false);
+}
+
+Test(client, slow_upload_to_a_leader_is_not_abandoned, .timeout = 600)
+{
+    expect_slow_upload(true);
 }
 
 static enum trilith_status status_of_txn(const char *body)
