@@ -29,7 +29,7 @@ EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/par
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node \
     docker/secure/compose.yml docker/shards/compose.yml
 EXTRA_DIST += clients/javascript/README.md clients/javascript/package.json clients/javascript/src \
-    clients/javascript/test clients/javascript/tsconfig.json
+    clients/javascript/test clients/javascript/tsconfig.json package.json
 EXTRA_DIST += clients/python/README.md clients/python/pyproject.toml clients/python/tests clients/python/trilith
 # The folder tests/fuzz cannot be listed as a whole, because the build puts object files into it.
 EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \

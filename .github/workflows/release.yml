@@ -105,14 +105,20 @@ jobs:
     needs: files
     runs-on: ubuntu-24.04
     environment: release
+    permissions:
+      id-token: write # npm trusts this workflow, so there is no secret.
     steps:
       - uses: actions/download-artifact@v6
         with:
           name: files
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24 # Trusted publishing needs npm 11.5.1 or later.
+          package-manager-cache: false
+      # npm attests where the package was built, and refuses a package that does not name that repository.
       - name: Run npm publish
         run: |
-          registry=$(npm config get registry)
-          npm config set "${registry#https:}:_authToken" "${NPM_TOKEN:?}"
-          npm publish ./trilith-*.tgz
-        env:
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+          tar -xzf trilith-"${GITHUB_REF_NAME#v}".tgz
+          cd package
+          npm pkg set repository.type=git repository.url="git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
+          npm publish --ignore-scripts

@@ -1,8 +1,10 @@
-"""Installs the files of scripts/build-clients into new environments, and runs the examples of their
-README files."""
+"""Installs the files of scripts/build-clients, and the libraries from Git, into new environments,
+and runs the examples of their README files."""
 
+import json
 import re
 import sys
+import tomllib
 import zipfile
 from pathlib import Path
 
@@ -56,3 +58,55 @@ def test_the_tarball_works_in_a_new_project(files, new_cluster, tmp_path):
     code, expected = example("clients/javascript/README.md", "js", new_cluster(1))
     (tmp_path / "main.mjs").write_text(code)
     assert run("node", "main.mjs", cwd=tmp_path) == expected
+
+
+@pytest.fixture(scope="module")
+def git_url(tmp_path_factory):
+    """Returns the URL of a repository with the files of the source tree that concern packages."""
+    path = tmp_path_factory.mktemp("repository")
+    patterns = ".gitignore", "*.md", "*.json", "*.toml", "LICENSE", "clients/*/*.*"
+    patterns += "clients/javascript/src/*", "clients/python/trilith/*.*", "src/*/local.mk"
+    npm.copy_files(Path(ROOT), path, *patterns)
+    git = "git", "-C", path, "-c", "user.name=test", "-c", "user.email=test@example.org"
+    for words in (["init"], ["add", "."], ["commit", "--no-gpg-sign", "-m", "test"]):
+        run(*git, *words)
+    return f"git+file://{path}"
+
+
+@pytest.mark.needs("git")
+def test_pip_installs_from_git(git_url, new_cluster, tmp_path):
+    """The system's packages stand in for PyPI."""
+    run(sys.executable, "-m", "venv", "--without-pip", "--system-site-packages", tmp_path)
+    python = tmp_path / "bin/python", "-I"
+    run(*python, "-m", "pip", "install", "--no-index", "--no-build-isolation", git_url)
+    assert list(tmp_path.glob("lib/*/site-packages/trilith/py.typed"))
+
+    code, expected = example("README.md", "python", new_cluster(1))
+    assert run(*python, "-c", code, cwd=tmp_path) == expected
+
+
+@pytest.mark.needs("git")
+def test_npm_installs_from_git(git_url, new_cluster, tmp_path):
+    run(*(word for word in npm.INSTALL if word != "--ignore-scripts"), git_url, cwd=tmp_path)
+    package = tmp_path / "node_modules/trilith"
+    assert (package / json.loads((package / "package.json").read_text())["types"]).exists()
+
+    code, expected = example("clients/javascript/README.md", "js", new_cluster(1))
+    (tmp_path / "main.mjs").write_text(code)
+    assert run("node", "main.mjs", cwd=tmp_path) == expected
+
+
+def test_the_packages_from_git_agree_with_the_released_ones():
+    root, own = (
+        tomllib.loads(Path(ROOT, folder, "pyproject.toml").read_text())
+        for folder in (".", "clients/python")
+    )
+    assert root["build-system"] == own["build-system"]
+    assert root["project"] == own["project"] | {"readme": "clients/python/README.md"}
+
+    root, own = (
+        json.loads(Path(ROOT, folder, "package.json").read_text())
+        for folder in (".", "clients/javascript")
+    )
+    for name in own.keys() - {"type", "exports", "types", "files", "scripts"}:
+        assert root[name] == own[name]
