@@ -36,7 +36,8 @@ static void print_text(const struct cli *cli, const char *text)
         document = json_pack("{s:s#}", "message", text, count);
         cli_print_json(document);
     } else {
-        (void)printf("%.*s\n", count, text);
+        cli_write_json(text); /* escapes the control characters of keys and values */
+        if (text[count] != '\n') (void)putchar('\n');
     }
     json_decref(document);
 }

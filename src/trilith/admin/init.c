@@ -9,7 +9,9 @@
 
 #include "init.h"
 #include "../common/output_file.h"
+#include "../common/report.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/strbuf.h"
 
 static bool fail(const char *path, const char *reason)
 {
@@ -123,15 +125,17 @@ static void print_json(const struct key_files *files)
 
 static void print_text(const struct key_files *files)
 {
-    (void)printf("%s %s, for the nodes. Whoever has it owns the cluster.\n",
-                 files->is_secret_new ? "Wrote" : "Kept", files->secret);
-    (void)printf("Wrote %s, the CA of", files->ca);
+    report_line("%s %s, for the nodes. Whoever has it owns the cluster.",
+                files->is_secret_new ? "Wrote" : "Kept", files->secret);
+    struct strbuf secrets = {.count = 0};
     for (uint32_t i = 0; i < files->ids_count; i++) {
-        (void)printf("%s the secret %s", i > 0 ? " and of" : "", files->ids[i]);
+        strbuf_printf(&secrets, "%s the secret %s", i > 0 ? " and of" : "", files->ids[i]);
     }
-    (void)printf(".\nWrote %s, the admin token of the secret %s.\n", files->token, files->ids[0]);
+    report_line("Wrote %s, the CA of%.*s.", files->ca, (int)secrets.count, secrets.data);
+    strbuf_clear(&secrets);
+    report_line("Wrote %s, the admin token of the secret %s.", files->token, files->ids[0]);
     if (files->has_open) {
-        (void)printf("%s has the line `open`, so the nodes admit everybody.\n", files->secret);
+        report_line("%s has the line `open`, so the nodes admit everybody.", files->secret);
     }
 }
 

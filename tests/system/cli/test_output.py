@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import pytest
 
-from lib.cluster import Cluster, run_trilith
+from lib.cluster import Cluster, program, run_trilith
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +61,8 @@ def test_no_message_has_the_control_characters_of_a_user(node, tmp_path):
     commands += [[text], [b"--" + text], ["import", text], ["restore", text], ["inspect", text]]
     commands += [["members", "add", text], ["lock", "k", "--", text], ["export", text + b"/file"]]
     runs = [run_trilith([node], *words, cwd=tmp_path) for words in commands]
+    init = [program("trilith"), "init", text]
+    runs.append(subprocess.run(init, cwd=tmp_path, capture_output=True, check=True))
     for line in (b"%s", b"get '%s", b"incr k %s", b"get k --%s", b"help %s"):
         runs.append(run_trilith([node], "shell", input=line % text.replace(b"\r", b"") + b"\n"))
     for done in runs:
