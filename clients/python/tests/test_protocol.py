@@ -896,7 +896,8 @@ class Transactions(Base):
 
         self.stop_clock()
         self.patch(_transact, "CHECK_SECONDS", 10_000)
-        server = await self.server(success(tablets=[{}]), *["ok"] * 20)
+        read_or_commit = OK | success(succeeded=True, revision=9, results=[])
+        server = await self.server(success(tablets=[{}]), *[read_or_commit] * 20)
         db = self.client(server, timeout=300)
         with self.assertRaisesRegex(trilith.Conflict, "timeout"):
             await db.transact(function)
