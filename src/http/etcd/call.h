@@ -117,7 +117,8 @@ struct etcd_error {
     X(ETCD_BAD_PROTOBUF, GRPC_INVALID_ARGUMENT,                                                    \
       "the body must be one gRPC message with the protobuf request of this call")                  \
     X(ETCD_BAD_JSON, GRPC_INVALID_ARGUMENT,                                                        \
-      "the body must be one JSON object with the fields of this call, and bytes in base64")        \
+      "the body must be one JSON object with the fields of this call, bytes in base64, and at "    \
+      "most 2,048 levels of nesting")                                                              \
     X(ETCD_BAD_COMPARISON, GRPC_INVALID_ARGUMENT, "a comparison has an unknown target or result")  \
     X(ETCD_TXN_EFFECT, GRPC_INVALID_ARGUMENT,                                                      \
       "a transaction may delete at most 1024 keys, and delete or write at most 4 MiB")             \

@@ -298,7 +298,7 @@ static void print_identity(const struct inspect *inspect)
 {
     char id[HASH_TEXT_BYTES];
     store_id_format(data_dir_store_id(inspect->dir), id);
-    (void)printf("directory   %s\n", data_dir_path(inspect->dir));
+    report_line("directory   %s", data_dir_path(inspect->dir));
     if (inspect->has_identity) {
         (void)printf("format      %u\naddress     %s\nstore id    %s\n",
                      data_dir_formats(inspect->dir), data_dir_address(inspect->dir), id);

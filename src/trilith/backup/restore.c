@@ -18,6 +18,7 @@
 #include "backup.h"
 #include "trilith/backup/backup_merge.h"
 #include "trilith/backup/restore_intents.h"
+#include "trilith/base/utf8.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
 
@@ -656,7 +657,10 @@ static void list_older(struct restore *restore, const struct backup_input *input
     if (restore->cli->format == CLI_FORMAT_JSON) {
         backup_append_ranges(restore->older_keys, item->group, &key);
     } else {
-        (void)printf("Taken from an older state in %s", input->name);
+        char name[PATH_MAX];
+        (void)snprintf(name, sizeof name, "%s", input->name);
+        utf8_mask_unprintable(name);
+        (void)printf("Taken from an older state in %s", name);
         backup_print_ranges(stdout, ", ", item->group, &key, 1);
     }
     key_ranges_clear(&key);

@@ -116,9 +116,8 @@ void backup_print_group(const struct backup_input *input, raft_group group)
     const struct backup_summary *summary = backup_reader_summary(input->reader);
     char time[BACKUP_TIME_TEXT_BYTES];
     backup_format_time(summary->states[group].time_us, time);
-    (void)printf("Group %" PRIu32 ": last entry at %s, from %s%s\n", group, time, input->name,
-                 (summary->losses.truncated >> group & 1) != 0 ? "; later entries may be lost"
-                                                               : "");
+    report_line("Group %" PRIu32 ": last entry at %s, from %s%s", group, time, input->name,
+                (summary->losses.truncated >> group & 1) != 0 ? "; later entries may be lost" : "");
 }
 
 json_t *backup_group_json(const struct backup_input *input, raft_group group)
