@@ -20,8 +20,8 @@
  * addition to the other requests, so that a busy node neither lets leases expire nor keeps
  * locks. */
 #define NODE_RENEWALS_MAX 1024u
-/* The time that a request without awaits_leader waits for a leader, unless an election or the end of
- * a pause is likely to bring one later. */
+/* The time that a request without awaits_leader waits for a leader, unless an election or the end
+ * of a pause is likely to bring one later. */
 #define NODE_LEADER_WAIT_NS 800000000ull
 /* With --tentative-writes, the time without contact to a quorum after which a replica serves
  * requests on its own. */
