@@ -484,7 +484,8 @@ void etcd_serve(struct exchange *exchange)
     exchange->is_position_hidden = true;
     exchange->is_head_minimal = call->encoding == ENCODING_PROTOBUF;
 
-    enum etcd_status status = call_start_deadline(call) ? admit(exchange, method) : ETCD_DEADLINE;
+    enum etcd_status status = call_start_deadline(call);
+    if (status == ETCD_OK) status = admit(exchange, method);
     if (status == ETCD_OK) {
         call->request_type = method->request_type;
         /* The handler of a gRPC stream reads all requests itself, as they arrive. */

@@ -119,6 +119,8 @@ struct etcd_error {
     X(ETCD_BAD_JSON, GRPC_INVALID_ARGUMENT,                                                        \
       "the body must be one JSON object with the fields of this call, bytes in base64, and at "    \
       "most 2,048 levels of nesting")                                                              \
+    X(ETCD_BAD_TIMEOUT, GRPC_INVALID_ARGUMENT,                                                     \
+      "grpc-timeout must be an integer followed by H, M, S, m, u or n, such as 5S")                \
     X(ETCD_BAD_COMPARISON, GRPC_INVALID_ARGUMENT, "a comparison has an unknown target or result")  \
     X(ETCD_TXN_EFFECT, GRPC_INVALID_ARGUMENT,                                                      \
       "a transaction may delete at most 1024 keys, and delete or write at most 4 MiB")             \
@@ -228,9 +230,9 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
 
 /* ---- deadline.c ---- */
 
-/* Arranges for the call to end at its client's deadline, if it has one. Returns false if that
- * deadline has already passed. */
-bool call_start_deadline(struct etcd_call *call);
+/* Arranges for the call to end at its client's deadline, if it has one. Returns the error of a
+ * deadline that is malformed or has already passed. */
+enum etcd_status call_start_deadline(struct etcd_call *call);
 
 /* ---- stream.c: calls with streams of requests and responses ---- */
 

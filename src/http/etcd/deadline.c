@@ -8,12 +8,11 @@
 
 #include "call.h"
 
-#define TIMEOUT_DIGITS_MAX 8u
 #define NS_PER_MS 1000000u
 
-/* Returns the time at which the call's timeout ends. Returns UINT64_MAX if the call has no valid
- * timeout, or one of centuries. */
-static uint64_t parse_deadline(const struct exchange *exchange)
+/* Finds the time at which the call's timeout ends, or UINT64_MAX if the call has no timeout or one
+ * of centuries. Returns false if the header is malformed. */
+static bool parse_deadline(const struct exchange *exchange, uint64_t *out_deadline_ns)
 {
     static const char units[] = {'n', 'u', 'm', 'S', 'M', 'H'};
     static const uint64_t units_ns[TL_COUNT_OF(units)] = {1,          1000,        1000000,
@@ -23,14 +22,15 @@ static uint64_t parse_deadline(const struct exchange *exchange)
         const struct http_field *field = &exchange->request.fields[i];
         if (text_is(field->name, "grpc-timeout")) text = field->value;
     }
-    if (text.count == 0 || text.count > TIMEOUT_DIGITS_MAX + 1) return UINT64_MAX;
+    *out_deadline_ns = UINT64_MAX;
+    if (text.count == 0) return true;
 
     const char *unit = memchr(units, text.data[text.count - 1], sizeof units);
     uint64_t count;
-    if (unit == NULL || !parse_u64(bytes_make(text.data, text.count - 1), &count))
-        return UINT64_MAX;
+    if (unit == NULL || !parse_u64(bytes_make(text.data, text.count - 1), &count)) return false;
     uint64_t unit_ns = units_ns[unit - units];
-    return count < INT64_MAX / unit_ns ? exchange->begun_ns + count * unit_ns : UINT64_MAX;
+    if (count < INT64_MAX / unit_ns) *out_deadline_ns = exchange->begun_ns + count * unit_ns;
+    return true;
 }
 
 /* Ends the call as its client's cancellation would. A call that has written goes on unless it waits
@@ -57,13 +57,14 @@ static void close_timer(void *owner)
     uv_close((uv_handle_t *)*(uv_timer_t **)owner, on_timer_closed);
 }
 
-bool call_start_deadline(struct etcd_call *call)
+enum etcd_status call_start_deadline(struct etcd_call *call)
 {
     struct exchange *exchange = call->exchange;
-    uint64_t deadline_ns = parse_deadline(exchange);
-    if (deadline_ns == UINT64_MAX) return true;
+    uint64_t deadline_ns;
+    if (!parse_deadline(exchange, &deadline_ns)) return ETCD_BAD_TIMEOUT;
+    if (deadline_ns == UINT64_MAX) return ETCD_OK;
     uint64_t now_ns = clock_boottime_ns();
-    if (now_ns >= deadline_ns) return false;
+    if (now_ns >= deadline_ns) return ETCD_DEADLINE;
 
     /* The pool closes the timer, but cannot contain it, because libuv releases it a turn later. */
     uv_timer_t *timer = malloc(sizeof *timer);
@@ -78,5 +79,5 @@ bool call_start_deadline(struct etcd_call *call)
     uint64_t end_ms = (uv_hrtime() + deadline_ns - now_ns) / NS_PER_MS + 1;
     err = uv_timer_start(timer, on_deadline, end_ms - uv_now(loop), 0);
     TL_ASSERT(err == 0);
-    return true;
+    return ETCD_OK;
 }

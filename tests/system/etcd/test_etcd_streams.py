@@ -343,7 +343,10 @@ def test_a_call_ends_at_its_deadline(node):
     with Grpc(node) as client:
         client.metadata = [("grpc-timeout", "0n")]
         expect_error(client.call("put", key=b"overdue"), DEADLINE)
-        for timeout in ("1H", "99999999H", "123456789n", "1", "S", "1s", "-1S"):
+        for timeout in ("1", "S", "1s", "-1S", "1.5S"):
+            client.metadata = [("grpc-timeout", timeout)]
+            expect_error(client.call("put", key=b"overdue"), INVALID, "grpc-timeout must be")
+        for timeout in ("1H", "99999999H", "60123456789n"):
             client.metadata = [("grpc-timeout", timeout)]
             assert "kvs" not in client.must("range", key=b"overdue")
         client.metadata = [("grpc-timeout", "100m")]
