@@ -10,12 +10,13 @@
 #include "trilith/client/client_credentials.h"
 
 #define USER_VARIABLE "ETCDCTL_USER"
+#define PASSWORD_VARIABLE "ETCDCTL_PASSWORD"
 
 /* Returns NAME:PASSWORD from the environment, or NULL. */
-static const char *get_user(void)
+static const char *get_variable(const char *name)
 {
-    const char *user = getenv(USER_VARIABLE);
-    return user != NULL && user[0] != '\0' ? user : NULL;
+    const char *value = getenv(name);
+    return value != NULL && value[0] != '\0' ? value : NULL;
 }
 
 /* Parses the URL into `endpoint`. Returns what is wrong with the options, or NULL. */
@@ -25,8 +26,10 @@ static const char *check_options(const struct cli *cli, const char *url, struct 
     if (options->token_file != NULL || options->secret_file != NULL || strchr(url, '@') != NULL) {
         return "authenticate with --client-cert and --client-key, or with " USER_VARIABLE;
     }
-    if (get_user() != NULL && strchr(get_user(), ':') == NULL) {
-        return USER_VARIABLE " must have the form NAME:PASSWORD";
+    const char *user = get_variable(USER_VARIABLE);
+    if (user != NULL && strchr(user, ':') == NULL && get_variable(PASSWORD_VARIABLE) == NULL) {
+        return USER_VARIABLE " must have the form NAME:PASSWORD unless " PASSWORD_VARIABLE
+                             " is set";
     }
     if (strchr(url, ',') != NULL) return "expected the URL of one member";
     return endpoints_parse(url, options->ca_file != NULL, endpoint);
@@ -48,7 +51,7 @@ int etcd_client_open(struct etcd_client *out_client, struct cli *cli, const char
 
     const char *endpoint = (const char *)out_client->endpoint.data;
     struct trilith_credentials *credentials = has_credentials ? cli->credentials : NULL;
-    if (get_user() != NULL && !client_uses_tls(endpoint, credentials) &&
+    if (get_variable(USER_VARIABLE) != NULL && !client_uses_tls(endpoint, credentials) &&
         !client_is_loopback(endpoint) && !cli_allows_plain_token(cli)) {
         (void)report_error(
             "--etcd: %s would get the password in plain text; " CLIENT_ADVICE_EXPOSED, endpoint);
@@ -117,12 +120,13 @@ static bool needs_login(const struct etcd_client *client)
 /* Gets a token if a user is named and etcd needs one. Returns false after an error. */
 static bool maybe_authenticate(struct etcd_client *client)
 {
-    const char *user = get_user();
+    const char *user = get_variable(USER_VARIABLE);
     if (user == NULL || client->token.count > 0 || client->is_auth_off) return true;
     Etcd__AuthenticateRequest request = ETCD__AUTHENTICATE_REQUEST__INIT;
     request.password = strdup(user);
     TL_ASSERT(request.password != NULL);
     request.name = strsep(&request.password, ":");
+    if (request.password == NULL) request.password = getenv(PASSWORD_VARIABLE);
     Etcd__AuthenticateResponse *response =
         attempt_call(client, "/etcdserverpb.Auth/Authenticate", &request.base,
                      &etcd__authenticate_response__descriptor);

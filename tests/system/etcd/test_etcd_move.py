@@ -286,6 +286,8 @@ def test_a_backup_logs_in_to_a_secured_etcd(new_cluster):
             "enabled"
         ]
         assert exported(path) == wanted
+        backup(plain, path, ETCDCTL_USER="root", ETCDCTL_PASSWORD="a:b")
+        assert exported(path) == wanted
     for words in (
         [""],
         [f"{url},{url}"],
