@@ -47,7 +47,7 @@ struct node_write {
     bool may_resend;          /* true if the write may be sent again after a lost connection */
     bool awaits_leader;       /* true to wait for a leader until the deadline */
     /* True if the write ends with TL_ERR_UNKNOWN, even if it has been sent, as soon as the local
-     * replica has been without a leader for NODE_LEADER_WAIT_NS. */
+     * replica has been without a leader for as long as other requests wait for one. */
     bool needs_leader;
     /* True for a put or delete of /key-value-store or /kvs that has no condition and no
      * Idempotency-Key. Without a quorum this node may store such a write and send it later, if the
@@ -88,7 +88,7 @@ struct node_write {
     uint64_t retry_ns;    /* the earliest time to send the write to forwarded_to again */
     /* The longest time that a peer has kept the write before refusing it, as a leader does that
      * steps down while the write waits for a lock, plus the wait in renewal_round. Not part of
-     * NODE_LEADER_WAIT_NS. */
+     * the wait for a leader. */
     uint64_t peer_wait_ns;
     uint64_t request_id;
     raft_index index;

@@ -55,6 +55,7 @@ static void refresh_peers(struct node *node)
         peers[i] =
             (struct node_peer){.id = id,
                                .heard_ns = node->now_ns,
+                               .heard_paused_ns = node->patience.paused_ns,
                                .space = {.free_bytes = UINT64_MAX, .map_free_bytes = UINT64_MAX}};
         node_faults_reset(node, &peers[i]);
         if (known != NULL) peers[i] = *known;

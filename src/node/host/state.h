@@ -215,7 +215,8 @@ struct node_peer {
     uint32_t log_commit_age_ms;
     /* the peer's last reported free space; unused in this node's own entry */
     struct node_space space;
-    uint64_t heard_ns;     /* when the peer's last frame arrived, or when it became a member */
+    uint64_t heard_ns;        /* when the peer's last frame arrived, or when it became a member */
+    uint64_t heard_paused_ns; /* node_patience.paused_ns when the peer was last heard */
     uint64_t led_until_ns; /* when the peer last ceased to be the known leader of a local group */
     struct peer_pace pace;
     /* when the connection for Raft messages to the peer came up; 0 while it is down */

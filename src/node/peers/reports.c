@@ -41,6 +41,9 @@ void node_reports_wake(struct node *node)
 static bool is_up_at(const struct node *node, const struct node_peer *peer, uint64_t now_ns)
 {
     uint64_t span_ns = peer->is_refusing ? UP_REFUSED_NS : UP_SILENT_NS;
+    /* While this node was paused, it could not have heard the peer. */
+    if (!peer->is_gone && !peer->is_refusing)
+        span_ns += node->patience.paused_ns - peer->heard_paused_ns;
     return peer->id == node->self || now_ns < node_peer_current_ns(peer) + span_ns;
 }
 
@@ -629,6 +632,7 @@ void node_peer_hear(struct node *node, struct node_peer *peer)
         node_note_silence_ended(node, peer);
     }
     peer->heard_ns = node->now_ns;
+    peer->heard_paused_ns = node->patience.paused_ns;
     peer->is_refusing = false;
     peer->is_present = true;
 }

@@ -303,6 +303,18 @@ Test(node_patience, a_pause_during_a_log_commit_is_no_slow_disk)
     cr_assert_eq(terms_of(leader), terms);
 }
 
+Test(node_patience, only_a_silence_that_a_node_has_witnessed_makes_a_member_gone)
+{
+    create(3);
+    struct site *leader = form();
+    freeze_all(20 * CLUSTER_S);
+    for (uint32_t i = 0; i < 3; i++) cr_assert_eq(after(leader, i)->gone_count, 0);
+
+    after(leader, 1)->is_paused = true;
+    for (uint32_t i = 0; i < 6; i++) freeze(leader, CLUSTER_S);
+    cr_assert(leader->gone_count == 1 && leader->back_count == 0);
+}
+
 Test(node_patience, requests_outlast_a_patient_failover)
 {
     create(3);
