@@ -826,7 +826,7 @@ void node_note_history_read(struct node *node, raft_group group, uint64_t positi
 
 const char *node_history_reason_name(enum node_history_reason reason)
 {
-    static const char *const names[] = {"compact", "read", "member", "deletion"};
+    static const char *const names[] = {"compact", "read", "member", "deletion", "peer"};
     return names[reason];
 }
 
