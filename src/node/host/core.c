@@ -374,7 +374,8 @@ struct raft *node_group_input(struct node_group *group)
     const struct node_batch *oldest = node->commits.oldest;
     raft_set_disk_began(group->raft,
                         oldest != NULL ? TL_MAX(node_batch_began_ns(node, oldest), 1u) : 0);
-    raft_set_patience(group->raft, node_patience_ns(node), node->patience.paused_ns);
+    if (node->patience.until_ns != 0)
+        raft_set_patience(group->raft, node_patience_ns(node), node->patience.paused_ns);
     raft_set_busy(group->raft, node->now_ns < node->commits.busy_until_ns);
     raft_advance(group->raft, node->now_ns);
     return group->raft;

@@ -157,7 +157,7 @@ struct node_patience {
     uint64_t due_ns;     /* when the next turn is due; NODE_NEVER before the first one */
     uint64_t paused_ns;  /* the total length of this process's pauses */
     uint64_t resumed_ns; /* when the last of them ended */
-    uint64_t until_ns;   /* the time until which the node is patient */
+    uint64_t until_ns;   /* the time until which the node is patient; 0 if it has never been */
 };
 
 /* This node's data directory, its Raft log store, and its free disk space (host/host.c). */
