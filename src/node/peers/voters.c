@@ -1,4 +1,5 @@
 /* voters.c - finds a group's real voters and their condition, as the input of quorum_judge().
+ * Their condition also decides how long a request waits for a leader.
  *
  * The placement says which replicas should vote. During a move these are not the replicas that do
  * vote, and a group without a quorum cannot finish its move.
@@ -10,8 +11,8 @@
  * memory, so the voter can complete a quorum after one round trip. */
 #define CAUGHT_UP_ENTRIES_MAX 1024u
 #define ELECTION_NS 200000000ull /* the time that an election is given after its timeout */
-#define WAIT_STEP_NS \
-    100000000ull /* how often a waiting request checks that a leader may still come */
+/* The interval at which a waiting request checks that a leader may still come. */
+#define WAIT_STEP_NS 100000000ull
 
 static void add_voters(struct voters *voters, uint32_t half, struct node *node, const raft_id *ids,
                        uint32_t count)
