@@ -179,7 +179,9 @@ class Trilith:
         return [node.process for node in self.cluster.nodes]
 
     def restart(self, number: int) -> None:
-        self.cluster.nodes[number].kill()
+        # Node.kill() would first let a frozen node go on, which its peers take for a pause.
+        self.processes[number].send_signal(signal.SIGKILL)
+        self.cluster.nodes[number].wait()
         self.cluster.nodes[number].start()
 
     def settle(self):
