@@ -1352,6 +1352,12 @@ paths:
                   reason: {type: string, description: Why the node is not ready}
                   warning: {type: string, description: The nodes of another cluster that keeps calling or the addresses of --view that are not members or a store that was set aside or peers with another secret}
                   waits_for: {type: string}
+                  caller:
+                    type: object
+                    description: Absent in the reports of /v1/overview
+                    properties:
+                      name: {type: string, nullable: true, description: The token or user that authorized this request}
+                      admin: {type: boolean, description: Whether the caller has the right admin}
                   without_leader:
                     type: array
                     description: Groups whose leader this node reaches neither directly nor through a relay

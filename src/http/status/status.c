@@ -259,8 +259,13 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
 void status_serve(struct exchange *exchange)
 {
     if (!exchange_expect_get(exchange, NULL, 0)) return;
-    respond_document(exchange, 200,
-                     status_describe(exchange->server, exchange_is_admin(exchange), false));
+    json_t *root = status_describe(exchange->server, exchange_is_admin(exchange), false);
+
+    /* This is no part of status_describe(), because reports contain no names of tokens. */
+    json_t *caller = json_put_object(root, "caller");
+    json_put_string(caller, "name", exchange->caller != NULL ? exchange->caller->name : NULL);
+    json_put_bool(caller, "admin", exchange_is_admin(exchange));
+    respond_document(exchange, 200, root);
 }
 
 /* ---- /admin/status: a flat document about the first local data group ---- */

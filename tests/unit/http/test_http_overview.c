@@ -51,6 +51,12 @@ Test(http_overview, terms_that_have_left_memory_are_remembered)
     cr_assert(shows("/v1/overview", "\"terms\":[[5,1],[10,3],[70,4]]"));
 }
 
+Test(http_overview, only_the_direct_status_describes_the_caller)
+{
+    cr_assert(shows("/v1/status", "\"caller\":{\"name\":null,\"admin\":true}"));
+    cr_assert_not(shows("/v1/overview", "\"caller\""));
+}
+
 Test(http_overview, clients_share_one_round)
 {
     fake.inquiry_reply = bytes_of(GOOD_REPLY);
