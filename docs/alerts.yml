@@ -229,8 +229,9 @@ groups:
 
       - alert: TrilithRequestsFail
         # Health checks are not counted as failures, because 503 is a normal response of /readyz.
+        # Neither are the dashboard's polls and retries, for which no client waits.
         expr: >
-          sum by (job, instance) (rate(trilith_http_requests_total{family!="health",status=~"429|5.."}[5m]))
+          sum by (job, instance) (rate(trilith_http_requests_total{family!~"health|background",status=~"429|5.."}[5m]))
           > 0.01 * sum by (job, instance) (rate(trilith_http_requests_total[5m]))
         for: 5m
         labels: {severity: warning}

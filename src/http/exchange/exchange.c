@@ -98,6 +98,8 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
     exchange->protocol = protocol;
     exchange->pool = pool;
     exchange->request = *request;
+    exchange->is_background = (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) &&
+                              exchange_has_flag(exchange, "trilith-background");
     exchange->begun_ns = clock_boottime_ns();
     exchange->is_position_hidden = !http_is_open(server); /* until the caller is admitted */
     exchange->group = http_is_sharded(server) ? GROUP_NONE : NODE_DATA_GROUP;

@@ -80,6 +80,7 @@ enum http_family {
     FAMILY_HEALTH,
     FAMILY_UI,
     FAMILY_OTHER,
+    FAMILY_BACKGROUND, /* no route's family; it counts the exchanges with is_background */
     FAMILIES_COUNT
 };
 
@@ -485,6 +486,7 @@ struct exchange {
     raft_group group;          /* the key's group; GROUP_NONE for none or several */
     bool is_refused;           /* true if the response is an error, also one in gRPC's trailers */
     raft_group written_tablet; /* the tablet whose rate of writes counts the request, or 0 */
+    bool is_background;        /* true for a read with Trilith-Background, which no client awaits */
     bool has_tablet;           /* true after exchange_set_tablet() in a sharded cluster */
     struct request_options options;
 
@@ -866,7 +868,8 @@ struct text respond_make_text(struct exchange *exchange, size_t expected_bytes);
 /* Copies bytes that are borrowed from a view into the pool. */
 struct bytes respond_copy(struct exchange *exchange, struct bytes bytes);
 
-/* Counts an error in server->traffic if the status shows a failure or overload of the node. */
+/* Counts an error in server->traffic if the status shows a failure or overload of the node, unless
+ * the exchange is in the background. */
 void respond_count_error(struct exchange *exchange, int status);
 /* Sends the status and the headers. Only respond.c and stream.c call this function. */
 void respond_begin(struct exchange *exchange, int status, size_t content_length);

@@ -123,6 +123,7 @@ static void add_position(struct exchange *exchange)
 void respond_count_error(struct exchange *exchange, int status)
 {
     if (status >= 400) exchange->is_refused = true;
+    if (exchange->is_background) return;
     if (status >= 500 || status == 429) exchange->server->traffic.errors_count++;
 }
 
@@ -150,8 +151,9 @@ static void count_response(struct exchange *exchange, int status)
 {
     TL_ASSERT(status >= STATUS_MIN);
     TL_ASSERT((uint32_t)(status - STATUS_MIN) < STATUSES_COUNT);
-    exchange->server->counters.requests[exchange->family][exchange->method][status - STATUS_MIN]++;
-    if (http_family_uses_keys(exchange->family)) count_traffic(exchange, status);
+    enum http_family family = exchange->is_background ? FAMILY_BACKGROUND : exchange->family;
+    exchange->server->counters.requests[family][exchange->method][status - STATUS_MIN]++;
+    if (http_family_uses_keys(family)) count_traffic(exchange, status);
 }
 
 /* Sends the next piece of a large body when the socket has accepted the previous one and the turn's

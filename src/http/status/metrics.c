@@ -698,6 +698,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_BACKUP] = "backup",
         [FAMILY_RESTORE] = "restore",
         [FAMILY_TOKENS] = "tokens",
+        [FAMILY_BACKGROUND] = "background",
     };
     static const char *const methods[] = {
         [METHOD_GET] = "GET",   [METHOD_HEAD] = "HEAD",     [METHOD_PUT] = "PUT",

@@ -57,6 +57,28 @@ Test(http_overview, only_the_direct_status_describes_the_caller)
     cr_assert_not(shows("/v1/overview", "\"caller\""));
 }
 
+Test(http_overview, background_reads_are_no_traffic)
+{
+    static const char background[] = "Trilith-Background: true\r\n";
+    cr_assert_eq(request("GET", "/v1/kv/k", background, NULL)->status, 404);
+    fake.read_is_ready = false;
+    fake.read_err = fake.write_err = TL_ERR_NO_QUORUM;
+    cr_assert_eq(request("HEAD", "/v1/kv/k", background, NULL)->status, 503);
+    cr_assert_eq(request("GET", "/v1/kv/k", "Trilith-Background: false\r\n", NULL)->status, 503);
+    cr_assert_eq(request("PUT", "/v1/kv/k", background, "v")->status, 503);
+
+    const char *metrics = body_of(request("GET", "/metrics", "", NULL));
+    cr_assert(strstr(metrics, "{family=\"background\",method=\"GET\",status=\"404\"} 1\n"));
+    cr_assert(strstr(metrics, "{family=\"background\",method=\"HEAD\",status=\"503\"} 1\n"));
+    cr_assert(strstr(metrics, "{family=\"kv\",method=\"GET\",status=\"503\"} 1\n"));
+    cr_assert(strstr(metrics, "{family=\"kv\",method=\"PUT\",status=\"503\"} 1\n"));
+
+    memset(&server->traffic, 0, sizeof server->traffic);
+    cr_assert_eq(request("GET", "/v1/kv/k", background, NULL)->status, 503);
+    cr_assert_eq(server->traffic.reads_count + server->traffic.errors_count, 0u);
+    cr_assert_eq(server->traffic.latency_us.count, 0u);
+}
+
 Test(http_overview, clients_share_one_round)
 {
     fake.inquiry_reply = bytes_of(GOOD_REPLY);
