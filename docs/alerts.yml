@@ -36,8 +36,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "A group has no quorum, and needs its voter {{ $labels.member }}"
-          description: "Start or reconnect the node with its data directory, even if the node is being removed."
+          summary: "A group has no quorum, and its voter {{ $labels.member }} is missing"
+          description: "Start or reconnect the node with its data directory, even if the node is being removed. Other missing voters may do instead; `trilith status` shows how many must return."
 
       - alert: TrilithCannotLoseNode
         # Clusters of one or two nodes are excluded, because they can never lose a node.

@@ -1805,6 +1805,7 @@ paths:
                         can_lose: {type: integer}
                         voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
                         must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
+                        must_return_count: {type: integer, description: The least number of the missing voters that have to return}
                         replicas_to_fill:
                           type: integer
                           description: Replicas, on members that are up, that should vote but do not vote yet
@@ -1858,12 +1859,14 @@ paths:
                         can_lose: {type: integer}
                         voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
                         must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
+                        must_return_count: {type: integer, description: The least number of the missing voters that have to return}
                   can_lose:
                     type: integer
                     nullable: true
                     description: How many more voters may fail; negative if voters are missing; null until the cluster has formed
                   voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
                   must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
+                  must_return_count: {type: integer, description: The least number of the missing voters that have to return}
                   survives_zone_loss:
                     type: boolean
                     nullable: true

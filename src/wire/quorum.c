@@ -18,7 +18,12 @@ struct quorum quorum_judge(const struct voters *voters, struct member_set up,
             .is_lost = member_set_count(present) < needed,
             .can_lose = (int32_t)member_set_count(member_set_both(present, able)) - (int32_t)needed,
         };
-        if (found.is_lost) found.must_return = member_set_minus(half, up);
+        if (found.is_lost) {
+            found.must_return = member_set_minus(half, up);
+            /* Unlisted voters may be needed too, but are not in the set. */
+            found.must_return_count =
+                TL_MIN(needed, member_set_count(half)) - member_set_count(present);
+        }
 
         uint8_t zone_counts[CLUSTER_MEMBERS_MAX] = {0};
         MEMBER_SET_FOR_EACH (member, half) {
@@ -35,6 +40,7 @@ void quorum_merge(struct quorum *total, struct quorum group)
     total->is_unknown |= group.is_unknown;
     total->is_lost |= group.is_lost;
     total->must_return = member_set_union(total->must_return, group.must_return);
+    total->must_return_count = TL_MAX(total->must_return_count, group.must_return_count);
     total->can_lose = TL_MIN(total->can_lose, group.can_lose);
     total->depends_on_zone |= group.depends_on_zone;
 }

@@ -21,6 +21,8 @@ struct quorum {
     bool is_unknown; /* true if the voters are unknown, so that the other fields are pessimistic */
     bool is_lost;    /* true if some half has no majority that is up */
     struct member_set must_return; /* the voters of such halves that are down */
+    /* The number of these that the weakest half lacks. Several halves together may need more. */
+    uint32_t must_return_count;
     /* The number of able voters that may still fail; if negative, the number that are missing. */
     int32_t can_lose;
     bool depends_on_zone; /* true if some half has no majority outside one zone, up or not */

@@ -22,7 +22,9 @@ static void put_quorum(json_t *object, const struct http_server *server,
 {
     json_put_i64(object, "can_lose", quorum.can_lose);
     json_put_bool(object, "voters_known", !quorum.is_unknown);
-    if (quorum.is_lost) put_member_set(object, "must_return", server, node, quorum.must_return);
+    if (!quorum.is_lost) return;
+    put_member_set(object, "must_return", server, node, quorum.must_return);
+    json_put_u64(object, "must_return_count", quorum.must_return_count);
 }
 
 /* Adds the value, or null if it is UINT64_MAX, which means unknown. */

@@ -283,8 +283,11 @@ static void print_json(const struct check *check)
     }
     cli_json_put(root, "not_counted", json_incref(check->uncounted));
     json_t *must_return = json_object_get(check->survey.cluster, "must_return");
-    if (json_array_size(must_return) > 0)
+    if (json_array_size(must_return) > 0) {
+        long long count = cli_json_integer(check->survey.cluster, "must_return_count");
         cli_json_put(root, "must_return", json_incref(must_return));
+        cli_json_put(root, "must_return_count", json_integer(count));
+    }
     cli_print_json(root);
     json_decref(root);
 }

@@ -88,6 +88,16 @@ static void reset_tolerance(json_t *total)
     cli_json_put(total, "can_lose", json_integer(INT_MAX));
     cli_json_put(total, "voters_known", json_true());
     (void)json_object_del(total, "must_return");
+    (void)json_object_del(total, "must_return_count");
+}
+
+/* Returns how many of a part's missing voters must return. An older node sends no count, and then
+ * only one voter is certainly needed. */
+static long long count_must_return(const json_t *part)
+{
+    if (json_object_get(part, "must_return_count") != NULL)
+        return cli_json_integer(part, "must_return_count");
+    return json_array_size(json_object_get(part, "must_return")) > 0;
 }
 
 /* Adds a node's result for one part to `total`, which is as weak as its weakest part. */
@@ -101,6 +111,8 @@ static void merge_tolerance(json_t *total, const json_t *part, bool may_be_lost)
 
     const json_t *addresses = json_object_get(part, "must_return");
     if (!cli_lacks_quorum(part) || !may_be_lost) return;
+    long long count = TL_MAX(count_must_return(total), count_must_return(part));
+    cli_json_put(total, "must_return_count", json_integer(count));
     if (json_object_get(total, "must_return") == NULL)
         cli_json_put(total, "must_return", json_array());
     json_t *all = json_object_get(total, "must_return");
@@ -314,29 +326,58 @@ void cli_print_obstacle(FILE *file, const json_t *obstacle)
     }
 }
 
-void cli_print_must_return(const json_t *cluster)
+/* Returns a new array with the members in the cluster's `must_return`, each address once. */
+static json_t *find_missing_voters(const json_t *cluster)
 {
-    json_t *printed = json_array();
-    size_t count = 0;
+    json_t *voters = json_array();
+    json_t *addresses = json_array();
     size_t i;
     json_t *member;
     json_array_foreach(json_object_get(cluster, "members"), i, member)
     {
         const char *address = cli_json_text(member, "address");
-        const char *role = cli_json_text(member, "role");
         /* A new store shares its address with the store that it replaces. */
         if (!cli_lists(json_object_get(cluster, "must_return"), address) ||
-            strcmp(role, "learner") == 0 || cli_lists(printed, address))
+            strcmp(cli_json_text(member, "role"), "learner") == 0 || cli_lists(addresses, address))
             continue;
-        (void)json_array_append_new(printed, json_string(address));
-        (void)printf("%s%s%s", count++ == 0 ? "Nodes that must return with their data: " : ", ",
-                     address, strcmp(role, "leaving") == 0 ? " (its removal is not finished)" : "");
+        (void)json_array_append_new(addresses, json_string(address));
+        (void)json_array_append(voters, member);
     }
-    json_decref(printed);
+    json_decref(addresses);
+    return voters;
+}
 
-    if (count > 0) (void)printf(".\n");
-    if (count > 0 && json_is_false(json_object_get(cluster, "voters_known")))
-        (void)printf("The voters of some tablets are unknown, so fewer nodes may suffice.\n");
+static void print_missing_voters(const json_t *cluster, const json_t *voters)
+{
+    /* If voters are unknown, the count includes every possible voter, and so is no lower bound. */
+    bool is_unknown = json_is_false(json_object_get(cluster, "voters_known"));
+    long long count = is_unknown ? 1 : count_must_return(cluster);
+    if (count >= (long long)json_array_size(voters)) {
+        (void)printf("Nodes that must return with their data: ");
+    } else {
+        (void)printf("At least %lld of these nodes must return with %s data: ", count,
+                     count == 1 ? "its" : "their");
+    }
+
+    size_t i;
+    json_t *voter;
+    json_array_foreach(voters, i, voter)
+    {
+        bool is_leaving = strcmp(cli_json_text(voter, "role"), "leaving") == 0;
+        (void)printf("%s%s%s", i > 0 ? ", " : "", cli_json_text(voter, "address"),
+                     is_leaving ? " (its removal is not finished)" : "");
+    }
+    (void)printf(".\n");
+    if (is_unknown)
+        (void)printf(
+            "The voters of some tablets are unknown, so more or fewer nodes may be needed.\n");
+}
+
+void cli_print_must_return(const json_t *cluster)
+{
+    json_t *voters = find_missing_voters(cluster);
+    if (json_array_size(voters) > 0) print_missing_voters(cluster, voters);
+    json_decref(voters);
 }
 
 void cli_print_plan_quorum(struct cli *cli, const json_t *report)

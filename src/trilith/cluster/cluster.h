@@ -82,7 +82,8 @@ bool cli_is_sharded(const struct json_t *cluster);
 void cli_correct_cluster(struct cli_survey *survey);
 /* Returns whether a JSON array contains the address. */
 bool cli_lists(const struct json_t *addresses, const char *address);
-/* Prints the missing voters of the groups without a quorum, if there are any. */
+/* Prints the missing voters of the groups without a quorum, if there are any, and how many of them
+ * must return. */
 void cli_print_must_return(const struct json_t *cluster);
 /* Asks for the missing voters and prints them, if the report of a change shows that some are. */
 void cli_print_plan_quorum(struct cli *cli, const struct json_t *report);

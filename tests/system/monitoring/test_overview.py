@@ -333,6 +333,23 @@ def shown(via, *words, code=0):
     return result.stdout
 
 
+def test_the_status_says_how_many_nodes_must_return(new_cluster):
+    cluster = new_cluster(3)
+    via, *lost = cluster.nodes
+    wait_connected(cluster)
+    for node in lost:
+        node.kill()
+    wait_output([via], ["status"], 5, "At least 1 of these nodes must return with its data: ")
+    found = get(via, "/v1/cluster")
+    for part in found, *found["shards"], *found["groups"]:
+        assert (len(part["must_return"]), part["must_return_count"]) == (2, 1), part
+
+    pair = new_cluster(2)
+    pair.nodes[1].kill()
+    sentence = f"Nodes that must return with their data: {pair.nodes[1].address}."
+    wait_output(pair.nodes[:1], ["status"], 5, sentence)
+
+
 def test_a_non_voter_does_not_count_as_a_voter(new_cluster):
     """Checks that a non-voting member is reported with its role, and counts neither toward the
     tolerated node failures nor as an incomplete replica."""

@@ -42,7 +42,7 @@ def check_tools(asked, lost):
 
     wait_for(has_noticed, 60, "the metrics to name the lost voters", asked)
 
-    texts = ["Shard 2 has no quorum", "Nodes that must return"]
+    texts = ["Shard 2 has no quorum", "must return with"]
     texts += [f"{name} (its removal is not finished)" for name in names]
     wrong = ["wait for an election", "not members", "Can lose", "are unknown"]
     wait_output([asked], ["status"], 5, *texts, absent=wrong)
@@ -77,7 +77,7 @@ def test_the_tools_name_leaving_voters_that_must_return(new_cluster):
     check_tools(restarted, lost)
     report = asked.request("POST", "/v1/cluster/reshard?dry_run=1", '{"shards":2}').json()
     assert report["can_lose_before"] < 0, report
-    wait_output([asked], ["reshard", "2", "--dry-run"], 1, "Nodes that must return")
+    wait_output([asked], ["reshard", "2", "--dry-run"], 1, "must return with")
     done = run_trilith([asked], "members", "can-stop", survivor.address, text=True)
     assert done.returncode != 0 and "must not be stopped" in done.stdout, done
     assert f"{lost[0].address} (its removal is not finished)" in done.stdout, done

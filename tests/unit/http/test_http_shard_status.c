@@ -110,7 +110,10 @@ Test(http_shard_status, what_a_tablet_lacks_its_shard_names)
     fake.tablets[1].leader = RAFT_ID_NONE;
     expect(shard(1), "without_leader", "[2]");
     expect(shard(1), "without_quorum", "[]");
-    fake.quorums[2] = (struct quorum){.is_lost = true, .can_lose = -1, .must_return = {{2}}};
+    fake.quorums[2] = (struct quorum){
+        .is_lost = true, .can_lose = -1, .must_return = {{2}}, .must_return_count = 1};
+    expect(shard(1), "must_return_count", "1");
+    expect(document("/v1/cluster"), "must_return_count", "1");
     expect(shard(1), "must_return", "[\"two.test:8082\"]");
     cr_assert_null(json_object_get(shard(0), "must_return"));
     expect_metric("\ntrilith_must_return{member=\"two.test:8082\",");

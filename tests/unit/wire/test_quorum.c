@@ -15,6 +15,16 @@ static bool wins(uint32_t half, uint32_t up)
     return half == 0 || __builtin_popcount(half & up) > __builtin_popcount(half & ~up);
 }
 
+/* Returns the least number of members that must come up until the half wins. */
+static uint32_t count_lacking(uint32_t half, uint32_t up)
+{
+    int count = INT32_MAX;
+    for (uint32_t back = 0; back < SETS_COUNT; back++) {
+        if (wins(half, up | back)) count = TL_MIN(count, __builtin_popcount(back));
+    }
+    return (uint32_t)count;
+}
+
 static void check(uint32_t one, uint32_t other, uint32_t up)
 {
     static const uint8_t zones[] = {0, 0, 1, 1, 2};
@@ -31,7 +41,8 @@ static void check(uint32_t one, uint32_t other, uint32_t up)
     }
     uint32_t needed = ((wins(one, up) ? 0 : one) | (wins(other, up) ? 0 : other)) & ~up;
     if (found.is_lost != (fatal_count == 0) || TL_MAX(found.can_lose, -1) != fatal_count - 1 ||
-        found.depends_on_zone != depends_on_zone || found.must_return.words[0] != needed) {
+        found.depends_on_zone != depends_on_zone || found.must_return.words[0] != needed ||
+        found.must_return_count != TL_MAX(count_lacking(one, up), count_lacking(other, up))) {
         cr_assert_fail("halves %x and %x, up %x", one, other, up);
     }
 }
@@ -59,5 +70,6 @@ Test(quorum, unknown_and_unlisted_voters_are_never_safe)
     cr_assert_eq(quorum_judge(&voters, set_of(15), set_of(15), NULL).must_return.words[0], 16);
     voters = (struct voters){.halves = {set_of(7)}, .unlisted_counts = {0, 1}};
     cr_assert(quorum_judge(&voters, set_of(7), set_of(7), NULL).is_lost);
+    cr_assert_eq(quorum_judge(&voters, set_of(7), set_of(7), NULL).must_return_count, 0u);
     cr_assert(quorum_judge(&(struct voters){0}, set_of(7), set_of(7), NULL).is_lost);
 }
