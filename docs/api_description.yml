@@ -2992,6 +2992,22 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
+  /v1/faults/fix-all:
+    post:
+      operationId: fixAll
+      tags: [faults]
+      summary: Restores all links that the node has broken, and ends its slow and full disk
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/faults/fail-process:
     post:
       operationId: failProcess

@@ -22,6 +22,7 @@ const char fault_command_usage[] =
     "pause TIME                the event loop sleeps once for that time (500ms, 2s)\n"
     "slowDisk TIME             delay each log flush by that time; 0 ends it\n"
     "fullDisk on|off           the file system counts as full\n"
+    "fixAll                    restore all links and the disk\n"
     "print WHAT                blockchain (bc), kvstore (kv), depth, requestQueue (rq),\n"
     "                          serverList (sl), brokenLinks (bl)\n";
 
@@ -38,6 +39,7 @@ static const struct {
     {"pause", ARGUMENT_MS, "/v1/faults/pause"},
     {"slowDisk", ARGUMENT_MS, "/v1/faults/slow-disk"},
     {"fullDisk", ARGUMENT_SWITCH, "/v1/faults/full-disk"},
+    {"fixAll", ARGUMENT_NONE, "/v1/faults/fix-all"},
     {"print", ARGUMENT_VIEW, "/v1/debug/"},
 };
 #define COMMANDS_COUNT (sizeof commands / sizeof commands[0])
@@ -92,7 +94,7 @@ bool fault_command_parse(int words_count, char *const *words, struct fault_comma
 
     enum argument argument = commands[i].argument;
     struct fault_command command = {.method = argument == ARGUMENT_VIEW ? "GET" : "POST",
-                                    .ends_process = argument == ARGUMENT_NONE};
+                                    .ends_process = strcmp(words[0], "failProcess") == 0};
     (void)text_format(command.path, sizeof command.path, "%s", commands[i].path);
 
     if (words_count != (argument == ARGUMENT_NONE ? 1 : 2)) return false;

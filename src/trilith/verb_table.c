@@ -334,6 +334,8 @@ const struct verb verbs[] = {
      .examples = "fault slowDisk 50ms"},
     {"fault", "fullDisk", "on|off", "treat the node's file system as full", cli_fault, 2, 2,
      .examples = "fault fullDisk on"},
+    {"fault", "fixAll", "", "restore all links and the disk of the node", cli_fault, 1, 1,
+     .examples = "fault fixAll"},
     {"fault", "print", "WHAT",
      "print blockchain (bc), kvstore (kv), depth, requestQueue (rq), serverList (sl) or "
      "brokenLinks (bl)",

@@ -2,7 +2,7 @@
  *
  * Role:       One grammar for the command line, the shell and the server's terminal:
  *               failProcess | failLink NODE | fixLink NODE | print WHAT | pause TIME |
- *               slowDisk TIME | fullDisk on|off
+ *               slowDisk TIME | fullDisk on|off | fixAll
  *             NODE is an address or a port. A TIME without a unit counts milliseconds. The server
  *             checks that the node exists and that values are in range.
  * Thread:     pure.

@@ -90,16 +90,21 @@ static bool fail_link(struct injection *injection, const json_t *to)
     return true;
 }
 
-static bool fix_link(struct injection *injection, const json_t *to)
+static enum fault_link restore_link(struct injection *injection, const char *name)
 {
-    char name[ADDRESS_BYTES_MAX];
-    if (!parse_name(to, name)) return false;
     enum fault_link result = fault_fix_link(injection->server->pump, name);
-    set_link_line(injection, result, name, "Fixed", "not broken");
     if (result == FAULT_LINK_CHANGED) {
         observer_record_fault(injection->server, CLUSTER_EVENT_INFO,
                               "restored the link from %s to %s", own_address(injection), name);
     }
+    return result;
+}
+
+static bool fix_link(struct injection *injection, const json_t *to)
+{
+    char name[ADDRESS_BYTES_MAX];
+    if (!parse_name(to, name)) return false;
+    set_link_line(injection, restore_link(injection, name), name, "Fixed", "not broken");
     return true;
 }
 
@@ -126,33 +131,63 @@ static bool pause_loop(struct injection *injection, const json_t *ms)
     return true;
 }
 
-static bool slow_disk(struct injection *injection, const json_t *ms)
+static void set_disk_delay(struct injection *injection, uint32_t delay_ms)
 {
-    uint32_t delay_ms;
-    if (!parse_ms(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
+    if (delay_ms == fault_slow_disk_ms(injection->server->pump)) return;
     fault_slow_disk(injection->server->pump, delay_ms);
     if (delay_ms > 0) {
-        set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
         observer_record_fault(injection->server, CLUSTER_EVENT_WARNING,
                               "slowed each log flush of %s by %u ms", own_address(injection),
                               (unsigned)delay_ms);
     } else {
-        set_line(injection, "Log flushes take no longer than they need");
         observer_record_fault(injection->server, CLUSTER_EVENT_INFO,
                               "stopped slowing the disk of %s", own_address(injection));
     }
+}
+
+static bool slow_disk(struct injection *injection, const json_t *ms)
+{
+    uint32_t delay_ms;
+    if (!parse_ms(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
+    set_disk_delay(injection, delay_ms);
+    if (delay_ms > 0) {
+        set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
+    } else {
+        set_line(injection, "Log flushes take no longer than they need");
+    }
     return true;
+}
+
+static void set_disk_full(struct injection *injection, bool is_full)
+{
+    if (is_full == node_is_disk_full(injection->server->node)) return;
+    node_set_disk_full(injection->server->node, is_full);
+    observer_record_fault(injection->server, is_full ? CLUSTER_EVENT_WARNING : CLUSTER_EVENT_INFO,
+                          "%s a full disk on %s",
+                          is_full ? "began to simulate" : "stopped simulating",
+                          own_address(injection));
 }
 
 static bool full_disk(struct injection *injection, const json_t *on)
 {
     if (!json_is_boolean(on)) return false;
-    node_set_disk_full(injection->server->node, json_is_true(on));
+    set_disk_full(injection, json_is_true(on));
     set_line(injection, "The file system counts as %s", json_is_true(on) ? "full" : "it is");
-    observer_record_fault(
-        injection->server, json_is_true(on) ? CLUSTER_EVENT_WARNING : CLUSTER_EVENT_INFO,
-        "%s a full disk on %s", json_is_true(on) ? "began to simulate" : "stopped simulating",
-        own_address(injection));
+    return true;
+}
+
+static bool fix_all(struct injection *injection, const json_t *nothing)
+{
+    (void)nothing;
+    const struct member *broken;
+    /* Restoring the last link leaves the others in their places. */
+    for (uint32_t i = fault_broken_links(injection->server->pump, &broken); i-- > 0;) {
+        const struct member member = broken[i];
+        (void)restore_link(injection, member.address);
+    }
+    set_disk_delay(injection, 0);
+    set_disk_full(injection, false);
+    set_line(injection, "The links and the disk of this node have no injected faults");
     return true;
 }
 
@@ -179,6 +214,7 @@ static const struct fault {
     {"pause", "ms", REFUSAL_FAULT_PAUSE, pause_loop},
     {"slow-disk", "ms", REFUSAL_FAULT_SLOW, slow_disk},
     {"full-disk", "on", REFUSAL_FAULT_FULL, full_disk},
+    {"fix-all", NULL, REFUSAL_BODY, fix_all},
 };
 
 /* Returns the part of the path that follows the prefix. */

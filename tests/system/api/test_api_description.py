@@ -68,7 +68,8 @@ SCHEDULE_CHANGES = ", ".join(
 )
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(
-    f"post /v1/faults/{name}" for name in ("pause", "slow-disk", "full-disk", "fail-process")
+    f"post /v1/faults/{name}"
+    for name in ("pause", "slow-disk", "full-disk", "fix-all", "fail-process")
 )
 # These routes belong to etcd's API, so the OpenAPI file omits them.
 ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")
@@ -1076,6 +1077,12 @@ def faults(one, unformed, small):
         "post /v1/faults/pause": fault("pause", "ms", [0], -1),
         "post /v1/faults/slow-disk": fault("slow-disk", "ms", [1, 0], 5001),
         "post /v1/faults/full-disk": fault("full-disk", "on", [True, False], "on"),
+        "post /v1/faults/fix-all": [
+            ask(200, "/v1/faults/fix-all", at=unformed),
+            ask(400, "/v1/faults/fix-all", {}, unformed),
+            ask(404, "/v1/faults/fix-all?node=nowhere:1", at=unformed),
+            ask(403, "/v1/faults/fix-all", at=one),
+        ],
         # A successful fail-process request kills the node, so test_faults.py tests that case.
         "post /v1/faults/fail-process": [
             ask(400, "/v1/faults/fail-process", {}, unformed),

@@ -293,8 +293,9 @@ def test_one_node_shows_both_sides_of_a_partition(new_cluster):
 
     wait_for(lambda: live_members() == 2, 10, "the broken links to be down")
     tail = replicas(via)[old.address]
-    for a, b in links:
-        assert fault(via, a, "fix-link", to=b.address).status == 200
+    for b in majority:
+        assert fault(via, companion, "fix-link", to=b.address).status == 200
+    assert fault(via, old, "fix-all").status == 200
     for writer in writers:
         writer.join()
     wait_for(

@@ -33,6 +33,7 @@ Test(fault_command, each_command_is_a_request)
         {"slowDisk 0", "POST", "/v1/faults/slow-disk", "{\"ms\":0}"},
         {"fullDisk on", "POST", "/v1/faults/full-disk", "{\"on\":true}"},
         {"fullDisk off", "POST", "/v1/faults/full-disk", "{\"on\":false}"},
+        {"fixAll", "POST", "/v1/faults/fix-all", ""},
         {"print bc", "GET", "/v1/debug/bc", ""},
         {"print requestQueue", "GET", "/v1/debug/requestQueue", ""},
         {"print nothing", "GET", "/v1/debug/nothing", ""},

@@ -80,6 +80,34 @@ Test(http_faults, loop_and_disk_faults_are_listed)
     cr_assert_not(fake.is_disk_full);
 }
 
+static size_t count_fault_events(void)
+{
+    const char *at = body_of(request("GET", "/v1/events", "", NULL));
+    size_t count = 0;
+    for (; (at = strstr(at, "\"kind\":\"fault\"")) != NULL; at++) count++;
+    return count;
+}
+
+Test(http_faults, ending_faults_that_are_off_records_nothing)
+{
+    cr_assert_eq(request("POST", "/v1/faults/slow-disk", JSON, "{\"ms\":0}")->status, 200);
+    cr_assert_eq(request("POST", "/v1/faults/full-disk", JSON, "{\"on\":false}")->status, 200);
+    cr_assert_eq(request("POST", "/v1/faults/fix-all", "", NULL)->status, 200);
+    cr_assert_eq(count_fault_events(), 0u);
+}
+
+Test(http_faults, fix_all_restores_the_links_and_the_disk)
+{
+    fake.broken_links_count = 2;
+    memcpy(fake.broken_links, &fake.status.members[1], sizeof fake.broken_links);
+    fake.slow_disk_ms = 5;
+    fake.is_disk_full = true;
+    expect_text("/v1/faults/fix-all", NULL,
+                "The links and the disk of this node have no injected faults");
+    cr_assert(fake.links_fixed_count == 2 && fake.slow_disk_ms == 0 && !fake.is_disk_full);
+    cr_assert_eq(count_fault_events(), 4u);
+}
+
 Test(http_faults, process_dies, .exit_code = FAKE_DEATH)
 {
     (void)request("POST", "/v1/faults/fail-process", "", NULL);
@@ -92,6 +120,7 @@ Test(http_faults, what_is_not_right_has_no_effect)
         const char *body;
     } rows[] = {
         {"fail-process", "{}"},
+        {"fix-all", "{}"},
         {"fail-link", NULL},
         {"fail-link", "[]"},
         {"fail-link", "\"8081\""},
