@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "cluster.h"
+#include "trilith/base/assert.h"
 
 bool cli_is_sharded(const json_t *cluster)
 {
